@@ -65,8 +65,19 @@ pub(crate) fn register(text: &str) -> Result<u64, String> {
     address.ok_or_else(|| "a number from 0 to 2^64-1 is wanted, decimal or 0x1f".to_owned())
 }
 
-/// CPUs in thousandths: `2`, `0.5`.
+/// A named resource with its amount: `gpu=2`, or `a100` for an amount of 1.
+pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
+    let (name, amount) = text.split_once('=').unwrap_or((text, "1"));
+    let amount = amount.parse::<u32>().ok().filter(|amount| *amount > 0);
+    let amount = amount.ok_or("the amount is a whole number from 1 on, as in gpu=1")?;
+    Ok((name.to_owned(), amount.into()))
+}
+
+/// CPUs in thousandths: `2`, `0.5`, `all`.
 pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
+    if text == "all" {
+        return Ok(proto::description::ALL_CPUS);
+    }
     let wrong = "a number of CPUs is wanted, such as 2 or 0.5";
     let milli = scaled(text, 1_000).ok_or(wrong)?;
     match u32::try_from(milli) {

@@ -141,6 +141,12 @@ struct register_run {
     uint64_t ring_version;
 };
 
+/* A named resource. */
+struct resource_amount {
+    uint32_t key;
+    uint64_t amount;
+};
+
 /* A storage node of the ring. */
 struct ring_member {
     uint64_t node_uuid_upper;
@@ -1002,6 +1008,9 @@ struct worker_heartbeat {
     uint64_t round_trip_us;
     uint64_t machine_uuid_upper;
     uint64_t machine_uuid_lower;
+    uint32_t lent_count;
+    uint64_t lent_cpu_milli;
+    uint64_t lent_memory_bytes;
 };
 
 /* Answers `worker_heartbeat`. */
@@ -1126,6 +1135,13 @@ struct locality_reply {
     uint64_t first_task;
     uint64_t task_count;
     uint64_t run_count;
+};
+
+/* Lists the named resources of a worker that has some. Follows each `worker_heartbeat`. */
+struct worker_resources {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t resource_count;
 };
 
 /* A storage node tells the leader once a second how far it is; this keeps its membership lease.
@@ -1573,6 +1589,7 @@ enum remuda_message_type {
     REMUDA_OUTPUT_CHUNK = 0x4b,
     REMUDA_LOCALITY_QUERY = 0x4c,
     REMUDA_LOCALITY_REPLY = 0x4d,
+    REMUDA_WORKER_RESOURCES = 0x4e,
     REMUDA_STORAGE_REPORT = 0x50,
     REMUDA_STORAGE_TOLD = 0x51,
     REMUDA_REGISTER_ACTIVATE = 0x52,
@@ -1942,6 +1959,7 @@ static_assert(sizeof(struct older_ring) == 17, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
 static_assert(sizeof(struct register_run) == 12, "packed");
+static_assert(sizeof(struct resource_amount) == 12, "packed");
 static_assert(sizeof(struct ring_member) == 64, "packed");
 static_assert(sizeof(struct ring_node) == 41, "packed");
 static_assert(sizeof(struct root) == 25, "packed");
@@ -2014,7 +2032,7 @@ static_assert(sizeof(struct runs_unfinished) == 73, "packed");
 static_assert(sizeof(struct deal_mark) == 106, "packed");
 static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
 static_assert(sizeof(struct worker_status_reply) == 89, "packed");
-static_assert(sizeof(struct worker_heartbeat) == 162, "packed");
+static_assert(sizeof(struct worker_heartbeat) == 182, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 89, "packed");
 static_assert(sizeof(struct task_free) == 81, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
@@ -2027,6 +2045,7 @@ static_assert(sizeof(struct output_pull) == 90, "packed");
 static_assert(sizeof(struct output_chunk) == 106, "packed");
 static_assert(sizeof(struct locality_query) == 105, "packed");
 static_assert(sizeof(struct locality_reply) == 97, "packed");
+static_assert(sizeof(struct worker_resources) == 65, "packed");
 static_assert(sizeof(struct storage_report) == 89, "packed");
 static_assert(sizeof(struct storage_told) == 105, "packed");
 static_assert(sizeof(struct register_activate) == 65, "packed");

@@ -28,7 +28,7 @@ use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked};
 use crate::messages::task::{
     ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull, TaskFree,
     TaskRecall, TaskReturned, TaskSettled, WorkerHeartbeat, WorkerHeartbeatReply, WorkerRequest,
-    WorkerSegment, WorkerStatus, WorkerStatusReply,
+    WorkerResources, WorkerSegment, WorkerStatus, WorkerStatusReply,
 };
 use crate::messages::telemetry::{
     TelemetryAlert, TelemetrySnapshot, TelemetrySnapshotRequest, TelemetryStatus,
@@ -182,6 +182,7 @@ catalogue! {
     0x4b output_chunk               OutputChunk              worker   -> any;
     0x4c locality_query             LocalityQuery            balancer -> worker;
     0x4d locality_reply             LocalityReply            worker   -> balancer;
+    0x4e worker_resources           WorkerResources          worker   -> balancer;
     // Storage nodes and the leader.
     0x50 storage_report             StorageReport            storage  -> master;
     0x51 storage_told               StorageTold              master   -> storage;

@@ -25,7 +25,7 @@ use crate::time::Duration;
 pub use files::NamedFile;
 pub use noop::{Noop, NoopOutcome};
 pub use settings::{FullDescription, Settings};
-pub use validation::Invalid;
+pub use validation::{Invalid, is_resource_name};
 
 /// The first byte of an encoded description without [`Settings`].
 pub const DESCRIPTION_VERSION: u8 = 5;
@@ -45,6 +45,9 @@ pub const MAX_LOST_ATTEMPTS: u32 = 100;
 
 /// `--cpus` in thousandths.
 pub const DEFAULT_CPU_MILLI: u32 = 1000;
+
+/// `--cpus all`: a task takes every CPU of its worker.
+pub const ALL_CPUS: u32 = u32::MAX;
 
 /// What a job is to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +71,7 @@ pub struct JobDescription {
     pub lines: Option<Lines>,
     /// For `--array`: what `{index}` stands for in each task.
     pub array: Array,
-    /// Thousandths of a CPU that a task takes.
+    /// Thousandths of a CPU that a task takes, or [`ALL_CPUS`].
     pub cpu_milli: u32,
     /// Bytes of memory that a task may use; 0 for no limit.
     pub memory_bytes: u64,

@@ -40,6 +40,9 @@ pub const INPUTS_PER_JOB: usize = 1024;
 /// Registers that one job may name for its tasks to run beside; the names travel with each deal.
 pub const REGISTERS_PER_JOB: usize = 64;
 
+/// Named resources of one worker, its GPUs included.
+pub const RESOURCES_PER_WORKER: usize = 16;
+
 /// Requests that a client may have in flight, told at `hello`.
 pub const CLIENT_WINDOW: u32 = 64;
 

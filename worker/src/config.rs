@@ -1,7 +1,14 @@
 //! Settings of a worker: what every daemon has, and the table `[worker]`.
 
+use std::collections::BTreeMap;
+
 use node::config::NodeConfig;
-use serde::{Deserialize, Serialize};
+use proto::description::is_resource_name;
+use proto::limits::RESOURCES_PER_WORKER;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::logic::capacity::{GPU, Resource};
 
 /// All settings of a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -43,6 +50,30 @@ pub struct WorkerConfig {
     pub inputs_bytes: u64,
     /// Its failure zone (a rack, a building); empty where there is only one.
     pub zone: String,
+    /// Table `[worker.resources]`: devices, amounts and labels that tasks may ask for.
+    #[serde(deserialize_with = "resources")]
+    pub resources: BTreeMap<String, Resource>,
+}
+
+fn resources<'a, D: Deserializer<'a>>(table: D) -> Result<BTreeMap<String, Resource>, D::Error> {
+    let resources = BTreeMap::<String, Resource>::deserialize(table)?;
+    let others = RESOURCES_PER_WORKER - 1;
+    if resources.keys().filter(|name| *name != GPU).count() > others {
+        return Err(D::Error::custom(format!("a worker has at most {others} resources and {GPU}")));
+    }
+    let is_device = |device: &String| !device.is_empty() && !device.contains([',', '\0']);
+    for (name, resource) in &resources {
+        let problem = match resource {
+            _ if !is_resource_name(name) => "needs a name of letters, digits and - _ . /",
+            Resource::Devices(devices) if !devices.iter().all(is_device) => {
+                "needs one entry for each device, as in [\"0\", \"1\"]"
+            }
+            Resource::Label(true) if name == GPU => "needs a list of devices or their number",
+            _ => continue,
+        };
+        return Err(D::Error::custom(format!("the resource {name:?} {problem}")));
+    }
+    Ok(resources)
 }
 
 /// How tasks see their inputs.

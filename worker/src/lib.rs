@@ -9,6 +9,7 @@
 //! - [`spawn`]: the helper process that starts processes of tasks
 //! - `evidence.rs`: what ran when earlier incarnations died, until the masters know it
 //! - [`cgroup`]: what the kernel enforces limits of memory and processes with, where it may be used
+//! - `resources.rs`: which GPUs and other named resources the machine has
 //! - `room.rs`: whether there is room on the disk
 //! - [`config`] and `service.rs`: settings, and the one event loop that [`run`] runs
 
@@ -19,6 +20,7 @@ pub mod inputs;
 mod live;
 pub mod logic;
 pub mod progress;
+mod resources;
 mod room;
 pub mod running;
 pub mod runtime;

@@ -137,6 +137,7 @@ fn machine(worker: &WorkerConfig) -> io::Result<Setting> {
             0 => machine_memory()?,
             bytes => bytes,
         },
+        offer: crate::resources::find(&worker.resources),
         zone: worker.zone.clone(),
         machine: Default::default(),
         node: Default::default(),
@@ -235,8 +236,8 @@ impl Service {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Network(effect) => self.daemon.network.perform(effect),
-                Effect::Start { slot, spec, tasks, attempt } => {
-                    self.slots.execute(slot, spec, tasks, attempt);
+                Effect::Start { slot, spec, tasks, attempt, devices } => {
+                    self.slots.execute(slot, spec, tasks, attempt, devices);
                 }
                 Effect::Cancel { slot } => self.slots.cancel(slot),
                 Effect::Join { cluster } => self.daemon.join(cluster)?,

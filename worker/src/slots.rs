@@ -13,6 +13,7 @@ use node::clock::{Clock, time_of_day};
 use proto::ids::TaskIndex;
 use proto::time::{Duration, Instant};
 
+use crate::logic::capacity::DeviceVariables;
 use crate::logic::job::JobSpec;
 use crate::logic::{Event, PIECE, STALL, TaskEnd};
 use crate::runtime::{Cancel, Equipment, Runtimes, Task};
@@ -22,6 +23,7 @@ use crate::runtime::{Cancel, Equipment, Runtimes, Task};
 struct Piece {
     spec: Arc<JobSpec>,
     attempt: u64,
+    devices: DeviceVariables,
     cancel: Cancel,
 }
 
@@ -100,7 +102,14 @@ impl Slots {
     ///
     /// # Panics
     /// If the slot has tasks, or does not exist: a bug of ours.
-    pub fn execute(&mut self, number: u32, spec: Arc<JobSpec>, tasks: Range<u64>, attempt: u64) {
+    pub fn execute(
+        &mut self,
+        number: u32,
+        spec: Arc<JobSpec>,
+        tasks: Range<u64>,
+        attempt: u64,
+        devices: DeviceVariables,
+    ) {
         let slot = &mut self.slots[number as usize];
         assert_eq!(slot.left, 0, "slot {number} has tasks");
         let Some(thread) = &slot.thread else { return };
@@ -112,7 +121,7 @@ impl Slots {
             self.look_at.get_or_insert(slot.moved_at + PIECE);
         }
         let mut state = slot.shared.state();
-        state.piece = Some(Piece { spec, attempt, cancel });
+        state.piece = Some(Piece { spec, attempt, devices, cancel });
         state.rest = tasks;
         drop(state);
         slot.shared.changed.notify_one();
@@ -235,7 +244,13 @@ impl<W: Fn()> Executor<W> {
             let mut next = self.next_task(&piece, None);
             while let Some(index) = next {
                 let (spec, attempt) = (piece.spec.as_ref(), piece.attempt);
-                let task = Task { spec, index: TaskIndex(index), attempt, started: Instant(0) };
+                let task = Task {
+                    spec,
+                    index: TaskIndex(index),
+                    attempt,
+                    devices: &piece.devices,
+                    started: Instant(0),
+                };
                 let end = self.runtimes.execute(self.number, task, epoch, &piece.cancel);
                 next = self.next_task(&piece, Some(end));
             }
@@ -342,7 +357,13 @@ mod tests {
         for round in 0..20 {
             for slot in 0..2 {
                 let first = 1_000 * u64::from(round * 2 + slot);
-                bench.slots.execute(slot, spec(Runtime::Noop(noop)), first..first + 1_000, 1);
+                bench.slots.execute(
+                    slot,
+                    spec(Runtime::Noop(noop)),
+                    first..first + 1_000,
+                    1,
+                    Vec::new(),
+                );
             }
             let (ends, given_up) = bench.wait(2_000, 0);
             assert!(given_up.is_empty());
@@ -365,7 +386,7 @@ mod tests {
         let span = Duration::from_millis(3);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
         let mut bench = Bench::new(1);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 0..2, 1);
+        bench.slots.execute(0, spec(Runtime::Noop(noop)), 0..2, 1, Vec::new());
         let (ends, _) = bench.wait(2, 0);
         assert!(ends.iter().all(|end| end.wall >= span));
         assert!(ends[1].start_unix_us >= ends[0].start_unix_us + span.as_micros());
@@ -376,7 +397,7 @@ mod tests {
         let span = Duration::from_secs(3_600);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
         let mut bench = Bench::new(1);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1);
+        bench.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1, Vec::new());
         let taken_back = loop {
             if let Some(event) = bench.slots.take_back() {
                 break event;
@@ -398,7 +419,7 @@ mod tests {
             // Outcomes follow from the seed, so that a task shows of which piece it was.
             let noop = Noop { seed, failed_per_million: 500_000, ..Noop::default() };
             let mut wanted = 10 * seed..10 * seed + 1 + seed % 7;
-            bench.slots.execute(0, spec(Runtime::Noop(noop)), wanted.clone(), 1);
+            bench.slots.execute(0, spec(Runtime::Noop(noop)), wanted.clone(), 1, Vec::new());
             while !wanted.is_empty() {
                 if let Some(Event::Ended { ends, .. }) = bench.slots.take() {
                     for end in ends {
@@ -420,8 +441,8 @@ mod tests {
         let span = Duration::from_secs(3_600);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
         let mut bench = Bench::new(2);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1);
-        bench.slots.execute(1, spec(Runtime::Noop(Noop::default())), 0..1, 1);
+        bench.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1, Vec::new());
+        bench.slots.execute(1, spec(Runtime::Noop(Noop::default())), 0..1, 1, Vec::new());
         assert_eq!(bench.wait(1, 0).0[0].slot, 1);
         assert!(bench.slots.next_deadline().is_some(), "a piece of several tasks is out");
         bench.slots.cancel(0);
@@ -433,8 +454,8 @@ mod tests {
         );
         assert_eq!(bench.slots.next_deadline(), None);
         // The next piece is not cancelled, and dropping the slots does not wait for an hour.
-        bench.slots.execute(0, spec(Runtime::Noop(Noop::default())), 0..1, 2);
+        bench.slots.execute(0, spec(Runtime::Noop(Noop::default())), 0..1, 2, Vec::new());
         assert_eq!(bench.wait(1, 0).0[0].state, TaskState::Done);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 9..10, 3);
+        bench.slots.execute(0, spec(Runtime::Noop(noop)), 9..10, 3, Vec::new());
     }
 }

@@ -139,7 +139,7 @@ impl Balancer {
     /// The jobs that a plan for these workers looks at.
     fn planned_jobs(&mut self, now: Instant, workers: &[WorkerView], only: Only) -> Vec<JobView> {
         let mut rooms: Vec<Needs> = workers.iter().map(|worker| worker.room).collect();
-        rooms.sort_by_key(|room| (room.cpu_milli, room.memory_bytes));
+        rooms.sort_unstable();
         rooms.dedup();
         let fits = |needs: &Needs| rooms.iter().any(|room| room.holds(needs));
         let near = |job: &JobTasks| {

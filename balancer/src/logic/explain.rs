@@ -6,8 +6,10 @@
 use std::fmt;
 
 use node::logic::explanations::{Room, Why, explain_reply};
+use proto::description::JobDescription;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::ExplainQuery;
+use proto::messages::job::JobSubmit;
 use proto::record::{Record, RecordError, set_request_id};
 use proto::status::{Reason as WireReason, TaskState};
 use proto::time::Instant;
@@ -273,8 +275,8 @@ impl Balancer {
             .map(|(node, standing, _)| (node, standing))
             .collect();
         if large.is_empty() {
-            let Needs { cpu_milli, memory_bytes } = room;
-            let text = Room { cpu_milli, memory_bytes }.to_string();
+            let Needs { cpu_milli, memory_bytes, .. } = room;
+            let text = format!("{}{}", Room { cpu_milli, memory_bytes }, resources_of(job));
             let too_large = with(WireReason::TooLarge);
             return vec![Why { subject: largest, number: cpu_milli, text, ..too_large }];
         }
@@ -373,5 +375,18 @@ impl fmt::Display for Reason {
                 "the workers have enough to do, and {before} tasks of other jobs come first"
             ),
         }
+    }
+}
+
+/// The end of the sentence about a task that fits no worker; empty if it names no resources.
+fn resources_of(job: &JobTasks) -> String {
+    let record = Record::first(&job.record).and_then(|it| it.open::<JobSubmit, 3>());
+    let description = record.ok().and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
+    let resources = description.into_iter().flat_map(|it| it.resources).take(8);
+    let named: Vec<String> =
+        resources.map(|(name, amount)| format!("{name:.64}={amount}")).collect();
+    match named.is_empty() {
+        true => String::new(),
+        false => format!("; a task also needs {}", named.join(" and ")),
     }
 }

@@ -8,9 +8,11 @@ use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
+use proto::messages::task::ResourceAmount;
 use proto::record::{Records, encode, set_request_id};
 use proto::time::{Duration, Instant};
 
+use super::amounts::Amounts;
 use super::plan::Needs;
 use super::tasks::{Granted, GrantedJob, Tasks};
 
@@ -159,13 +161,15 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
     let (needs, has_inputs) = match JobDescription::decode(description) {
         Ok(description) => {
             let cpu_milli = u64::from(description.cpu_milli);
-            let needs = Needs { cpu_milli, memory_bytes: description.memory_bytes };
+            let resources = description.resources.iter();
+            let resources = Amounts::of(resources.map(|(name, it)| ResourceAmount::new(name, *it)));
+            let needs = Needs { cpu_milli, memory_bytes: description.memory_bytes, resources };
             // What stands in a file may name inputs.
             let is_stored = matches!(description.runtime, Runtime::Stored { .. });
             let has_inputs = !description.inputs.is_empty() || !description.registers.is_empty();
             (needs, has_inputs || is_stored)
         }
-        Err(_) => (Needs { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 }, false),
+        Err(_) => (Needs::new(u64::from(DEFAULT_CPU_MILLI), 0), false),
     };
     let granted = GrantedJob {
         job: item.job_uuid.into(),

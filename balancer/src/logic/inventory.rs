@@ -17,12 +17,14 @@ use proto::status::{ErrorCode, Order, TaskState, Verdict};
 use proto::time::Instant;
 use proto::wire::{bytes_of, items_of};
 
+use super::amounts::Amounts;
 use super::dealing::Replan;
 use super::near::Locality;
 use super::ranges::Ranges;
 use super::tasks::run_of;
 use super::workers::Heard;
 use super::{Balancer, Dealt, Stage, range_of, refuse};
+use proto::messages::task::WorkerResources;
 
 /// Kill orders of one answer: about 64 KiB; the next heartbeat gets the rest.
 const ORDERS: usize = 1_000;
@@ -43,6 +45,13 @@ impl Balancer {
                 let (heartbeat, [runs]) = record.open::<WorkerHeartbeat, 1>()?;
                 let runs = items_of::<TaskRun>(runs).unwrap_or_default();
                 self.on_heartbeat(now, sender, peer, &heartbeat, runs, effects);
+            }
+            WorkerResources::TYPE => {
+                let (_, [resources]) = record.open::<WorkerResources, 1>()?;
+                let resources = items_of(resources).unwrap_or_default().iter().copied();
+                if self.workers.set_resources(worker, Amounts::of(resources)) {
+                    self.replan = self.replan.and_worker(worker);
+                }
             }
             TaskFree::TYPE => {
                 let (free, [runs]) = record.open::<TaskFree, 1>()?;

@@ -14,6 +14,7 @@
 //!   machines the inputs of tasks are
 //! - [`explain`]: why a task is where it is
 
+pub mod amounts;
 mod answers;
 mod auxiliary;
 mod dealing;

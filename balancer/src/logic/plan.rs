@@ -6,8 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use proto::description::ALL_CPUS;
 use proto::ids::{JobId, MachineId, NodeId};
 use proto::time::Duration;
+
+use super::amounts::Amounts;
 
 /// Work that a worker holds ahead: some hundred round trips, and short enough that a recall is rare.
 pub const WINDOW: Duration = Duration::from_millis(50);
@@ -16,19 +19,34 @@ pub const WINDOW: Duration = Duration::from_millis(50);
 pub const WINDOW_TASKS: u64 = 65_536;
 
 /// What tasks use of a machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Needs {
     /// Thousandths of a CPU.
     pub cpu_milli: u64,
     /// Bytes of memory.
     pub memory_bytes: u64,
+    /// Named resources.
+    pub resources: Amounts,
 }
 
 impl Needs {
+    /// CPUs and memory without named resources.
+    #[must_use]
+    pub fn new(cpu_milli: u64, memory_bytes: u64) -> Needs {
+        Needs { cpu_milli, memory_bytes, resources: Amounts::default() }
+    }
+
+    /// The thousandths of a CPU that `task` takes on a machine of this size.
+    fn cpu_of(&self, task: &Needs) -> u64 {
+        if task.cpu_milli == u64::from(ALL_CPUS) { self.cpu_milli } else { task.cpu_milli }
+    }
+
     /// True where a machine of this size can execute one task that needs `task`.
     #[must_use]
     pub fn holds(&self, task: &Needs) -> bool {
-        task.cpu_milli <= self.cpu_milli && task.memory_bytes <= self.memory_bytes
+        self.cpu_of(task) <= self.cpu_milli
+            && task.memory_bytes <= self.memory_bytes
+            && self.resources.lanes(&Amounts::default(), &task.resources) > 0
     }
 
     /// What `count` tasks use together.
@@ -37,6 +55,7 @@ impl Needs {
         Needs {
             cpu_milli: self.cpu_milli.saturating_mul(count),
             memory_bytes: self.memory_bytes.saturating_mul(count),
+            resources: self.resources.times(count),
         }
     }
 
@@ -46,6 +65,7 @@ impl Needs {
         Needs {
             cpu_milli: self.cpu_milli.saturating_add(other.cpu_milli),
             memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+            resources: self.resources.plus(&other.resources),
         }
     }
 }
@@ -89,9 +109,10 @@ impl WorkerView {
         let lanes = |room: u64, used: u64, need: u64| {
             room.saturating_sub(used).checked_div(need).unwrap_or(u64::MAX)
         };
-        let cpu = lanes(self.room.cpu_milli, self.used.cpu_milli, needs.cpu_milli);
+        let cpu = lanes(self.room.cpu_milli, self.used.cpu_milli, self.room.cpu_of(needs));
         let memory = lanes(self.room.memory_bytes, self.used.memory_bytes, needs.memory_bytes);
-        self.idle_slots().min(cpu).min(memory)
+        let resources = self.room.resources.lanes(&self.used.resources, &needs.resources);
+        self.idle_slots().min(cpu).min(memory).min(resources)
     }
 
     /// How much of its window is filled.
@@ -223,14 +244,14 @@ mod tests {
     use super::*;
 
     fn worker(id: u128, slot_count: u64, busy_count: u64, busy_us: f64) -> WorkerView {
-        let room = Needs { cpu_milli: 1000 * slot_count, memory_bytes: 1 << 30 };
-        let used = Needs { cpu_milli: 1000 * busy_count, memory_bytes: 0 };
+        let room = Needs::new(1000 * slot_count, 1 << 30);
+        let used = Needs::new(1000 * busy_count, 0);
         let machine = MachineId(id);
         WorkerView { worker: NodeId(id), machine, slot_count, room, used, busy_count, busy_us }
     }
 
     fn job(id: u128, pending_count: u64, busy_count: u64, mean_us: Option<f64>) -> JobView {
-        let needs = Needs { cpu_milli: 1000, memory_bytes: 0 };
+        let needs = Needs::new(1000, 0);
         JobView {
             job: JobId(id),
             priority: 0,
@@ -292,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_task_goes_only_where_it_fits() {
-        let needs = Needs { cpu_milli: 4000, memory_bytes: 0 };
+        let needs = Needs::new(4000, 0);
         let wide = JobView { needs, ..job(9, 10, 0, None) };
         let deals =
             plan(&[worker(1, 2, 0, 0.0), worker(2, 4, 0, 0.0)], &[wide, job(8, 1, 5, None)]);
@@ -303,7 +324,7 @@ mod tests {
 
     #[test]
     fn wide_tasks_are_spread_instead_of_queued() {
-        let needs = Needs { cpu_milli: 4000, memory_bytes: 0 };
+        let needs = Needs::new(4000, 0);
         let wide = JobView { needs, ..job(9, 4, 0, None) };
         let deals = plan(&[worker(1, 4, 0, 0.0), worker(2, 4, 0, 0.0)], &[wide]);
         let counts: Vec<_> = deals.iter().map(|deal| (deal.worker.0, deal.task_count)).collect();

@@ -12,6 +12,7 @@ use proto::messages::task::{TaskRun, WorkerHeartbeat};
 use proto::status::TaskState;
 use proto::time::{Duration, Instant};
 
+use super::amounts::Amounts;
 use super::foreign::Foreign;
 use super::plan::{Needs, WINDOW, WorkerView};
 use super::tasks::Tasks;
@@ -70,6 +71,8 @@ pub(super) struct Worker {
     pub(super) machine: MachineId,
     slot_count: u32,
     room: Needs,
+    /// The number of tasks that lend their slots, and their needs.
+    lent: (u32, Needs),
     /// What it executes that is not of this group: it keeps slots as well.
     foreign: Foreign,
     pub(super) standing: Standing,
@@ -205,7 +208,14 @@ impl Workers {
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
             slot_count: heartbeat.slot_count,
-            room: Needs { cpu_milli: heartbeat.cpu_milli, memory_bytes: heartbeat.memory_bytes },
+            room: Needs {
+                resources: before.map(|it| it.room.resources).unwrap_or_default(),
+                ..Needs::new(heartbeat.cpu_milli, heartbeat.memory_bytes)
+            },
+            lent: (
+                heartbeat.lent_count,
+                Needs::new(heartbeat.lent_cpu_milli, heartbeat.lent_memory_bytes),
+            ),
             standing: match heartbeat.refusing {
                 0 => Standing::Takes,
                 1 => Standing::Full,
@@ -226,6 +236,12 @@ impl Workers {
         let silent_at = now + WORKER_TIMEOUT;
         self.check_at = Some(self.check_at.map_or(silent_at, |at| at.min(silent_at)));
         heard
+    }
+
+    /// Notes the named resources of a worker. Returns true if they are new.
+    pub(super) fn set_resources(&mut self, node: NodeId, resources: Amounts) -> bool {
+        let Some(worker) = self.workers.get_mut(&node) else { return false };
+        std::mem::replace(&mut worker.room.resources, resources) != resources
     }
 
     /// Notes which runs of a heartbeat have a slot. A slot executes one task of its run at a time.
@@ -452,11 +468,15 @@ impl Worker {
         let foreign = self.foreign.task_count();
         if foreign > 0 {
             // What they use is known to the worker alone: as much as most tasks do.
-            let one = Needs { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 };
+            let one = Needs::new(u64::from(DEFAULT_CPU_MILLI), 0);
             busy_count = busy_count.saturating_add(foreign);
             used = used.plus(&one.times(foreign));
             busy_us += foreign as f64 * WINDOW.as_micros() as f64;
         }
+        let (lent_count, lent) = &self.lent;
+        busy_count = busy_count.saturating_sub((*lent_count).into());
+        used.cpu_milli = used.cpu_milli.saturating_sub(lent.cpu_milli);
+        used.memory_bytes = used.memory_bytes.saturating_sub(lent.memory_bytes);
         // What it executes until a deal of now is there, and did since it last said so, does not fill
         // its window: the farther away it is, the more it is dealt ahead. Less than nothing means that
         // its slots will have waited by then.
@@ -542,7 +562,7 @@ mod tests {
         let job = JobView {
             job: JobId(7),
             priority: 0,
-            needs: Needs { cpu_milli: 1_000, memory_bytes: 0 },
+            needs: Needs::new(1_000, 0),
             pending_count: 1_000_000,
             near: None,
             busy_count: 0,
@@ -568,7 +588,7 @@ mod tests {
         let holds = |round_trip, count: u64| {
             let view = away(round_trip);
             let busy_us = view.busy_us + 1_000.0 * count as f64;
-            let used = Needs { cpu_milli: 1_000 * count, memory_bytes: 0 };
+            let used = Needs::new(1_000 * count, 0);
             dealt(WorkerView { busy_count: count, busy_us, used, ..view })
         };
         // Two slots: half a window is 50 tasks, and 100 ms are 200.

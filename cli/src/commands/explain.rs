@@ -362,6 +362,7 @@ fn tasks(count: u64) -> String {
 fn cpus(milli: u64) -> String {
     match milli {
         1_000 => "1 CPU".to_owned(),
+        all if all == u64::from(proto::description::ALL_CPUS) => "all CPUs".to_owned(),
         milli => format!("{} CPUs", milli as f64 / 1_000.0),
     }
 }

@@ -118,6 +118,11 @@ fn draft(flags: &Submit) -> Result<Draft, Failure> {
     settings.environment =
         flags.environment.iter().map(|text| variable(text)).collect::<Result<_, _>>()?;
     settings.cpu_milli = flags.cpus.unwrap_or(settings.cpu_milli);
+    for (name, amount) in &flags.resources {
+        if settings.resources.insert(name.clone(), *amount).is_some() {
+            return Err(Failure::usage(format!("--resource {name} is there twice")));
+        }
+    }
     settings.memory_bytes = flags.mem.unwrap_or(settings.memory_bytes);
     settings.time_limit = flags.time_limit;
     settings.retries = flags.retries.unwrap_or(settings.retries);

@@ -50,9 +50,12 @@ pub(crate) struct Submit {
     /// A variable in the environment of tasks [repeatable]
     #[arg(long = "env", value_name = "NAME=VALUE")]
     pub(crate) environment: Vec<String>,
-    /// CPUs of a task [default: 1]
+    /// CPUs of a task; with `all`, a task is alone on its worker [default: 1]
     #[arg(long, value_name = "N", value_parser = quantity::cpu_milli)]
     pub(crate) cpus: Option<u32>,
+    /// A GPU, amount or label that a task needs, such as gpu=1 or a100 [repeatable]
+    #[arg(long = "resource", value_name = "NAME[=N]", value_parser = quantity::resource)]
+    pub(crate) resources: Vec<(String, u64)>,
     /// Memory that a task may use, such as 512M or 4G; above it is killed [default: no limit]
     #[arg(long, value_name = "SIZE", value_parser = quantity::bytes)]
     pub(crate) mem: Option<u64>,

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use node::logic::explanations::{Room, Why, explain_reply};
-use proto::description::{DEFAULT_CPU_MILLI, JobDescription};
+use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
 use proto::messages::job::JobSubmit;
 use proto::record::Records;
 use proto::status::Reason;
@@ -150,7 +150,9 @@ fn needs_of(job: &Job) -> Room {
     // The record was read before it was kept; an empty description is that of the defaults.
     let description = opened.and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
     description.map_or(Room { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 }, |it| {
-        Room { cpu_milli: u64::from(it.cpu_milli), memory_bytes: it.memory_bytes }
+        // Every worker has all of its CPUs.
+        let cpu_milli = if it.cpu_milli == ALL_CPUS { 0 } else { it.cpu_milli.into() };
+        Room { cpu_milli, memory_bytes: it.memory_bytes }
     })
 }
 

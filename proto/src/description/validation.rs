@@ -315,8 +315,7 @@ impl JobDescription {
         demand!(count <= LIST_MAX, "{count} named resources are more than {LIST_MAX}");
         for name in self.resources.keys() {
             demand!(
-                (1..=limits::NAME_BYTES).contains(&name.len())
-                    && name.chars().all(|it| it.is_alphanumeric() || "-_./".contains(it)),
+                is_resource_name(name),
                 "{name:?} is no name for a resource: it takes letters, digits, and any of - _ . /"
             );
         }
@@ -326,6 +325,13 @@ impl JobDescription {
         );
         Ok(())
     }
+}
+
+/// True if a resource may have this name.
+#[must_use]
+pub fn is_resource_name(name: &str) -> bool {
+    (1..=limits::NAME_BYTES).contains(&name.len())
+        && name.chars().all(|it| it.is_alphanumeric() || "-_./".contains(it))
 }
 
 /// True for a relative path that stays where it is put.

@@ -189,11 +189,50 @@ message! {
         round_trip_us: u64,
         /// The machine that the worker is on; zero where that is not known.
         machine_uuid: WireUuid,
+        later {
+            /// Running tasks that wait for other tasks, and lend their slots meanwhile.
+            lent_count: u32,
+            /// The sum of `cpu_milli` in their descriptions.
+            lent_cpu_milli: u64,
+            /// The sum of `memory_bytes` in their descriptions.
+            lent_memory_bytes: u64,
+        }
     }
     parts {
         /// What it holds: queued, running, or ended and not settled; `state` is from the list of
         /// task states.
         runs: [TaskRun; "task_run"] by run_count,
+    }
+}
+
+item! {
+    /// A named resource.
+    "resource_amount" ResourceAmount {
+        /// The first four bytes of the BLAKE3 hash of its name.
+        key: u32,
+        /// The amount, or the number of devices; 2^32 - 1 for a label.
+        amount: u64,
+    }
+}
+
+impl ResourceAmount {
+    /// An amount of the resource with this name.
+    #[must_use]
+    pub fn new(name: &str, amount: u64) -> ResourceAmount {
+        let [a, b, c, d, ..] = *blake3::hash(name.as_bytes()).as_bytes();
+        ResourceAmount { key: u32::from_le_bytes([a, b, c, d]), amount }
+    }
+}
+
+message! {
+    /// Lists the named resources of a worker that has some. Follows each `worker_heartbeat`.
+    WorkerResources {
+        /// Number of `resources`.
+        resource_count: u64,
+    }
+    parts {
+        /// At most 16.
+        resources: [ResourceAmount; "resource_amount"] by resource_count,
     }
 }
 

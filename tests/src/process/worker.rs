@@ -120,6 +120,7 @@ impl WorkerProcess {
             slot_count,
             cpu_milli: u64::from(slot_count) * 1_000,
             memory_bytes: 64 << 30,
+            offer: Default::default(),
         };
         let (marks, tasks) = Marks::open(start.files);
         let mut process = WorkerProcess {
@@ -210,7 +211,7 @@ impl WorkerProcess {
                     }
                     self.edge.perform(now, effect, requests);
                 }
-                Effect::Start { slot, spec, tasks, attempt } => {
+                Effect::Start { slot, spec, tasks, attempt, .. } => {
                     if let Err(broken) = self.witness.begins(spec.job, &tasks, attempt) {
                         requests.push(Request::Note(Note::Broken(broken)));
                     }

@@ -6,11 +6,12 @@
 
 use node::logic::network::{Link, NetworkEffect, Peer};
 use proto::ids::{Epoch, Incarnation, MachineId};
-use proto::messages::task::WorkerHeartbeat;
+use proto::messages::task::{ResourceAmount, WorkerHeartbeat, WorkerResources};
 use proto::record::encode;
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
+use super::capacity::Loans;
 use super::held::Held;
 use super::round_trip::RoundTrip;
 
@@ -47,7 +48,7 @@ pub(super) struct Membership {
 }
 
 /// What a heartbeat says beside the inventory.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Heartbeat {
     pub(super) incarnation: Incarnation,
     pub(super) membership: Membership,
@@ -55,6 +56,8 @@ pub(super) struct Heartbeat {
     pub(super) free_slot_count: u32,
     pub(super) cpu_milli: u64,
     pub(super) memory_bytes: u64,
+    pub(super) loans: Loans,
+    pub(super) resources: Vec<ResourceAmount>,
     pub(super) machine: MachineId,
     pub(super) refusing: u8,
 }
@@ -277,7 +280,13 @@ impl Balancers {
                 balancer.heartbeat_due = now + HEARTBEAT;
                 balancer.round_trip.asked(now);
                 let record = heartbeat.record(balancer, held);
-                network.push(NetworkEffect::Send { to: Peer::Link(balancer.link), record });
+                let to = Peer::Link(balancer.link);
+                network.push(NetworkEffect::Send { to, record });
+                if !heartbeat.resources.is_empty() {
+                    let record =
+                        encode(&WorkerResources::default(), &[bytes_of(&heartbeat.resources)]);
+                    network.push(NetworkEffect::Send { to, record });
+                }
             }
         }
     }
@@ -331,6 +340,9 @@ impl Heartbeat {
             refusing,
             group: membership.group,
             foreign_count,
+            lent_count: self.loans.count,
+            lent_cpu_milli: self.loans.cpu_milli,
+            lent_memory_bytes: self.loans.memory_bytes,
             round_trip_us: round_trip.as_micros(),
             ..WorkerHeartbeat::default()
         };

@@ -64,7 +64,7 @@ impl Worker {
             return Ok(());
         }
         match JobSpec::of(&request, parts) {
-            Ok(spec) if self.fits(&spec) => {
+            Ok(spec) if self.capacity.holds(&spec.description) => {
                 let (attempt, assignment) = (request.attempt, request.assignment);
                 self.held.wait(WaitingRun { spec, tasks, attempt, assignment });
             }
@@ -91,12 +91,6 @@ impl Worker {
             }
         }
         Ok(())
-    }
-
-    /// True where one task of the job fits the whole machine.
-    fn fits(&self, spec: &JobSpec) -> bool {
-        u64::from(spec.description.cpu_milli) <= self.setting.cpu_milli
-            && spec.description.memory_bytes <= self.setting.memory_bytes
     }
 
     fn send_returned(&self, link: Link, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {

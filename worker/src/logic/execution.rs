@@ -45,7 +45,6 @@ impl Worker {
         let (job, attempt, task) = (started.spec.job, started.attempt, started.tasks.start);
         let job_task_count = started.spec.task_count;
         let description = &started.spec.description;
-        let needs = (u64::from(description.cpu_milli), description.memory_bytes);
         debug_assert_eq!(task, end.task.0, "a slot's tasks end in order");
         // The masters' own jobs are nobody's to account for.
         let is_internal =
@@ -99,7 +98,7 @@ impl Worker {
             _ => runs.push(task_run(job, &(task..task + 1), attempt, state)),
         }
         if self.held.end(end.slot) {
-            self.free(end.slot, needs);
+            self.capacity.release(end.slot);
         }
     }
 
@@ -119,17 +118,28 @@ impl Worker {
         });
     }
 
-    fn free(&mut self, slot: u32, (cpu, memory): (u64, u64)) {
-        self.free_slots.insert(slot);
-        self.cpu_used -= cpu;
-        self.memory_used -= memory;
+    /// Opens or closes an extra slot. Waiting tasks go back to the balancers when one opens: the tasks
+    /// that the lender waits for have a higher priority, and must not queue behind more lenders.
+    pub(super) fn on_lent(
+        &mut self,
+        now: Instant,
+        slot: u32,
+        is_lent: bool,
+        network: &mut Vec<NetworkEffect>,
+    ) {
+        if !self.capacity.set_lent(slot, is_lent) {
+            return;
+        }
+        if is_lent {
+            self.return_waiting(network);
+        }
+        self.balancers.hurry(now);
     }
 
     /// A cancelled slot does not begin what it has left.
     pub(super) fn on_given_up(&mut self, slot: u32, network: &mut Vec<NetworkEffect>) {
         let Some((started, wanted)) = self.held.give_up(slot) else { return };
-        let description = &started.spec.description;
-        self.free(slot, (u64::from(description.cpu_milli), description.memory_bytes));
+        self.capacity.release(slot);
         self.wait_again(&started, wanted, network);
     }
 
@@ -169,32 +179,24 @@ impl Worker {
     /// Fills the free slots with what waits, in the order in which it was dealt.
     pub(super) fn start_tasks(&mut self, effects: &mut Vec<Effect>) {
         while !self.is_full()
-            && let Some(&slot) = self.free_slots.first()
+            && let Some(run) = self.held.next()
+            && let Some(slot) = self.capacity.slot_for(&run.spec.description)
         {
-            let Some(run) = self.held.next() else { break };
-            let cpu = u64::from(run.spec.description.cpu_milli);
-            let memory = run.spec.description.memory_bytes;
-            let fits = self.cpu_used + cpu <= self.setting.cpu_milli
-                && self.memory_used + memory <= self.setting.memory_bytes;
-            if !fits {
-                break;
-            }
             let piece = self.means.get(&run.spec.job).map_or(1.0, |means| {
                 let by_time = PIECE.as_micros() as f64 / means.wall_us.max(1.0);
                 by_time.min(PIECE_BYTES / means.output_bytes.max(1.0))
             });
             // What waits is shared by the free slots before one of them gets much of it.
-            let share = self.held.waiting_count().div_ceil(self.free_slots.len() as u64);
+            let share = self.held.waiting_count().div_ceil(self.free_slot_count().into());
             let limit = (piece as u64).clamp(1, PIECE_TASKS).min(share);
             let Some(started) = self.held.start(slot, limit) else { break };
-            self.free_slots.remove(&slot);
-            self.cpu_used += cpu;
-            self.memory_used += memory;
+            let devices = self.capacity.book(slot, &started.spec.description);
             effects.push(Effect::Start {
                 slot,
                 spec: started.spec,
                 tasks: started.tasks,
                 attempt: started.attempt,
+                devices,
             });
         }
     }
@@ -209,7 +211,7 @@ impl Worker {
         let freed: u64 =
             self.freed.values().flat_map(|(_, runs)| runs).map(|run| run.task_count).sum();
         // As much waits as became free, beyond what is about to begin.
-        let wanted = freed + self.free_slots.len() as u64 + u64::from(self.setting.slot_count);
+        let wanted = freed + u64::from(self.free_slot_count()) + u64::from(self.setting.slot_count);
         let is_busy = self.held.waiting_count() >= wanted;
         let may_wait =
             is_busy && now < due && self.stop_at.is_none() && self.membership.assignment != 0;

@@ -5,13 +5,14 @@
 //! - `explain.rs`: why tasks are where they are, for whoever asks
 //! - `reports.rs`: status frames to the masters, registration; `storing.rs`: segments to the ring
 //! - `balancers.rs`: heartbeats to the balancers; `round_trip.rs`: how far away each of them is
-//! - [`held`], [`job`], [`results`], [`accounting`], [`packing`]: what is remembered
+//! - [`held`], [`capacity`], [`job`], [`results`], [`accounting`], [`packing`]: what is remembered
 //!
 //! Pure: no sockets, clock, threads or randomness of its own. It does not know how a task is
 //! executed, only when it starts and how it ended.
 
 pub mod accounting;
 mod balancers;
+pub mod capacity;
 mod deals;
 mod execution;
 mod explain;
@@ -25,7 +26,7 @@ mod storing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -48,6 +49,7 @@ use proto::wire::items_of;
 use self::accounting::Accounting;
 pub use self::balancers::HEARTBEAT;
 use self::balancers::{Balancers, Heartbeat, Membership};
+use self::capacity::{Capacity, DeviceVariables, Offer};
 pub use self::deals::EXIT_NOT_STARTED;
 pub use self::execution::{PIECE, STALL};
 pub use self::explain::RunningStage;
@@ -95,6 +97,8 @@ pub struct Setting {
     pub cpu_milli: u64,
     /// Bytes of memory that tasks may use together.
     pub memory_bytes: u64,
+    /// Its named resources.
+    pub offer: Offer,
 }
 
 /// How a task ended.
@@ -156,6 +160,13 @@ pub enum Event<'a> {
         /// The tasks.
         tasks: Range<u64>,
     },
+    /// A task begins or stops waiting for other tasks, which may use its slot meanwhile.
+    Lent {
+        /// The task's slot.
+        slot: u32,
+        /// True while the task waits.
+        is_lent: bool,
+    },
     /// What an earlier incarnation left is known: evidence of which tasks it died with.
     Crashed {
         /// The tasks, in any order.
@@ -187,6 +198,8 @@ pub enum Effect {
         tasks: Range<u64>,
         /// The attempt.
         attempt: u64,
+        /// Their devices.
+        devices: DeviceVariables,
     },
     /// End what runs in a slot, as lost, and do not begin the rest of what was handed to it.
     Cancel {
@@ -222,9 +235,7 @@ pub struct Worker {
     membership: Membership,
     balancers: Balancers,
     held: Held,
-    free_slots: BTreeSet<u32>,
-    cpu_used: u64,
-    memory_used: u64,
+    capacity: Capacity,
     /// Of each job's tasks up to now.
     means: BTreeMap<JobId, Means>,
     results: Results,
@@ -261,7 +272,8 @@ impl Worker {
     #[must_use]
     pub fn new(setting: Setting, random: Rng) -> Worker {
         let masters = Rotation::new(MASTER_LINK, setting.masters.clone(), random);
-        let free_slots = (0..setting.slot_count).collect();
+        let Setting { slot_count, cpu_milli, memory_bytes, .. } = setting;
+        let capacity = Capacity::new(slot_count, cpu_milli, memory_bytes, setting.offer.clone());
         Worker {
             setting,
             masters,
@@ -270,9 +282,7 @@ impl Worker {
             membership: Membership::default(),
             balancers: Balancers::default(),
             held: Held::default(),
-            free_slots,
-            cpu_used: 0,
-            memory_used: 0,
+            capacity,
             means: BTreeMap::new(),
             results: Results::default(),
             frame_due: None,
@@ -308,6 +318,7 @@ impl Worker {
                 given_up.iter().for_each(|&slot| self.on_given_up(slot, &mut network));
             }
             Event::TakenBack { slot, tasks } => self.on_taken_back(slot, tasks, &mut network),
+            Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
             Event::Room { is_short } => self.on_room(is_short, effects, &mut network),
             Event::Tick => {}
@@ -318,6 +329,10 @@ impl Worker {
         self.store_segments(now, effects, &mut network);
         // Behind the segments, which make room for more.
         self.start_tasks(effects);
+        if self.capacity.has_unused_loan() && !self.is_full() {
+            // The next task may need a lender's device, and the lender's tasks must not queue behind it.
+            self.return_waiting(&mut network);
+        }
         self.send_frame(now, &mut network);
         self.tick_balancers(now, &mut network);
         effects.extend(network.into_iter().map(Effect::Network));
@@ -346,7 +361,7 @@ impl Worker {
         let is_delivered = self.results.is_empty()
             && self.accounting.is_empty()
             && self.packing.is_empty()
-            && self.free_slots.len() == self.setting.slot_count as usize;
+            && !self.capacity.is_busy();
         self.stop_at.is_some_and(|stop_at| is_delivered || now >= stop_at)
     }
 
@@ -359,7 +374,7 @@ impl Worker {
     /// Slots without a task.
     #[must_use]
     pub fn free_slot_count(&self) -> u32 {
-        u32::try_from(self.free_slots.len()).unwrap_or(u32::MAX)
+        self.capacity.free_slot_count()
     }
 
     /// Tasks that ended here since the start, whatever their outcome.
@@ -412,9 +427,12 @@ impl Worker {
         }
         match self.held.next() {
             None => "it was dealt nothing more".into(),
-            Some(_) if self.free_slots.is_empty() => "all slots are busy".into(),
+            Some(_) if self.free_slot_count() == 0 => "all slots are busy".into(),
             Some(run) => {
-                format!("the next task, of job {}, waits for CPUs or memory", run.spec.job)
+                format!(
+                    "the next task, of job {}, waits for CPUs, memory or resources",
+                    run.spec.job
+                )
             }
         }
     }
@@ -426,26 +444,13 @@ impl Worker {
         self.accounting.check_invariants();
         self.packing.check_invariants();
         self.storing.check_invariants();
-        let busy = self.held.slots().count();
-        assert_eq!(
-            busy + self.free_slots.len(),
-            self.setting.slot_count as usize,
-            "every slot is free or has tasks"
-        );
-        assert!(self.free_slots.iter().all(|&slot| self.held.started(slot).is_none()));
-        let needs = self.held.slots().map(|(_, started)| &started.spec.description);
-        let (cpu, memory) = needs.fold((0, 0), |(cpu, memory), needs| {
-            (cpu + u64::from(needs.cpu_milli), memory + needs.memory_bytes)
-        });
-        assert_eq!((self.cpu_used, self.memory_used), (cpu, memory), "what running tasks use");
-        assert!(self.cpu_used <= self.setting.cpu_milli, "more CPU is used than there is");
-        assert!(self.memory_used <= self.setting.memory_bytes, "more memory than there is");
+        self.capacity.check_invariants(self.held.slots().map(|(slot, _)| slot));
         assert_eq!(
             self.freed.is_empty(),
             self.free_due.is_none(),
             "the balancers will be told what became free"
         );
-        if !self.is_refusing() && self.free_slots.len() == self.setting.slot_count as usize {
+        if !self.is_refusing() && !self.capacity.is_busy() {
             assert!(self.held.next().is_none(), "tasks wait while every slot is free");
         }
     }
@@ -611,6 +616,8 @@ impl Worker {
             free_slot_count: self.free_slot_count(),
             cpu_milli: self.setting.cpu_milli,
             memory_bytes: self.setting.memory_bytes,
+            loans: self.capacity.loans(),
+            resources: self.capacity.amounts(),
             machine: self.setting.machine,
             refusing,
         };

@@ -150,7 +150,8 @@ impl Invocation<'_> {
         let line = line.map(|line| ("REMUDA_LINE".into(), OsString::from_vec(line)));
         let cluster =
             (!self.cluster.is_empty()).then(|| (find::VARIABLE.into(), self.cluster.into()));
-        own.chain(jobs).chain(remudas).chain(line).chain(cluster).collect()
+        let devices = self.task.devices.iter().map(|(name, value)| (name.into(), value.into()));
+        own.chain(jobs).chain(devices).chain(remudas).chain(line).chain(cluster).collect()
     }
 
     /// Tasks find `remuda`, behind all else.

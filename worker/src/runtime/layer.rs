@@ -151,8 +151,13 @@ mod tests {
         };
         let cancel = Cancel::new(std::thread::current());
         let make = |index| {
-            let task =
-                Task { spec: &spec, index: TaskIndex(index), attempt: 1, started: Instant(0) };
+            let task = Task {
+                spec: &spec,
+                index: TaskIndex(index),
+                attempt: 1,
+                devices: &[],
+                started: Instant(0),
+            };
             TaskFolder::make(place.path(), &task, user).unwrap()
         };
         let folder = make(0);

@@ -115,6 +115,8 @@ pub struct Task<'a> {
     pub index: TaskIndex,
     /// The attempt.
     pub attempt: u64,
+    /// Environment variables that name its devices.
+    pub devices: &'a [(String, String)],
     /// When it began.
     pub started: Instant,
 }

@@ -45,7 +45,8 @@ impl Bench {
     }
 
     fn execute(&self, spec: &JobSpec, index: u64) -> TaskEnd {
-        let task = Task { spec, index: TaskIndex(index), attempt: 3, started: Instant(0) };
+        let task =
+            Task { spec, index: TaskIndex(index), attempt: 3, devices: &[], started: Instant(0) };
         let cancel = Cancel::new(std::thread::current());
         self.runtimes().execute(0, task, Duration::ZERO, &cancel)
     }
@@ -57,7 +58,13 @@ impl Bench {
         let thread = std::thread::spawn(move || {
             let cancel = Cancel::new(std::thread::current());
             send.send(cancel.clone()).unwrap();
-            let task = Task { spec: &spec, index: TaskIndex(0), attempt: 3, started: Instant(0) };
+            let task = Task {
+                spec: &spec,
+                index: TaskIndex(0),
+                attempt: 3,
+                devices: &[],
+                started: Instant(0),
+            };
             runtimes.execute(0, task, Duration::ZERO, &cancel)
         });
         (receive.recv().unwrap(), thread)
@@ -330,7 +337,13 @@ fn a_task_finds_nothing_of_the_one_before_it() {
     spec.description.keep_scratch = false;
     let mut printed = Vec::new();
     for index in 0..7 {
-        let task = Task { spec: &spec, index: TaskIndex(index), attempt: 3, started: Instant(0) };
+        let task = Task {
+            spec: &spec,
+            index: TaskIndex(index),
+            attempt: 3,
+            devices: &[],
+            started: Instant(0),
+        };
         let end = runtimes.execute(0, task, Duration::ZERO, &cancel);
         assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
         let [Output { content: OutputContent::Packed(text), .. }] = end.outputs.as_slice() else {
@@ -390,7 +403,8 @@ fn predecessor_process() {
     let Some(data) = std::env::var_os(DATA) else { return };
     let spawner = open(Path::new(&data));
     let spec = shell("setsid sleep 3600 & echo $$ $! > ../../../child; wait");
-    let task = Task { spec: &spec, index: TaskIndex(0), attempt: 3, started: Instant(0) };
+    let task =
+        Task { spec: &spec, index: TaskIndex(0), attempt: 3, devices: &[], started: Instant(0) };
     let cancel = Cancel::new(std::thread::current());
     Runtimes::new(equipment(Path::new(&data), &spawner)).execute(0, task, Duration::ZERO, &cancel);
 }
@@ -439,7 +453,7 @@ fn two_hundred_tasks_share_four_slots() {
     let spec = Arc::new(spec);
     for slot in 0..4 {
         let first = 50 * u64::from(slot);
-        slots.execute(slot, spec.clone(), first..first + 50, 1);
+        slots.execute(slot, spec.clone(), first..first + 50, 1, Vec::new());
     }
     let mut ends = Vec::new();
     while ends.len() < 200 {

@@ -91,6 +91,7 @@ impl Bench {
             slot_count: 2,
             cpu_milli: 2_000,
             memory_bytes: 1 << 30,
+            offer: Default::default(),
         };
         let worker = Worker::new(setting, fastrand::Rng::with_seed(5));
         Bench { worker, now: Instant(1_000), effects: Vec::new() }

@@ -1,0 +1,83 @@
+//! Finds the named resources of a worker: those of its configuration, and the machine's GPUs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::logic::capacity::{GPU, Offer, Resource};
+
+const NVIDIA: &str = "CUDA_VISIBLE_DEVICES";
+const AMD: &str = "ROCR_VISIBLE_DEVICES";
+
+/// The resources of this machine. `gpu` in the configuration replaces the search for GPUs.
+pub(crate) fn find(configured: &BTreeMap<String, Resource>) -> Offer {
+    find_in(configured, Path::new("/dev"), |name| std::env::var(name).ok())
+}
+
+fn find_in(
+    configured: &BTreeMap<String, Resource>,
+    dev: &Path,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Offer {
+    // Slurm sets both variables, whichever cards the machine has.
+    let is_amd = dev.join("kfd").exists() && !dev.join("nvidiactl").exists();
+    let gpu_variable = if is_amd { AMD } else { NVIDIA };
+    let mut resources = configured.clone();
+    let hides_gpus = resources.contains_key(GPU);
+    let gpus = match (resources.get(GPU), variable(gpu_variable)) {
+        (Some(Resource::Amount(count)), _) => numbered((*count).min(1_024) as usize),
+        (Some(_), _) => Vec::new(),
+        (None, Some(visible)) => listed(&visible),
+        // CUDA numbers the cards that it sees from 0, also in a container that has only nvidia3.
+        (None, None) => numbered(nvidia_count(dev)),
+    };
+    if !gpus.is_empty() {
+        resources.insert(GPU.to_owned(), Resource::Devices(gpus));
+    }
+    Offer { resources, gpu_variable, hides_gpus }
+}
+
+fn numbered(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+/// The devices in a variable. As in CUDA, the list ends at the first entry that names no device.
+fn listed(visible: &str) -> Vec<String> {
+    let is_device = |entry: &&str| {
+        entry.parse::<u32>().is_ok() || entry.starts_with("GPU-") || entry.starts_with("MIG-")
+    };
+    visible.split(',').map(str::trim).take_while(is_device).map(str::to_owned).collect()
+}
+
+fn nvidia_count(dev: &Path) -> usize {
+    let is_card =
+        |name: &str| name.strip_prefix("nvidia").is_some_and(|it| it.parse::<u8>().is_ok());
+    let entries = std::fs::read_dir(dev).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().to_str().is_some_and(is_card)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gpus(files: &[&str], variables: &[(&str, &str)]) -> (&'static str, String) {
+        let dev = tempfile::tempdir().unwrap();
+        files.iter().for_each(|name| std::fs::write(dev.path().join(name), "").unwrap());
+        let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.into());
+        let offer = find_in(&BTreeMap::new(), dev.path(), variable);
+        match offer.resources.get(GPU) {
+            Some(Resource::Devices(devices)) => (offer.gpu_variable, devices.join(" ")),
+            _ => (offer.gpu_variable, String::new()),
+        }
+    }
+
+    #[test]
+    fn gpus_come_from_the_allocation_or_else_from_the_device_files() {
+        let cards = ["nvidiactl", "nvidia-uvm", "nvidia3", "nvidia5"];
+        assert_eq!(gpus(&cards, &[]), (NVIDIA, "0 1".into()));
+        assert_eq!(gpus(&cards, &[(NVIDIA, "1, GPU-8f"), (AMD, "1")]), (NVIDIA, "1 GPU-8f".into()));
+        assert_eq!(gpus(&["kfd"], &[(NVIDIA, "2"), (AMD, "2")]), (AMD, "2".into()));
+        for none in ["", "-1", "NoDevFiles"] {
+            assert_eq!(gpus(&cards, &[(NVIDIA, none)]).1, "");
+        }
+    }
+}
