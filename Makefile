@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup build install dist check demo test sim bench images test-containers
+.PHONY: help setup setup-tests build install dist check wheel demo test test-python test-install sim bench images test-containers
 
 # Where rustup puts cargo, for shells that do not have it on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -18,14 +18,20 @@ SKIPPED := $(CURDIR)/target/skipped-tests
 BUILD_TIMEOUT := 1800
 TEST_TIMEOUT := 1800
 
+# The program and the Python module are built with the tests, because other flags would compile all twice.
+build_tests := cargo build --locked --workspace --lib --bins --tests
+
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 8
+	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
 
 setup: ## install what is missing to build and test (Debian packages, Python environment)
 	@timeout 3600 scripts/setup
 
-build: setup ## build everything in release mode
-	timeout $(BUILD_TIMEOUT) cargo build --locked --release --workspace
+setup-tests:
+	@timeout 1800 scripts/setup --tests
+
+build: setup ## build the program in release mode
+	timeout $(BUILD_TIMEOUT) cargo build --locked --release --package cli
 
 # Where `make install` puts things; DESTDIR stands before it, for packages.
 PREFIX ?= /usr/local
@@ -38,7 +44,11 @@ install: ## install what `make build` built: binary, manual, completions; PREFIX
 dist: build ## pack an archive to give away into target/dist
 	@timeout 300 scripts/dist target/release/remuda target/dist
 
-check: setup ## formatting, clippy without warnings, rules of architecture and style
+wheel: setup ## build the wheel of the Python package into target/dist, for glibc 2.28 and later
+	@timeout 3600 scripts/wheel
+
+check: setup-tests ## formatting, clippy, ruff and mypy without warnings, rules of architecture and style
+	timeout 300 scripts/check-python
 	timeout 120 cargo fmt --all --check
 	timeout $(BUILD_TIMEOUT) cargo clippy --locked --workspace --all-targets -- -D warnings
 	timeout $(BUILD_TIMEOUT) cargo test --locked --quiet --workspace --test tidy -- --nocapture
@@ -46,11 +56,18 @@ check: setup ## formatting, clippy without warnings, rules of architecture and s
 demo: ## a job over real sources on a cluster of its own that loses a process of each tier, checked against a plain script
 	@timeout --foreground 3600 scripts/demo
 
-test: setup check ## setup, check, then all tests; ends with the list of those that were skipped
+test: setup-tests check ## setup, check, then all tests; ends with the list of those that were skipped
 	@mkdir -p target && rm -f $(SKIPPED)
-	@timeout $(BUILD_TIMEOUT) cargo test --locked --workspace --no-run
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); exit $$status
+
+test-python: setup-tests ## only the tests of the Python package; TESTS="-k resume" for some
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(TEST_TIMEOUT) scripts/test-python $(TESTS)
+
+test-install: setup-tests wheel ## install the wheel and the git repository with pip, and run the slow Python tests
+	@timeout 5400 scripts/test-install
 
 # How the simulator is called: one seed in full, fresh seeds for so many minutes, or a short look.
 SEEDS := 400

@@ -311,7 +311,7 @@ pub(crate) struct Mount {
 /// What can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them, one after the other
+    /// All of them but python and script, one after the other
     All,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
@@ -335,6 +335,10 @@ pub(crate) enum Figure {
     Recover,
     /// What a task costs in jobs of 1000 to 10^8 tasks, and on 1 to 64 workers
     Scale,
+    /// Calls per second, latency and memory of the Python package
+    Python,
+    /// How much faster a Python script that scores answers gets by 2 to 5 workers
+    Script,
 }
 
 /// `remuda bench`.
@@ -360,7 +364,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]
     pub(crate) slots: Option<u32>,
-    /// Tasks of a job of noop or spawn, of the largest of scale [default: 1000000, 10000, 10^8]
+    /// Tasks of a job of noop, python or spawn, of the largest of scale [default: 10^6, 10^6, 10000, 10^8]
     #[arg(long, value_name = "N", value_parser = number(1..=TASKS_PER_JOB, ""))]
     pub(crate) tasks: Option<u64>,
     /// Jobs of noop and spawn, of which the median counts

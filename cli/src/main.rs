@@ -10,7 +10,6 @@ mod failure;
 mod flags;
 mod identity;
 mod output;
-mod owner;
 mod quantity;
 
 use std::process::ExitCode;

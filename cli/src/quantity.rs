@@ -7,35 +7,9 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use node::units::scaled;
+pub(crate) use node::units::{bytes, duration};
 use proto::time::Duration;
-
-/// Units of memory. A letter alone means what schedulers mean by it: a power of 1024.
-const BYTES: &[(&str, u64)] = &[
-    ("", 1),
-    ("B", 1),
-    ("K", 1 << 10),
-    ("KiB", 1 << 10),
-    ("kB", 1_000),
-    ("KB", 1_000),
-    ("M", 1 << 20),
-    ("MiB", 1 << 20),
-    ("MB", 1_000_000),
-    ("G", 1 << 30),
-    ("GiB", 1 << 30),
-    ("GB", 1_000_000_000),
-    ("T", 1 << 40),
-    ("TiB", 1 << 40),
-    ("TB", 1_000_000_000_000),
-];
-
-/// Units of time in microseconds, the longest first.
-const TIMES: &[(&str, u64)] = &[
-    ("d", 86_400_000_000),
-    ("h", 3_600_000_000),
-    ("m", 60_000_000),
-    ("s", 1_000_000),
-    ("ms", 1_000),
-];
 
 /// Whole numbers of a range. `note` is what else is good to know, such as what holds without it; or
 /// nothing.
@@ -85,62 +59,6 @@ pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
         Ok(milli) => Ok(milli),
         Err(_) => Err(wrong.to_owned()),
     }
-}
-
-/// Bytes: `512MiB`, `4G`, `1.5G`, `100000`.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
-    let digits = text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = BYTES.iter().find(|(name, _)| *name == unit);
-    let bytes = unit.and_then(|(_, size)| scaled(number, *size));
-    match bytes {
-        Some(0) => {
-            Err("0 bytes leave no room: at least 1 is wanted, such as 512M or 4G".to_owned())
-        }
-        Some(bytes) => Ok(bytes),
-        None => Err("a size is wanted, such as 512M, 4G or 1.5GiB".to_owned()),
-    }
-}
-
-/// A duration: `90s`, `1h30m`, `500ms`.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "a duration with its units is wanted, such as 90s, 5m or 1h30m".to_owned();
-    let mut rest = text;
-    let mut units = TIMES;
-    let mut micros = 0u64;
-    while !rest.is_empty() {
-        let digits = rest.find(|it: char| it.is_ascii_alphabetic()).ok_or_else(wrong)?;
-        let (number, behind) = rest.split_at(digits);
-        let length = behind.find(|it: char| !it.is_ascii_alphabetic()).unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(length);
-        // Each unit at most once, the longer first: 30m1h is a mistake for something else.
-        let at = units.iter().position(|(name, _)| *name == unit).ok_or_else(wrong)?;
-        let (now, later) = units.split_at(at + 1);
-        let size = now.last().map_or(0, |(_, size)| *size);
-        let part = scaled(number, size).ok_or_else(wrong)?;
-        micros = micros.checked_add(part).ok_or_else(wrong)?;
-        (rest, units) = (behind, later);
-    }
-    if micros == 0 {
-        return Err("a duration above 0 is wanted, such as 90s, 5m or 1h30m".to_owned());
-    }
-    Ok(Duration::from_micros(micros))
-}
-
-/// A decimal number times a unit, without rounding what matters: `None` for anything else.
-fn scaled(number: &str, unit: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let is_number = |text: &str| {
-        (1..=18).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    if !is_number(whole) || !is_number(fraction) {
-        return None;
-    }
-    let whole: u64 = whole.parse().ok()?;
-    let parts: u128 = fraction.parse().ok()?;
-    let denominator = 10u128.pow(u32::try_from(fraction.len()).ok()?);
-    let part = u64::try_from(parts * u128::from(unit) / denominator).ok()?;
-    whole.checked_mul(unit)?.checked_add(part)
 }
 
 /// Bytes as people read them: `17 B`, `1.5 MiB`.
@@ -236,41 +154,6 @@ mod tests {
         }
         for text in ["", "0", "0.0001", "-1", "x", "1e3", ".5", "5.", "5000000", "1.5.2"] {
             assert!(cpu_milli(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn sizes_have_units_of_1024_unless_they_say_otherwise() {
-        for (text, size) in [
-            ("100", 100),
-            ("4G", 4 << 30),
-            ("512MiB", 512 << 20),
-            ("1.5K", 1536),
-            ("2GB", 2_000_000_000),
-            ("1T", 1 << 40),
-        ] {
-            assert_eq!(bytes(text), Ok(size), "{text}");
-        }
-        for text in ["", "0", "0G", "G", "4 G", "4g", "4GiBs", "-4G", "99999999999T", "1.2.3M"] {
-            assert!(bytes(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn durations_are_sums_of_units_the_longest_first() {
-        for (text, millis) in [
-            ("90s", 90_000),
-            ("5m", 300_000),
-            ("1h30m", 5_400_000),
-            ("2d", 172_800_000),
-            ("500ms", 500),
-            ("1.5s", 1_500),
-            ("1m1ms", 60_001),
-        ] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
-        }
-        for text in ["", "0s", "90", "s", "30m1h", "1h1h", "1 h", "1w", "-1s", "999999999999999d"] {
-            assert!(duration(text).is_err(), "{text}");
         }
     }
 

@@ -17,6 +17,7 @@
 //! - [`Client::register_read`] and [`Client::register_write`] are shared memory: registers that many
 //!   clients read and write.
 //! - [`Client::watch`] waits for news of many jobs; [`Client::ask`] sends any request of the catalogue.
+//! - [`Results`] reads the outputs of tasks as they end. [`FileWriter`] stores a file piece by piece.
 //! - [`find`] says which cluster is meant.
 //!
 //! ```no_run
@@ -55,9 +56,11 @@ pub mod logic;
 mod names;
 mod nodes;
 mod outputs;
+pub mod owner;
 mod referred;
 mod registers;
 mod reply;
+mod results;
 mod retry;
 mod ring;
 mod sections;
@@ -66,6 +69,7 @@ mod source;
 mod tree;
 mod upload;
 mod watch;
+mod writer;
 
 pub use accounting::Accounting;
 pub use blocking::{Begun, Client, MEMORY_LIMIT, PATIENCE, Page, Piece, Pieces};
@@ -80,11 +84,13 @@ pub use nodes::{NodeState, StorageState, survey};
 pub use outputs::{OutputAt, Outputs, output_length, output_path, owned_output};
 pub use referred::Referred;
 pub use reply::Reply;
+pub use results::{Arrival, Results};
 pub use retry::Retried;
 pub use sections::{JobSection, Sections};
-pub use tree::{Resolved, Times, TreeProgress};
+pub use tree::{Resolved, Times, TreeEdit, TreeProgress};
 pub use upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, InputFrom, LinesFrom,
     Survey, Tasks, Work, new_job_id,
 };
 pub use watch::{Interest, Kept, News, Watch};
+pub use writer::FileWriter;

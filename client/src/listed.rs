@@ -164,6 +164,12 @@ impl<T> Segments<T> {
         Ok((&part.found, part.tasks.end))
     }
 
+    /// Frees the parts of a segment that hold only tasks below `task`.
+    pub(crate) fn release(&mut self, file: FileId, task: u64) {
+        self.read.retain(|part| part.file != file || part.tasks.end > task);
+        self.bytes = self.read.iter().map(|part| part.bytes).sum();
+    }
+
     fn fetch(
         &mut self,
         client: &Client,

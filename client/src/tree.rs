@@ -3,6 +3,7 @@
 //! Responsible for reading tree files and for finding paths in them. Walking a local folder is
 //! `tree/put.rs`, recreating one `tree/get.rs`. What a tree may contain is [`proto::tree`]'s matter.
 
+mod edit;
 pub(crate) mod get;
 mod put;
 
@@ -13,6 +14,7 @@ use proto::limits::{TREE_BYTES, TREE_DEPTH};
 use proto::name::Pointer;
 use proto::tree::{Folder, MAGIC, Node, TreeError};
 
+pub use edit::TreeEdit;
 pub(crate) use put::kind_name;
 
 use crate::blocking::{Begun, Client};

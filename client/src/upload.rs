@@ -217,7 +217,7 @@ impl Client {
 
     /// Stores the list of a folder whose files are on storage: a folder inside a tree becomes a
     /// tree of its own.
-    fn put_folder(&self, folder: &Folder) -> Result<Pointer, ClientError> {
+    pub(crate) fn put_folder(&self, folder: &Folder) -> Result<Pointer, ClientError> {
         let encoded = folder.encode()?;
         let mut begun = Vec::with_capacity(encoded.folders.len());
         for inner in encoded.folders {
@@ -241,27 +241,32 @@ impl Client {
         pieces.length().ok_or(ClientError::OtherAnswer)
     }
 
-    /// Decides what travels along and what is stored.
-    pub(crate) fn submission(
+    /// Makes the submission of a description whose files are stored. A long script or description
+    /// becomes a file.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn submission(
         &self,
         job: JobId,
         task_count: u64,
         mut description: JobDescription,
-        script: Vec<u8>,
+        mut script: Vec<u8>,
     ) -> Result<Submission, ClientError> {
         let fit = fit(&description, script.len())?;
         if fit == Fit::AllTravels {
             return Ok(Submission::new(job, &description, task_count, script)?);
         }
+        // Calls keep their program, which is short enough to travel next to any description.
         if let Runtime::Command { program: program @ Program::Inline, .. } =
             &mut description.runtime
         {
-            *program = Program::File(self.put_bytes(script)?);
+            *program = Program::File(self.put_bytes(std::mem::take(&mut script))?);
         }
         if fit == Fit::DescriptionIsStored {
             description = self.stored(description)?;
         }
-        Ok(Submission::new(job, &description, task_count, Vec::new())?)
+        Ok(Submission::new(job, &description, task_count, script)?)
     }
 
     /// A short description that names the long one.

@@ -68,13 +68,21 @@ pub struct Watch<'a> {
     poll_due: Instant,
 }
 
-fn watched(job: JobId, interest: Interest) -> WatchedJob {
+pub(crate) fn watched(job: JobId, interest: Interest) -> WatchedJob {
     WatchedJob {
         job_uuid: job.to_wire(),
         ended_count: if interest == Interest::End { u64::MAX } else { 0 },
         running_count: u64::MAX,
         position: if interest == Interest::Segments { 0 } else { u64::MAX },
     }
+}
+
+/// The part `ranges` of a `job_news`.
+pub(crate) fn ranges_of(part: &[u8]) -> impl Iterator<Item = SegmentTasks> {
+    items_of::<SegmentRange>(part).unwrap_or_default().iter().map(|it| SegmentTasks {
+        segment: it.segment_uuid.into(),
+        tasks: it.first_task..it.first_task.saturating_add(it.task_count),
+    })
 }
 
 fn code_of(error: &ClientError) -> Option<ErrorCode> {
@@ -100,6 +108,21 @@ impl Client {
             clock: Clock::start(),
             poll_due: Instant(0),
         })
+    }
+
+    /// Waits for the end of a job, but no longer than `longest` or ten seconds. Unlike
+    /// [`Client::wait`], it returns also if no master answers.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn wait_at_most(&self, job: JobId, longest: Duration) -> Result<(), ClientError> {
+        let longest = longest.clamp(Duration(1), JobWatch::PATIENCE);
+        let watch = JobWatch { patience_us: longest.as_micros(), ..JobWatch::default() };
+        let record = encode(&watch, &[bytes_of(&[watched(job, Interest::End)])]);
+        self.begin_exchange::<JobNews>(record, Some(longest))
+            .wait_for(longest)?
+            .transpose()
+            .map(drop)
     }
 
     /// How long the masters keep a job. `None` where it has not ended or is gone, and from a master of
@@ -190,11 +213,7 @@ impl Watch<'_> {
         let summary = Record::first(status).and_then(|it| read_job(&it)).map_err(unreadable)?;
         known.position = news.position;
         note_counts(known, &summary);
-        let ranges = items_of::<SegmentRange>(ranges).unwrap_or_default().iter();
-        let segments = listed.unseen(ranges.map(|it| SegmentTasks {
-            segment: it.segment_uuid.into(),
-            tasks: it.first_task..it.first_task.saturating_add(it.task_count),
-        }));
+        let segments = listed.unseen(ranges_of(ranges));
         let is_last = summary.state.is_final() && news.is_more == 0;
         Ok(News { job, summary: Some(summary), segments, is_last })
     }

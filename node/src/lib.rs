@@ -21,4 +21,5 @@ pub mod pubsub;
 pub mod random;
 pub mod rpc;
 pub mod stop;
+pub mod units;
 pub mod waker;

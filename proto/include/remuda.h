@@ -1197,6 +1197,7 @@ struct job_watch {
     struct envelope envelope;
     uint64_t seen_index;
     uint64_t job_count;
+    uint64_t patience_us;
 };
 
 /* News of one watched job. */
@@ -2051,7 +2052,7 @@ static_assert(sizeof(struct storage_told) == 105, "packed");
 static_assert(sizeof(struct register_activate) == 65, "packed");
 static_assert(sizeof(struct register_activated) == 65, "packed");
 static_assert(sizeof(struct done) == 65, "packed");
-static_assert(sizeof(struct job_watch) == 73, "packed");
+static_assert(sizeof(struct job_watch) == 81, "packed");
 static_assert(sizeof(struct job_news) == 106, "packed");
 static_assert(sizeof(struct jobs_read) == 105, "packed");
 static_assert(sizeof(struct block_put) == 115, "packed");

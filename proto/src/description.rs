@@ -5,6 +5,7 @@
 //! outside is [validated](JobDescription::validate) before anybody acts on it; executing it is the
 //! worker's matter.
 
+mod calls;
 mod files;
 mod noop;
 mod settings;
@@ -22,6 +23,7 @@ use crate::ids::{FileId, JobId, TaskIndex};
 use crate::limits;
 use crate::time::Duration;
 
+pub use calls::{Calls, PYTHON, RESULT_OUTPUT};
 pub use files::NamedFile;
 pub use noop::{Noop, NoopOutcome};
 pub use settings::{FullDescription, Settings};
@@ -161,6 +163,8 @@ pub enum Runtime {
         /// The sweep round that it is for.
         round: u64,
     },
+    /// Calls of a function. Needs data format 2.
+    Calls(Calls),
 }
 
 /// Where a program comes from.

@@ -17,7 +17,7 @@ const FILE: u8 = 1;
 const TREE: u8 = 2;
 
 /// What a name points to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Pointer {
     /// True where it is a tree.
     pub is_tree: bool,

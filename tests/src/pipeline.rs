@@ -190,6 +190,9 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         retries,
         changes: changes(rng),
         is_forgotten: chance(rng, 250),
+        // Long tasks on one GPU would not fit the time after healing.
+        gpus: u64::from(longest <= Duration::from_millis(5) && noop.seed.is_multiple_of(2)),
+        lends: noop.seed.is_multiple_of(5),
         ..JobPlan::new(job, after, noop, 1_000)
     }
 }

@@ -66,6 +66,8 @@ mistakes! {
     EarlyOutcome = "early-outcome" Pipeline "invariant 7",
     /// A worker obeys a balancer whose epoch is over.
     OldEpoch = "old-epoch" Pipeline "invariant 6",
+    /// A worker gives every task its first GPU.
+    SharedDevice = "shared-device" Pipeline "no device has two tasks",
     /// An auxiliary takes the group's epoch for its own.
     TwoPrimaries = "two-primaries" Pipeline "invariant 6",
     /// A primary does not wait until its auxiliary knows how far it deals, and the auxiliary never

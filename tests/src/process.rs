@@ -6,6 +6,7 @@
 
 mod balancer;
 pub(crate) mod client;
+mod devices;
 mod edge;
 pub(crate) mod files;
 mod folding;

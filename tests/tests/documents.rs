@@ -24,9 +24,9 @@ fn check<T: DeserializeOwned + Serialize>(tier: &str) {
     let settings = toml::Table::try_from(&loaded.settings).expect("settings are TOML");
     for (table, keys) in settings {
         for key in keys.as_table().expect("settings are tables").keys() {
-            let is_mentioned = text
-                .lines()
-                .any(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));
+            let is_mentioned = text.lines().map(|line| line.trim_start_matches("# ")).any(|line| {
+                line.starts_with(&format!("{key} = ")) || line == format!("[{table}.{key}]")
+            });
             assert!(is_mentioned, "{}: {table}.{key} is not mentioned", path.display());
         }
     }
@@ -88,6 +88,7 @@ const PACKAGES: &[&str] = &[
     "mount",
     "node",
     "proto",
+    "python/tests",
     "storage",
     "tests",
     "worker",
@@ -99,7 +100,7 @@ fn sources(folder: &Path, found: &mut String) {
         let path = entry.path();
         if path.is_dir() {
             sources(&path, found);
-        } else if path.extension().is_some_and(|it| it == "rs") {
+        } else if path.extension().is_some_and(|it| it == "rs" || it == "py") {
             found.push_str(&std::fs::read_to_string(&path).expect("a source"));
         }
     }
@@ -121,7 +122,8 @@ fn every_promise_names_a_test_that_exists() {
         let tests: Vec<&str> = tests.collect();
         assert!(!tests.is_empty(), "no test: {promise}");
         for test in tests {
-            assert!(code.contains(&format!("fn {test}(")), "{test} does not exist: {promise}");
+            let exists = ["fn", "def"].iter().any(|word| code.contains(&format!("{word} {test}(")));
+            assert!(exists, "{test} does not exist: {promise}");
         }
     }
     assert!(promise_count > 20, "{promise_count} promises: the page is read wrongly");
@@ -193,4 +195,34 @@ fn the_defaults_in_the_manual_are_those_of_the_code() {
     let written: Vec<(&str, String)> =
         rows.map(|(setting, default)| (setting, default.to_owned())).collect();
     assert_eq!(written, defaults());
+}
+
+#[test]
+fn resources_are_devices_amounts_or_labels() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = folder.path().join("worker.toml");
+    let example = std::fs::read_to_string(example("worker")).expect("an example");
+    let load = |lines: &str| {
+        std::fs::write(&path, format!("{example}\n[worker.resources]\n{lines}\n"))
+            .expect("written");
+        let loaded = config::load::<worker::config::Config>(Some(&path), &[], &[]);
+        loaded.map(|it| it.show().expect("TOML")).map_err(|error| node::log::chain(&error))
+    };
+    let shown = load("gpu = [\"0\", \"0\"]\r\nfpga = 1\r\na100 = true").expect("all three kinds");
+    for line in ["[worker.resources]", "gpu = [\"0\", \"0\"]", "fpga = 1", "a100 = true"] {
+        assert!(shown.contains(line), "{shown}");
+    }
+    let many: String = (0..16).map(|number| format!("r{number} = 1\n")).collect();
+    for (lines, cause) in [
+        ("gpu = \"0,1\"", "a list of devices"),
+        ("gpu = [0, 1]", "a list of devices"),
+        ("gpu = [\"0,1\"]", "one entry for each device"),
+        ("gpu = true", "a list of devices"),
+        ("fpga = -1", "an amount"),
+        ("\"a b\" = 1", "needs a name"),
+        (&many, "at most 15"),
+    ] {
+        let error = load(lines).expect_err(lines);
+        assert!(error.contains(cause) && error.contains("worker.toml"), "{error}");
+    }
 }

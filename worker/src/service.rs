@@ -29,7 +29,7 @@ use crate::live;
 use crate::logic::{Effect, Event, Setting, Worker};
 use crate::room;
 use crate::running::Running;
-use crate::runtime::{Equipment, task_of};
+use crate::runtime::{Equipment, Pool, task_of};
 use crate::slots::Slots;
 use crate::spawn::{HelperProgram, Spawner, TaskUser, left_running};
 
@@ -102,6 +102,7 @@ pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
         daemon,
         logic,
         slots,
+        interpreters: equipment.interpreters.clone(),
         running,
         inputs,
         locator,
@@ -162,6 +163,7 @@ struct Service {
     daemon: Daemon,
     logic: Worker,
     slots: Slots,
+    interpreters: Pool,
     running: Running,
     inputs: Inputs,
     locator: Locator,
@@ -193,6 +195,9 @@ impl Service {
             }
             if let Some(ended) = self.slots.take() {
                 self.logic.handle(self.daemon.clock.now(), ended, &mut effects);
+            }
+            while let Some(loan) = self.slots.take_loan() {
+                self.logic.handle(self.daemon.clock.now(), loan, &mut effects);
             }
             while let Some(taken_back) = self.slots.take_back() {
                 self.logic.handle(self.daemon.clock.now(), taken_back, &mut effects);
@@ -237,6 +242,7 @@ impl Service {
             match effect {
                 Effect::Network(effect) => self.daemon.network.perform(effect),
                 Effect::Start { slot, spec, tasks, attempt, devices } => {
+                    self.slots.grow(slot + 1).map_err(system("start a thread for a lent slot"))?;
                     self.slots.execute(slot, spec, tasks, attempt, devices);
                 }
                 Effect::Cancel { slot } => self.slots.cancel(slot),
@@ -262,6 +268,7 @@ impl Service {
             self.is_short_of_room = is_short;
             self.logic.handle(now, Event::Room { is_short }, effects);
         }
+        self.interpreters.end_idle(now);
         self.publish();
     }
 

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -16,7 +17,7 @@ use proto::time::{Duration, Instant};
 use crate::logic::capacity::DeviceVariables;
 use crate::logic::job::JobSpec;
 use crate::logic::{Event, PIECE, STALL, TaskEnd};
-use crate::runtime::{Cancel, Equipment, Runtimes, Task};
+use crate::runtime::{Cancel, Equipment, Following, Runtimes, Task};
 
 /// What a slot is to execute, one task after the other.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ struct Piece {
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
+    /// True while the slot's task waits for other tasks.
+    is_lent: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -62,15 +65,28 @@ struct Slot {
     left: u64,
     /// When it got the piece, or an end of it was taken last.
     moved_at: Instant,
+    /// As the loop knows it.
+    is_lent: bool,
 }
 
 /// The slots of a worker. Dropping them cancels what runs and waits for it.
-#[derive(Debug)]
 pub struct Slots {
     clock: Clock,
     slots: Vec<Slot>,
     /// When the loop looks without being woken; `None` while no piece has several tasks.
     look_at: Option<Instant>,
+    start_slot: Box<dyn Fn(u32) -> io::Result<Slot> + Send>,
+}
+
+/// The loans of all slots.
+struct Loans {
+    left: AtomicU32,
+    limit: u32,
+}
+
+/// The most tasks that wait for other tasks on one worker. Each keeps an interpreter in memory.
+fn loan_limit(slot_count: u32) -> u32 {
+    slot_count.saturating_mul(8).max(64)
 }
 
 impl Slots {
@@ -83,19 +99,45 @@ impl Slots {
         equipment: &Equipment,
         wake: impl Fn() + Clone + Send + 'static,
     ) -> io::Result<Slots> {
-        let clock = equipment.clock;
-        let mut slots = Slots { clock, slots: Vec::new(), look_at: None };
-        for number in 0..count {
+        let (clock, equipment) = (equipment.clock, equipment.clone());
+        let loans =
+            Arc::new(Loans { left: AtomicU32::new(loan_limit(count)), limit: loan_limit(count) });
+        (0..count).for_each(|_| equipment.interpreters.add_slot());
+        let start_slot = move |number| {
             let shared = Arc::new(Shared::default());
             let thread = std::thread::Builder::new().name(format!("slot {number}"));
             let wake = WakeAtEnd(wake.clone());
-            let runtimes = Runtimes::new(equipment.clone());
-            let run = Executor { number, clock, runtimes, shared: shared.clone(), wake };
+            let line = Line { shared: shared.clone(), wake, loans: loans.clone(), is_lent: false };
+            let run = Executor { number, clock, runtimes: Runtimes::new(equipment.clone()), line };
             let thread = Some(thread.spawn(move || run.run())?);
             let moved_at = clock.now();
-            slots.slots.push(Slot { shared, thread, cancel: None, left: 0, moved_at });
-        }
+            Ok(Slot { shared, thread, cancel: None, left: 0, moved_at, is_lent: false })
+        };
+        let mut slots =
+            Slots { clock, slots: Vec::new(), look_at: None, start_slot: Box::new(start_slot) };
+        slots.grow(count)?;
         Ok(slots)
+    }
+
+    /// Starts threads until there are `count`. Loans need more threads than the worker has slots.
+    ///
+    /// # Errors
+    /// As [`Slots::start`].
+    pub fn grow(&mut self, count: u32) -> io::Result<()> {
+        for number in self.slots.len() as u32..count {
+            self.slots.push((self.start_slot)(number)?);
+        }
+        Ok(())
+    }
+
+    /// A loan that began or ended since the last look. Call this after [`Slots::take`].
+    pub fn take_loan(&mut self) -> Option<Event<'static>> {
+        let mut slots = self.slots.iter_mut().zip(0..);
+        slots.find_map(|(slot, number)| {
+            let is_lent = slot.shared.is_lent.load(Ordering::SeqCst);
+            let was_lent = std::mem::replace(&mut slot.is_lent, is_lent);
+            (is_lent != was_lent).then_some(Event::Lent { slot: number, is_lent })
+        })
     }
 
     /// Hands tasks to a slot.
@@ -182,7 +224,8 @@ impl Slots {
             let mut state = slot.shared.state();
             let count = state.rest.end - state.rest.start;
             // Where none of the piece has begun, the slot's thread got no time yet.
-            if count > 0 && count < slot.left {
+            // If a runtime has claimed tasks before these, it gives those back first.
+            if count > 0 && count + state.ends.len() as u64 + 1 == slot.left {
                 slot.left -= count;
                 let tasks = std::mem::take(&mut state.rest);
                 return Some(Event::TakenBack { slot: number, tasks });
@@ -231,8 +274,62 @@ struct Executor<W: Fn()> {
     number: u32,
     clock: Clock,
     runtimes: Runtimes,
+    line: Line<W>,
+}
+
+/// A slot's connection to the loop.
+struct Line<W: Fn()> {
     shared: Arc<Shared>,
     wake: WakeAtEnd<W>,
+    loans: Arc<Loans>,
+    is_lent: bool,
+}
+
+impl<W: Fn()> Line<W> {
+    fn set_lent(&mut self, is_lent: bool) {
+        self.is_lent = is_lent;
+        self.shared.is_lent.store(is_lent, Ordering::SeqCst);
+        (self.wake.0)();
+    }
+}
+
+impl<W: Fn()> Following for Line<W> {
+    fn claim(&mut self) -> u64 {
+        let rest = std::mem::take(&mut self.shared.state().rest);
+        rest.end - rest.start
+    }
+
+    fn give_back(&mut self, tasks: Range<u64>) {
+        if !tasks.is_empty() {
+            let mut state = self.shared.state();
+            state.rest =
+                tasks.start..if state.rest.is_empty() { tasks.end } else { state.rest.end };
+        }
+    }
+
+    fn tell(&mut self, ends: &mut Vec<TaskEnd>) {
+        self.shared.state().ends.append(ends);
+    }
+
+    fn lend(&mut self) -> Result<(), String> {
+        let Loans { left, limit } = &*self.loans;
+        let take = || left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |it| it.checked_sub(1));
+        if !self.is_lent && take().is_err() {
+            return Err(format!(
+                "{limit} calls on this worker wait for other calls already, which is the limit: nest \
+                 calls less deeply"
+            ));
+        }
+        self.set_lent(true);
+        Ok(())
+    }
+
+    fn reclaim(&mut self) {
+        if self.is_lent {
+            self.loans.left.fetch_add(1, Ordering::SeqCst);
+            self.set_lent(false);
+        }
+    }
 }
 
 impl<W: Fn()> Executor<W> {
@@ -251,17 +348,23 @@ impl<W: Fn()> Executor<W> {
                     devices: &piece.devices,
                     started: Instant(0),
                 };
-                let end = self.runtimes.execute(self.number, task, epoch, &piece.cancel);
+                let end = self.runtimes.execute_next(
+                    self.number,
+                    task,
+                    epoch,
+                    &piece.cancel,
+                    &mut self.line,
+                );
                 next = self.next_task(&piece, Some(end));
             }
-            (self.wake.0)();
+            (self.line.wake.0)();
         }
     }
 
     /// Tells an end and says what is next; `None` where that was the last one, or the rest is given up.
     /// Both at once: the loop that saw the last end may hand over another piece.
     fn next_task(&self, piece: &Piece, end: Option<TaskEnd>) -> Option<u64> {
-        let mut state = self.shared.state();
+        let mut state = self.line.shared.state();
         state.ends.extend(end);
         if !state.rest.is_empty() && piece.cancel.is_cancelled() {
             state.has_given_up = true;
@@ -272,7 +375,7 @@ impl<W: Fn()> Executor<W> {
 
     /// Waits for work; `None` at the end.
     fn next_piece(&self) -> Option<Piece> {
-        let mut state = self.shared.state();
+        let mut state = self.line.shared.state();
         loop {
             if state.is_closed {
                 return None;
@@ -280,7 +383,7 @@ impl<W: Fn()> Executor<W> {
             if let Some(piece) = state.piece.take() {
                 return Some(piece);
             }
-            state = self.shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.line.shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }

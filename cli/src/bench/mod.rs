@@ -15,6 +15,7 @@ mod mounted;
 mod native;
 mod noop;
 mod processes;
+mod python;
 mod recover;
 mod registers;
 mod scale;
@@ -171,6 +172,8 @@ fn take(figure: Figure, room: &Room, flags: &Bench, printer: Printer) -> Result<
     match figure {
         Figure::Speedup => speedup::run(room, shape.masters, printer),
         Figure::Scale => scale::run(room, shape, flags.tasks, printer),
+        Figure::Python => python::run(room, shape, flags.tasks, printer),
+        Figure::Script => python::run_script(room, shape.masters, printer),
         Figure::Locality => locality::run(room, shape.masters, printer),
         Figure::Noop | Figure::Latency | Figure::Submit if flags.masters.is_none() => {
             REPLICATION.iter().try_for_each(|masters| {
@@ -208,7 +211,12 @@ fn take_on(
         Figure::Registers => registers::run(&cluster, sync, printer)?,
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
-        Figure::Speedup | Figure::Scale | Figure::Locality | Figure::All => {
+        Figure::Speedup
+        | Figure::Scale
+        | Figure::Locality
+        | Figure::Python
+        | Figure::Script
+        | Figure::All => {
             unreachable!("they have no cluster of their own")
         }
     }

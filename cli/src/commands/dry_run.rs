@@ -9,6 +9,7 @@ use client::{
     CheckedDraft, Draft, DraftInput, DraftProgram, Extent, InputFrom, LinesFrom, Survey, Tasks,
     Work,
 };
+use proto::description::ALL_CPUS;
 use serde::Serialize;
 
 use super::connect::{Asked, connect};
@@ -33,7 +34,9 @@ struct Shown {
     registers: Vec<u64>,
     outputs: Vec<String>,
     environment: BTreeMap<String, String>,
+    /// 0 for all of a worker.
     cpus: f64,
+    resources: BTreeMap<String, u64>,
     memory_bytes: Option<u64>,
     time_limit_seconds: Option<f64>,
     retries: u32,
@@ -110,7 +113,12 @@ fn shown(draft: &CheckedDraft, survey: &Survey) -> Shown {
         registers: settings.registers.clone(),
         outputs: settings.outputs.clone(),
         environment: settings.environment.iter().cloned().collect(),
-        cpus: f64::from(settings.cpu_milli) / 1_000.0,
+        cpus: if settings.cpu_milli == ALL_CPUS {
+            0.0
+        } else {
+            f64::from(settings.cpu_milli) / 1_000.0
+        },
+        resources: settings.resources.clone(),
         memory_bytes: Some(settings.memory_bytes).filter(|it| *it > 0),
         time_limit_seconds: settings.time_limit.map(|it| it.as_secs_f64()),
         retries: settings.retries,
@@ -160,7 +168,7 @@ fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
     lines.extend(shown.environment.iter().map(|(name, value)| ("env", format!("{name}={value}"))));
     let or_none = |limit: Option<String>| limit.unwrap_or_else(|| "no limit".to_owned());
     lines.extend([
-        ("cpus", shown.cpus.to_string()),
+        ("cpus", if shown.cpus == 0.0 { "all".to_owned() } else { shown.cpus.to_string() }),
         ("memory", or_none(shown.memory_bytes.map(|it| format!("{it} bytes")))),
         ("time", or_none(shown.time_limit_seconds.map(|it| format!("{it} s an attempt")))),
         ("retries", shown.retries.to_string()),
@@ -168,6 +176,7 @@ fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
         ("fails", or_none(shown.max_fails.map(|it| format!("at most {it} tasks")))),
         ("priority", shown.priority.to_string()),
     ]);
+    lines.extend(shown.resources.iter().map(|(name, it)| ("resource", format!("{name}={it}"))));
     if shown.held {
         lines.push(("held", "until it is released".to_owned()));
     }

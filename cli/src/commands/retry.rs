@@ -9,7 +9,6 @@ use super::jobs::{selector, wait_for};
 use crate::failure::Failure;
 use crate::flags::Retry;
 use crate::output::{self, json};
-use crate::owner;
 
 /// The new job as it is shown to programs.
 #[derive(Debug, Serialize)]
@@ -29,7 +28,7 @@ pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
     let states: Vec<TaskState> = failed.into_iter().chain(cancelled).collect();
     let job = client::new_job_id().asked()?;
     let change = |settings: &mut proto::description::JobDescription| {
-        settings.owner = owner::of_this_process();
+        settings.owner = client::owner::of_this_process();
         if let Some(name) = &flags.name {
             settings.name.clone_from(name);
         }

@@ -24,7 +24,6 @@ use crate::failure::{During, Failure};
 use crate::flags::Submit;
 use crate::output::progress::Progress;
 use crate::output::{self, json};
-use crate::owner;
 
 /// Longest script that is read into memory (eyeballed).
 const SCRIPT_BYTES: u64 = 16 << 20;
@@ -130,7 +129,7 @@ fn draft(flags: &Submit) -> Result<Draft, Failure> {
     settings.max_fails = flags.max_fails;
     settings.priority = flags.priority.unwrap_or(settings.priority);
     settings.is_held = flags.hold;
-    settings.owner = owner::of_this_process();
+    settings.owner = client::owner::of_this_process();
     settings.keep_scratch = flags.keep_scratch;
     settings.writable_inputs = flags.writable_inputs;
     check_once(settings)?;

@@ -218,10 +218,7 @@ impl Master {
             let change = ClientChange::Message { record: record.to_keep()? };
             self.propose(sender, record, change, effects);
         } else {
-            // Busy, because the entry that raises the format may be on its way.
-            let name = record.layout().name;
-            let text = format!("{name} needs data format {format}: upgrade and start every master");
-            self.refuse(sender, record, &Output::refused(ErrorCode::Busy, text), effects);
+            self.refuse(sender, record, &needs_format(record.layout().name, format), effects);
         }
         Ok(())
     }
@@ -271,7 +268,11 @@ impl Master {
             ..JobSubmit::default()
         };
         let bytes = encode(&canonical, &parts);
-        if let Err(refusal) = Submission::check(&bytes) {
+        let refusal = match Submission::check(&bytes).map(|it| it.format()) {
+            Ok(format) if format > self.cluster().format => Some(needs_format("the job", format)),
+            checked => checked.err(),
+        };
+        if let Some(refusal) = refusal {
             self.refuse(sender, record, &refusal, effects);
             return Ok(());
         }
@@ -517,6 +518,12 @@ impl Master {
         self.change_members(now, change, Waiting::peer(sender, record, Wanted::Place), effects);
         Ok(())
     }
+}
+
+/// Busy, because the entry that raises the format may be on its way.
+fn needs_format(name: &str, format: u32) -> Output {
+    let text = format!("{name} needs data format {format}: upgrade and start every master");
+    Output::refused(ErrorCode::Busy, text)
 }
 
 fn too_large(record: &Record<'_>, limit: usize) -> Output {

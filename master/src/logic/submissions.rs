@@ -118,6 +118,12 @@ impl<'a> Submission<'a> {
         Ok(submission)
     }
 
+    /// The data format that every master must read before this one is proposed.
+    #[must_use]
+    pub fn format(&self) -> u32 {
+        if matches!(self.full.description.runtime, Runtime::Calls(_)) { 2 } else { 0 }
+    }
+
     fn has_names(&self) -> bool {
         let mut sources = self.full.description.inputs.iter().map(|input| &input.source);
         sources.any(|source| matches!(source, InputSource::Name(_)))

@@ -2,6 +2,7 @@
 
 use super::{InputSource, JobDescription, Program, Runtime};
 use crate::ids::FileId;
+use crate::name::Pointer;
 use crate::status::RootKind;
 
 /// A file that a description names.
@@ -13,6 +14,12 @@ pub struct NamedFile {
     pub kind: RootKind,
     /// Its bytes; 0 where the description does not say.
     pub length: u64,
+}
+
+impl From<Pointer> for NamedFile {
+    fn from(Pointer { is_tree, file, length }: Pointer) -> NamedFile {
+        NamedFile { file, kind: if is_tree { RootKind::Tree } else { RootKind::File }, length }
+    }
 }
 
 impl JobDescription {
@@ -28,6 +35,9 @@ impl JobDescription {
             }
             Runtime::Stored { file, length } => {
                 files.push(named(file, RootKind::Description, length));
+            }
+            Runtime::Calls(ref calls) => {
+                files.extend(calls.code.iter().chain(&calls.files).copied().map(NamedFile::from));
             }
             _ => {}
         }

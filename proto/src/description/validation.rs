@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::description::{FullDescription, InputSource, JobDescription, Lines, Program, Runtime};
+use crate::description::{
+    Calls, FullDescription, InputSource, JobDescription, Lines, Program, Runtime,
+};
 use crate::ids::TaskIndex;
 use crate::limits;
 use crate::time::Duration;
@@ -178,6 +180,7 @@ impl JobDescription {
                 return Ok(());
             }
             Runtime::Fold { .. } | Runtime::Mark { .. } => return Ok(()),
+            Runtime::Calls(calls) => return self.validate_calls(calls),
         };
         match program {
             Program::Path(path) => {
@@ -208,6 +211,39 @@ impl JobDescription {
                 at + 1
             );
         }
+        Ok(())
+    }
+
+    fn validate_calls(&self, calls: &Calls) -> Result<(), Invalid> {
+        let is_version = |it: char| it.is_ascii_digit() || it == '.';
+        demand!(
+            (1..=16).contains(&calls.version.len()) && calls.version.chars().all(is_version),
+            "{:.20?} is not a version such as 3.11",
+            calls.version
+        );
+        for path in [&calls.language, &calls.interpreter, &calls.client_interpreter] {
+            demand!(
+                path.len() <= PATH_BYTES_MAX && !path.contains('\0'),
+                "the interpreter's path is longer than {PATH_BYTES_MAX} bytes or contains NUL"
+            );
+        }
+        demand!(
+            calls.interpreter.starts_with('/') || !calls.interpreter.contains('/'),
+            "the interpreter {:?} must be a name or an absolute path on the workers",
+            calls.interpreter
+        );
+        demand!(calls.code.iter().all(|it| it.is_tree), "the code of calls must be folders");
+        let mut pointers = calls.code.iter().chain(&calls.files);
+        demand!(
+            calls.code.len() + calls.files.len() <= limits::INPUTS_PER_JOB
+                && pointers.all(|it| !it.file.is_nil() && it.length <= limits::FILE_BYTES),
+            "calls name at most {} files, and each must be a stored one",
+            limits::INPUTS_PER_JOB
+        );
+        demand!(
+            self.inputs.is_empty() && self.outputs.is_empty(),
+            "calls take files as arguments, and have neither inputs nor output patterns"
+        );
         Ok(())
     }
 

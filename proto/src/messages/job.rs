@@ -419,6 +419,11 @@ message! {
         seen_index: u64,
         /// Number of `jobs`.
         job_count: u64,
+        later {
+            /// The master answers after this many microseconds without news; 0 or more than 10 s
+            /// means 10 s.
+            patience_us: u64,
+        }
     }
     parts {
         /// The jobs.

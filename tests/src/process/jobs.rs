@@ -53,6 +53,10 @@ pub(crate) struct JobPlan {
     pub(crate) changes: Vec<(Duration, Change)>,
     /// Whether it is forgotten when its results were read.
     pub(crate) is_forgotten: bool,
+    /// GPUs of a task.
+    pub(crate) gpus: u64,
+    /// Whether its tasks lend their slots, as calls do that wait for calls.
+    pub(crate) lends: bool,
 }
 
 impl JobPlan {
@@ -67,6 +71,8 @@ impl JobPlan {
             cancel_after: None,
             changes: Vec::new(),
             is_forgotten: false,
+            gpus: 0,
+            lends: false,
         }
     }
 
@@ -75,6 +81,8 @@ impl JobPlan {
             retries: self.retries,
             // Workers die as often as a run's faults want.
             max_crashes: 1_000,
+            resources: (self.gpus > 0).then(|| ("gpu".to_owned(), self.gpus)).into_iter().collect(),
+            environment: self.lends.then(|| ("LENDS".into(), String::new())).into_iter().collect(),
             ..JobDescription::new(Runtime::Noop(self.noop))
         };
         Submission::new(self.job, &description, self.task_count, Vec::new())

@@ -20,6 +20,7 @@ use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, Role, TaskState};
 use proto::time::{Duration, Instant};
 
+use super::devices::{self, Devices};
 use super::folding::{Folder, is_own};
 use super::marks::Marks;
 use super::witness::Witness;
@@ -61,6 +62,12 @@ impl Piece {
         (exit_code, self.began + outcome.duration + OVERHEAD)
     }
 
+    /// True for some tasks of a job that lends, once they have begun.
+    fn lends(&self, now: Instant) -> bool {
+        let is_lender = !self.spec.description.environment.is_empty();
+        is_lender && self.tasks.start.is_multiple_of(16) && now > self.began
+    }
+
     /// What is told of the task that runs if the worker dies.
     fn mark(&self) -> CrashedTask {
         let task = TaskIndex(self.tasks.start);
@@ -87,6 +94,9 @@ pub(crate) struct WorkerProcess {
     /// Whether every task fails here.
     is_ill: bool,
     witness: Witness,
+    devices: Devices,
+    /// The one slot that is lent.
+    lent: Option<u32>,
     marks: Marks,
     now: Instant,
 }
@@ -120,7 +130,7 @@ impl WorkerProcess {
             slot_count,
             cpu_milli: u64::from(slot_count) * 1_000,
             memory_bytes: 64 << 30,
-            offer: Default::default(),
+            offer: devices::offer(place),
         };
         let (marks, tasks) = Marks::open(start.files);
         let mut process = WorkerProcess {
@@ -130,6 +140,8 @@ impl WorkerProcess {
             folder: Folder::new(place, start),
             is_ill,
             witness: Witness::new(incarnation, start.planted),
+            devices: Devices::new(start.planted),
+            lent: None,
             marks,
             now: start.now,
         };
@@ -211,7 +223,12 @@ impl WorkerProcess {
                     }
                     self.edge.perform(now, effect, requests);
                 }
-                Effect::Start { slot, spec, tasks, attempt, .. } => {
+                Effect::Start { slot, spec, tasks, attempt, devices } => {
+                    if let Err(broken) =
+                        self.devices.begin(slot, devices, |it| self.slots.contains_key(&it))
+                    {
+                        requests.push(Request::Note(Note::Broken(broken)));
+                    }
                     if let Err(broken) = self.witness.begins(spec.job, &tasks, attempt) {
                         requests.push(Request::Note(Note::Broken(broken)));
                     }
@@ -258,7 +275,17 @@ impl Tier for WorkerProcess {
         self.now = now;
         let mut effects = Vec::new();
         if let Some(ended) = self.ended(now) {
+            // A loan ends before its task does.
+            if let Some(slot) = self.lent.take() {
+                self.logic.handle(now, LogicEvent::Lent { slot, is_lent: false }, &mut effects);
+            }
             self.logic.handle(now, ended, &mut effects);
+        }
+        if self.lent.is_none() {
+            self.lent = self.slots.iter().find(|(_, it)| it.lends(now)).map(|(slot, _)| *slot);
+            if let Some(slot) = self.lent {
+                self.logic.handle(now, LogicEvent::Lent { slot, is_lent: true }, &mut effects);
+            }
         }
         while let Some(taken_back) = self.taken_back(now) {
             self.logic.handle(now, taken_back, &mut effects);

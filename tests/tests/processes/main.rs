@@ -47,6 +47,7 @@ mod phases;
 mod ports;
 mod registers;
 mod released;
+mod resources;
 mod small_disk;
 mod strangers;
 mod submit;

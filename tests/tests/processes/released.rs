@@ -5,9 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use client::logic::jobs::Submission;
 use cluster_tests::needs::{Need, has, released_program};
 use cluster_tests::wait::until;
 use master::logic::cluster::FORMAT;
+use proto::description::{Calls, JobDescription, PYTHON, Runtime};
 use proto::ids::JobId;
 use proto::time::Duration;
 
@@ -22,6 +24,21 @@ pub(crate) fn first_interfaces() -> tempfile::TempDir {
     unpack.arg("-xf").arg(repository("tests/released/1/interfaces.tar.zst"));
     assert!(unpack.current_dir(&root).status().expect("tar runs").success());
     root
+}
+
+/// A job of Python calls that is never dealt.
+fn calls() -> Submission {
+    let runtime = Runtime::Calls(Calls {
+        language: PYTHON.into(),
+        version: "3.11".into(),
+        interpreter: String::new(),
+        client_interpreter: String::new(),
+        code: Vec::new(),
+        files: Vec::new(),
+        is_fresh: false,
+    });
+    let description = JobDescription { is_held: true, ..JobDescription::new(runtime) };
+    Submission::new(JobId(2), &description, 1, Vec::new()).expect("a short description")
 }
 
 /// Each flag of the help and each JSON field with its type, behind its command. Other tests hold the
@@ -106,6 +123,11 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
         if process.name == "master-3" {
             client.set_patience(Duration::from_secs(2));
             client.forget_read("", JobId(1)..=JobId(1)).expect_err("an old master is a member");
+            let error = client.submit(calls()).expect_err("an old master cannot read calls");
+            // The old master refuses it too, if it is asked first.
+            let is_refused =
+                ["needs data format 2", "cannot be read"].map(|it| error.to_string().contains(it));
+            assert!(is_refused.contains(&true), "{error}");
         }
         kill(process.pid.unwrap());
         until(&format!("{} with the new program", process.name), LONG, || {
@@ -124,6 +146,7 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
     assert!(ended(&cluster, job) < TASKS, "the job ran all the time");
     client.set_patience(LONG);
     client.forget_read("", JobId(1)..=JobId(1)).expect("the new format is in force");
+    client.submit(calls()).expect("every master reads calls");
     fs::write(hurry, "").unwrap();
     cluster.run(&["wait", job]).ok();
     let wanted: String = (1..=TASKS).map(|index| format!("task {index}\n")).collect();

@@ -61,6 +61,7 @@ impl Fetch<'_> {
         let spec = match &spec.description.runtime {
             Runtime::Stored { file, length } => self.stored(spec, *file, *length)?,
             Runtime::Command { .. }
+            | Runtime::Calls(_)
             | Runtime::Noop(_)
             | Runtime::Fold { .. }
             | Runtime::Mark { .. } => spec.clone(),
@@ -385,7 +386,7 @@ fn with_stored(spec: &JobSpec, bytes: &[u8]) -> Result<JobSpec, String> {
     let stored = FullDescription::decode_file(bytes).map_err(|error| error.to_string())?;
     stored.validate().map_err(|error| error.to_string())?;
     let stored = stored.description;
-    if !matches!(stored.runtime, Runtime::Command { .. }) {
+    if !matches!(stored.runtime, Runtime::Command { .. } | Runtime::Calls(_)) {
         return Err("a stored description is of a program, and this one is not".to_owned());
     }
     let description = spec.description.clone().with_stored(stored);

@@ -1,4 +1,4 @@
-//! The lines of `--each-line`: the line of a task, by ranged reads.
+//! The lines of `--each-line` and the items of calls, by ranged reads.
 //!
 //! A block brings many lines and their offsets, so the last block of each file is kept, and slots
 //! that need the same one wait for one fetch. Deliberately not here: where a line is put.
@@ -25,7 +25,7 @@ const LINE_BYTES: u64 = proto::limits::ARGUMENT_BYTES as u64 + 1;
 
 /// Reads the lines of one job.
 #[derive(Debug)]
-pub(super) struct LineReader {
+pub(crate) struct LineReader {
     client: Arc<Client>,
     lines: Lines,
     cache: Mutex<Cache>,
@@ -62,7 +62,7 @@ impl Cache {
 }
 
 impl LineReader {
-    pub(super) fn new(client: Arc<Client>, lines: Lines) -> LineReader {
+    pub(crate) fn new(client: Arc<Client>, lines: Lines) -> LineReader {
         LineReader { client, lines, cache: Mutex::default(), fetched: Condvar::new() }
     }
 
@@ -85,6 +85,31 @@ impl LineReader {
             return Err(bad(task, "contains a NUL byte, which no argument can"));
         }
         Ok(line)
+    }
+
+    /// The offsets and bytes of the first of these items: as many as fit into `room`, and one at least.
+    pub(crate) fn items(
+        &self,
+        tasks: Range<u64>,
+        room: u64,
+        cancel: &Cancel,
+    ) -> Result<(Vec<u64>, Vec<u8>), Missing> {
+        let bytes = self.read(Which::Offsets, tasks.start * 8..(tasks.end + 1) * 8, cancel)?;
+        let mut offsets: Vec<u64> =
+            bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+        let first = TaskIndex(tasks.start);
+        let damaged =
+            || Missing::Job(Cause::InputFailed, format!("the job's item {first} is damaged"));
+        let range = range_of(first, &bytes, self.lines.text_length).map_err(|_| damaged())?;
+        let fitting =
+            offsets.iter().take_while(|it| it.saturating_sub(range.start) <= room).count();
+        offsets.truncate(fitting.max(2));
+        let end = offsets.last().copied().unwrap_or(range.end);
+        if !offsets.is_sorted() || end - range.start > room.max(BLOCK_BYTES as u64) {
+            return Err(damaged());
+        }
+        let text = self.read(Which::Text, range.start..end, cancel)?;
+        if text.len() as u64 == end - range.start { Ok((offsets, text)) } else { Err(damaged()) }
     }
 
     /// Bytes of a file; fewer where it ends.
@@ -148,7 +173,7 @@ impl LineReader {
 }
 
 fn whose(file: FileId) -> String {
-    format!("the file {file} of --each-line")
+    format!("the file {file} of the job's lines or items")
 }
 
 fn bad(task: TaskIndex, what: &str) -> Missing {

@@ -27,8 +27,9 @@ use std::time::Duration as StdDuration;
 
 use client::Client;
 use node::clock::Clock;
-use proto::description::{Input, Program, Runtime};
+use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{Incarnation, JobId, TaskIndex};
+use proto::name::Pointer;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
 
@@ -37,7 +38,7 @@ use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
 use crate::spawn::TaskUser;
 use fetch::Fetch;
-use lines::LineReader;
+pub(crate) use lines::LineReader;
 use mounted::Mounted;
 pub use mounted::clean;
 use trees::Trees;
@@ -253,6 +254,34 @@ impl Inputs {
             return Ok(Prepared { used: None, view: None });
         }
         self.owner.0.prepare(spec, cancel)
+    }
+
+    /// Shows one stored file or tree, and returns its path. All jobs that ask for it share one copy.
+    pub(crate) fn show(
+        &self,
+        pointer: Pointer,
+        cancel: &Cancel,
+    ) -> Result<(Prepared, PathBuf), Missing> {
+        let Pointer { is_tree, file, length } = pointer;
+        let source = match is_tree {
+            true => InputSource::Tree { tree: file, length },
+            false => InputSource::File { file, length, is_executable: false },
+        };
+        // It is listed as a job of its own with this one input.
+        let job = JobId(file.0 ^ u128::from(length) << 1 ^ u128::from(is_tree));
+        let inputs = vec![Input::whole("stored", source)];
+        let description =
+            JobDescription { inputs, ..JobDescription::new(Runtime::Noop(Default::default())) };
+        let spec = JobSpec {
+            job,
+            task_count: 1,
+            program: Vec::new(),
+            input_files: Vec::new(),
+            description,
+        };
+        let prepared = self.owner.0.prepare(&spec, cancel)?;
+        let path = prepared.view().map(|view| view.inputs.join("stored")).unwrap_or_default();
+        Ok((prepared, path))
     }
 
     /// Mends a broken mount, which counts as a failure of all jobs then.

@@ -129,9 +129,10 @@ impl Capacity {
         })
     }
 
-    /// True if a lent slot has no task.
-    pub(super) fn has_unused_loan(&self) -> bool {
-        !self.lent.is_empty() && self.free_slot_count() > 0
+    /// True if a task of the job needs a resource that a waiting task holds.
+    pub(super) fn needs_lenders_resource(&self, job: &JobDescription) -> bool {
+        let mut lent = self.lent.iter().filter_map(|slot| self.shares.get(slot));
+        lent.any(|share| share.resources.keys().any(|name| job.resources.contains_key(name)))
     }
 
     /// The named resources, as balancers get them.

@@ -40,7 +40,7 @@ const PIECE_BYTES: f64 = (1 << 20) as f64;
 const MEAN_WEIGHT: f64 = 0.1;
 
 impl Worker {
-    pub(super) fn on_end(&mut self, end: TaskEnd) {
+    pub(super) fn on_end(&mut self, now: Instant, end: TaskEnd) {
         let Some(started) = self.held.started(end.slot) else { return };
         let (job, attempt, task) = (started.spec.job, started.attempt, started.tasks.start);
         let job_task_count = started.spec.task_count;
@@ -49,6 +49,7 @@ impl Worker {
         // The masters' own jobs are nobody's to account for.
         let is_internal =
             matches!(description.runtime, Runtime::Fold { .. } | Runtime::Mark { .. });
+        let is_call = matches!(description.runtime, Runtime::Calls(_));
         let is_shutdown = end.state == TaskState::Lost && self.stop_at.is_some();
         let wall_us = end.wall.as_micros();
         let entry = AccountingEntry {
@@ -76,11 +77,14 @@ impl Worker {
             self.results.add(outcome);
         } else {
             let outputs = end.outputs;
-            self.packing.add(Written { outcome, outputs, job_task_count });
+            let since = || self.means.get(&job).map_or(now, |means| means.since);
+            let job_age = is_call.then(|| now.since(since()));
+            self.packing.add(Written { outcome, outputs, job_task_count, job_age });
         }
         self.ended_count += 1;
         if end.state != TaskState::Lost {
-            let newest = Means { wall_us: wall_us as f64, output_bytes: output_bytes as f64 };
+            let newest =
+                Means { wall_us: wall_us as f64, output_bytes: output_bytes as f64, since: now };
             let means = self.means.entry(job).or_insert(newest);
             means.wall_us += MEAN_WEIGHT * (newest.wall_us - means.wall_us);
             means.output_bytes += MEAN_WEIGHT * (newest.output_bytes - means.output_bytes);

@@ -222,6 +222,8 @@ struct Means {
     wall_us: f64,
     /// Bytes that what it wrote takes in a segment.
     output_bytes: f64,
+    /// When the first one ended here.
+    since: Instant,
 }
 
 /// A worker.
@@ -314,7 +316,7 @@ impl Worker {
         match event {
             Event::Network(event) => self.on_network(now, event, effects, &mut network),
             Event::Ended { ends, given_up } => {
-                ends.into_iter().for_each(|end| self.on_end(end));
+                ends.into_iter().for_each(|end| self.on_end(now, end));
                 given_up.iter().for_each(|&slot| self.on_given_up(slot, &mut network));
             }
             Event::TakenBack { slot, tasks } => self.on_taken_back(slot, tasks, &mut network),
@@ -329,8 +331,9 @@ impl Worker {
         self.store_segments(now, effects, &mut network);
         // Behind the segments, which make room for more.
         self.start_tasks(effects);
-        if self.capacity.has_unused_loan() && !self.is_full() {
-            // The next task may need a lender's device, and the lender's tasks must not queue behind it.
+        let next = self.held.next().filter(|_| self.free_slot_count() > 0 && !self.is_full());
+        if next.is_some_and(|run| self.capacity.needs_lenders_resource(&run.spec.description)) {
+            // The tasks that the lender waits for must not queue behind this one.
             self.return_waiting(&mut network);
         }
         self.send_frame(now, &mut network);

@@ -9,6 +9,7 @@
 //! - one segment is under way at a time, and all there is behind it goes into the next one;
 //! - where the worker has nothing else to do, one is made at once: nobody else would fill it. Of a
 //!   job of many tasks a moment later: more of them may be on the way;
+//! - a client waits for the result of a call, so that waits a tenth of the time that its job has run here;
 //! - else a second after the last one was begun, or as soon as a megabyte waits.
 //!
 //! Deliberately not here: storing segments, and tasks that wrote nothing (`accounting.rs`). What the
@@ -33,6 +34,9 @@ use super::storing::NewSegment;
 /// each, at a thousand a second, make two hundred (`docs/decisions/segments.md`).
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The shortest pause between the segments of a busy worker that runs calls.
+const CALL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// How long a worker must have had nothing to do where the job has many tasks: longer than its
 /// balancer takes to send more.
 const LULL: Duration = Duration::from_millis(50);
@@ -56,6 +60,8 @@ pub struct Written {
     pub outputs: Vec<Output>,
     /// Tasks of its job.
     pub job_task_count: u64,
+    /// For a call, how long its job has run on this worker.
+    pub job_age: Option<Duration>,
 }
 
 impl Written {
@@ -77,12 +83,20 @@ pub struct Packing {
     /// When the last segment was made.
     made_at: Option<Instant>,
     is_urgent: bool,
+    /// The shortest pause after the last segment that a waiting call allows.
+    call_interval: Option<Duration>,
+    /// True if the last segment holds a call.
+    has_stored_call: bool,
 }
 
 impl Packing {
     /// Adds a task that ended.
     pub fn add(&mut self, written: Written) {
         self.waiting_bytes += written.bytes();
+        if let Some(age) = written.job_age {
+            let interval = Duration(age.0 / 10).clamp(CALL_INTERVAL, INTERVAL);
+            self.call_interval = Some(self.call_interval.map_or(interval, |it| it.min(interval)));
+        }
         self.waiting.push_back(written);
     }
 
@@ -145,6 +159,8 @@ impl Packing {
             room -= bytes;
             self.waiting_bytes -= bytes;
         }
+        self.has_stored_call = self.call_interval.is_some();
+        self.call_interval = self.call_interval.filter(|_| !self.waiting.is_empty());
         let mut sections = Vec::new();
         for (job, tasks) in jobs.into_iter().filter(|(_, tasks)| !tasks.is_empty()) {
             let (mut entries, mut outputs) = (Vec::new(), Vec::new());
@@ -179,11 +195,17 @@ impl Packing {
         outcomes
     }
 
+    /// True if the last segment holds the result of a call.
+    #[must_use]
+    pub fn has_stored_call(&self) -> bool {
+        self.has_stored_call
+    }
+
     /// Until when what waits is to wait for more; `None` for no time at all.
     fn due(&self, idle_since: Option<Instant>) -> Option<Instant> {
         let is_of_many = |written: &Written| written.job_task_count > FEW;
         let lull = if self.waiting.iter().any(is_of_many) { LULL } else { Duration::ZERO };
-        let interval = self.made_at? + INTERVAL;
+        let interval = self.made_at? + self.call_interval.unwrap_or(INTERVAL);
         Some(idle_since.map_or(interval, |since| interval.min(since + lull)))
     }
 
@@ -233,7 +255,7 @@ mod tests {
             stored_round: u64::MAX,
             entries: vec![entry],
         };
-        Written { outcome, outputs: vec![output], job_task_count: FEW }
+        Written { outcome, outputs: vec![output], job_task_count: FEW, job_age: None }
     }
 
     fn packing(all: impl IntoIterator<Item = Written>) -> Packing {

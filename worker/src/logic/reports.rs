@@ -250,6 +250,9 @@ impl Worker {
                         segment.into_iter().for_each(|segment| self.results.add_segment(segment));
                     }
                     Stored::Durable(SegmentKind::Outputs, stamp) => {
+                        // Segments of calls keep their distance already, so the report does not wait.
+                        self.last_frame =
+                            self.last_frame.filter(|_| !self.packing.has_stored_call());
                         let outcomes = self.packing.stored(stamp);
                         outcomes.into_iter().for_each(|outcome| self.results.add(outcome));
                     }

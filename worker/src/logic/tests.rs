@@ -3,6 +3,7 @@
 mod bench;
 mod explaining;
 mod groups;
+mod loans;
 mod room;
 mod segments;
 

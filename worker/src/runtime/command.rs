@@ -8,20 +8,19 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::PathBuf;
-use std::sync::Arc;
 
 use node::clock::{Clock, time_of_day};
+use proto::description::Runtime as RuntimeKind;
 use proto::status::{Cause, TaskState};
 use proto::time::Duration;
-use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::event::Timespec;
 
 use super::folder::TaskFolder;
 use super::invocation::{self, Invocation, Places, progress};
 use super::layer::Layer;
 use super::own_inputs::OwnInputs;
 use super::untouched::Trace;
-use super::{Cancel, Ending, Equipment, Runtime, Task, outputs};
+use super::{Cancel, Ending, Equipment, Runtime, Task, Wake, outputs};
 use crate::cgroup::Cgroup;
 use crate::inputs::{Missing, Prepared};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
@@ -31,25 +30,22 @@ use crate::spawn::processes::group_memory;
 use crate::spawn::{Answer, HelperDied, Running, TellsStart};
 
 /// How often memory and the length of what is printed are looked at.
-const SAMPLE: Duration = Duration::from_millis(100);
+pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 
 /// How long a slot rests where the machine, not the task, kept it from starting one.
-const REST: Duration = Duration::from_secs(1);
+pub(super) const REST: Duration = Duration::from_secs(1);
 
 /// Minus the number of SIGKILL, the signal that limits and cancellation send.
-const EXIT_KILLED: i32 = -9;
+pub(super) const EXIT_KILLED: i32 = -9;
 
 /// Executes tasks that are processes.
 #[derive(Debug)]
 pub(super) struct CommandRuntime {
     clock: Clock,
     equipment: Equipment,
-    /// Where the running program lies, which tasks may want to call.
-    programs: Option<PathBuf>,
     /// A folder that the last task left as it was.
     spare: Option<TaskFolder>,
-    /// A counter by which whoever cancels wakes this slot; made with the first task.
-    wake: Option<Arc<OwnedFd>>,
+    wake: Wake,
 }
 
 /// How a process ended.
@@ -62,7 +58,7 @@ struct Ended {
 }
 
 /// Why a task is not, or not known to be, executed to its end.
-enum Obstacle {
+pub(super) enum Obstacle {
     /// The task's own fault, as a sentence for its author.
     Task(Cause, String),
     /// The machine's or storage's: another attempt may succeed.
@@ -99,10 +95,8 @@ impl From<HelperDied> for Obstacle {
 
 impl CommandRuntime {
     pub(super) fn new(equipment: Equipment) -> CommandRuntime {
-        let program = std::env::current_exe().ok();
-        let programs = program.and_then(|program| Some(program.parent()?.to_owned()));
-        let (spare, wake) = (None, None);
-        CommandRuntime { clock: equipment.clock, equipment, programs, spare, wake }
+        let (spare, wake) = (None, Wake::default());
+        CommandRuntime { clock: equipment.clock, equipment, spare, wake }
     }
 
     /// A folder for a task: the spare one, or a new one.
@@ -117,16 +111,6 @@ impl CommandRuntime {
         TaskFolder::make(spawner.folder(), task, spawner.user())
     }
 
-    /// What this slot is woken by.
-    fn wake(&mut self) -> io::Result<Arc<OwnedFd>> {
-        if let Some(wake) = &self.wake {
-            return Ok(wake.clone());
-        }
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        self.wake = Some(wake.clone());
-        Ok(wake)
-    }
-
     fn run(
         &mut self,
         task: &Task<'_>,
@@ -134,15 +118,12 @@ impl CommandRuntime {
         prepared: &Prepared,
         cancel: &Cancel,
     ) -> Result<Ended, Obstacle> {
-        let wake = self.wake()?;
-        cancel.raise(&wake);
+        let wake = self.wake.raised_by(cancel)?;
         let failures = prepared.failure_count();
         let description = &task.spec.description;
         let origin = invocation::origin(description, task.index)?;
         let places = &Places::new(description, origin, prepared.line(origin, cancel)?);
-        let (view, cluster) = (prepared.view(), self.equipment.cluster.as_str());
-        let user = self.equipment.spawner.user();
-        let programs = self.programs.as_deref();
+        let (view, equipment) = (prepared.view(), &self.equipment);
         let own = view.map(|view| OwnInputs::find(view, places, folder, cancel)).transpose()?;
         let own = own.unwrap_or_default();
         let is_writable = task.spec.description.writable_inputs;
@@ -150,7 +131,7 @@ impl CommandRuntime {
             Some(view) if !is_writable => own.beside(view, folder)?,
             _ => folder.inputs(),
         };
-        let command = Invocation { task, places, folder, view, inputs, cluster, user, programs };
+        let command = Invocation { task, places, folder, view, inputs, equipment };
         let command = command.command()?;
         let layer = view.filter(|_| is_writable);
         let layer = layer.map(|view| Layer::over(&view.inputs, &own, folder, cancel));
@@ -159,7 +140,7 @@ impl CommandRuntime {
             _ => error.into(),
         })?;
         // Removed on every way out, with what left the task's process group.
-        let cgroup = self.cgroup(task);
+        let cgroup = self.equipment.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let has_limit = task.spec.description.memory_bytes != 0;
         let tells_start = if has_limit { TellsStart::Yes } else { TellsStart::No };
@@ -213,19 +194,6 @@ impl CommandRuntime {
         Ended { ending: Ending { state, cause: Cause::DiskFull, ..ended.ending }, ..ended }
     }
 
-    /// A cgroup for a task that has a memory limit; `None` also where none can be made.
-    fn cgroup(&self, task: &Task<'_>) -> Option<Cgroup> {
-        let limit_bytes = task.spec.description.memory_bytes;
-        if limit_bytes == 0 {
-            return None;
-        }
-        self.equipment.spawner.cgroups().make(limit_bytes).unwrap_or_else(|error| {
-            tracing::warn!(job = %task.spec.job, task = %task.index, %error,
-                "a task gets no cgroup: its memory is measured instead");
-            None
-        })
-    }
-
     /// Tells a task's author which limit it reached.
     fn explain_crowd(&self, folder: &mut TaskFolder) {
         let Some(limit) = self.equipment.spawner.cgroups().crowds().limit() else { return };
@@ -255,12 +223,7 @@ impl CommandRuntime {
         let (mut is_crowded, mut was_full) = (false, false);
         let crowded =
             |running: &Running| running.is_crowded() || cgroup.is_some_and(Cgroup::is_crowded);
-        let mut memory = Memory {
-            limit_bytes: description.memory_bytes,
-            cgroup,
-            peak_bytes: 0,
-            excess: Excess::None,
-        };
+        let mut memory = Memory::new(description.memory_bytes, cgroup);
         let mut sample_due = self.clock.now() + SAMPLE;
         loop {
             let until = match limit {
@@ -369,7 +332,7 @@ impl CommandRuntime {
 
 /// Whether a task used more memory than it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Excess {
+pub(super) enum Excess {
     /// It did not.
     None,
     /// It was seen to.
@@ -379,18 +342,22 @@ enum Excess {
 }
 
 /// What is known of a task's memory.
-struct Memory<'a> {
+pub(super) struct Memory<'a> {
     /// 0 for no limit.
     limit_bytes: u64,
     cgroup: Option<&'a Cgroup>,
     peak_bytes: u64,
-    excess: Excess,
+    pub(super) excess: Excess,
 }
 
-impl Memory<'_> {
+impl<'a> Memory<'a> {
+    pub(super) fn new(limit_bytes: u64, cgroup: Option<&'a Cgroup>) -> Memory<'a> {
+        Memory { limit_bytes, cgroup, peak_bytes: 0, excess: Excess::None }
+    }
+
     /// Looks at it. Where the kernel enforces the limit, what its cgroup says counts and nothing
     /// else: the sum over the processes of a group would count what they share more than once.
-    fn look(&mut self, group: Option<u32>) {
+    pub(super) fn look(&mut self, group: Option<u32>) {
         if self.limit_bytes == 0 {
             return;
         }
@@ -409,7 +376,7 @@ impl Memory<'_> {
     }
 }
 
-fn timespec(duration: Duration) -> Timespec {
+pub(super) fn timespec(duration: Duration) -> Timespec {
     let (seconds, micros) = (duration.as_micros() / 1_000_000, duration.as_micros() % 1_000_000);
     let tv_sec = seconds.try_into().unwrap_or(i64::MAX);
     Timespec { tv_sec, tv_nsec: (micros * 1_000).try_into().unwrap_or(0) }
@@ -441,6 +408,10 @@ impl Runtime for CommandRuntime {
         // What stands in a description that is a file holds from here on.
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
         let ended = match &prepared {
+            // Its description could not be fetched a moment ago. The next attempt finds its runtime.
+            Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
+                Err(Missing::Trouble("the job's description came late".to_owned()).into())
+            }
             Ok(prepared) => self.run(task, &mut folder, prepared, cancel),
             Err(missing) => Err(missing.clone().into()),
         };

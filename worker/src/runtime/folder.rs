@@ -63,7 +63,11 @@ impl TaskFolder {
         task: &Task<'_>,
         user: Option<TaskUser>,
     ) -> io::Result<TaskFolder> {
-        let path = path_of(tasks, task);
+        TaskFolder::make_at(path_of(tasks, task), user)
+    }
+
+    /// As [`TaskFolder::make`], for a process that runs many tasks.
+    pub(super) fn make_at(path: PathBuf, user: Option<TaskUser>) -> io::Result<TaskFolder> {
         if path.exists() {
             remove_folder(&path)?;
         }
@@ -166,6 +170,11 @@ impl TaskFolder {
             *was_cut |= cut(path, STREAM_BYTES)?;
         }
         Ok(self.was_cut)
+    }
+
+    /// Forgets that the streams were cut, because the next call begins with empty ones.
+    pub(super) fn forget_cuts(&mut self) {
+        self.was_cut = [false; 2];
     }
 
     /// What the task left. Where a process of it may be left, or nobody can tell, that is a change.

@@ -14,11 +14,11 @@ use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 
-use super::Task;
 use super::folder::TaskFolder;
+use super::{Equipment, Task};
 use crate::inputs::{Missing, View};
+use crate::spawn::Command;
 use crate::spawn::processes::{MARK, OUTPUTS_VARIABLE};
-use crate::spawn::{Command, TaskUser};
 
 /// The environment that tasks have of a worker, with what it is where the worker lacks it too.
 const OWN_VARIABLES: [(&str, &str); 3] =
@@ -37,12 +37,7 @@ pub(super) struct Invocation<'a> {
     pub(super) view: Option<&'a View>,
     /// What it sees as `$REMUDA_INPUTS`.
     pub(super) inputs: PathBuf,
-    /// Addresses of masters, as a client takes them.
-    pub(super) cluster: &'a str,
-    /// Who it runs as, where that is another user than the worker's.
-    pub(super) user: Option<TaskUser>,
-    /// Where `remuda` lies.
-    pub(super) programs: Option<&'a Path>,
+    pub(super) equipment: &'a Equipment,
 }
 
 /// What `{index}` and `{line}` stand for in one task.
@@ -104,60 +99,73 @@ impl Invocation<'_> {
             room -= argument.len();
             filled.push(argument);
         }
-        let folder = self.folder;
-        Ok(Command {
-            program: into_bytes(program),
-            name,
-            arguments: filled,
-            environment: environment
-                .into_iter()
-                .map(|(name, value)| (name.into_vec(), value.into_vec()))
-                .collect(),
-            folder: into_bytes(folder.scratch()),
-            stdout: into_bytes(folder.stdout()),
-            stderr: into_bytes(folder.stderr()),
-            mark: into_bytes(folder.path().join(MARK)),
-        })
+        Ok(Command { name, arguments: filled, ..command_in(self.folder, program, environment) })
     }
 
     /// The worker's own, below the job's, below Remuda's.
     fn environment(&self) -> BTreeMap<OsString, OsString> {
-        let own = OWN_VARIABLES.iter().map(|&(name, default)| {
-            let value = std::env::var_os(name).unwrap_or_else(|| default.into());
-            let value = match name {
-                "PATH" => self.with_own_programs(value),
-                // The worker's is not his.
-                "HOME" if self.user.is_some() => self.folder.scratch().into(),
-                _ => value,
-            };
-            (name.into(), value)
-        });
+        let own = shared_environment(self.folder, self.equipment).into_iter();
         let jobs = &self.task.spec.description.environment;
         let jobs = jobs.iter().map(|(name, value)| (name.into(), value.into()));
-        let remudas: [(&str, OsString); 7] = [
+        let remudas: [(&str, OsString); 5] = [
             ("REMUDA_JOB", self.task.spec.job.to_string().into()),
             ("REMUDA_TASK", self.task.index.to_string().into()),
             ("REMUDA_ATTEMPT", self.task.attempt.to_string().into()),
             ("REMUDA_INDEX", self.places.index.clone().into()),
             ("REMUDA_INPUTS", self.inputs.clone().into()),
-            (OUTPUTS_VARIABLE, self.folder.outputs().into()),
-            ("REMUDA_PROGRESS", progress(self.folder).into()),
         ];
         let remudas = remudas.into_iter().map(|(name, value)| (name.into(), value));
         // The very longest lines fit into an argument, but not behind the name of a variable.
         let fits = |line: &Vec<u8>| "REMUDA_LINE=".len() + line.len() <= ARGUMENT_BYTES;
         let line = self.places.line.clone().filter(fits);
         let line = line.map(|line| ("REMUDA_LINE".into(), OsString::from_vec(line)));
-        let cluster =
-            (!self.cluster.is_empty()).then(|| (find::VARIABLE.into(), self.cluster.into()));
         let devices = self.task.devices.iter().map(|(name, value)| (name.into(), value.into()));
-        own.chain(jobs).chain(devices).chain(remudas).chain(line).chain(cluster).collect()
+        own.chain(jobs).chain(devices).chain(remudas).chain(line).collect()
     }
+}
 
-    /// Tasks find `remuda`, behind all else.
-    fn with_own_programs(&self, path: OsString) -> OsString {
-        let folders = std::env::split_paths(&path).chain(self.programs.map(Path::to_owned));
-        std::env::join_paths(folders).unwrap_or(path)
+/// The variables of every process that runs tasks. A job may replace those that are not Remuda's.
+pub(super) fn shared_environment(
+    folder: &TaskFolder,
+    equipment: &Equipment,
+) -> BTreeMap<OsString, OsString> {
+    let own = OWN_VARIABLES.map(|(name, default)| {
+        let value = std::env::var_os(name).unwrap_or_else(|| default.into());
+        let value = match name {
+            // Tasks find `remuda`, after all else.
+            "PATH" => {
+                let folders = std::env::split_paths(&value).chain(equipment.programs.clone());
+                std::env::join_paths(folders).unwrap_or(value)
+            }
+            // The worker's home belongs to another user.
+            "HOME" if folder.user().is_some() => folder.scratch().into(),
+            _ => value,
+        };
+        (name, value)
+    });
+    let places =
+        [(OUTPUTS_VARIABLE, folder.outputs().into()), ("REMUDA_PROGRESS", progress(folder).into())];
+    let cluster = Some(&equipment.cluster).filter(|it| !it.is_empty());
+    let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
+    own.into_iter().chain(places).chain(cluster).map(|(name, value)| (name.into(), value)).collect()
+}
+
+/// A program without arguments that runs in a task's folder.
+pub(super) fn command_in(
+    folder: &TaskFolder,
+    program: PathBuf,
+    environment: BTreeMap<OsString, OsString>,
+) -> Command {
+    let environment = environment.into_iter();
+    Command {
+        name: into_bytes(program.clone()),
+        program: into_bytes(program),
+        arguments: Vec::new(),
+        environment: environment.map(|(name, value)| (name.into_vec(), value.into_vec())).collect(),
+        folder: into_bytes(folder.scratch()),
+        stdout: into_bytes(folder.stdout()),
+        stderr: into_bytes(folder.stderr()),
+        mark: into_bytes(folder.path().join(MARK)),
     }
 }
 
@@ -197,7 +205,7 @@ fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, Missing> 
     })
 }
 
-fn is_executable(path: &Path) -> bool {
+pub(super) fn is_executable(path: &Path) -> bool {
     path.is_absolute()
         && path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
 }

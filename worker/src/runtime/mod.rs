@@ -4,6 +4,7 @@
 //! and end are taken per task, the same way for every runtime. Deliberately not here: which task is
 //! executed where.
 
+mod calls;
 mod command;
 mod fold;
 mod folder;
@@ -18,7 +19,10 @@ mod pattern;
 mod tests;
 mod untouched;
 
+use std::io;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
@@ -30,12 +34,14 @@ use proto::ids::{Incarnation, NodeId, TaskIndex};
 use proto::segment::Output;
 use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
+use rustix::event::{EventfdFlags, eventfd};
 
-use crate::inputs::Inputs;
+use crate::inputs::{Inputs, Prepared};
 use crate::logic::TaskEnd;
 use crate::logic::job::JobSpec;
 use crate::running::Running;
 use crate::spawn::Spawner;
+pub use calls::Pool;
 use command::CommandRuntime;
 use fold::FoldRuntime;
 pub(crate) use folder::{name_of, remove_folder, task_of};
@@ -106,6 +112,39 @@ impl Cancel {
     }
 }
 
+/// The counter that wakes a polling slot when its task is cancelled; made for the first task.
+#[derive(Debug, Default)]
+struct Wake(Option<Arc<OwnedFd>>);
+
+impl Wake {
+    /// See [`Cancel::raise`].
+    fn raised_by(&mut self, cancel: &Cancel) -> io::Result<Arc<OwnedFd>> {
+        let wake = match self.0.take() {
+            Some(wake) => wake,
+            None => Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
+        };
+        cancel.raise(&wake);
+        Ok(self.0.insert(wake).clone())
+    }
+}
+
+/// The tasks of a piece after the current one, for a runtime that takes several at a time.
+pub trait Following {
+    /// Takes all that have not begun, and returns their number.
+    fn claim(&mut self) -> u64;
+    /// Gives back the last of the claimed tasks, which have not begun.
+    fn give_back(&mut self, tasks: Range<u64>);
+    /// Hands over the ends of the tasks before the current one.
+    fn tell(&mut self, ends: &mut Vec<TaskEnd>);
+    /// Lends the slot while the current task waits for other tasks.
+    ///
+    /// # Errors
+    /// A sentence for the task's author if the worker has too many loans.
+    fn lend(&mut self) -> Result<(), String>;
+    /// Ends the loan, if there is one.
+    fn reclaim(&mut self);
+}
+
 /// One task to execute.
 #[derive(Clone, Copy, Debug)]
 pub struct Task<'a> {
@@ -161,6 +200,25 @@ impl Ending {
     pub fn of(state: TaskState, exit_code: i32, cause: Cause) -> Ending {
         Ending { state, cause, ..Ending::exit(exit_code) }
     }
+
+    /// Adds the task and its times.
+    fn at(self, slot: u32, task: TaskIndex, start_unix_us: u64, wall: Duration) -> TaskEnd {
+        let Ending { state, exit_code, cause, cpu, peak_memory_bytes, outputs, stored_round } =
+            self;
+        TaskEnd {
+            slot,
+            task,
+            state,
+            exit_code,
+            cause,
+            start_unix_us,
+            wall,
+            cpu,
+            peak_memory_bytes,
+            outputs,
+            stored_round,
+        }
+    }
 }
 
 /// Executes tasks of one kind, one at a time, on the thread of one slot.
@@ -174,6 +232,10 @@ pub trait Runtime: Send {
 pub struct Equipment {
     /// The worker's clock.
     pub clock: Clock,
+    /// Idle interpreters. They end before the fields below.
+    pub interpreters: Pool,
+    /// The folder of the running program, which tasks may want to call.
+    pub programs: Option<PathBuf>,
     /// Starts processes.
     pub spawner: Spawner,
     /// Reaches storage.
@@ -200,7 +262,20 @@ impl Equipment {
     ) -> Equipment {
         let (running, cluster) = (Running::default(), masters.join(","));
         let worker = (NodeId(0), Incarnation(0));
-        Equipment { clock, spawner, client, running, inputs, cluster, worker }
+        let program = std::env::current_exe().ok();
+        let programs = program.and_then(|program| Some(program.parent()?.to_owned()));
+        let interpreters = Pool::default();
+        Equipment {
+            clock,
+            interpreters,
+            programs,
+            spawner,
+            client,
+            running,
+            inputs,
+            cluster,
+            worker,
+        }
     }
 
     /// The same for a worker of the roster, in whose name segments are folded.
@@ -213,7 +288,8 @@ impl Equipment {
 /// The runtimes of one slot.
 #[derive(Debug)]
 pub struct Runtimes {
-    clock: Clock,
+    equipment: Equipment,
+    wake: Wake,
     command: CommandRuntime,
     noop: NoopRuntime,
     fold: FoldRuntime,
@@ -228,8 +304,15 @@ impl Runtimes {
         let place = equipment.spawner.folder().to_owned();
         let fold = FoldRuntime::new(equipment.client.clone(), equipment.worker, place.clone());
         let mark = MarkRuntime::new(equipment.client.clone(), equipment.worker, place);
-        let command = CommandRuntime::new(equipment);
-        Runtimes { clock, command, noop: NoopRuntime::new(clock), fold, mark }
+        let command = CommandRuntime::new(equipment.clone());
+        Runtimes {
+            equipment,
+            wake: Wake::default(),
+            command,
+            noop: NoopRuntime::new(clock),
+            fold,
+            mark,
+        }
     }
 
     fn of(&mut self, kind: &RuntimeKind) -> &mut dyn Runtime {
@@ -238,7 +321,30 @@ impl Runtimes {
             RuntimeKind::Fold { .. } => &mut self.fold,
             RuntimeKind::Mark { .. } => &mut self.mark,
             RuntimeKind::Command { .. } | RuntimeKind::Stored { .. } => &mut self.command,
+            RuntimeKind::Calls(_) => unreachable!("calls go through `execute_next`"),
         }
+    }
+
+    /// Executes a task, and some that follow it if they are calls. Returns the end of the last.
+    pub fn execute_next(
+        &mut self,
+        slot: u32,
+        task: Task<'_>,
+        epoch: Duration,
+        cancel: &Cancel,
+        following: &mut dyn Following,
+    ) -> TaskEnd {
+        // Only the file of a long description says which runtime the job has.
+        let is_stored = matches!(task.spec.description.runtime, RuntimeKind::Stored { .. });
+        let prepared =
+            is_stored.then(|| self.equipment.inputs.prepare(task.spec, cancel).ok()).flatten();
+        let spec = prepared.as_ref().and_then(Prepared::view).map_or(task.spec, |view| &view.spec);
+        let RuntimeKind::Calls(calls) = &spec.description.runtime else {
+            return self.execute(slot, task, epoch, cancel);
+        };
+        let task = Task { spec, started: self.equipment.clock.now(), ..task };
+        let wake = self.wake.raised_by(cancel);
+        calls::execute(&self.equipment, (slot, epoch), (&task, calls), following, (cancel, wake))
     }
 
     /// Executes a task and takes its times. `epoch` is the time of day at which the clock read
@@ -250,21 +356,11 @@ impl Runtimes {
         epoch: Duration,
         cancel: &Cancel,
     ) -> TaskEnd {
-        let started = self.clock.now();
+        self.equipment.interpreters.free_devices(task.devices);
+        let started = self.equipment.clock.now();
         let task = Task { started, ..task };
         let ending = self.of(&task.spec.description.runtime).execute(&task, cancel);
-        TaskEnd {
-            slot,
-            task: task.index,
-            state: ending.state,
-            exit_code: ending.exit_code,
-            cause: ending.cause,
-            start_unix_us: epoch.as_micros().saturating_add(started.0),
-            wall: self.clock.now().since(started),
-            cpu: ending.cpu,
-            peak_memory_bytes: ending.peak_memory_bytes,
-            outputs: ending.outputs,
-            stored_round: ending.stored_round,
-        }
+        let wall = self.equipment.clock.now().since(started);
+        ending.at(slot, task.index, epoch.as_micros().saturating_add(started.0), wall)
     }
 }

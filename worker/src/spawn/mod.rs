@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read, Write};
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -34,7 +34,7 @@ use rustix::process::{
     setrlimit, waitid,
 };
 
-use crate::cgroup::{Cgroups, Crowd, Crowds};
+use crate::cgroup::{Cgroup, Cgroups, Crowd, Crowds};
 use processes::MARK;
 pub use starter::helper_main;
 pub use user::TaskUser;
@@ -134,7 +134,8 @@ pub(crate) fn left_running(data: &Path) -> io::Result<Vec<OsString>> {
     };
     for entry in entries {
         let entry = entry?;
-        if processes::was_running(&entry.path()) {
+        // A call has no folder of its own, only an empty file of that name.
+        if processes::was_running(&entry.path()) || entry.file_type()?.is_file() {
             left.push(entry.file_name());
         }
     }
@@ -168,6 +169,8 @@ impl Spawner {
                 tasks.push(path);
             } else if name.as_bytes().starts_with(MARK.as_bytes()) {
                 killed += processes::kill_left_over(&folder, &path, user)?;
+                fs::remove_file(&path)?;
+            } else if crate::runtime::task_of(&name).is_some() {
                 fs::remove_file(&path)?;
             }
         }
@@ -209,6 +212,17 @@ impl Spawner {
         &self.cgroups
     }
 
+    /// A cgroup for a process with a memory limit; `None` without a limit, or if none can be made.
+    pub(crate) fn cgroup(&self, limit_bytes: u64) -> Option<Cgroup> {
+        if limit_bytes == 0 {
+            return None;
+        }
+        self.cgroups.make(limit_bytes).unwrap_or_else(|error| {
+            tracing::warn!(%error, "a task gets no cgroup: its memory is measured instead");
+            None
+        })
+    }
+
     /// Where the folders of tasks are; absolute.
     pub(crate) fn folder(&self) -> &Path {
         &self.shared.folder
@@ -235,10 +249,22 @@ impl Spawner {
         entrance: Option<BorrowedFd<'_>>,
         tells_start: TellsStart,
     ) -> io::Result<Running> {
+        self.spawn_with(command, entrance, None, tells_start)
+    }
+
+    /// As [`Spawner::spawn`], with a standard input that is not empty.
+    pub(crate) fn spawn_with(
+        &self,
+        command: Command,
+        entrance: Option<BorrowedFd<'_>>,
+        stdin: Option<BorrowedFd<'_>>,
+        tells_start: TellsStart,
+    ) -> io::Result<Running> {
         let (id, mut idle) = self.shared.take();
-        let has_cgroup = entrance.is_some();
+        let (has_cgroup, has_stdin) = (entrance.is_some(), stdin.is_some());
+        let descriptors: Vec<BorrowedFd<'_>> = entrance.into_iter().chain(stdin).collect();
         let tells_start = tells_start == TellsStart::Yes;
-        let bytes = encode(&Request::Spawn { id, command, has_cgroup, tells_start });
+        let bytes = encode(&Request::Spawn { id, command, has_cgroup, has_stdin, tells_start });
         let ask = |(number, helper): (u64, Arc<Helper>)| {
             // Where this fails, the helper ends with what is returned.
             let (shared, incoming) = (self.shared.clone(), Incoming::default());
@@ -248,9 +274,9 @@ impl Spawner {
             let bytes = bytes
                 .as_ref()
                 .map_err(|_| io::Error::other("the command is larger than a helper takes"))?;
-            match entrance {
-                Some(entrance) => send_with(&running.helper.stream, bytes, entrance)?,
-                None => (&running.helper.stream).write_all(bytes)?,
+            match descriptors.as_slice() {
+                [] => (&running.helper.stream).write_all(bytes)?,
+                descriptors => send_with(&running.helper.stream, bytes, descriptors)?,
             }
             Ok(running)
         };
@@ -389,6 +415,11 @@ impl Running {
                 Err(_) => return Err(HelperDied),
             }
         }
+    }
+
+    /// Becomes readable when [`Running::wait`] has an answer.
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.helper.stream.as_fd()
     }
 
     /// Whether it started, or tried to start, more processes and threads than it may have.

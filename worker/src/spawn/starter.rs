@@ -62,7 +62,7 @@ pub fn helper_main() -> ExitCode {
         stream,
         nothing,
         incoming: Incoming::default(),
-        entrances: VecDeque::new(),
+        descriptors: VecDeque::new(),
         is_reaper: set_child_subreaper(Some(rustix::process::getpid())).is_ok(),
         is_closed: false,
         child: None,
@@ -192,8 +192,8 @@ struct Helper {
     /// What a process reads that reads its standard input.
     nothing: File,
     incoming: Incoming,
-    /// Of cgroups, whose records have not come as a whole.
-    entrances: VecDeque<OwnedFd>,
+    /// Descriptors whose records have not come as a whole.
+    descriptors: VecDeque<OwnedFd>,
     /// Whether processes that lose their parent become children of this one.
     is_reaper: bool,
     /// Whether other processes of its user are kept out of this one.
@@ -212,7 +212,7 @@ impl Helper {
             if !is_readable {
                 continue;
             }
-            let count = match receive(&self.stream, &mut buffer, &mut self.entrances) {
+            let count = match receive(&self.stream, &mut buffer, &mut self.descriptors) {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -221,12 +221,11 @@ impl Helper {
             self.incoming.push(&buffer[..count]);
             while let Some(request) = self.incoming.next().map_err(|_| damaged())? {
                 match request {
-                    Request::Spawn { id, command, has_cgroup, tells_start } => {
-                        let entrance = match has_cgroup {
-                            true => Some(self.entrances.pop_front().ok_or_else(damaged)?),
-                            false => None,
-                        };
-                        self.spawn(id, &command, entrance, tells_start)?;
+                    Request::Spawn { id, command, has_cgroup, has_stdin, tells_start } => {
+                        let mut next = || self.descriptors.pop_front().ok_or_else(damaged);
+                        let entrance = has_cgroup.then(&mut next).transpose()?;
+                        let stdin = has_stdin.then(next).transpose()?.map(File::from);
+                        self.spawn(id, &command, entrance, stdin.as_ref(), tells_start)?;
                     }
                     Request::Kill { id } => {
                         self.child.iter().filter(|it| it.id == id).for_each(Child::kill);
@@ -294,6 +293,7 @@ impl Helper {
         id: u64,
         command: &Command,
         entrance: Option<OwnedFd>,
+        stdin: Option<&File>,
         tells_start: bool,
     ) -> io::Result<()> {
         if self.child.is_some() {
@@ -306,7 +306,7 @@ impl Helper {
             set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
             self.is_closed = true;
         }
-        match start(id, command, &self.nothing, entrance) {
+        match start(id, command, stdin.unwrap_or(&self.nothing), entrance) {
             Ok(child) => {
                 let pid = child.pid.as_raw_nonzero().get().unsigned_abs();
                 self.child = Some(child);

@@ -32,6 +32,8 @@ pub(super) enum Request {
         command: Command,
         /// Whether the entrance of the cgroup that it is put into came with this record.
         has_cgroup: bool,
+        /// Whether its standard input came with this record, after the entrance.
+        has_stdin: bool,
         /// Whether the worker wants to know when it runs, before it hears of its end.
         tells_start: bool,
     },
@@ -42,7 +44,7 @@ pub(super) enum Request {
     },
 }
 
-/// A process to start, in a process group of its own and without an input. Paths are absolute.
+/// A process to start, in a process group of its own. Paths are absolute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub(crate) struct Command {
     /// The executable.
@@ -151,16 +153,15 @@ impl Incoming {
     }
 }
 
-/// Sends a record together with a descriptor, which arrives no later than the record's first byte.
+/// Sends a record together with up to two descriptors, which arrive no later than the record's first byte.
 pub(super) fn send_with(
     mut stream: &UnixStream,
     bytes: &[u8],
-    descriptor: BorrowedFd<'_>,
+    descriptors: &[BorrowedFd<'_>],
 ) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    let descriptors = [descriptor];
-    if !control.push(SendAncillaryMessage::ScmRights(&descriptors)) {
+    if !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
         return Err(io::Error::other("there is no room for a descriptor"));
     }
     let sent = rustix::io::retry_on_intr(|| {
@@ -175,7 +176,7 @@ pub(super) fn receive(
     buffer: &mut [u8],
     descriptors: &mut VecDeque<OwnedFd>,
 ) -> io::Result<usize> {
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let parts = &mut [IoSliceMut::new(buffer)];
     // A program that is started finds none of them.
@@ -203,7 +204,7 @@ mod tests {
             file.write_all(content.as_bytes()).unwrap();
             file.rewind().unwrap();
             let record = encode(&Request::Kill { id: 2 }).unwrap();
-            send_with(&here, &record, std::os::fd::AsFd::as_fd(&file)).unwrap();
+            send_with(&here, &record, &[std::os::fd::AsFd::as_fd(&file)]).unwrap();
         }
         drop(here);
         let (mut incoming, mut descriptors) = (Incoming::default(), VecDeque::new());

@@ -4,6 +4,7 @@ use proto::ids::JobId;
 use proto::messages::job::{JobNews, JobWatch, SegmentRange, WatchedJob};
 use proto::record::{Record, encode};
 use proto::status::ErrorCode;
+use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
 use super::{ANSWER_BYTES, Answer, Surroundings, job_status, list_end, ranges_of};
@@ -16,7 +17,7 @@ pub(super) fn answer(
     cluster: &Cluster,
     around: &Surroundings<'_>,
 ) -> Result<Answer, Output> {
-    let (_, [watched]) = record.open::<JobWatch, 1>()?;
+    let (watch, [watched]) = record.open::<JobWatch, 1>()?;
     let watched = items_of::<WatchedJob>(watched).unwrap_or_default();
     if !(1..=JobWatch::JOBS).contains(&watched.len()) {
         let text = format!("a watch has 1 to {} jobs, not {}", JobWatch::JOBS, watched.len());
@@ -32,7 +33,9 @@ pub(super) fn answer(
     }
     if records.is_empty() {
         let jobs = watched.iter().map(|known| known.job_uuid.into()).collect();
-        return Ok(Answer::Later { jobs, patience: Some(JobWatch::PATIENCE) });
+        let asked = Some(Duration(watch.patience_us)).filter(|it| *it > Duration::ZERO);
+        let patience = asked.map_or(JobWatch::PATIENCE, |it| it.min(JobWatch::PATIENCE));
+        return Ok(Answer::Later { jobs, patience: Some(patience) });
     }
     records.push(list_end(cluster, records.len(), 0));
     Ok(Answer::Now(records))

@@ -3,7 +3,8 @@
 use std::fs;
 
 /// The user of this process and this machine, as far as they can be told.
-pub(crate) fn of_this_process() -> String {
+#[must_use]
+pub fn of_this_process() -> String {
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let uid = rustix::process::getuid().as_raw();
     // Users that a directory service knows are in no file.

@@ -1,0 +1,230 @@
+//! Reads the outputs of tasks as they end, for any number of jobs and with bounded memory.
+//!
+//! This file keeps the `job_watch` requests open. `results/followed.rs` knows which tasks of one job
+//! are still to come, and reads their segments.
+
+mod followed;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::Future;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+use node::clock::Clock;
+use proto::ids::{JobId, LogIndex};
+use proto::messages::job::{JobNews, JobWatch};
+use proto::record::encode;
+use proto::segment::TaskOutputs;
+use proto::time::{Duration, Instant};
+use proto::wire::bytes_of;
+
+use crate::blocking::{Begun, Client};
+use crate::error::ClientError;
+use crate::logic::answers::Answer;
+use crate::logic::jobs::Request;
+use crate::reply::Reply;
+use followed::Followed;
+
+/// Open requests; a master keeps 32 of each client.
+const REQUESTS: usize = 12;
+
+/// With this many open requests, a new one gets the short patience, and its jobs soon join others.
+const FEW: usize = 4;
+
+const LONG_PATIENCE: Duration = Duration::from_secs(2);
+const SHORT_PATIENCE: Duration = Duration::from_millis(50);
+
+/// After this long without a reply, the reader checks that the masters are there.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// Consecutive tasks that have ended, or whose job has ended without them.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Arrival {
+    /// The job.
+    pub job: JobId,
+    /// The tasks.
+    pub tasks: Range<u64>,
+    /// The outputs of those that have some. [`Client::outcomes`] says how each task ended.
+    pub outputs: Vec<TaskOutputs>,
+}
+
+/// A reader. One thread calls [`Results::next`], and any thread may add jobs meanwhile.
+#[derive(Debug)]
+pub struct Results {
+    inbox: Arc<Inbox>,
+    state: Mutex<State>,
+    clock: Clock,
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    /// New jobs, and whether the reader has something to look at.
+    added: Mutex<(Vec<Followed>, bool)>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    jobs: BTreeMap<JobId, Followed>,
+    unasked: VecDeque<JobId>,
+    asked: Vec<(Vec<JobId>, Begun<Reply<JobNews>>)>,
+    /// Jobs with news that may not have been read yet.
+    ready: BTreeSet<JobId>,
+    heard_at: Instant,
+    probe: Option<Begun<Answer>>,
+}
+
+impl Wake for Inbox {
+    fn wake(self: Arc<Self>) {
+        lock(&self.added).1 = true;
+        self.changed.notify_one();
+    }
+}
+
+/// A holder that panics leaves nothing half done.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Default for Results {
+    fn default() -> Results {
+        Results { inbox: Arc::default(), state: Mutex::default(), clock: Clock::start() }
+    }
+}
+
+impl Results {
+    /// Adds tasks of an accepted job, as ascending runs. Each task arrives once: in order if `in_order`,
+    /// else as soon as it has ended. A reader takes each job once.
+    pub fn add(&self, job: JobId, tasks: &[Range<u64>], in_order: bool) {
+        lock(&self.inbox.added).0.push(Followed::new(job, tasks, in_order));
+        self.inbox.clone().wake();
+    }
+
+    /// Waits up to `longest` for tasks.
+    ///
+    /// # Errors
+    /// The error, with the job if only that one cannot be read. The reader drops the job, or all jobs
+    /// if the masters were silent for the client's patience.
+    pub fn next(
+        &self,
+        client: &Client,
+        longest: Duration,
+    ) -> Result<Option<Arrival>, (Vec<JobId>, ClientError)> {
+        let until = self.clock.now() + longest;
+        let waker = Waker::from(self.inbox.clone());
+        let mut state = lock(&self.state);
+        loop {
+            let (added, _) = std::mem::take(&mut *lock(&self.inbox.added));
+            for job in added {
+                state.unasked.push_back(job.id());
+                state.jobs.insert(job.id(), job);
+            }
+            if let Err(error) =
+                state.exchange(client, self.clock.now(), &mut Context::from_waker(&waker))
+            {
+                return Err((std::mem::take(&mut *state).jobs.into_keys().collect(), error));
+            }
+            if let Some(arrival) = state.read(client)? {
+                return Ok(Some(arrival));
+            }
+            let left = until.since(self.clock.now());
+            if left == Duration::ZERO {
+                return Ok(None);
+            }
+            let added = lock(&self.inbox.added);
+            drop(
+                self.inbox
+                    .changed
+                    .wait_timeout_while(added, left.min(SILENCE).to_std(), |it| !it.1),
+            );
+        }
+    }
+}
+
+impl State {
+    /// Takes the replies that have come, and asks about the jobs without an open request.
+    fn exchange(
+        &mut self,
+        client: &Client,
+        now: Instant,
+        context: &mut Context<'_>,
+    ) -> Result<(), ClientError> {
+        if self.asked.is_empty() {
+            self.heard_at = now;
+        }
+        loop {
+            let mut replies = Vec::new();
+            self.asked.retain_mut(|(jobs, begun)| match Pin::new(begun).poll(context) {
+                Poll::Ready(reply) => {
+                    replies.push((std::mem::take(jobs), reply));
+                    false
+                }
+                Poll::Pending => true,
+            });
+            for (jobs, reply) in replies {
+                (self.heard_at, self.probe) = (now, None);
+                self.take_news(&reply??)?;
+                self.unasked.extend(jobs);
+            }
+            if !self.ask(client) {
+                break;
+            }
+        }
+        if now.since(self.heard_at) >= SILENCE {
+            let request = Request::Jobs { before: LogIndex(0), limit: 1 };
+            let probe = self.probe.get_or_insert_with(|| client.begin(request));
+            if let Poll::Ready(answer) = Pin::new(probe).poll(context) {
+                answer??;
+                (self.heard_at, self.probe) = (now, None);
+            }
+        }
+        Ok(())
+    }
+
+    fn take_news(&mut self, reply: &Reply<JobNews>) -> Result<(), ClientError> {
+        for record in reply.open() {
+            let (news, parts) = record?;
+            if let Some(job) = self.jobs.get_mut(&news.job_uuid.into()) {
+                job.take_news(&news, parts)?;
+                self.ready.insert(job.id());
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends one request, if there is room and need for it.
+    fn ask(&mut self, client: &Client) -> bool {
+        let mut watched = Vec::new();
+        while self.asked.len() < REQUESTS
+            && watched.len() < JobWatch::JOBS
+            && let Some(job) = self.unasked.pop_front()
+        {
+            watched.extend(self.jobs.get(&job).and_then(Followed::watched));
+        }
+        if watched.is_empty() {
+            return false;
+        }
+        let patience = if self.asked.len() < FEW { LONG_PATIENCE } else { SHORT_PATIENCE };
+        let watch = JobWatch { patience_us: patience.as_micros(), ..JobWatch::default() };
+        let begun = client.begin_exchange(encode(&watch, &[bytes_of(&watched)]), Some(patience));
+        self.asked.push((watched.iter().map(|it| it.job_uuid.into()).collect(), begun));
+        true
+    }
+
+    fn read(&mut self, client: &Client) -> Result<Option<Arrival>, (Vec<JobId>, ClientError)> {
+        while let Some(id) = self.ready.pop_first() {
+            let Some(job) = self.jobs.get_mut(&id) else { continue };
+            let Some(arrival) = job.read(client).transpose() else { continue };
+            if arrival.is_err() || job.is_read() {
+                self.jobs.remove(&id);
+            } else {
+                self.ready.insert(id);
+            }
+            return arrival.map(Some).map_err(|error| (vec![id], error));
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,143 @@
+//! The tasks of one job that a reader has not handed out yet, and the segments that hold them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use proto::ids::{FileId, JobId};
+use proto::messages::job::{JobNews, WatchedJob};
+use proto::record::Record;
+use proto::segment::{Section, TaskOutputs};
+
+use super::Arrival;
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::listed::{Listed, Segments};
+use crate::logic::answers::{SegmentTasks, read_job};
+use crate::logic::transfer::TransferError;
+use crate::outputs::accepted;
+use crate::reply::unreadable;
+use crate::watch::{Interest, ranges_of, watched};
+
+/// The most tasks of an [`Arrival`].
+const ARRIVAL_TASKS: u64 = 4_096;
+
+/// One job of a reader. Both maps are keyed by the first task of a run.
+#[derive(Debug)]
+pub(super) struct Followed {
+    known: WatchedJob,
+    in_order: bool,
+    has_ended: bool,
+    /// The ends of the runs that have no segment yet.
+    open: BTreeMap<u64, u64>,
+    /// The ends and segments of the other runs.
+    found: BTreeMap<u64, (u64, FileId)>,
+    /// The number of runs in `found` for each segment.
+    run_counts: BTreeMap<FileId, usize>,
+    segments: Segments<Vec<TaskOutputs>>,
+}
+
+impl Followed {
+    pub(super) fn new(job: JobId, tasks: &[Range<u64>], in_order: bool) -> Followed {
+        Followed {
+            known: WatchedJob { ended_count: u64::MAX, ..watched(job, Interest::Segments) },
+            in_order,
+            has_ended: false,
+            open: tasks.iter().filter(|it| !it.is_empty()).map(|it| (it.start, it.end)).collect(),
+            found: BTreeMap::new(),
+            run_counts: BTreeMap::new(),
+            segments: Segments::new(job),
+        }
+    }
+
+    pub(super) fn id(&self) -> JobId {
+        self.known.job_uuid.into()
+    }
+
+    /// The entry for a `job_watch`; `None` if no more news is needed.
+    pub(super) fn watched(&self) -> Option<WatchedJob> {
+        (!self.has_ended && !self.open.is_empty()).then_some(self.known)
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        self.open.is_empty() && self.found.is_empty()
+    }
+
+    pub(super) fn take_news(
+        &mut self,
+        news: &JobNews,
+        [status, ranges]: [&[u8]; 2],
+    ) -> Result<(), ClientError> {
+        self.known.position = news.position;
+        ranges_of(ranges).for_each(|it| self.place(&it));
+        // A job that the masters do not list has an empty status.
+        self.has_ended = status.is_empty() || {
+            let summary = Record::first(status).and_then(|it| read_job(&it)).map_err(unreadable)?;
+            summary.state.is_final() && news.is_more == 0
+        };
+        Ok(())
+    }
+
+    /// Moves the tasks of a segment from `open` to `found`.
+    fn place(&mut self, SegmentTasks { segment, tasks }: &SegmentTasks) {
+        let touched = self.open.range(..tasks.end).rev().take_while(|(_, end)| **end > tasks.start);
+        for (start, end) in touched.map(|(start, end)| (*start, *end)).collect::<Vec<_>>() {
+            self.open.remove(&start);
+            let rests = [(start, tasks.start), (tasks.end, end)];
+            self.open.extend(rests.into_iter().filter(|(start, end)| start < end));
+            self.found.insert(start.max(tasks.start), (end.min(tasks.end), *segment));
+            *self.run_counts.entry(*segment).or_default() += 1;
+        }
+    }
+
+    /// The next tasks; `None` if they have not ended.
+    pub(super) fn read(&mut self, client: &Client) -> Result<Option<Arrival>, ClientError> {
+        match self.read_listed(client) {
+            // The masters folded the segment into another one, and a sweep deleted it.
+            Err(ClientError::Transfer(TransferError::NotFound { .. })) => {
+                let listed = Listed::new(self.id()).read_new(client)?;
+                let found = std::mem::take(&mut self.found);
+                self.open.extend(found.into_iter().map(|(start, (end, _))| (start, end)));
+                self.run_counts.clear();
+                listed.iter().for_each(|it| self.place(it));
+                self.read_listed(client)
+            }
+            other => other,
+        }
+    }
+
+    fn read_listed(&mut self, client: &Client) -> Result<Option<Arrival>, ClientError> {
+        let job = self.id();
+        let open = self.open.first_key_value().map(|(start, end)| *start..*end);
+        let is_next =
+            |start: u64| !self.in_order || open.as_ref().is_none_or(|it| start < it.start);
+        let found = self.found.first_key_value().filter(|(start, _)| is_next(**start));
+        let Some((&start, &(end, segment))) = found else {
+            let Some(open) = open.filter(|_| self.has_ended) else { return Ok(None) };
+            let tasks = open.start..open.end.min(open.start + ARRIVAL_TASKS);
+            self.open.remove(&open.start);
+            self.open.extend((tasks.end < open.end).then_some((tasks.end, open.end)));
+            return Ok(Some(Arrival { job, tasks, outputs: Vec::new() }));
+        };
+        let all = |sections: &[Section<'_>]| {
+            sections.iter().flat_map(|it| accepted(it, |_| true)).collect()
+        };
+        let (outputs, part_end) = self.segments.load(client, segment, start, all)?;
+        let tasks = start..end.min(part_end).min(start + ARRIVAL_TASKS);
+        let at = |task| outputs.partition_point(|it| it.task_index < task);
+        let outputs = outputs[at(tasks.start)..at(tasks.end)].to_vec();
+        self.found.remove(&start);
+        let count = self.run_counts.entry(segment).or_insert(1);
+        if tasks.end < end {
+            self.found.insert(tasks.end, (end, segment));
+        } else {
+            *count -= 1;
+        }
+        if *count == 0 {
+            self.run_counts.remove(&segment);
+            self.segments.release(segment, u64::MAX);
+        } else {
+            self.segments.release(segment, tasks.end);
+        }
+        Ok(Some(Arrival { job, tasks, outputs }))
+    }
+}

@@ -1,0 +1,76 @@
+//! Stores a file whose bytes come piece by piece, with a few blocks in memory.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use proto::limits::BLOCK_BYTES;
+use proto::name::Pointer;
+
+use crate::blocking::{Begun, Client};
+use crate::error::ClientError;
+use crate::logic::files::{FilePlan, FilePlanner};
+use crate::logic::transfer::PutReport;
+use crate::source::Memory;
+
+/// Blocks on their way to storage while the next one fills.
+const IN_FLIGHT: usize = 3;
+
+/// A file that is being written. Sweeps delete its blocks if it is never finished.
+#[derive(Debug, Default)]
+pub struct FileWriter {
+    planner: FilePlanner,
+    block: Vec<u8>,
+    begun: VecDeque<Begun<PutReport>>,
+}
+
+impl FileWriter {
+    /// Appends bytes. Waits if storage is slower than the caller.
+    ///
+    /// # Errors
+    /// [`ClientError`]; the file cannot be finished then.
+    pub fn write(&mut self, client: &Client, mut bytes: &[u8]) -> Result<(), ClientError> {
+        self.planner.update(bytes);
+        while !bytes.is_empty() {
+            if self.block.len() == BLOCK_BYTES {
+                self.send_block(client)?;
+            }
+            let (now, rest) = bytes.split_at(bytes.len().min(BLOCK_BYTES - self.block.len()));
+            self.block.extend_from_slice(now);
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// Returns when the whole file is durable. It is the same file that [`Client::put_bytes`] makes.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn finish(mut self, client: &Client) -> Result<Pointer, ClientError> {
+        self.send_block(client)?;
+        for begun in self.begun {
+            begun.wait()??;
+        }
+        let mut plan = self.planner.finish()?;
+        let pointer = Pointer { is_tree: false, file: plan.file, length: plan.length };
+        // The manifest comes last, so a file that can be opened is whole.
+        if plan.manifest.is_some() {
+            let blocks = plan.blocks.pop().into_iter().collect();
+            client
+                .begin_put(FilePlan { blocks, ..plan }, Box::new(Memory(Arc::from([]))))
+                .wait()??;
+        }
+        Ok(pointer)
+    }
+
+    /// A block is stored like a file of one block.
+    fn send_block(&mut self, client: &Client) -> Result<(), ClientError> {
+        self.begun.push_back(client.begin_put_bytes(self.block.as_slice())?.1);
+        self.block.clear();
+        if self.begun.len() > IN_FLIGHT
+            && let Some(oldest) = self.begun.pop_front()
+        {
+            oldest.wait()??;
+        }
+        Ok(())
+    }
+}

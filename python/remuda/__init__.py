@@ -1,0 +1,92 @@
+"""Run Python functions on many machines, and lose none of the work.
+
+>>> with LocalCluster() as cluster:
+...     list(cluster.client.map(abs, [-1, -2]))
+[1, 2]
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from concurrent.futures import as_completed, wait
+
+    from ._client import Client
+    from ._errors import (
+        CallFailed,
+        ClusterError,
+        ClusterNotFound,
+        FunctionChanged,
+        JobNotFound,
+        NotPicklable,
+        RemoteError,
+    )
+    from ._executor import Executor
+    from ._future import Future, gather
+    from ._job import Job
+    from ._local import LocalCluster
+    from ._native import VERSION as __version__  # noqa: F401
+    from ._output import TaskOutput
+    from ._status import Status
+    from ._stored import File, Ref
+    from ._task import Task, current_task
+
+__all__ = [
+    "CallFailed",
+    "Client",
+    "ClusterError",
+    "ClusterNotFound",
+    "Executor",
+    "File",
+    "FunctionChanged",
+    "Future",
+    "Job",
+    "JobNotFound",
+    "LocalCluster",
+    "NotPicklable",
+    "Ref",
+    "RemoteError",
+    "Status",
+    "Task",
+    "TaskOutput",
+    "as_completed",
+    "current_task",
+    "gather",
+    "wait",
+]
+
+# Each name is imported at its first use, because an interpreter on a worker needs few of them. The
+# exceptions are in `_errors`.
+_MODULES = {
+    "Client": "._client",
+    "Executor": "._executor",
+    "File": "._stored",
+    "Future": "._future",
+    "Job": "._job",
+    "LocalCluster": "._local",
+    "Ref": "._stored",
+    "Status": "._status",
+    "Task": "._task",
+    "TaskOutput": "._output",
+    "as_completed": "concurrent.futures",
+    "current_task": "._task",
+    "gather": "._future",
+    "wait": "concurrent.futures",
+}
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        from importlib import import_module
+
+        if name == "__version__":
+            return import_module("._native", __name__).VERSION
+        if name not in __all__:
+            raise AttributeError(f"module 'remuda' has no attribute {name!r}")
+        value = getattr(import_module(_MODULES.get(name, "._errors"), __name__), name)
+        globals()[name] = value
+        return value
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

@@ -1,0 +1,234 @@
+"""`Client`: the entrance to a cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import operator
+import os
+import uuid
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
+
+from . import _commands, _fingerprint, _resume, _task
+from ._connection import Connection, Connector
+from ._dispatcher import Call, Dispatcher
+from ._errors import ClusterError, ClusterNotFound
+from ._future import Future
+from ._job import Job
+from ._options import OptionArguments, Options, StrPath
+from ._output import TaskOutput
+from ._parts import Part
+from ._stored import File, Ref, Stored, read_pieces
+from ._stream import Stream
+from ._submission import nested, prepare_map
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+T = TypeVar("T")
+
+
+@functools.cache
+def _connector_in_call(patience: float) -> Connector:
+    # The calls of an interpreter share one connection to the worker's cluster.
+    return Connector(None, patience)
+
+
+def _unpickled(cluster: str | None, patience: float, options: Options) -> Client:
+    client = Client(None if _task.header else cluster, patience=patience)
+    client._options = options
+    return client
+
+
+class Client:
+    """A client of one cluster. It connects at its first request.
+
+    `cluster` is a name, a file or addresses, as `remuda --cluster` takes them. Without it, the client
+    uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster that `remuda` finds.
+    A request raises `ClusterNotFound` after `patience` seconds without a master.
+
+    Threads may share a client, a forked child may go on using it, and a call may capture it.
+    """
+
+    def __init__(self, cluster: StrPath | None = None, *, patience: float = 10) -> None:
+        if not patience > 0:
+            raise ValueError(f"patience is a number of seconds above 0, not {patience!r}")
+        if cluster is None and _task.header:
+            self._connector = _connector_in_call(patience)
+        else:
+            self._connector = Connector(None if cluster is None else os.fspath(cluster), patience)
+        self._options = Options()
+
+    def _connection(self) -> Connection:
+        return self._connector.get(self._options.replicas)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickled, (self._connector.cluster, self._connector.patience, self._options)
+
+    def __repr__(self) -> str:
+        return f"<remuda.Client {self._connector.cluster or 'not connected'}>"
+
+    def options(self, **options: Unpack[OptionArguments]) -> Client:
+        """Returns this client with other settings for the tasks that it submits.
+
+        cpus: CPUs of a task, such as 0.5, or "all". Default 1.
+        gpus: GPUs of a task. resources: other amounts and labels, such as {"a100": 1}.
+        mem: the memory limit, in bytes or as "4G". The interpreter counts too.
+        time_limit: for each attempt, in seconds or as "1h30m".
+        retries: how often a failed task runs again. A lost worker costs no retry.
+        max_fails: a job stops after more failed tasks than this.
+        priority: higher runs first. env: environment variables. replicas: copies on storage.
+        python: the path of the interpreter on the workers.
+        packages: "mine", a list of requirements, or a requirements file; they travel with the job.
+        modules: local modules to send although this process has not imported them.
+        fresh: a new interpreter for each call.
+        """
+        client = object.__new__(Client)
+        client._connector, client._options = self._connector, self._options.changed(options)
+        return client
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        """Calls `fn(*args, **kwargs)` on a worker.
+
+        The arguments are pickled at once. A `Future` among them is replaced by its result, and the
+        call waits for that in this process. For many calls, `map` is faster.
+        """
+        connection = self._connection()
+        call = Call(connection, self._options, (fn, args, kwargs))
+        Dispatcher.of(connection).add(call)
+        return call.future
+
+    def map(
+        self,
+        fn: Callable[..., T],
+        /,
+        *iterables: Iterable[Any],
+        name: str | None = None,
+        resume: bool | Literal["anyway"] = False,
+        buffersize: int | None = None,
+    ) -> Job[T]:
+        """Calls `fn` for each item, as the built-in `map` does, in one job on the cluster.
+
+        A job with a `name` is kept, and `job(name)` finds it from any process. `resume=True` takes up
+        the job with this name and equal items, and runs only the missing calls. It raises
+        `FunctionChanged` if `fn` has changed, unless it is "anyway".
+
+        With `buffersize`, at most that many items are ahead of the reader, so they may be endless.
+        """
+        if not iterables:
+            raise TypeError("map() needs a function and at least one iterable")
+        if resume not in (True, False, "anyway"):
+            raise ValueError(f'resume must be True, False or "anyway", not {resume!r}')
+        if resume and (not name or buffersize is not None):
+            raise ValueError("resume needs a name and all items at once, without buffersize")
+        if buffersize is not None:
+            if operator.index(buffersize) < 1:
+                raise ValueError("buffersize must be None or above 0")
+            return Stream(self, fn, iterables, name, buffersize)._own()
+        if not name:
+            return self._map(fn, iterables, None)._own()
+        items = _fingerprint.Items()
+        calls = prepare_map(self._connection(), nested(self._options), fn, iterables, items)
+        function = _fingerprint.of_function(fn, self._options.modules)
+        parts = _resume.submit(calls, name, items.digest(), function, resume) if calls else []
+        return Job[T](self, parts, name, has_calls=True)._own()
+
+    def _map(
+        self, fn: Callable[..., T], iterables: Sequence[Iterable[Any]], name: str | None
+    ) -> Job[T]:
+        """A map that cannot be resumed."""
+        calls = prepare_map(self._connection(), nested(self._options), fn, iterables)
+        if not calls:
+            return Job(self, [], name, has_calls=True)
+        job = str(uuid.uuid4())
+        try:
+            calls.submit(job, name or "")
+        except KeyboardInterrupt:
+            with contextlib.suppress(ClusterError, ClusterNotFound):
+                calls.connection.jobs.cancel(job)
+            raise
+        return Job(self, [Part.of(job, [(0, len(calls))])], name, has_calls=True)
+
+    def submit_command(
+        self,
+        args: Sequence[StrPath],
+        *,
+        count: int | None = None,
+        lines: Iterable[StrPath] | None = None,
+        inputs: Mapping[str, StrPath | File] | None = None,
+        outputs: Iterable[str] = (),
+        name: str | None = None,
+    ) -> Job[TaskOutput]:
+        """Runs a program `count` times, or once for each of `lines`, as `remuda submit` does.
+
+        "{index}" and "{line}" in the arguments are replaced. "./program" is uploaded. Tasks find
+        `inputs` in $REMUDA_INPUTS; each is a path, a `File` or "name:NAME/path". `outputs` are
+        patterns of files to keep in addition to $REMUDA_OUTPUTS.
+        """
+        options = nested(self._options)
+        job = _commands.describe(args, count, lines, inputs or {}, outputs, name or "", options)
+        return self.job(self._connection().jobs.submit_command(job))._own()
+
+    def scatter(self, value: object) -> Ref:
+        """Stores a value once, for many calls. The calls on a machine share its arrays' memory."""
+        return Ref(self._connection(), value)
+
+    def upload(self, path: StrPath, name: str | None = None) -> File:
+        """Stores a file or folder. With a `name` it stays, as "name:NAME" and "remuda://NAME"."""
+        connection, path = self._connection(), os.path.abspath(path)
+        if os.path.isdir(path):
+            stored = Stored.by(connection, lambda files: files.put_folder(path, False))
+            file, named = File(connection, stored), stored.pointer
+        else:
+            if os.path.exists(path) and not os.path.isfile(path):
+                raise ValueError(f"{path} is neither a file nor a folder")
+            # In a folder of its own, the file keeps its name for the calls.
+            inside = os.path.basename(path)
+            stored = Stored.by(connection, lambda files: files.put_files([(inside, path)]))
+            file = File(connection, stored, inside)
+            (_, _, length, content), _ = connection.files.look(stored.pointer, inside)
+            named = (content, length, False)
+        if name is not None:
+            connection.files.set_name(name, named, stored.round or 0, None)
+        return file
+
+    def download(self, source: File | TaskOutput | str, path: StrPath) -> None:
+        """Fetches a `File`, all files of a `TaskOutput`, "name:NAME/path" or "job:JOB/TASK/path"."""
+        path = os.path.abspath(path)
+        if isinstance(source, TaskOutput):
+            os.makedirs(path, exist_ok=True)
+            for inside, file in source.files.items():
+                os.makedirs(os.path.dirname(os.path.join(path, inside)), exist_ok=True)
+                self.download(file, os.path.join(path, inside))
+        elif not isinstance(source, File):
+            self._connection().run("get", source, path)
+        elif (content := source._resolve()) is None:
+            self.download(f"file:{source._stored().pointer[0]}/{source._inside}", path)
+        else:
+            _write_whole(path, read_pieces(self._connection(), content))
+
+    def job(self, job: str | uuid.UUID) -> Job[Any]:
+        """Returns a job by its UUID, its name (the newest of that name) or "last"."""
+        connection = self._connection()
+        found, name, _, count, *_ = connection.jobs.status(str(job))
+        program, retried = connection.jobs.describe(found)
+        parts = _resume.parts_of(connection, found, program) if retried else []
+        return Job(self, parts or [Part.of(found, [(0, count)])], name, program is not None)
+
+    def jobs(self, limit: int = 100) -> list[Job[Any]]:
+        """Returns the cluster's jobs, the newest first."""
+        newest = self._connection().jobs.newest(limit)
+        return [Job(self, [Part.of(it[0], [(0, it[3])])], it[1]) for it in newest]
+
+
+def _write_whole(path: str, pieces: Iterable[bytes]) -> None:
+    """Replaces a file in one step, so that an error leaves the old one."""
+    part = os.path.join(os.path.dirname(path), f".{uuid.uuid4().hex}.part")
+    try:
+        with open(part, "xb") as file:
+            file.writelines(pieces)
+        os.replace(part, path)
+    finally:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(part)

@@ -1,0 +1,96 @@
+"""The connection of one process to one cluster. Clients with different options share it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sysconfig
+import threading
+from typing import TYPE_CHECKING, Any
+
+from . import _native
+from ._errors import ClusterError, ClusterNotFound
+
+if TYPE_CHECKING:
+    from ._dispatcher import Dispatcher
+
+# The address of each open LocalCluster, the newest last.
+local_clusters: list[str] = []
+
+
+class Connection:
+    """The native objects, and what this process has stored through them."""
+
+    def __init__(self, cluster: str | None, patience: float, replicas: int) -> None:
+        self.native = _native.Connection(cluster, patience, replicas)
+        self.address = self.native.address
+        self.files = _native.Files(self.native)
+        self.jobs = _native.Jobs(self.native)
+        # Stored values by a key that each user of the cache chooses; see `_stored.cached`.
+        self.cache: dict[Any, Any] = {}
+        self.dispatcher: Dispatcher | None = None
+        self.lock = threading.Lock()
+
+    def run(self, command: str, *arguments: str) -> str:
+        """Runs a command of the `remuda` program on this cluster, and returns its output."""
+        done = subprocess.run(
+            [find_program(), command, "--cluster", self.address, "--", *arguments],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+        )
+        if done.returncode:
+            raise ClusterError(done.stderr.strip().removeprefix("error: "))
+        return done.stdout
+
+
+class Connector:
+    """Makes the connections of a client at their first use, and again after a fork."""
+
+    def __init__(self, cluster: str | None, patience: float) -> None:
+        self.cluster = cluster
+        self.patience = patience
+        self.is_closed = False
+        # By process and number of replicas.
+        self._connections: dict[tuple[int, int], Connection] = {}
+
+    def get(self, replicas: int = 0) -> Connection:
+        if self.is_closed:
+            raise ClusterNotFound("the LocalCluster of this client is closed")
+        key = (os.getpid(), replicas)
+        connection = self._connections.get(key)
+        if connection is None:
+            cluster = self.cluster
+            if cluster is None and local_clusters and not os.environ.get("REMUDA_CLUSTER"):
+                cluster = local_clusters[-1]
+            connection = Connection(cluster, self.patience, replicas)
+            # A forked child reaches the same cluster, whichever others run by then.
+            self.cluster = connection.address
+            connection = self._connections.setdefault(key, connection)
+        return connection
+
+    def close(self) -> None:
+        """Fails all open futures, because the cluster ends."""
+        self.is_closed = True
+        for (process, _), connection in list(self._connections.items()):
+            if process == os.getpid() and connection.dispatcher:
+                connection.dispatcher.abandon()
+        self._connections.clear()
+
+
+def find_program() -> str:
+    """Returns the path of the `remuda` program that was installed with this package."""
+    folders = [
+        # The place after `pip install --target`.
+        os.path.join(os.path.dirname(os.path.dirname(__file__)), "bin"),
+        sysconfig.get_path("scripts"),
+        sysconfig.get_path("scripts", "posix_user"),
+        os.environ.get("PATH", os.defpath),
+    ]
+    found = shutil.which("remuda", path=os.pathsep.join(folders))
+    if found is None:
+        raise FileNotFoundError("the program remuda is missing: install the package again with pip")
+    return found

@@ -1,0 +1,85 @@
+"""The exceptions of the package."""
+
+from __future__ import annotations
+
+import pickle
+
+
+class ClusterNotFound(ConnectionError):
+    """No cluster was found, or its masters do not answer."""
+
+
+class ClusterError(RuntimeError):
+    """The cluster refused a request, or could not carry it out. `code` names the reason."""
+
+    def __init__(self, message: str, code: str = "other") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class JobNotFound(ClusterError, LookupError):
+    """The cluster has no such job, or has forgotten it."""
+
+
+class CallFailed(RuntimeError):
+    """A task failed without a Python exception.
+
+    `cause` is "exit", "signal", "memory_limit", "time_limit", "not_started" or another cause that
+    `remuda tasks` shows.
+    """
+
+    def __init__(self, message: str, cause: str = "", returncode: int = 0) -> None:
+        super().__init__(message)
+        self.cause = cause
+        self.returncode = returncode
+
+
+class RemoteError(RuntimeError):
+    """A call raised an exception that this process cannot rebuild."""
+
+    def __init__(self, message: str, type_name: str = "", traceback: str = "") -> None:
+        super().__init__(message)
+        self.type_name = type_name
+        self.traceback = traceback
+
+
+class RemoteTraceback(Exception):
+    """The traceback on the worker. It is the `__cause__` of a call's exception."""
+
+
+class NotPicklable(pickle.PicklingError, TypeError):
+    """A function, an argument or a result cannot be pickled."""
+
+
+class FunctionChanged(RuntimeError):
+    """`resume=True` found results of another function under the same name."""
+
+
+def add_note(error: BaseException, note: str) -> None:
+    """Adds a line that tracebacks show from Python 3.11 on."""
+    vars(error).setdefault("__notes__", []).append(note)
+
+
+def from_native(kind: str, text: str) -> Exception:
+    """Returns the exception for an error of the native module."""
+    if kind == "no_cluster":
+        return ClusterNotFound(
+            f"{text}. Start a cluster with remuda.LocalCluster() or `remuda dev --detach`, or name "
+            'one with Client("tcp://HOST:PORT")'
+        )
+    if kind == "unreachable":
+        return ClusterNotFound(
+            f"{text}. Check the cluster with `remuda health`, or wait longer with "
+            "Client(patience=SECONDS). Accepted jobs go on when it is back"
+        )
+    if kind in ("not_found", "forgotten"):
+        return JobNotFound(text, kind)
+    if kind == "no_file":
+        return FileNotFoundError(text)
+    if text == "the job description cannot be read":
+        return ClusterError(
+            "the masters have version 0.1.0, which runs no calls: upgrade them", kind
+        )
+    if kind == "invalid":
+        return ValueError(text)
+    return ClusterError(text, kind)

@@ -1,0 +1,156 @@
+"""`LocalCluster`: real masters, balancers, workers and storage nodes on this machine."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import operator
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from concurrent import futures
+
+from ._client import Client
+from ._connection import find_program, local_clusters
+from ._errors import ClusterError
+from ._executor import wait_at_exit
+from ._options import StrPath
+
+# The cluster of a killed script needs a moment to free its folder.
+_HANDOVER_SECONDS = 15
+
+_END_SECONDS = 60
+
+
+class LocalCluster:
+    """A cluster on this machine. It ends with its `with` block, with `close` or with this process.
+
+    `slots` is the number of tasks at a time on each worker; by default the workers share the CPUs.
+    A `folder` keeps jobs and files for the next start; by default they are temporary.
+    `masters=3, storage=3, workers=2` survives the loss of any one process.
+    """
+
+    def __init__(
+        self,
+        slots: int | None = None,
+        *,
+        workers: int = 1,
+        masters: int = 1,
+        storage: int = 1,
+        folder: StrPath | None = None,
+    ) -> None:
+        counts = {"workers": workers, "masters": masters, "storage": storage}
+        for name, count in {**counts, "slots": 1 if slots is None else slots}.items():
+            if operator.index(count) < 1:
+                raise ValueError(f"{name} must be 1 or more, not {count}")
+        counts["slots"] = slots or max(len(os.sched_getaffinity(0)) // workers, 1)
+        counts["balancers"] = 2 if masters > 1 else 1
+        command = [find_program(), "dev", "--parent", str(os.getpid())]
+        command += [f"--{name}={count}" for name, count in counts.items()]
+        self._owner = os.getpid()
+        self._is_temporary = folder is None
+        self._process: subprocess.Popen[str] | None = None
+        self.folder = os.path.abspath(
+            tempfile.mkdtemp(prefix="remuda-") if folder is None else folder
+        )
+        self.address = ""
+        try:
+            self.address = self._start([*command, f"--dir={self.folder}"])
+        except BaseException:
+            self._stop()
+            raise
+        self.client = Client(self.address)
+        local_clusters.append(self.address)
+        atexit.register(self._close_at_exit)
+
+    def _start(self, command: list[str]) -> str:
+        until = time.monotonic() + _HANDOVER_SECONDS
+        while True:
+            with tempfile.TemporaryFile("w+", errors="replace") as errors:
+                self._process = process = _spawn(command, errors.fileno())
+                assert process.stdout is not None
+                if address := process.stdout.readline().strip():
+                    return address
+                process.communicate(timeout=_END_SECONDS)
+                errors.seek(0)
+                reason = errors.read().strip().removeprefix("error: ")
+            if "runs already" not in reason or time.monotonic() > until:
+                raise ClusterError(f"cannot start the local cluster: {reason}")
+            time.sleep(0.2)
+
+    def _stop(self) -> None:
+        process, self._process = self._process, None
+        if process is not None:
+            process.terminate()
+            try:
+                process.wait(_END_SECONDS)
+            except subprocess.TimeoutExpired:
+                process.kill()
+            if process.stdout:
+                process.stdout.close()
+        if self._is_temporary:
+            _remove(self.folder)
+
+    def close(self) -> None:
+        """Ends the cluster. With a `folder`, unfinished jobs go on at its next start."""
+        if self._process is not None and self._owner == os.getpid():
+            atexit.unregister(self._close_at_exit)
+            local_clusters.remove(self.address)
+            self.client._connector.close()
+            self._stop()
+
+    def _close_at_exit(self) -> None:
+        try:
+            if not isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+                wait_at_exit()
+        finally:
+            self.close()
+
+    def __enter__(self) -> LocalCluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<remuda.LocalCluster in {self.folder}>"
+
+
+def _spawn(command: list[str], stderr: int) -> subprocess.Popen[str]:
+    """Starts the supervisor from a thread that lasts: Linux ends it with the thread that started it."""
+    started: futures.Future[subprocess.Popen[str]] = futures.Future()
+
+    def keep() -> None:
+        try:
+            # Its own session keeps Ctrl-C away from it.
+            process = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=stderr,
+                text=True,
+                start_new_session=True,
+            )
+        except OSError as error:
+            started.set_exception(error)
+            return
+        started.set_result(process)
+        with contextlib.suppress(ChildProcessError):
+            os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+
+    threading.Thread(target=keep, name="remuda-cluster", daemon=True).start()
+    return started.result()
+
+
+def _remove(folder: str) -> None:
+    # Workers make the folders of inputs read-only.
+    for parent, names, _ in os.walk(folder):
+        for path in (os.path.join(parent, name) for name in names):
+            if not os.path.islink(path):
+                with contextlib.suppress(OSError):
+                    os.chmod(path, 0o700)
+    shutil.rmtree(folder, ignore_errors=True)

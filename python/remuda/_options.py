@@ -1,0 +1,148 @@
+"""The settings of jobs, checked where the user gives them."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import math
+import operator
+import os
+import types
+from collections.abc import Iterable, Mapping
+from typing import Any, TypedDict, Union
+
+from . import _native
+
+ALL_CPUS = 2**32 - 1
+
+StrPath = Union[str, "os.PathLike[str]"]
+
+
+class OptionArguments(TypedDict, total=False):
+    """The keywords of `Client.options`."""
+
+    cpus: float | str
+    gpus: int
+    resources: Mapping[str, int]
+    mem: int | str | None
+    time_limit: float | str | datetime.timedelta | None
+    retries: int
+    max_fails: int | None
+    priority: int
+    env: Mapping[str, str]
+    python: StrPath | None
+    packages: StrPath | Iterable[str] | None
+    modules: Iterable[str | types.ModuleType]
+    replicas: int | None
+    fresh: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class Options:
+    """Settings in the units of the native module."""
+
+    owner: str = dataclasses.field(default_factory=_native.owner)
+    cpu_milli: int = 1000
+    resources: tuple[tuple[str, int], ...] = ()
+    memory_bytes: int = 0
+    time_limit: float | None = None
+    retries: int = 0
+    max_fails: int | None = None
+    priority: int = 0
+    env: tuple[tuple[str, str], ...] = ()
+    python: str = ""
+    # "mine", the path of a requirements file, or requirements.
+    packages: str | tuple[str, ...] | None = None
+    modules: tuple[str, ...] = ()
+    replicas: int = 0
+    fresh: bool = False
+
+    def changed(self, arguments: Mapping[str, Any]) -> Options:
+        """Returns these options with some of them replaced."""
+        options = self
+        for name, value in arguments.items():
+            if name not in OptionArguments.__annotations__:
+                known = ", ".join(OptionArguments.__annotations__)
+                raise TypeError(f"there is no option {name!r}; the options are {known}")
+            try:
+                options = dataclasses.replace(options, **options._fields(name, value))
+            except (TypeError, ValueError) as error:
+                kind = TypeError if isinstance(error, TypeError) else ValueError
+                raise kind(f"{name}={value!r}: {error}") from None
+        return options
+
+    def _fields(self, name: str, value: Any) -> dict[str, Any]:
+        if name == "cpus":
+            return {"cpu_milli": _cpu_milli(value)}
+        if name in ("gpus", "resources"):
+            given = {"gpu": value} if name == "gpus" else dict(value)
+            amounts = {**dict(self.resources), **{k: _whole(n, 0) for k, n in given.items()}}
+            return {"resources": tuple(sorted(item for item in amounts.items() if item[1]))}
+        if name == "mem":
+            if isinstance(value, str):
+                return {"memory_bytes": _native.parse_size(value)}
+            return {"memory_bytes": 0 if value is None else _whole(value, 1 << 20, 2**63)}
+        if name == "replicas":
+            return {name: 0 if value is None else _whole(value, 1, 5)}
+        return {name: _READERS[name](value)}
+
+
+def _whole(value: Any, least: int, most: int = 2**31 - 1) -> int:
+    number = operator.index(value)
+    if not least <= number <= most:
+        raise ValueError(f"give a whole number from {least} to {most}")
+    return number
+
+
+def _cpu_milli(value: Any) -> int:
+    if value == "all":
+        return ALL_CPUS
+    if isinstance(value, str) or not 0.001 <= value < 1e6:
+        raise ValueError('give a number of CPUs from 0.001 on, or "all"')
+    return int(round(value * 1000))
+
+
+def _seconds(value: Any) -> float | None:
+    if value is None:
+        return None
+    if isinstance(value, str):
+        return _native.parse_duration(value)
+    seconds = value.total_seconds() if isinstance(value, datetime.timedelta) else float(value)
+    if not 0.001 <= seconds < math.inf:
+        raise ValueError('give seconds from 0.001 on, or a text such as "1h30m"')
+    return seconds
+
+
+def _env(value: Any) -> tuple[tuple[str, str], ...]:
+    pairs = tuple(dict(value).items())
+    if not all(isinstance(text, str) for pair in pairs for text in pair):
+        raise TypeError("names and values must be strings")
+    return tuple(sorted(pairs))
+
+
+def _packages(value: Any) -> str | tuple[str, ...] | None:
+    if value is None or value == "mine":
+        return None if value is None else "mine"
+    if not isinstance(value, (str, os.PathLike)):
+        return tuple(map(str, value))
+    if not os.path.isfile(value):
+        raise ValueError('give "mine", a list such as ["numpy==2.1"], or a requirements file')
+    return os.path.abspath(value)
+
+
+def _modules(value: Any) -> tuple[str, ...]:
+    modules = [value] if isinstance(value, (str, types.ModuleType)) else value
+    return tuple(it if isinstance(it, str) else it.__name__ for it in modules)
+
+
+_READERS: dict[str, Any] = {
+    "time_limit": _seconds,
+    "retries": lambda value: _whole(value, 0),
+    "max_fails": lambda value: None if value is None else _whole(value, 0),
+    "priority": lambda value: _whole(value, -(2**31)),
+    "env": _env,
+    "python": lambda value: "" if value is None else os.fspath(value),
+    "packages": _packages,
+    "modules": _modules,
+    "fresh": bool,
+}

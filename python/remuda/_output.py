@@ -1,0 +1,163 @@
+"""Turns the outputs of a task into its value or its exception.
+
+Stored results must open in every later release. A result is the output `result.pickle`, with its
+large buffers in `result.pickle.0` and so on. An exception is the pickled dict in `error.pickle`.
+"""
+
+from __future__ import annotations
+
+import bisect
+import dataclasses
+import functools
+import pickle
+import re
+from concurrent.futures import CancelledError
+from typing import Any, Union
+
+from ._connection import Connection
+from ._errors import CallFailed, RemoteError, RemoteTraceback, add_note
+from ._runner import ERROR, RESULT, Pointer
+from ._stored import File, Stored, read_pieces
+
+# The outputs of a task: its result's pickle if it left nothing else, or (path, kind, content) of each.
+Entry = Union[bytes, list[tuple[str, str, Union[bytes, Pointer]]]]
+
+_OWN = re.compile(r"error\.pickle|result\.pickle(\.\d+)?")
+
+# An exception quotes this much of the end of a task's standard error.
+_QUOTED_BYTES = 4000
+
+
+@dataclasses.dataclass
+class Failure:
+    """The exception of a task, as opposed to an exception that a call returned."""
+
+    error: BaseException
+
+
+class TaskOutput:
+    """The exit code of a task, what it printed, and the files in its folder of outputs."""
+
+    def __init__(
+        self, connection: Connection, entry: Entry, returncode: int, has_calls: bool
+    ) -> None:
+        outputs = [] if isinstance(entry, bytes) else entry
+        self._connection = connection
+        self._streams = {kind: content for _, kind, content in outputs}
+        self.returncode = returncode
+        self.files = {
+            path: File(
+                connection, it if isinstance(it, bytes) else Stored(connection.address, it, 0)
+            )
+            for path, kind, it in outputs
+            if kind == "file" and not (has_calls and _OWN.fullmatch(path))
+        }
+
+    @functools.cached_property
+    def stdout(self) -> bytes:
+        """The first 16 MiB of the standard output."""
+        return b"".join(read_pieces(self._connection, self._streams.get("stdout", b"")))
+
+    @functools.cached_property
+    def stderr(self) -> bytes:
+        """The first 16 MiB of the standard error."""
+        return b"".join(read_pieces(self._connection, self._streams.get("stderr", b"")))
+
+    def __repr__(self) -> str:
+        return f"<remuda.TaskOutput returncode={self.returncode} files={list(self.files)}>"
+
+
+class Decoder:
+    """Decodes the entries of one job. `label` names the job in errors."""
+
+    def __init__(self, connection: Connection, job: str, label: str, has_calls: bool) -> None:
+        self.connection = connection
+        self._job = job
+        self._label = label
+        self.has_calls = has_calls
+        self._outcomes: list[tuple[int, int, str, str, int]] = []
+
+    def _outcome(self, task: int, entry: Entry) -> tuple[str, str, int]:
+        """The state, the cause and the exit code."""
+        paths = [RESULT] if isinstance(entry, bytes) else [path for path, _, _ in entry]
+        if self.has_calls and (RESULT in paths or ERROR in paths):
+            return ("failed", "none", 1) if ERROR in paths else ("done", "none", 0)
+        at = bisect.bisect(self._outcomes, (task + 1,)) - 1
+        if (
+            at < 0
+            or task >= self._outcomes[at][1]
+            or self._outcomes[at][2] in ("queued", "running")
+        ):
+            self._outcomes, at = self.connection.jobs.outcomes(self._job, task), 0
+        return self._outcomes[at][2:] if self._outcomes else ("cancelled", "none", 0)
+
+    def output(self, task: int, entry: Entry) -> TaskOutput:
+        state, _, returncode = self._outcome(task, entry)
+        if state not in ("done", "failed"):
+            raise self._cancelled(task)
+        if isinstance(entry, bytes):
+            entry = [(RESULT, "file", entry)]
+        return TaskOutput(self.connection, entry, returncode, self.has_calls)
+
+    def _cancelled(self, task: int) -> CancelledError:
+        return CancelledError(
+            f"task {task} of {self._label} did not run: the job was cancelled or reached max_fails"
+        )
+
+    def value(self, task: int, entry: Entry) -> Any:
+        """Returns the call's value, the program's TaskOutput, or a Failure."""
+        state, cause, returncode = self._outcome(task, entry)
+        if state not in ("done", "failed"):
+            return Failure(self._cancelled(task))
+        if state == "done" and not self.has_calls:
+            return self.output(task, entry)
+        contents = {RESULT: entry} if isinstance(entry, bytes) else {p: it for p, _, it in entry}
+        if state == "done":
+            return self._result(task, contents)
+        if self.has_calls and ERROR in contents:
+            return Failure(self._exception(task, self._fetch(contents[ERROR])))
+        if cause == "none":
+            cause = "exit"
+        how = f"exit code {returncode}" if cause == "exit" else cause.replace("_", " ")
+        said = self._fetch(contents.get("stderr", b""))[-_QUOTED_BYTES:].decode(errors="replace")
+        message = f"task {task} of {self._label} failed ({how})\n{said}".rstrip()
+        return Failure(CallFailed(message, cause, returncode))
+
+    def _fetch(self, content: bytes | Pointer) -> bytearray:
+        data = bytearray()
+        for piece in read_pieces(self.connection, content):
+            data += piece
+        return data
+
+    def _result(self, task: int, contents: dict[str, Any]) -> Any:
+        buffers: list[bytearray] = []
+        while (name := f"{RESULT}.{len(buffers)}") in contents:
+            buffers.append(self._fetch(contents[name]))
+        data = self._fetch(contents[RESULT])
+        try:
+            return pickle.loads(data, buffers=buffers)
+        except Exception as cause:
+            error = pickle.UnpicklingError(
+                f"cannot rebuild the result of task {task} of {self._label} in this process: "
+                f"{cause!r}. Install the packages that the workers have, or return plain data"
+            )
+            error.__cause__ = cause
+            return Failure(error)
+
+    def _exception(self, task: int, content: bytearray) -> BaseException:
+        report = pickle.loads(content)
+        try:
+            rebuilt = pickle.loads(report["pickle"])
+        except Exception:
+            rebuilt = None
+        if isinstance(rebuilt, BaseException):
+            error = rebuilt
+        else:
+            message = f"{report['type']}: {report['text']}"
+            error = RemoteError(message, report["type"], report["traceback"])
+        note = f"Raised by task {task} of {self._label}."
+        # Notes need Python 3.11, so the cause has the hint too.
+        cause = RemoteTraceback(f"\n{report['traceback']}{report['hint']}".rstrip())
+        BaseException.__setattr__(error, "__cause__", cause)
+        add_note(error, f"{note} {report['hint']}".rstrip())
+        return error

@@ -1,0 +1,73 @@
+"""`map` with `buffersize`: takes items as results are read, so they may be endless."""
+
+from __future__ import annotations
+
+import collections
+import itertools
+import uuid
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar
+
+from ._job import Chunk, Job
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+T = TypeVar("T")
+
+# The buffer is this many jobs, so that workers have tasks while the oldest job is read.
+_JOBS = 4
+
+
+class Stream(Job[T]):
+    """Several jobs, one after the other. It can be read once, and has no length."""
+
+    def __init__(
+        self,
+        client: Client,
+        function: Callable[..., T],
+        iterables: Sequence[Iterable[Any]],
+        name: str | None,
+        buffersize: int,
+    ) -> None:
+        super().__init__(client, [], name, has_calls=True)
+        self._function = function
+        self._items: Iterator[tuple[Any, ...]] = zip(*iterables)
+        self._buffersize = buffersize
+        self._jobs: collections.deque[Job[T]] = collections.deque()
+        self._was_read = False
+        self._fill()
+        self.id = self._jobs[0].id if self._jobs else uuid.UUID(int=0)
+
+    def _fill(self) -> None:
+        size = -(-self._buffersize // _JOBS)
+        while (room := min(size, self._buffersize - sum(map(len, self._jobs)))) and (
+            items := list(itertools.islice(self._items, room))
+        ):
+            self._jobs.append(self._client._map(self._function, list(zip(*items)), self.name))
+
+    def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
+        if self._was_read:
+            raise RuntimeError("a map with buffersize can be read only once")
+        self._was_read = True
+        offset = 0
+        try:
+            while self._jobs:
+                for chunk in self._jobs[0]._chunks(in_order):
+                    yield chunk and (offset + chunk[0], *chunk[1:])
+                offset += len(self._jobs.popleft())
+                self._fill()
+        finally:
+            # Nothing can read the rest.
+            self.cancel()
+
+    def cancel(self) -> None:
+        self._items = iter(())
+        if not self._client._connector.is_closed:
+            for job in self._jobs:
+                job.cancel()
+
+    def _refuse(self, *_: object, **__: object) -> NoReturn:
+        raise TypeError("a map with buffersize has no known end: iterate over it, or cancel it")
+
+    __len__ = __getitem__ = __reduce__ = output = status = wait = retry = _refuse

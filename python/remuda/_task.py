@@ -1,0 +1,94 @@
+"""The current call, as seen from inside it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    import pathlib
+    import uuid
+
+
+class Agent(Protocol):
+    """The worker's side of an interpreter: worker/src/runtime/calls/agent.py."""
+
+    job: str
+    index: int
+    attempt: int
+    outputs: str
+    progress: str
+    has_outputs: bool
+
+    def path(self, file: str, length: int, is_tree: bool) -> str: ...
+    def lend(self) -> int: ...
+    def reclaim(self, token: int) -> None: ...
+
+
+# The runner sets these in an interpreter of a worker. `header` is that of the current job.
+agent: Agent | None = None
+header: dict[str, Any] = {}
+
+
+def _leave_call() -> None:
+    # A forked child is an ordinary process without a slot.
+    global agent
+    agent = None
+
+
+os.register_at_fork(after_in_child=_leave_call)
+
+
+class Task:
+    """A running call. `index` is the position of its item; a later `attempt` has a higher number."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._agent = agent
+        self.index = agent.index
+        self.attempt = agent.attempt
+
+    @property
+    def job(self) -> uuid.UUID:
+        """The job's UUID."""
+        import uuid
+
+        return uuid.UUID(self._agent.job)
+
+    @property
+    def outputs(self) -> pathlib.Path:
+        """A folder. Its files are stored with the result; see `TaskOutput.files`."""
+        import pathlib
+
+        self._agent.has_outputs = True
+        return pathlib.Path(self._agent.outputs)
+
+    def progress(self, done: float, text: str = "") -> None:
+        """Reports the finished fraction of this call, from 0 to 1, to `remuda tasks --running`."""
+        if not 0 <= done <= 1:
+            raise ValueError(f"progress is a fraction from 0 to 1, not {done!r}")
+        self._agent.has_outputs = True
+        new = self._agent.progress + ".new"
+        with open(new, "w", encoding="utf-8", errors="replace") as file:
+            file.write(f"{done:f} {text}\n")
+        os.replace(new, self._agent.progress)
+
+
+def current_task() -> Task:
+    """Returns the call that is running. Raises RuntimeError outside of a call."""
+    if agent is None:
+        raise RuntimeError("current_task() works only inside a call that runs on a worker")
+    return Task(agent)
+
+
+@contextlib.contextmanager
+def waiting() -> Iterator[None]:
+    """Lends the slot of the current call, if there is one, while it waits for other calls."""
+    lender = agent
+    token = lender.lend() if lender else 0
+    try:
+        yield
+    finally:
+        if lender:
+            lender.reclaim(token)

@@ -1,0 +1,93 @@
+"""The joblib backend "remuda". Importing this module registers it.
+
+>>> with joblib.parallel_config("remuda"):
+...     search.fit(X, y)
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Callable
+
+import joblib
+from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
+
+from ._client import Client
+from ._dispatcher import Call, Dispatcher
+from ._future import Future
+from ._options import OptionArguments
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = ["RemudaBackend"]
+
+
+def _run(batch: Callable[[], list[Any]]) -> list[Any]:
+    return batch()
+
+
+class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
+    """Runs joblib's batches as calls. `parallel_config` passes `client` and the options on to here."""
+
+    supports_retrieve_callback = True
+    supports_timeout = True
+    default_n_jobs = -1
+
+    def __init__(
+        self,
+        client: Client | None = None,
+        nesting_level: int | None = None,
+        **options: Unpack[OptionArguments],
+    ) -> None:
+        super().__init__(nesting_level=nesting_level)
+        self._client = (client or Client()).options(**options)
+        self._futures: set[Future[Any]] = set()
+        # Each large array is stored once for a call of `Parallel`.
+        self._arrays: dict[int, Any] = {}
+
+    def effective_n_jobs(self, n_jobs: int | None) -> int:
+        if n_jobs == 0:
+            raise ValueError("n_jobs == 0 in Parallel has no meaning")
+        if n_jobs is not None and n_jobs > 0:
+            return n_jobs
+        # With one job, joblib would run everything in this process.
+        return max(self._client._connection().jobs.slots() + 1 + (n_jobs or -1), 2)
+
+    def stop_call(self) -> None:
+        self._arrays = {}
+
+    def terminate(self) -> None:
+        self.stop_call()
+        self.reset_batch_stats()
+
+    def submit(
+        self, func: Callable[[], Any], callback: Callable[[Any], None] | None = None
+    ) -> Future[Any]:
+        connection = self._client._connection()
+        try:
+            call = Call(connection, self._client._options, (_run, (func,), {}), self._arrays)
+        except Exception as error:
+            # joblib also submits from callbacks, where an exception would be lost.
+            future: Future[Any] = Future()
+            future.set_exception(error)
+        else:
+            future = call.future
+            self._futures.add(future)
+            future.add_done_callback(self._futures.discard)
+            Dispatcher.of(connection).add(call)
+        if callback is not None:
+            future.add_done_callback(callback)
+        return future
+
+    # The name before joblib 1.5.
+    apply_async = submit
+
+    def retrieve_result_callback(self, out: Future[Any]) -> Any:
+        return out.result()
+
+    def abort_everything(self, ensure_ready: bool = True) -> None:
+        for future in list(self._futures):
+            future.cancel()
+
+
+joblib.register_parallel_backend("remuda", RemudaBackend)

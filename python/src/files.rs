@@ -1,0 +1,220 @@
+//! Stored files, trees and names. Each method that stores returns the pointer with its sweep round.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use client::logic::answers::Answer;
+use client::logic::jobs::{Compare, Request, Write};
+use client::{Client, ClientError, FileWriter, Resolved, Times, TreeEdit};
+use proto::ids::LogIndex;
+use proto::name::{self, Pointer};
+use proto::tree::Node;
+use pyo3::prelude::*;
+
+use crate::link::{Connection, Link, id};
+
+/// A pointer in Python: the UUID, the length, and whether it is a tree.
+pub(crate) type Plain = (String, u64, bool);
+
+/// An entry of a folder: its name, its kind, its length, and its UUID if it is a file.
+type Listed = (OsString, &'static str, u64, String);
+
+/// Files of a code tree that are on their way to storage together.
+const IN_FLIGHT: usize = 256;
+
+pub(crate) fn pointer((file, length, is_tree): &Plain) -> PyResult<Pointer> {
+    Ok(Pointer { file: id(file)?, length: *length, is_tree: *is_tree })
+}
+
+pub(crate) fn plain(pointer: Pointer) -> Plain {
+    (pointer.file.to_string(), pointer.length, pointer.is_tree)
+}
+
+/// The storage of a cluster.
+#[pyclass(frozen, module = "remuda._native")]
+#[derive(Debug)]
+pub(crate) struct Files(Link);
+
+impl Files {
+    fn store(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&Client) -> Result<Pointer, ClientError> + Send + 'static,
+    ) -> PyResult<(Plain, u64)> {
+        self.0.run(py, |client| {
+            let round = client.sweep_round()?;
+            Ok((plain(work(client)?), round))
+        })
+    }
+}
+
+#[pymethods]
+impl Files {
+    #[new]
+    fn new(connection: &Connection) -> Files {
+        Files(connection.link.clone())
+    }
+
+    fn writer(&self, py: Python<'_>) -> PyResult<Writer> {
+        let round = self.0.run(py, Client::sweep_round)?;
+        Ok(Writer { link: self.0.clone(), file: Arc::default(), round })
+    }
+
+    fn put_folder(
+        &self,
+        py: Python<'_>,
+        path: PathBuf,
+        with_times: bool,
+    ) -> PyResult<(Plain, u64)> {
+        let times = if with_times { Times::Keep } else { Times::Without };
+        self.store(py, move |client| Ok(client.put_tree(&path, times, &mut |_| {})?.pointer))
+    }
+
+    /// Makes a tree of local files, each under a path of its own.
+    fn put_files(&self, py: Python<'_>, files: Vec<(OsString, PathBuf)>) -> PyResult<(Plain, u64)> {
+        self.store(py, move |client| {
+            let mut edits = Vec::new();
+            for group in files.chunks(IN_FLIGHT) {
+                let mut all = Vec::new();
+                for (name, path) in group {
+                    let (file, length, begun) = client.begin_put_file(path)?;
+                    let is_executable =
+                        path.metadata().is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
+                    let mode = if is_executable { 0o755 } else { 0o644 };
+                    let pointer = Pointer { is_tree: false, file, length };
+                    edits.push((name.clone().into_vec(), TreeEdit::Put { pointer, mode }));
+                    all.push(begun);
+                }
+                for begun in all {
+                    begun.wait()??;
+                }
+            }
+            client.edit_tree(None, &edits)
+        })
+    }
+
+    /// Each edit is a path with a pointer, or with `True` for a folder and `False` for nothing.
+    fn edit(
+        &self,
+        py: Python<'_>,
+        tree: Option<Plain>,
+        edits: Vec<(OsString, Bound<'_, PyAny>)>,
+    ) -> PyResult<(Plain, u64)> {
+        let tree = tree.map(|it| pointer(&it)).transpose()?;
+        let read = |(path, edit): (OsString, Bound<'_, PyAny>)| {
+            let edit = match edit.extract::<bool>() {
+                Ok(true) => TreeEdit::MakeFolder,
+                Ok(false) => TreeEdit::Remove,
+                Err(_) => {
+                    let pointer = pointer(&edit.extract()?)?;
+                    TreeEdit::Put { pointer, mode: if pointer.is_tree { 0o755 } else { 0o644 } }
+                }
+            };
+            Ok((path.into_vec(), edit))
+        };
+        let edits: Vec<_> = edits.into_iter().map(read).collect::<PyResult<_>>()?;
+        self.store(py, move |client| client.edit_tree(tree, &edits))
+    }
+
+    /// Has storage keep something as if it were stored now.
+    #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
+    fn keep(&self, py: Python<'_>, stored: Plain) -> PyResult<(Plain, u64)> {
+        let stored = pointer(&stored)?;
+        self.store(py, move |client| client.keep(&stored.into()).map(|()| stored))
+    }
+
+    fn read(&self, py: Python<'_>, file: &str, start: u64, end: u64) -> PyResult<Vec<u8>> {
+        let file = id(file)?;
+        self.0.run(py, move |client| client.get_range(file, start..end))
+    }
+
+    /// The entry at a path, and the entries in it if it is a folder.
+    #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
+    fn look(&self, py: Python<'_>, root: Plain, path: OsString) -> PyResult<(Listed, Vec<Listed>)> {
+        let root = pointer(&root)?;
+        let listed = |name: &[u8], node: &Node| {
+            let (kind, length, file) = match node {
+                Node::File { file, length } => ("file", *length, file.to_string()),
+                Node::Folder(_) | Node::Tree { .. } => ("directory", 0, String::new()),
+                Node::Link { .. } => ("link", 0, String::new()),
+            };
+            (OsString::from_vec(name.to_vec()), kind, length, file)
+        };
+        let node = match self.0.run(py, move |client| client.resolve(root, &path.into_vec()))? {
+            Resolved::File { file, length, .. } => Node::File { file, length: length.unwrap_or(0) },
+            Resolved::Folder(folder) => Node::Folder(folder),
+            Resolved::Link(target) => Node::Link { target },
+        };
+        let entries = if let Node::Folder(folder) = &node { folder.entries() } else { &[] };
+        Ok((listed(b"", &node), entries.iter().map(|it| listed(&it.name, &it.node)).collect()))
+    }
+
+    /// The pointer of a name, and its version.
+    fn name(&self, py: Python<'_>, name: String) -> PyResult<(Plain, u64)> {
+        let named = self.0.run(py, move |client| client.name(&name))?;
+        Ok((plain(named.pointer), named.version.0))
+    }
+
+    fn names(&self, py: Python<'_>) -> PyResult<Vec<(String, Plain)>> {
+        self.0.run(py, |client| {
+            let (mut all, mut after) = (Vec::new(), Some(String::new()));
+            while let Some(last) = after {
+                let page = client.names("", &last, 1_000)?;
+                all.extend(page.items.into_iter().map(|it| (it.name, plain(it.pointer))));
+                after = page.next;
+            }
+            Ok(all)
+        })
+    }
+
+    /// Sets or removes a name. With a version (0: absent), only if the name still has that version.
+    fn set_name(
+        &self,
+        py: Python<'_>,
+        name: String,
+        to: Option<Plain>,
+        round: u64,
+        version: Option<u64>,
+    ) -> PyResult<bool> {
+        let value = to.map(|it| pointer(&it)).transpose()?.map(|it| it.encode());
+        self.0.run(py, move |client| {
+            let key = name::key(&name)?;
+            let compare = version.map(|it| Compare { key: key.clone(), version: LogIndex(it) });
+            let (compares, writes) = (compare.into_iter().collect(), vec![Write { key, value }]);
+            match client
+                .begin(Request::Transaction { compares, writes, stored_round: round })
+                .wait()??
+            {
+                Answer::Transaction { is_applied, .. } => Ok(is_applied),
+                _ => Err(ClientError::OtherAnswer),
+            }
+        })
+    }
+}
+
+/// A file that is being stored.
+#[pyclass(frozen, module = "remuda._native")]
+#[derive(Debug)]
+pub(crate) struct Writer {
+    link: Link,
+    file: Arc<Mutex<FileWriter>>,
+    round: u64,
+}
+
+#[pymethods]
+impl Writer {
+    fn write(&self, py: Python<'_>, data: pyo3::pybacked::PyBackedBytes) -> PyResult<()> {
+        let file = self.file.clone();
+        self.link.run(py, move |client| {
+            file.lock().unwrap_or_else(PoisonError::into_inner).write(client, &data)
+        })
+    }
+
+    fn finish(&self, py: Python<'_>) -> PyResult<(Plain, u64)> {
+        let file = std::mem::take(&mut *self.file.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok((plain(self.link.run(py, |client| file.finish(client))?), self.round))
+    }
+}

@@ -1,0 +1,265 @@
+//! Submits jobs and asks about them.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+
+use client::logic::answers::JobSummary;
+use client::logic::jobs::{JobSelector, Submission};
+use client::{Client, Draft, DraftInput, DraftProgram, InputFrom, LinesFrom, Tasks, Work};
+use proto::description::{Array, Calls, JobDescription, Lines, PYTHON, Retry, Runtime};
+use proto::ids::{JobId, LogIndex};
+use proto::status::{Role, TaskState};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+use crate::files::{Plain, pointer};
+use crate::link::{Connection, Link, draft_exception, id, seconds};
+
+/// Runs of tasks: each a start and an end.
+type Runs = Vec<(u64, u64)>;
+
+/// A job's UUID, name, state, counts of all, done, failed and running tasks, and time of submission.
+type Summary = (String, String, &'static str, u64, u64, u64, u64, u64);
+
+/// A run's start and end, its state, its cause and its exit code.
+type Outcome = (u64, u64, &'static str, &'static str, i32);
+
+/// The user and the machine of this process.
+#[pyfunction]
+pub(crate) fn owner() -> String {
+    client::owner::of_this_process()
+}
+
+/// Bytes, as `--mem` takes them.
+#[pyfunction]
+pub(crate) fn parse_size(text: &str) -> PyResult<u64> {
+    node::units::bytes(text).map_err(PyValueError::new_err)
+}
+
+/// Seconds, as `--time-limit` takes them.
+#[pyfunction]
+pub(crate) fn parse_duration(text: &str) -> PyResult<f64> {
+    node::units::duration(text).map(|it| it.as_secs_f64()).map_err(PyValueError::new_err)
+}
+
+/// The attributes of `remuda._options.Options` that every job has.
+#[derive(Debug, FromPyObject)]
+struct Options {
+    owner: String,
+    cpu_milli: u32,
+    resources: Vec<(String, u64)>,
+    memory_bytes: u64,
+    time_limit: Option<f64>,
+    retries: u32,
+    max_fails: Option<u64>,
+    priority: i32,
+    env: Vec<(String, String)>,
+    replicas: u8,
+}
+
+impl Options {
+    fn description(self, name: String, runtime: Runtime) -> JobDescription {
+        JobDescription {
+            name,
+            owner: self.owner,
+            cpu_milli: self.cpu_milli,
+            resources: self.resources.into_iter().collect(),
+            memory_bytes: self.memory_bytes,
+            time_limit: self.time_limit.map(seconds),
+            retries: self.retries,
+            max_fails: self.max_fails,
+            priority: self.priority,
+            environment: self.env,
+            replica_count: self.replicas,
+            ..JobDescription::new(runtime)
+        }
+    }
+}
+
+/// The attributes of `remuda._submission.CallsJob`.
+#[derive(Debug, FromPyObject)]
+struct CallsJob {
+    id: String,
+    name: String,
+    count: u64,
+    options: Options,
+    version: String,
+    interpreter: String,
+    client_interpreter: String,
+    fresh: bool,
+    program: Vec<u8>,
+    code: Vec<Plain>,
+    files: Vec<Plain>,
+    items: Option<(Plain, Plain)>,
+    retry: Option<(String, Runs)>,
+    round: u64,
+}
+
+/// The attributes of `remuda._commands.CommandJob`.
+#[derive(Debug, FromPyObject)]
+struct CommandJob {
+    name: String,
+    options: Options,
+    program: OsString,
+    arguments: Vec<OsString>,
+    count: u64,
+    lines: Option<Vec<u8>>,
+    /// The name for tasks, the kind (`local`, `name` or `file`), the source, and a path inside it.
+    inputs: Vec<(String, String, OsString, OsString)>,
+    outputs: Vec<String>,
+}
+
+fn summary(job: JobSummary) -> Summary {
+    let JobSummary { name, task_count, done_count, failed_count, running_count, .. } = job;
+    let (id, state, submitted) = (job.job.to_string(), job.state.name(), job.submitted.as_micros());
+    (id, name, state, task_count, done_count, failed_count, running_count, submitted)
+}
+
+/// The jobs of a cluster.
+#[pyclass(frozen, module = "remuda._native")]
+#[derive(Debug)]
+pub(crate) struct Jobs(Link);
+
+#[pymethods]
+impl Jobs {
+    #[new]
+    fn new(connection: &Connection) -> Jobs {
+        Jobs(connection.link.clone())
+    }
+
+    fn submit_calls(&self, py: Python<'_>, job: CallsJob) -> PyResult<()> {
+        let calls = Calls {
+            language: PYTHON.to_owned(),
+            version: job.version,
+            interpreter: job.interpreter,
+            client_interpreter: job.client_interpreter,
+            code: job.code.iter().map(pointer).collect::<PyResult<_>>()?,
+            files: job.files.iter().map(pointer).collect::<PyResult<_>>()?,
+            is_fresh: job.fresh,
+        };
+        let mut description = job.options.description(job.name, Runtime::Calls(calls));
+        if let Some(((text, text_length, _), (offsets, ..))) = job.items {
+            description.lines =
+                Some(Lines { text: id(&text)?, text_length, offsets: id(&offsets)? });
+        }
+        if let Some((other, runs)) = job.retry {
+            let tasks = runs.into_iter().map(|(start, end)| start..end).collect();
+            description.retry = Some(Retry { job: id(&other)?, tasks });
+        }
+        description.validate().map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let job_id = id(&job.id)?;
+        self.0.run(py, move |client| {
+            let submission = client.submission(job_id, job.count, description, job.program)?;
+            client.submit(Submission { stored_round: job.round, ..submission }).map(drop)
+        })
+    }
+
+    fn submit_command(&self, py: Python<'_>, job: CommandJob) -> PyResult<String> {
+        let path = PathBuf::from(&job.program);
+        let program = job.program.into_vec();
+        let program = match path.is_relative() && program.contains(&b'/') {
+            true => DraftProgram::Local(path),
+            false => DraftProgram::Installed(program),
+        };
+        let arguments = job.arguments.into_iter().map(OsString::into_vec).collect();
+        let mut draft = Draft::new(Work::Command { program, arguments });
+        let settings = job.options.description(job.name, draft.settings.runtime);
+        draft.settings = JobDescription { outputs: job.outputs, ..settings };
+        draft.tasks = match job.lines {
+            Some(text) => Tasks::EachLine(LinesFrom::Memory(text)),
+            None => Tasks::Array { array: Array::default(), count: job.count },
+        };
+        for (name, kind, source, path) in job.inputs {
+            let (text, path) = (source.to_string_lossy().into_owned(), path.into_vec());
+            let from = match kind.as_str() {
+                "name" => InputFrom::Name { name: text, path },
+                "file" => InputFrom::File { file: id(&text)?, path },
+                _ => InputFrom::Local(source.into()),
+            };
+            draft.inputs.push(DraftInput { name, from, entry: String::new() });
+        }
+        let draft = draft.check().map_err(|error| draft_exception(&error))?;
+        self.0.run(py, move |client| {
+            let job = client::new_job_id()?;
+            client.upload_and_submit(&draft, job, &mut |_| {}).map(|_| job.to_string())
+        })
+    }
+
+    /// Submits the failed tasks of a job again; `None` if there are none.
+    fn retry(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
+        let other = id(job)?;
+        self.0.run(py, move |client| {
+            let job = client::new_job_id()?;
+            let retried = client.retry(other, &[TaskState::Failed], job, |_| {})?;
+            retried.map(|it| client.submit(it.submission).map(|_| job.to_string())).transpose()
+        })
+    }
+
+    /// The job with this UUID, or else the one that a name, the start of a UUID or `last` selects.
+    fn status(&self, py: Python<'_>, job: String) -> PyResult<Summary> {
+        let selector = job.parse().map_or(JobSelector::Text(job), JobSelector::Id);
+        self.0.run(py, |client| client.status(selector)).map(summary)
+    }
+
+    fn newest(&self, py: Python<'_>, limit: usize) -> PyResult<Vec<Summary>> {
+        self.0.run(py, move |client| {
+            let (mut all, mut before) = (Vec::new(), Some(LogIndex(0)));
+            while let Some(index) = before.filter(|_| all.len() < limit) {
+                let page = client.jobs(index, (limit - all.len()).min(1_000) as u32)?;
+                all.extend(page.items.into_iter().map(summary));
+                before = page.next;
+            }
+            Ok(all)
+        })
+    }
+
+    /// The `program` of a job of calls, and the tasks that a retry stands for.
+    fn describe(&self, py: Python<'_>, job: &str) -> PyResult<(Option<Vec<u8>>, Option<Runs>)> {
+        let job = JobSelector::Id(id(job)?);
+        self.0.run(py, |client| {
+            let described = client.describe(job)?;
+            let description = client.whole_description(described.description)?;
+            let program =
+                matches!(description.runtime, Runtime::Calls(_)).then_some(described.program);
+            let runs =
+                |retry: Retry| retry.tasks.into_iter().map(|it| (it.start, it.end)).collect();
+            Ok((program, description.retry.map(runs)))
+        })
+    }
+
+    /// The slots of all registered workers.
+    fn slots(&self, py: Python<'_>) -> PyResult<u64> {
+        let nodes = self.0.run(py, Client::nodes)?;
+        let workers = nodes.iter().filter(|it| it.role == Role::Worker);
+        Ok(workers.map(|it| u64::from(it.slot_count)).sum())
+    }
+
+    /// A page of outcomes from a task on.
+    fn outcomes(&self, py: Python<'_>, job: &str, first: u64) -> PyResult<Vec<Outcome>> {
+        let job = id(job)?;
+        let page = self.0.run(py, move |client| client.outcomes(job, first, 1_000))?;
+        let runs = page.items.into_iter();
+        Ok(runs
+            .map(|it| {
+                (it.tasks.start, it.tasks.end, it.state.name(), it.cause.name(), it.exit_code)
+            })
+            .collect())
+    }
+
+    /// Waits up to `longest` seconds for the end of a job.
+    fn wait(&self, py: Python<'_>, job: &str, longest: f64) -> PyResult<()> {
+        let job = id(job)?;
+        self.0.run(py, move |client| client.wait_at_most(job, seconds(longest)))
+    }
+
+    fn cancel(&self, py: Python<'_>, job: &str) -> PyResult<()> {
+        let job = id(job)?;
+        self.0.run(py, move |client| client.cancel(job).map(drop))
+    }
+
+    fn forget_read(&self, py: Python<'_>, owner: String, first: &str, last: &str) -> PyResult<()> {
+        let jobs = id::<JobId>(first)?..=id(last)?;
+        self.0.run(py, move |client| client.forget_read(&owner, jobs))
+    }
+}

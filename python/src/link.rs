@@ -1,0 +1,154 @@
+//! The client behind a `Connection`: blocking calls that Ctrl-C interrupts, and errors as exceptions.
+
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+
+use client::find::Surroundings;
+use client::logic::session::CallFailure;
+use client::logic::transfer::TransferError;
+use client::{Client, ClientError, DraftError};
+use proto::time::Duration;
+use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
+use pyo3::prelude::*;
+
+/// The main thread runs signal handlers this often while it waits.
+const SIGNAL_CHECK: Duration = Duration::from_millis(50);
+
+/// A client, and the process that started its thread.
+#[derive(Debug)]
+struct Owned {
+    client: Option<Client>,
+    process: u32,
+}
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        if self.process != std::process::id() {
+            // A forked child does not have the client's threads, and would wait for them for ever.
+            std::mem::forget(self.client.take());
+        }
+    }
+}
+
+/// A shared client.
+#[derive(Clone, Debug)]
+pub(crate) struct Link(Arc<Owned>);
+
+impl Link {
+    pub(crate) fn client(&self) -> PyResult<&Client> {
+        let client = self.0.client.as_ref().filter(|_| self.0.process == std::process::id());
+        client.ok_or_else(|| {
+            PyRuntimeError::new_err(
+                "this was begun before the process forked: begin it again in the child",
+            )
+        })
+    }
+
+    /// Runs `work` without the interpreter's lock. The main thread leaves the work to another one and
+    /// stays open for signals; after Ctrl-C the work goes on unobserved.
+    pub(crate) fn run<T: Send + 'static>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&Client) -> Result<T, ClientError> + Send + 'static,
+    ) -> PyResult<T> {
+        let client = self.client()?;
+        if rustix::thread::gettid() != rustix::process::getpid() {
+            return py.detach(|| work(client)).map_err(|error| exception(py, &error));
+        }
+        let (link, (sender, receiver)) = (self.clone(), mpsc::channel());
+        std::thread::Builder::new().name("remuda call".into()).spawn(move || {
+            // The receiver is gone after Ctrl-C.
+            let _ = link.0.client.as_ref().map(|client| sender.send(work(client)));
+        })?;
+        let receiver = Mutex::new(receiver);
+        loop {
+            let wait = || {
+                let receiver = receiver.lock().unwrap_or_else(PoisonError::into_inner);
+                receiver.recv_timeout(SIGNAL_CHECK.to_std())
+            };
+            match py.detach(wait) {
+                Ok(result) => return result.map_err(|error| exception(py, &error)),
+                Err(mpsc::RecvTimeoutError::Timeout) => py.check_signals()?,
+                Err(_) => return Err(PyRuntimeError::new_err("the client's thread panicked")),
+            }
+        }
+    }
+}
+
+/// A connection to one cluster.
+#[pyclass(frozen, module = "remuda._native")]
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) link: Link,
+    /// The masters, as `--cluster` takes them.
+    #[pyo3(get)]
+    address: String,
+}
+
+#[pymethods]
+impl Connection {
+    #[new]
+    fn new(
+        py: Python<'_>,
+        cluster: Option<String>,
+        patience: f64,
+        replicas: u8,
+    ) -> PyResult<Connection> {
+        let found = Surroundings::of_process(cluster).find();
+        let found =
+            found.map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
+        let address = found.addresses.join(",");
+        let mut client = Client::connect(found.addresses).map_err(|error| exception(py, &error))?;
+        client.set_patience(seconds(patience));
+        client.set_replicas(replicas);
+        let owned = Owned { client: Some(client), process: std::process::id() };
+        Ok(Connection { link: Link(Arc::new(owned)), address })
+    }
+}
+
+/// Seconds as a duration, up to a century.
+pub(crate) fn seconds(seconds: f64) -> Duration {
+    Duration((seconds.min(3e9) * 1e6) as u64)
+}
+
+/// Reads a UUID.
+pub(crate) fn id<T: std::str::FromStr>(text: &str) -> PyResult<T> {
+    text.parse().map_err(|_| PyValueError::new_err(format!("{text:?} is not a UUID")))
+}
+
+/// The exception for an error of the client.
+pub(crate) fn exception(py: Python<'_>, error: &ClientError) -> PyErr {
+    let text = node::log::chain(error);
+    let kind = match error {
+        ClientError::Call(CallFailure::Unreachable { .. }) => "unreachable",
+        ClientError::Call(CallFailure::Refused { code, .. }) => code.name(),
+        ClientError::NoName { .. } | ClientError::NoEntry { .. } => "no_file",
+        ClientError::Transfer(TransferError::NotFound { .. }) => "deleted",
+        ClientError::Name(_) | ClientError::Path { .. } | ClientError::NotSendable(_) => "invalid",
+        ClientError::File { source, .. } => return os_error(source, format!("cannot {text}")),
+        _ => "other",
+    };
+    from_kind(py, kind, &text)
+}
+
+/// The exception for a job that cannot be submitted as it is written.
+pub(crate) fn draft_exception(error: &DraftError) -> PyErr {
+    let text = node::log::chain(error);
+    match error {
+        DraftError::Unreadable { source, .. } => os_error(source, text),
+        _ => PyValueError::new_err(text),
+    }
+}
+
+/// Python picks the subclass by the number.
+fn os_error(source: &std::io::Error, text: String) -> PyErr {
+    match source.raw_os_error() {
+        Some(number) => PyOSError::new_err((number, text)),
+        None => PyOSError::new_err(text),
+    }
+}
+
+fn from_kind(py: Python<'_>, kind: &str, text: &str) -> PyErr {
+    let made =
+        py.import("remuda._errors").and_then(|it| it.call_method1("from_native", (kind, text)));
+    made.map_or_else(|error| error, PyErr::from_value)
+}

@@ -1,0 +1,86 @@
+//! Hands the outputs of tasks to Python as they arrive.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use client::{Arrival, output_path};
+use proto::description::RESULT_OUTPUT;
+use proto::segment::{Output, OutputContent};
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyList};
+
+use crate::link::{Connection, Link, exception, id, seconds};
+
+/// A reader of results.
+#[pyclass(frozen, module = "remuda._native")]
+#[derive(Debug)]
+pub(crate) struct Results {
+    link: Link,
+    results: std::sync::Arc<client::Results>,
+}
+
+#[pymethods]
+impl Results {
+    #[new]
+    fn new(connection: &Connection) -> Results {
+        Results { link: connection.link.clone(), results: Default::default() }
+    }
+
+    fn add(&self, job: &str, runs: Vec<(u64, u64)>, in_order: bool) -> PyResult<()> {
+        let runs: Vec<_> = runs.into_iter().map(|(start, end)| start..end).collect();
+        self.results.add(id(job)?, &runs, in_order);
+        Ok(())
+    }
+
+    /// `None` after `longest` seconds, or the job, its first task and an entry for each task. If jobs
+    /// cannot be read, their list and the exception.
+    fn next<'py>(&self, py: Python<'py>, longest: f64) -> PyResult<Bound<'py, PyAny>> {
+        let (results, longest) = (self.results.clone(), seconds(longest));
+        match self.link.run(py, move |client| Ok(results.next(client, longest)))? {
+            Ok(None) => Ok(py.None().into_bound(py)),
+            Ok(Some(arrival)) => {
+                (arrival.job.to_string(), arrival.tasks.start, entries(py, arrival)?)
+                    .into_bound_py_any(py)
+            }
+            Err((jobs, error)) => {
+                let jobs: Vec<String> = jobs.iter().map(ToString::to_string).collect();
+                (jobs, exception(py, &error).into_value(py)).into_bound_py_any(py)
+            }
+        }
+    }
+}
+
+/// For each task its pickle if it left only that, and else a list of its outputs.
+fn entries(py: Python<'_>, arrival: Arrival) -> PyResult<Bound<'_, PyList>> {
+    let mut written = arrival.outputs.into_iter().peekable();
+    let entries = PyList::empty(py);
+    for task in arrival.tasks {
+        let outputs =
+            written.next_if(|it| it.task_index == task).map(|it| it.outputs).unwrap_or_default();
+        match outputs.as_slice() {
+            [Output { name, content: OutputContent::Packed(pickle), .. }]
+                if name == RESULT_OUTPUT =>
+            {
+                entries.append(PyBytes::new(py, pickle))?;
+            }
+            _ => entries
+                .append(outputs.iter().map(|it| output(py, it)).collect::<PyResult<Vec<_>>>()?)?,
+        }
+    }
+    Ok(entries)
+}
+
+/// The path of an output, its kind, and its bytes or the pointer to them.
+fn output<'py>(
+    py: Python<'py>,
+    output: &Output,
+) -> PyResult<(OsString, &'static str, Bound<'py, PyAny>)> {
+    let content = match &output.content {
+        OutputContent::Packed(bytes) => PyBytes::new(py, bytes).into_any(),
+        OutputContent::File { file, length } => {
+            (file.to_string(), *length, false).into_bound_py_any(py)?
+        }
+    };
+    Ok((OsString::from_vec(output_path(output).to_vec()), output.kind.name(), content))
+}

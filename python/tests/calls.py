@@ -1,0 +1,24 @@
+"""Functions for workers. They travel as a local module, and do not import pytest."""
+
+import os
+import time
+
+
+def wait_for(path, value=None):
+    """Blocks a call until the test creates a file."""
+    deadline = time.monotonic() + 100
+    while not os.path.exists(path) and time.monotonic() < deadline:
+        time.sleep(0.01)
+    return value
+
+
+def note(folder, index):
+    """Leaves one line for each execution."""
+    with open(os.path.join(folder, "ran"), "a") as file:
+        file.write(f"{index}\n")
+    return index
+
+
+def noted(folder):
+    path = folder / "ran"
+    return sorted(map(int, path.read_text().split())) if path.exists() else []

@@ -1,0 +1,105 @@
+import os
+import subprocess
+import sys
+import textwrap
+import time
+
+import pytest
+
+import remuda
+
+
+def pytest_addoption(parser):
+    parser.addoption("--slow", action="store_true", help="also run the tests marked slow")
+
+
+def pytest_collection_modifyitems(config, items):
+    if not config.getoption("--slow"):
+        items[:] = [item for item in items if "slow" not in item.keywords]
+
+
+@pytest.fixture(scope="session", autouse=True)
+def own_surroundings(tmp_path_factory):
+    """No test finds a cluster, a cache or a GPU of the person who runs it."""
+    for name in ("XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"):
+        os.environ[name] = str(tmp_path_factory.mktemp(name.lower()))
+    os.environ.pop("REMUDA_CLUSTER", None)
+    os.environ["CUDA_VISIBLE_DEVICES"] = os.environ["ROCR_VISIBLE_DEVICES"] = "4,7"
+    os.chdir(tmp_path_factory.mktemp("cwd"))
+
+
+@pytest.fixture(scope="session")
+def cluster(own_surroundings):
+    with remuda.LocalCluster(slots=4) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    return cluster.client
+
+
+@pytest.fixture
+def cli(cluster):
+    """Runs the `remuda` program on the shared cluster."""
+
+    def run(*arguments):
+        program = os.path.join(os.path.dirname(sys.executable), "remuda")
+        env = {**os.environ, "REMUDA_CLUSTER": cluster.address}
+        done = subprocess.run(
+            [program, *map(str, arguments)], env=env, capture_output=True, timeout=60
+        )
+        return (done.stdout + done.stderr).decode(errors="replace")
+
+    return run
+
+
+class Scripts:
+    """Runs scripts as a user does: each in a process of its own, without a `__main__` guard."""
+
+    def __init__(self, folder, address):
+        self.folder = folder
+        self.env = {**os.environ, "REMUDA_CLUSTER": address}
+        self.started = []
+
+    def start(self, text):
+        head = "import os, sys, time\nimport remuda\nclient = remuda.Client()\n"
+        (self.folder / "script.py").write_text(head + textwrap.dedent(text))
+        process = subprocess.Popen(
+            [sys.executable, "-B", "script.py"],
+            cwd=self.folder,
+            env=self.env,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        self.started.append(process)
+        return process
+
+    def run(self, text, returncode=0):
+        """Returns the standard output, or the standard error of a script that is to fail."""
+        process = self.start(text)
+        stdout, stderr = process.communicate(timeout=100)
+        assert process.returncode == returncode, stderr
+        return (stderr if returncode else stdout).strip()
+
+
+@pytest.fixture
+def scripts(cluster, tmp_path):
+    scripts = Scripts(tmp_path, cluster.address)
+    yield scripts
+    for process in scripts.started:
+        process.kill()
+        process.communicate(timeout=30)
+
+
+@pytest.fixture
+def until():
+    def wait(condition, seconds=60):
+        deadline = time.monotonic() + seconds
+        while not (value := condition()):
+            assert time.monotonic() < deadline, "the condition did not come true"
+            time.sleep(0.02)
+        return value
+
+    return wait

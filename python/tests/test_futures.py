@@ -1,0 +1,106 @@
+import asyncio
+import concurrent.futures
+import operator
+import threading
+
+import calls
+import pytest
+
+import remuda
+from remuda import _dispatcher
+
+
+def test_all_arguments_are_the_functions_own(client):
+    future = client.submit(dict, [(1, 2)], fn=3, name=4, self=5)
+    assert future.result() == {1: 2, "fn": 3, "name": 4, "self": 5}
+
+
+def test_a_loop_of_different_functions_becomes_few_jobs(client):
+    futures = [client.submit(lambda n=n: (n, remuda.current_task().job)) for n in range(1000)]
+    numbers, jobs = zip(*remuda.gather(futures))
+    assert numbers == tuple(range(1000))
+    assert len(set(jobs)) < 1000
+
+
+def test_the_standard_library_takes_these_futures(client, tmp_path):
+    slow, quick = client.submit(calls.wait_for, tmp_path / "go", 1), client.submit(abs, -2)
+    assert remuda.wait([slow, quick], return_when="FIRST_COMPLETED").done == {quick}
+    (tmp_path / "go").touch()
+    assert [it.result() for it in remuda.as_completed([slow, quick])] in ([2, 1], [1, 2])
+
+
+def test_await(client):
+    async def main():
+        return await asyncio.gather(client.submit(abs, -1), client.submit(abs, -2))
+
+    assert asyncio.run(main()) == [1, 2]
+
+
+def test_gather_raises_or_returns_errors(client):
+    futures = [client.submit(operator.truediv, 1, n) for n in (1, 0)]
+    with pytest.raises(ZeroDivisionError):
+        remuda.gather(futures)
+    assert [type(it) for it in remuda.gather(futures, errors="return")] == [
+        float,
+        ZeroDivisionError,
+    ]
+
+
+def test_futures_among_the_arguments_become_their_results(client):
+    parts = [client.submit(pow, n, 2) for n in range(4)]
+    total = client.submit(sum, parts, start=parts[3])
+    assert client.submit(operator.neg, total).result() == -23
+    assert list(client.map(str, parts)) == ["0", "1", "4", "9"]
+    with pytest.raises(ZeroDivisionError):
+        client.submit(abs, client.submit(operator.truediv, 1, 0)).result()
+
+
+def test_cancel_stops_a_call_that_is_alone_in_its_job(client, tmp_path, until):
+    future = client.submit(lambda: (calls.note(tmp_path, 0), calls.wait_for(tmp_path / "never")))
+    held = client.submit(abs, future)
+    until(lambda: calls.noted(tmp_path))
+    job = client.job("last")
+    assert future.cancel()
+    assert len(remuda.wait([future, held], timeout=30).done) == 2
+    assert isinstance(held.exception(), concurrent.futures.CancelledError)
+    assert job.wait(30).state == "cancelled"
+
+
+def test_a_quick_call_is_seen_next_to_many_open_jobs(client):
+    stuck = [client.options(resources={"none": n}).submit(abs, 0) for n in range(1, 41)]
+    assert client.submit(abs, -1).result(30) == 1
+    assert all(future.cancel() for future in stuck)
+
+
+def test_threads_share_a_client(client):
+    with concurrent.futures.ThreadPoolExecutor(8) as threads:
+        results = threads.map(lambda n: client.submit(abs, -n).result(), range(64))
+        assert list(results) == list(range(64))
+
+
+def test_read_jobs_are_forgotten(cluster, monkeypatch, until):
+    monkeypatch.setattr(_dispatcher, "BLOCK_JOBS", 2)
+    client = remuda.Client(cluster.address)
+    jobs = [client.submit(lambda: remuda.current_task().job).result() for _ in range(9)]
+    until(lambda: jobs[0] not in [job.id for job in client.jobs()])
+    assert client.job(jobs[-1])[0] == jobs[-1]
+
+
+def test_a_script_that_ends_leaves_its_calls_on_the_cluster(scripts, tmp_path, until):
+    scripts.run("""
+        import pathlib
+        for n in range(20):
+            client.submit(pathlib.Path(f"{n}.txt").absolute().touch)
+    """)
+    until(lambda: len(list(tmp_path.glob("*.txt"))) == 20)
+
+
+def test_a_cluster_outlives_the_thread_that_started_it_and_fails_its_futures_at_the_end(tmp_path):
+    made = []
+    thread = threading.Thread(target=lambda: made.append(remuda.LocalCluster(1)))
+    thread.start()
+    thread.join(60)
+    with made[0] as cluster:
+        assert remuda.Client().submit(abs, -1).result() == 1
+        future = cluster.client.submit(calls.wait_for, tmp_path / "never")
+    assert isinstance(future.exception(5), remuda.ClusterNotFound)

@@ -1,0 +1,50 @@
+//! The GPUs of a simulated worker, and the check that none has two tasks.
+
+use std::collections::BTreeMap;
+
+use ::worker::logic::capacity::{DeviceVariables, GPU, Offer, Resource};
+
+use crate::checkers::{Violation, check};
+use crate::planted::Planted;
+
+const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
+
+/// One or two GPUs. Every worker has some, so a job ends whichever workers are lost.
+pub(super) fn offer(place: usize) -> Offer {
+    let devices = Resource::Devices((0..=place % 2).map(|it| it.to_string()).collect());
+    Offer {
+        resources: [(GPU.to_owned(), devices)].into(),
+        gpu_variable: VARIABLE,
+        hides_gpus: false,
+    }
+}
+
+/// The GPU of each slot's latest piece.
+#[derive(Debug)]
+pub(super) struct Devices {
+    by_slot: BTreeMap<u32, String>,
+    planted: Option<Planted>,
+}
+
+impl Devices {
+    pub(super) fn new(planted: Option<Planted>) -> Devices {
+        Devices { by_slot: BTreeMap::new(), planted }
+    }
+
+    /// Notes the GPU of a piece that begins. `is_busy` says which other slots have one.
+    pub(super) fn begin(
+        &mut self,
+        slot: u32,
+        variables: DeviceVariables,
+        is_busy: impl Fn(u32) -> bool,
+    ) -> Result<(), Violation> {
+        self.by_slot.retain(|other, _| *other != slot && is_busy(*other));
+        let Some((_, given)) = variables.into_iter().find(|(name, _)| name == VARIABLE) else {
+            return Ok(());
+        };
+        let device = if self.planted == Some(Planted::SharedDevice) { "0".into() } else { given };
+        let other = self.by_slot.iter().find(|(_, it)| **it == device).map(|(other, _)| *other);
+        self.by_slot.insert(slot, device);
+        check(other.is_none(), "no device has two tasks", || format!("slots {slot} and {other:?}"))
+    }
+}

@@ -1,0 +1,265 @@
+"""The main program of a warm interpreter: runs the calls that its worker sends.
+
+The worker carries this file, so both ends of the socket are one build. See wire.rs for the
+messages. The job carries the package `remuda`, whose `Runner` unpickles and calls. Stored jobs rely
+on the public members of `Agent`, so these never change.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import os
+import resource
+import shutil
+import signal
+import struct
+import sys
+import threading
+from time import monotonic_ns, process_time_ns
+from typing import Any, Callable
+
+HEAD = struct.Struct("<cI")
+BATCH = struct.Struct("<QIQQ")
+END = struct.Struct("<cIQQQ")
+USAGE_BYTES = END.size - HEAD.size
+
+# A shorter call cannot have started a process, so the agent saves the system calls that look.
+BRIEF_NS = 20_000
+
+# The modification time of a clean folder. Any change sets another.
+CLEAN = (1, 1)
+
+
+class Agent:
+    """One interpreter's connection to its worker, and the facts of the current call."""
+
+    def __init__(self) -> None:
+        self.job = ""
+        self.index = 0
+        self.attempt = 0
+        self.outputs = os.environ["REMUDA_OUTPUTS"]
+        self.progress = os.environ["REMUDA_PROGRESS"]
+        # Set this to have the worker collect the folder of outputs after the call.
+        self.has_outputs = False
+        # Counts calls; it is odd while the worker answers requests.
+        self._serial = 0
+        self._loans = 0
+        self._early: tuple[bytes, bytes] | None = None
+        self._lock = threading.Lock()
+        self._paths: dict[tuple[str, int, bool], str] = {}
+        self._pid = os.getpid()
+        self._socket = os.dup(0)
+        self._reader = open(self._socket, "rb", closefd=False)  # noqa: SIM115
+        nothing = os.open(os.devnull, os.O_RDONLY)
+        os.dup2(nothing, 0)
+        os.close(nothing)
+        self._streams = (os.dup(1), os.dup(2))
+        self._scratch = os.open(".", os.O_RDONLY)
+        self._scratch_path = os.getcwd()
+        self._peak = 0
+        self._cpu = 0
+
+    def path(self, file: str, length: int, is_tree: bool) -> str:
+        """Returns the path of a stored file or tree. It is valid until the call ends."""
+        key = (file, length, is_tree)
+        with self._lock:
+            if key not in self._paths:
+                request = bytes.fromhex(file.replace("-", "")) + struct.pack("<Q?", length, is_tree)
+                self._paths[key] = os.fsdecode(self._ask(b"F", request))
+            return self._paths[key]
+
+    def lend(self) -> int:
+        """Lends the call's slot to other calls. Returns a token for `reclaim`."""
+        with self._lock:
+            if self._loans == 0:
+                self._ask(b"L", b"")
+            self._loans += 1
+            return self._serial
+
+    def reclaim(self, token: int) -> None:
+        """Ends a loan. The end of the call ends all loans."""
+        with self._lock:
+            if token == self._serial:
+                self._loans -= 1
+                if self._loans == 0:
+                    self._send(b"U")
+
+    def _send(self, kind: bytes, body: bytes = b"") -> None:
+        self._write(HEAD.pack(kind, len(body)) + body)
+
+    def _write(self, data: bytes) -> None:
+        while data:
+            data = data[os.write(self._socket, data) :]
+
+    def _receive(self) -> tuple[bytes, bytes]:
+        head = self._reader.read(HEAD.size)
+        if len(head) < HEAD.size:
+            os._exit(0)
+        kind, length = HEAD.unpack(head)
+        return kind, self._reader.read(length)
+
+    def _ask(self, kind: bytes, body: bytes) -> bytes:
+        if self._serial % 2 == 0 or os.getpid() != self._pid:
+            raise RuntimeError("only the process of a running call can ask its worker")
+        self._send(kind, body)
+        kind, body = self._receive()
+        if kind == b"B":
+            # The worker sends the first batch while the job's function is being loaded.
+            self._early = (kind, body)
+            kind, body = self._receive()
+        if kind != b"Y":
+            raise RuntimeError(body.decode())
+        return body
+
+    def serve(self, runner_of: Callable[[Agent, bytes], Any]) -> None:
+        """Runs calls until the worker closes the socket."""
+        self._clean()
+        self._send(b"S")
+        runner: Any = None
+        while True:
+            kind, body = self._early or self._receive()
+            self._early, self._paths = None, {}
+            if kind == b"J":
+                self.job, runner = body[:36].decode(), None
+                self._serial += 1
+                runner = runner_of(self, body[36:])
+                with self._lock:
+                    self._serial += 1
+                    self._loans = 0
+                    self._send(b"P")
+            else:
+                self._run_batch(runner.call, body)
+
+    def _run_batch(self, call: Callable[[int, bytes], Any], body: bytes) -> None:
+        first, count, self.attempt, deadline = BATCH.unpack_from(body)
+        offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
+        base = BATCH.size + 8 * (count + 1) - offsets[0]
+        stdout, stderr = self._streams
+        flush, lseek, lock = sys.stdout.flush, os.lseek, self._lock
+        self._cpu = process_time_ns()
+        began = monotonic_ns()
+        for number in range(count):
+            # The worker gives away the calls that have not begun by the deadline. This clock is read
+            # after the last result is written, so both sides agree on which those are.
+            if number and began > deadline:
+                self._send(b"X", struct.pack("<Q", deadline))
+                return
+            self.index = index = first + number
+            self._serial += 1
+            result = call(index, body[base + offsets[number] : base + offsets[number + 1]])
+            wall = cpu = monotonic_ns() - began
+            is_spent = False
+            if wall > BRIEF_NS:
+                cpu, is_spent = self._inspect()
+            else:
+                self._cpu += cpu
+            try:
+                flush()
+            except (OSError, ValueError):
+                # The call closed its standard output, or the disk is full.
+                is_spent = True
+            is_plain = type(result) is bytes and not (is_spent or self.has_outputs)
+            if is_plain and not lseek(stdout, 0, 2) and not lseek(stderr, 0, 2):
+                with lock:
+                    self._serial += 1
+                    self._loans = 0
+                    self._write(
+                        END.pack(b"V", USAGE_BYTES + len(result), wall, cpu, self._peak) + result
+                    )
+                os.fchdir(self._scratch)
+            else:
+                self._hand_over(result, wall, cpu, is_spent)
+            began = monotonic_ns()
+
+    def _inspect(self) -> tuple[int, bool]:
+        """Looks for traces of a call. Returns its CPU time, and whether it left processes."""
+        if os.getpid() != self._pid:
+            # A forked child returned from the call.
+            os._exit(0)
+        sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+        now = process_time_ns()
+        cpu, self._cpu = max(now - self._cpu, 0), now
+        self._peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+        try:
+            is_clean = (
+                os.fstat(self._scratch).st_mtime == os.stat(self.outputs).st_mtime == CLEAN[1]
+            )
+        except OSError:
+            is_clean = False
+        self.has_outputs |= not is_clean
+        try:
+            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:
+            return cpu, False
+        return cpu, True
+
+    def _hand_over(self, result: Any, wall: int, cpu: int, is_spent: bool) -> None:
+        """Has the worker collect streams and files. `result` is bytes or (failed, files)."""
+        has_failed, files = (False, {"result.pickle": result}) if type(result) is bytes else result
+        try:
+            os.makedirs(self.outputs, exist_ok=True)
+            for name, content in files.items():
+                with open(os.path.join(self.outputs, name), "xb") as file:
+                    file.write(content)
+        except OSError as error:
+            sys.exit(f"remuda: cannot write the result of the call: {error}")
+        with self._lock:
+            self._serial += 1
+            self._loans = 0
+            flags = struct.pack("<??", has_failed, is_spent)
+            self._write(END.pack(b"E", USAGE_BYTES + len(flags), wall, cpu, self._peak) + flags)
+            self._receive()
+        self._clean()
+
+    def _clean(self) -> None:
+        """Empties the streams and the working folder."""
+        self.has_outputs = False
+        for number, stream in enumerate(self._streams, 1):
+            os.ftruncate(stream, 0)
+            os.dup2(stream, number)
+        os.fchdir(self._scratch)
+        os.makedirs(self.outputs, exist_ok=True)
+        for folder in (self.outputs, self._scratch_path, os.path.dirname(self.progress)):
+            for entry in os.scandir(folder):
+                if not entry.is_dir(follow_symlinks=False):
+                    os.unlink(entry.path)
+                elif entry.path != self.outputs:
+                    shutil.rmtree(entry.path, ignore_errors=True)
+            os.utime(folder, CLEAN)
+
+
+def print_lines_at_once() -> None:
+    """Makes Python and C write each line at once, so that a crash loses no output."""
+    for stream in (sys.stdout, sys.stderr):
+        stream.reconfigure(  # type: ignore[union-attr]
+            encoding="utf-8", errors="backslashreplace", line_buffering=True
+        )
+    try:
+        import ctypes
+
+        libc = ctypes.CDLL(None)
+        libc.setvbuf(ctypes.c_void_p.in_dll(libc, "stdout"), None, 1, ctypes.c_size_t(0))
+    except (ImportError, OSError, ValueError):
+        # C code then writes when its buffer is full.
+        pass
+
+
+def main() -> None:
+    """The arguments are the version that the job needs, then the folders of its code."""
+    version, *code = sys.argv[1:]
+    found = "{}.{}".format(*sys.version_info)
+    if found != version:
+        sys.exit(f"it is Python {found}")
+    del sys.argv[1:]
+    sys.path[:1] = code
+    print_lines_at_once()
+    faulthandler.enable()
+    # The worker sends SIGTERM at the time limit; the stack then shows where the call was.
+    faulthandler.register(signal.SIGTERM, chain=True)
+    from remuda._runner import Runner
+
+    Agent().serve(Runner)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,127 @@
+//! The environment of an interpreter: everything that two jobs must share to share an interpreter.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use proto::description::{ALL_CPUS, Calls};
+use proto::name::Pointer;
+
+use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
+use crate::runtime::Task;
+use crate::runtime::invocation::is_executable;
+
+/// Numerical libraries start a thread for each core of the machine unless these say otherwise.
+const THREAD_VARIABLES: [&str; 8] = [
+    "OMP_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "BLIS_NUM_THREADS",
+    "NUMBA_NUM_THREADS",
+    "NUMEXPR_NUM_THREADS",
+    "POLARS_MAX_THREADS",
+    "RAYON_NUM_THREADS",
+];
+
+/// An environment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Environment {
+    /// The globals of one person's calls never meet those of another's.
+    owner: String,
+    pub(super) version: String,
+    interpreter: String,
+    client_interpreter: String,
+    pub(super) code: Vec<Pointer>,
+    variables: Vec<(String, String)>,
+    devices: DeviceVariables,
+    cpu_milli: u32,
+    pub(super) memory_bytes: u64,
+}
+
+impl Environment {
+    pub(super) fn of(task: &Task<'_>, calls: &Calls) -> Environment {
+        let description = &task.spec.description;
+        Environment {
+            owner: description.owner.clone(),
+            version: calls.version.clone(),
+            interpreter: calls.interpreter.clone(),
+            client_interpreter: calls.client_interpreter.clone(),
+            code: calls.code.clone(),
+            variables: description.environment.clone(),
+            devices: task.devices.to_vec(),
+            cpu_milli: description.cpu_milli,
+            memory_bytes: description.memory_bytes,
+        }
+    }
+
+    /// Adds the variables of this environment to those that every task has.
+    pub(super) fn add_variables(&self, all: &mut BTreeMap<OsString, OsString>) {
+        // A Python from a computing centre's module does not start without it.
+        all.extend(std::env::var_os("LD_LIBRARY_PATH").map(|it| ("LD_LIBRARY_PATH".into(), it)));
+        if self.cpu_milli != ALL_CPUS {
+            let threads = self.cpu_milli.div_ceil(1_000).to_string();
+            all.extend(THREAD_VARIABLES.map(|name| (name.into(), threads.clone().into())));
+        }
+        let own = self.variables.iter().chain(&self.devices);
+        all.extend(own.map(|(name, value)| (name.into(), value.into())));
+    }
+
+    /// The programs to try, in this order. `own_folder` is the folder of the worker's program: pip puts
+    /// it next to the interpreter of its virtual environment.
+    pub(super) fn candidates(&self, own_folder: Option<&Path>) -> Vec<PathBuf> {
+        let in_folders = |name: String| search_path(own_folder).map(move |it| it.join(&name));
+        if self.interpreter.contains('/') {
+            return vec![self.interpreter.clone().into()];
+        }
+        let all: Vec<PathBuf> = match self.interpreter.as_str() {
+            "" => std::iter::once(PathBuf::from(&self.client_interpreter))
+                .chain(in_folders(format!("python{}", self.version)))
+                .collect(),
+            name => in_folders(name.to_owned()).collect(),
+        };
+        let mut found = Vec::new();
+        for path in all {
+            if is_executable(&path) && !found.contains(&path) {
+                found.push(path);
+            }
+        }
+        found
+    }
+
+    /// The error for a job whose interpreter did not start. `tried` has a line for each candidate.
+    pub(super) fn refusal(&self, tried: &[String], own_folder: Option<&Path>) -> String {
+        let version = &self.version;
+        let mut text = match self.interpreter.as_str() {
+            "" => format!("this worker has no Python {version} that starts."),
+            name => format!("python={name:?} does not start as Python {version} on this worker."),
+        };
+        tried.iter().for_each(|line| text += &format!("\n  {line}"));
+        let mut versions: Vec<String> = (6..30).map(|minor| format!("3.{minor}")).collect();
+        versions.retain(|version| {
+            search_path(own_folder).any(|it| is_executable(&it.join(format!("python{version}"))))
+        });
+        let versions = if versions.is_empty() { "none".to_owned() } else { versions.join(", ") };
+        format!(
+            "{text}\nVersions on its PATH: {versions}. Pickles need the client's version, {version}: \
+             install it on the workers, name it with options(python=PATH), or run the client with \
+             one that they have."
+        )
+    }
+
+    /// True if the interpreter has one of the devices that these variables name.
+    pub(super) fn shares_device(&self, devices: &[(String, String)]) -> bool {
+        let mut lists = self.devices.iter().filter(|(name, _)| name.starts_with(DEVICE_VARIABLE));
+        lists.any(|(name, own)| {
+            let others = devices.iter().filter(|(other, _)| other == name);
+            others
+                .flat_map(|(_, list)| list.split(','))
+                .any(|it| own.split(',').any(|own| own == it))
+        })
+    }
+}
+
+fn search_path(own_folder: Option<&Path>) -> impl Iterator<Item = PathBuf> + use<> {
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
+    let folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
+    own_folder.map(Path::to_owned).into_iter().chain(folders)
+}

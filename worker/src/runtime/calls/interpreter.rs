@@ -1,0 +1,380 @@
+//! One interpreter process: its start, its socket, its limits and its end.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind, Read};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use proto::ids::JobId;
+use proto::status::Cause;
+use proto::time::{Duration, Instant};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::net::{SendFlags, send};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
+use super::environment::Environment;
+use super::wire::{self, Garbled, Report};
+use crate::cgroup::Cgroup;
+use crate::inputs::{LineReader, Prepared};
+use crate::runtime::command::{Excess, Memory, Obstacle, SAMPLE, timespec};
+use crate::runtime::folder::TaskFolder;
+use crate::runtime::invocation::{command_in, shared_environment};
+use crate::runtime::{Cancel, Equipment};
+use crate::spawn::{Answer, Running, TellsStart};
+
+const AGENT: &str = include_str!("agent.py");
+
+/// The longest start of an interpreter, and the time that imports get in addition to a time limit.
+pub(super) const START: Duration = Duration::from_secs(120);
+
+/// The time between SIGTERM, which prints the stack, and SIGKILL.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The most bytes that are read from the socket before they are handled.
+const READ_BYTES: u64 = 1 << 20;
+
+/// A stored file or tree that the interpreter may read.
+#[derive(Debug)]
+pub(super) struct Shown {
+    prepared: Prepared,
+    /// The mount's count of failed reads when it was shown.
+    failure_count: u64,
+}
+
+impl From<Prepared> for Shown {
+    fn from(prepared: Prepared) -> Shown {
+        Shown { failure_count: prepared.failure_count(), prepared }
+    }
+}
+
+/// The job that an interpreter has loaded.
+#[derive(Debug)]
+pub(super) struct Loaded {
+    pub(super) job: JobId,
+    pub(super) items: Option<Arc<LineReader>>,
+    /// The files that its function refers to.
+    pub(super) files: Vec<Shown>,
+}
+
+/// The folder of an interpreter, which is removed with it.
+#[derive(Debug)]
+struct Folder(Option<TaskFolder>);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.take().map(TaskFolder::remove) {
+            tracing::warn!(%error, "cannot remove the folder of an interpreter");
+        }
+    }
+}
+
+/// An interpreter. Dropping it ends the process and all that it started, then frees the other fields.
+#[derive(Debug)]
+pub(super) struct Interpreter {
+    running: Running,
+    cgroup: Option<Cgroup>,
+    folder: Folder,
+    socket: UnixStream,
+    incoming: Vec<u8>,
+    /// The bytes of `incoming` that were handled.
+    handled: usize,
+    outgoing: Vec<u8>,
+    /// False once the agent's end of the socket is closed.
+    is_open: bool,
+    process: Option<(u32, OwnedFd)>,
+    exit_code: Option<i32>,
+    sample_due: Instant,
+    code: Vec<Shown>,
+    pub(super) environment: Environment,
+    pub(super) loaded: Option<Loaded>,
+    /// The files that the calls of the current batch asked for.
+    pub(super) files: Vec<Shown>,
+}
+
+impl Interpreter {
+    /// Starts the first candidate of the environment that has the right version.
+    pub(super) fn start(
+        equipment: &Equipment,
+        environment: &Environment,
+        cancel: &Cancel,
+        wake: &OwnedFd,
+    ) -> Result<Interpreter, Obstacle> {
+        let mut tried = Vec::new();
+        for program in environment.candidates(equipment.programs.as_deref()) {
+            let mut interpreter = Interpreter::spawn(equipment, environment, &program, cancel)?;
+            match interpreter.await_start(equipment, cancel, wake) {
+                Ok(()) => return Ok(interpreter),
+                Err(Obstacle::Task(Cause::NotStarted, reason)) => {
+                    tried.push(format!("{}: {reason}", program.display()));
+                }
+                Err(other) => return Err(other),
+            }
+        }
+        let reason = environment.refusal(&tried, equipment.programs.as_deref());
+        Err(Obstacle::Task(Cause::NotStarted, reason))
+    }
+
+    fn spawn(
+        equipment: &Equipment,
+        environment: &Environment,
+        program: &Path,
+        cancel: &Cancel,
+    ) -> Result<Interpreter, Obstacle> {
+        let Equipment { spawner, inputs, interpreters, .. } = equipment;
+        let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
+        let agent = path.join("agent.py");
+        let made = TaskFolder::make_at(path, spawner.user())?;
+        let mut variables = shared_environment(&made, equipment);
+        environment.add_variables(&mut variables);
+        let mut command = command_in(&made, program.to_owned(), variables);
+        let folder = Folder(Some(made));
+        fs::write(&agent, AGENT)?;
+        fs::set_permissions(&agent, Permissions::from_mode(0o644))?;
+        let mut arguments: Vec<PathBuf> = vec![agent, environment.version.clone().into()];
+        let mut code = Vec::new();
+        for tree in &environment.code {
+            let (prepared, path) = inputs.show(*tree, cancel)?;
+            code.push(prepared.into());
+            arguments.push(path);
+        }
+        command.arguments =
+            arguments.into_iter().map(|it| it.into_os_string().into_vec()).collect();
+        let (socket, theirs) = UnixStream::pair()?;
+        socket.set_nonblocking(true)?;
+        let cgroup = spawner.cgroup(environment.memory_bytes);
+        let entrance = cgroup.as_ref().map(Cgroup::entrance);
+        let running =
+            spawner.spawn_with(command, entrance, Some(theirs.as_fd()), TellsStart::Yes)?;
+        Ok(Interpreter {
+            running,
+            cgroup,
+            folder,
+            socket,
+            incoming: Vec::new(),
+            handled: 0,
+            outgoing: Vec::new(),
+            is_open: true,
+            process: None,
+            exit_code: None,
+            sample_due: equipment.clock.now() + SAMPLE,
+            code,
+            environment: environment.clone(),
+            loaded: None,
+            files: Vec::new(),
+        })
+    }
+
+    fn await_start(
+        &mut self,
+        equipment: &Equipment,
+        cancel: &Cancel,
+        wake: &OwnedFd,
+    ) -> Result<(), Obstacle> {
+        let until = equipment.clock.now() + START;
+        loop {
+            self.receive();
+            if self.next_report() == Ok(Some(Report::Started)) {
+                return Ok(());
+            }
+            let now = equipment.clock.now();
+            if cancel.is_cancelled() {
+                return Err(Obstacle::Cancelled);
+            }
+            if let Some(cause) = self.exceeded_limit(now, self.exit_code.is_some())? {
+                return Err(Obstacle::Task(cause, self.explain_limit(cause)));
+            }
+            if self.exit_code.is_some() || now >= until {
+                equipment.inputs.mend();
+                if self.has_failed_reads() {
+                    let error = io::Error::other("the job's code could not be read");
+                    return Err(Obstacle::Machine(Cause::InputFailed, error));
+                }
+                return Err(Obstacle::Task(Cause::NotStarted, self.last_error_line()));
+            }
+            self.wait(SAMPLE, wake)?;
+        }
+    }
+
+    fn last_error_line(&mut self) -> String {
+        let mut printed = Vec::new();
+        let file = fs::File::open(self.folder().stderr());
+        // An unreadable file has no last line.
+        let _ = file.and_then(|file| file.take(16 << 10).read_to_end(&mut printed));
+        let printed = String::from_utf8_lossy(&printed);
+        let last = printed.lines().rfind(|line| !line.trim().is_empty());
+        last.unwrap_or("it does not answer as a Python interpreter").to_owned()
+    }
+
+    pub(super) fn folder(&mut self) -> &mut TaskFolder {
+        self.folder.0.as_mut().expect("the folder is taken only when it is dropped")
+    }
+
+    /// The exit code, once the helper has reported it. The socket then holds all that will come.
+    pub(super) fn exit_code(&self) -> Option<i32> {
+        self.exit_code
+    }
+
+    /// True if an idle interpreter can take calls.
+    pub(super) fn is_usable(&mut self, wake: &OwnedFd) -> bool {
+        let is_alive = self.wait(Duration::ZERO, wake).is_ok() && self.exit_code.is_none();
+        self.receive();
+        is_alive && self.is_open && !self.has_failed_reads()
+    }
+
+    /// True if the mount failed to read a file of this interpreter.
+    pub(super) fn has_failed_reads(&self) -> bool {
+        let of_job = self.loaded.iter().flat_map(|loaded| &loaded.files);
+        let mut all = self.code.iter().chain(of_job).chain(&self.files);
+        all.any(|shown| shown.prepared.failure_count() != shown.failure_count)
+    }
+
+    /// Sends a message as far as the socket takes it; [`Interpreter::wait`] sends the rest.
+    pub(super) fn send(&mut self, message: &[u8]) {
+        self.outgoing.extend_from_slice(message);
+        if !self.outgoing.is_empty()
+            && let Ok(sent) = send(&self.socket, &self.outgoing, SendFlags::NOSIGNAL)
+        {
+            self.outgoing.drain(..sent);
+        }
+    }
+
+    /// Reads from the socket. Returns true if that was all that the agent had written.
+    pub(super) fn receive(&mut self) -> bool {
+        self.incoming.drain(..std::mem::take(&mut self.handled));
+        match (&self.socket).take(READ_BYTES).read_to_end(&mut self.incoming) {
+            Ok(count) if count as u64 == READ_BYTES => return false,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Ok(_) | Err(_) => self.is_open = false,
+        }
+        true
+    }
+
+    pub(super) fn next_report(&mut self) -> Result<Option<Report>, Garbled> {
+        let read = wire::read(&self.incoming[self.handled..])?;
+        Ok(read.map(|(report, length)| {
+            self.handled += length;
+            report
+        }))
+    }
+
+    /// Waits for the agent, the helper or `wake`.
+    pub(super) fn wait(&mut self, patience: Duration, wake: &OwnedFd) -> Result<(), Obstacle> {
+        let events =
+            if self.outgoing.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
+        let mut polled = [
+            PollFd::from_borrowed_fd(self.running.descriptor(), PollFlags::IN),
+            PollFd::new(wake, PollFlags::IN),
+            PollFd::new(&self.socket, events),
+        ];
+        let count = if self.is_open { 3 } else { 2 };
+        // The caller waits again after a signal.
+        let _ = poll(&mut polled[..count], Some(&timespec(patience)));
+        let [has_answer, is_woken, _] = polled.map(|it| !it.revents().is_empty());
+        if is_woken {
+            // It may have been lowered already.
+            let _ = rustix::io::read(wake, &mut [0; 8]);
+        }
+        self.send(&[]);
+        while has_answer
+            && self.exit_code.is_none()
+            && let Some(answer) = self.running.wait(timespec(Duration::ZERO), wake.as_fd())?
+        {
+            match answer {
+                Answer::Started { pid, .. } => {
+                    let open = |pid| pidfd_open(pid, PidfdFlags::empty()).ok();
+                    self.process =
+                        Pid::from_raw(pid.cast_signed()).and_then(open).map(|it| (pid, it));
+                }
+                Answer::NotStarted { reason, is_of_machine: true, .. } => {
+                    return Err(Obstacle::Machine(Cause::NotStarted, io::Error::other(reason)));
+                }
+                Answer::NotStarted { reason, .. } => {
+                    return Err(Obstacle::Task(Cause::NotStarted, reason));
+                }
+                Answer::Ended { exit_code, .. } => self.exit_code = Some(exit_code),
+            }
+        }
+        Ok(())
+    }
+
+    /// The limit of memory or processes that the interpreter exceeded. It looks every [`SAMPLE`], or at
+    /// once if `is_urgent`, and cuts long output meanwhile.
+    pub(super) fn exceeded_limit(
+        &mut self,
+        now: Instant,
+        is_urgent: bool,
+    ) -> Result<Option<Cause>, Obstacle> {
+        if now < self.sample_due && !is_urgent {
+            return Ok(None);
+        }
+        self.sample_due = now + SAMPLE;
+        self.folder().cut_outputs()?;
+        if !self.running.goes_on() {
+            self.running.kill_helper();
+            return Err(Obstacle::HelperDied);
+        }
+        let mut memory = Memory::new(self.environment.memory_bytes, self.cgroup.as_ref());
+        memory.look(self.process.as_ref().map(|(pid, _)| *pid));
+        let is_crowded =
+            self.running.is_crowded() || self.cgroup.as_ref().is_some_and(Cgroup::is_crowded);
+        Ok(match memory.excess {
+            Excess::None => is_crowded.then_some(Cause::ProcessLimit),
+            Excess::Measured | Excess::Enforced => Some(Cause::MemoryLimit),
+        })
+    }
+
+    /// The sentence for the author of a call that exceeded a limit.
+    pub(super) fn explain_limit(&self, cause: Cause) -> String {
+        match cause {
+            Cause::MemoryLimit => format!(
+                "the call needed more than its {} MiB of memory; the interpreter and its modules \
+                 count too. Raise options(mem=...)",
+                self.environment.memory_bytes >> 20
+            ),
+            Cause::TimeLimit => "the call reached its time limit. Raise options(time_limit=...)".into(),
+            _ => "the call started more processes and threads than its worker allows (task_processes)".into(),
+        }
+    }
+
+    /// Ends the process and waits for that. With `prints_stack`, SIGTERM comes first.
+    pub(super) fn end(
+        &mut self,
+        equipment: &Equipment,
+        prints_stack: bool,
+        wake: &OwnedFd,
+    ) -> Result<(), Obstacle> {
+        self.is_open = false;
+        if let Some((_, process)) = self.process.as_ref().filter(|_| prints_stack) {
+            // It may have ended already.
+            let _ = pidfd_send_signal(process, Signal::TERM);
+            self.await_exit(equipment, GRACE, wake)?;
+        }
+        if self.exit_code.is_none() {
+            self.running.kill();
+            self.cgroup.iter().for_each(Cgroup::kill);
+        }
+        self.await_exit(equipment, equipment.spawner.patience(), wake)?;
+        if self.exit_code.is_none() {
+            self.running.kill_helper();
+            return Err(Obstacle::HelperDied);
+        }
+        Ok(())
+    }
+
+    fn await_exit(
+        &mut self,
+        equipment: &Equipment,
+        patience: Duration,
+        wake: &OwnedFd,
+    ) -> Result<(), Obstacle> {
+        let until = equipment.clock.now() + patience;
+        while self.exit_code.is_none() && equipment.clock.now() < until {
+            self.wait(SAMPLE, wake)?;
+        }
+        Ok(())
+    }
+}

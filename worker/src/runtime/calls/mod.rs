@@ -1,0 +1,102 @@
+//! The runtime for calls of a function in a warm interpreter.
+//!
+//! - `environment.rs` says which jobs may share an interpreter, and `pool.rs` keeps idle ones.
+//! - `interpreter.rs` is one process. `agent.py` runs in it, and `wire.rs` has their messages.
+//! - `run.rs` sends a slot's calls in batches and turns the agent's reports into task ends.
+//!
+//! See `docs/decisions/calls.md` for the reasons.
+
+mod environment;
+mod interpreter;
+mod pool;
+mod run;
+mod wire;
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use proto::description::{Calls, PYTHON};
+use proto::segment::{Output, OutputContent};
+use proto::status::{Cause, OutputKind, TaskState};
+use proto::time::Duration;
+
+use super::command::{Obstacle, REST};
+use super::{Cancel, Ending, Equipment, Following, Task};
+use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
+use environment::Environment;
+use interpreter::Interpreter;
+pub use pool::Pool;
+use run::Run;
+
+/// Runs `task` and as many of the following ones as the interpreter begins in time. Returns the end of
+/// the last; `following` gets the others. `epoch` is the time of day at which the clock read zero.
+pub(super) fn execute(
+    equipment: &Equipment,
+    (slot, epoch): (u32, Duration),
+    (task, calls): (&Task<'_>, &Calls),
+    following: &mut dyn Following,
+    (cancel, wake): (&Cancel, std::io::Result<Arc<OwnedFd>>),
+) -> TaskEnd {
+    let mut run = Run::new(equipment, slot, epoch, *task, following, cancel);
+    let ending = wake.map_err(Obstacle::from).and_then(|wake| {
+        let mut interpreter = warm_interpreter(equipment, task, calls, cancel, &wake)?;
+        let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
+        if matches!(ending, Err(Obstacle::HelperDied)) {
+            equipment.spawner.kill_left_over(interpreter.folder().path())?;
+        }
+        if ending.is_ok() && interpreter.exit_code().is_none() {
+            equipment.interpreters.keep(equipment.clock.now(), interpreter);
+        }
+        ending
+    });
+    let ending = ending.unwrap_or_else(|obstacle| match obstacle {
+        Obstacle::Task(cause, reason) => not_started(cause, &reason),
+        Obstacle::Machine(cause, error) => {
+            tracing::warn!(job = %task.spec.job, %error, "a call cannot run here");
+            cancel.wait(equipment.clock, equipment.clock.now() + REST);
+            Ending::of(TaskState::Lost, 0, cause)
+        }
+        Obstacle::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+        Obstacle::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
+    });
+    run.finish(ending)
+}
+
+/// An idle interpreter of the job's environment, or a new one.
+fn warm_interpreter(
+    equipment: &Equipment,
+    task: &Task<'_>,
+    calls: &Calls,
+    cancel: &Cancel,
+    wake: &OwnedFd,
+) -> Result<Interpreter, Obstacle> {
+    if calls.language != PYTHON {
+        let reason = format!("this worker cannot run calls in {:?}: upgrade it", calls.language);
+        return Err(Obstacle::Task(Cause::NotStarted, reason));
+    }
+    let (pool, environment) = (&equipment.interpreters, Environment::of(task, calls));
+    pool.free_devices_for(task.devices, Some(&environment).filter(|_| !calls.is_fresh));
+    while !calls.is_fresh
+        && let Some(mut interpreter) = pool.take(&environment)
+    {
+        if interpreter.is_usable(wake) {
+            return Ok(interpreter);
+        }
+    }
+    if let Some((cause, reason)) = pool.refusal(equipment.clock.now(), &environment) {
+        return Err(Obstacle::Task(cause, reason));
+    }
+    let started = Interpreter::start(equipment, &environment, cancel, wake);
+    if let Err(Obstacle::Task(cause, reason)) = &started {
+        pool.refuse(equipment.clock.now(), environment, *cause, reason.clone());
+    }
+    started
+}
+
+/// The end of a call that did not begin; the reason is its standard error.
+fn not_started(cause: Cause, reason: &str) -> Ending {
+    let content = OutputContent::Packed(format!("remuda: {reason}\n").into_bytes());
+    let stderr =
+        Output { kind: OutputKind::Stderr, name: Vec::new(), mode: 0, is_cut: false, content };
+    Ending { outputs: vec![stderr], ..Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause) }
+}

@@ -1,0 +1,439 @@
+//! Sends the calls of a slot to its interpreter in batches, and turns reports into task ends.
+//!
+//! The slot always has one current call. It claims the following ones for a batch, and gives them back
+//! at the batch's deadline: the agent begins no call after it, so a slow call holds up no other.
+
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+use proto::description::RESULT_OUTPUT;
+use proto::ids::TaskIndex;
+use proto::name::Pointer;
+use proto::segment::{Output, OutputContent};
+use proto::status::{Cause, OutputKind, TaskState};
+use proto::time::{Duration, Instant};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::interpreter::{Interpreter, Loaded, START};
+use super::wire::{self, Batch, Report, Usage};
+use crate::inputs::Missing;
+use crate::logic::{CrashedTask, RunningStage, TaskEnd};
+use crate::running::{Listed, RunningTask};
+use crate::runtime::command::{EXIT_KILLED, Obstacle, SAMPLE};
+use crate::runtime::invocation::{origin, progress};
+use crate::runtime::{Cancel, Ending, Equipment, Following, Task, name_of, outputs};
+
+/// The time from sending a batch to its deadline: twice the length of a piece.
+const BATCH: Duration = Duration::from_millis(10);
+
+/// Bytes of items in a batch, unless its first item alone has more.
+const BATCH_BYTES: u64 = 1 << 20;
+
+/// The slot sleeps this long between two reads while many short calls are to come. Waking it for each
+/// result would cost the interpreter more than the call.
+const GATHERING: std::time::Duration = std::time::Duration::from_micros(300);
+
+/// The number of calls to come from which the slot gathers.
+const MANY: u64 = 64;
+
+/// What the agent spends on a call outside the time that it reports (measured: 4 to 8 µs).
+const OVERHEAD: Duration = Duration::from_micros(5);
+
+/// A call that takes long. `remuda logs` finds it, and its file blames it if the worker dies.
+struct LongCall {
+    _listed: Listed,
+    file: PathBuf,
+}
+
+impl Drop for LongCall {
+    fn drop(&mut self) {
+        // The next start of the worker removes it otherwise.
+        let _ = fs::remove_file(&self.file);
+    }
+}
+
+/// What the slot does after a report.
+enum Step {
+    Read,
+    SendBatch,
+    Return(Ending),
+}
+
+/// The calls that one slot runs in a row.
+pub(super) struct Run<'a> {
+    equipment: &'a Equipment,
+    slot: u32,
+    epoch: Duration,
+    /// The current call; `started` is the end of the one before.
+    task: Task<'a>,
+    following: &'a mut dyn Following,
+    cancel: &'a Cancel,
+    /// The number of claimed calls after the current one.
+    claimed: u64,
+    deadline_ns: u64,
+    /// Ends that `following` has not got yet.
+    ends: Vec<TaskEnd>,
+    /// The agent's figure for the current call, once it has ended.
+    wall: Option<Duration>,
+    /// The start of the time limit. Starting the interpreter, imports and fetching do not count.
+    limit_from: Instant,
+    is_preparing: bool,
+    long_call: Option<LongCall>,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(
+        equipment: &'a Equipment,
+        slot: u32,
+        epoch: Duration,
+        task: Task<'a>,
+        following: &'a mut dyn Following,
+        cancel: &'a Cancel,
+    ) -> Run<'a> {
+        Run {
+            equipment,
+            slot,
+            epoch,
+            task,
+            following,
+            cancel,
+            claimed: 0,
+            deadline_ns: 0,
+            ends: Vec::new(),
+            wall: None,
+            limit_from: task.started,
+            is_preparing: false,
+            long_call: None,
+        }
+    }
+
+    /// Gives the unbegun calls back, and makes the end of the current one.
+    pub(super) fn finish(mut self, ending: Ending) -> TaskEnd {
+        self.tell();
+        self.give_back();
+        self.end_of(ending)
+    }
+
+    /// Runs calls until none is claimed, and returns the ending of the last. The interpreter is good for
+    /// more calls afterwards, unless it has an exit code or this fails.
+    pub(super) fn calls(
+        &mut self,
+        interpreter: &mut Interpreter,
+        is_fresh: bool,
+        wake: &OwnedFd,
+    ) -> Result<Ending, Obstacle> {
+        self.load(interpreter);
+        self.send_batch(interpreter, !is_fresh)?;
+        let ending = self.follow(interpreter, wake)?;
+        if is_fresh {
+            interpreter.end(self.equipment, false, wake)?;
+        }
+        interpreter.files.clear();
+        Ok(ending)
+    }
+
+    fn load(&mut self, interpreter: &mut Interpreter) {
+        let spec = self.task.spec;
+        if interpreter.loaded.as_ref().is_some_and(|loaded| loaded.job == spec.job) {
+            return;
+        }
+        let Equipment { interpreters, client, .. } = self.equipment;
+        let items = spec.description.lines.map(|lines| interpreters.items(client, lines));
+        interpreter.loaded = Some(Loaded { job: spec.job, items, files: Vec::new() });
+        interpreter.send(&wire::job(spec.job, &spec.program));
+        self.is_preparing = true;
+    }
+
+    fn send_batch(
+        &mut self,
+        interpreter: &mut Interpreter,
+        may_claim: bool,
+    ) -> Result<(), Obstacle> {
+        let description = &self.task.spec.description;
+        let first = origin(description, self.task.index)?.0;
+        self.give_back();
+        self.claimed = if may_claim { self.following.claim() } else { 0 };
+        let mut count = 1 + self.claimed;
+        // The items of a retry are consecutive only within one of its runs.
+        let mut runs = description.retry.iter().flat_map(|retry| &retry.tasks);
+        if let Some(run) = runs.find(|run| run.contains(&first)) {
+            count = count.min(run.end - first);
+        }
+        let (offsets, text) = match interpreter.loaded.as_ref().and_then(|it| it.items.as_ref()) {
+            Some(items) => items.items(first..first + count, BATCH_BYTES, self.cancel)?,
+            None => (vec![0; count as usize + 1], Vec::new()),
+        };
+        let batch = Batch { first, offsets, text };
+        let next = self.task.index.0 + 1;
+        self.following.give_back(next + batch.count() - 1..next + self.claimed);
+        self.claimed = batch.count() - 1;
+        self.deadline_ns = monotonic_ns() + BATCH.as_micros() * 1_000;
+        self.limit_from = self.equipment.clock.now();
+        self.task.started = self.limit_from;
+        interpreter.send(&batch.message(self.task.attempt, self.deadline_ns));
+        Ok(())
+    }
+
+    fn follow(
+        &mut self,
+        interpreter: &mut Interpreter,
+        wake: &OwnedFd,
+    ) -> Result<Ending, Obstacle> {
+        let mut patience = BATCH;
+        loop {
+            interpreter.wait(patience, wake)?;
+            // Both are known before the read, which therefore sees all reports that came before them.
+            let (exit_code, mut is_late) =
+                (interpreter.exit_code(), monotonic_ns() > self.deadline_ns);
+            let is_drained = interpreter.receive();
+            let has_failed_reads = interpreter.has_failed_reads();
+            loop {
+                let report = match interpreter.next_report() {
+                    _ if has_failed_reads => {
+                        return self.abort(interpreter, Cause::InputFailed, wake);
+                    }
+                    Ok(Some(report)) => report,
+                    Ok(None) => break,
+                    Err(wire::Garbled) => {
+                        return self.abort(interpreter, Cause::OutputFailed, wake);
+                    }
+                };
+                match self.on_report(interpreter, report, wake)? {
+                    Step::Read => {}
+                    Step::SendBatch => {
+                        self.send_batch(interpreter, true)?;
+                        is_late = false;
+                    }
+                    Step::Return(ending) => return Ok(ending),
+                }
+            }
+            let has_told = self.tell();
+            if !is_drained {
+                continue;
+            }
+            if is_late && self.long_call.is_none() {
+                self.give_back();
+                self.list(interpreter);
+            }
+            if self.cancel.is_cancelled() {
+                return Err(Obstacle::Cancelled);
+            }
+            let now = self.equipment.clock.now();
+            let imports = if self.is_preparing { START } else { Duration::ZERO };
+            let limit =
+                self.task.spec.description.time_limit.map(|it| self.limit_from + it + imports);
+            let cause = interpreter.exceeded_limit(now, exit_code.is_some())?;
+            let cause = cause.or(exit_code.map(|_| Cause::Signal));
+            if let Some(cause) = cause.or(limit.filter(|it| *it <= now).map(|_| Cause::TimeLimit)) {
+                return self.abort(interpreter, cause, wake);
+            }
+            if has_told && self.claimed >= MANY {
+                std::thread::park_timeout(GATHERING);
+            }
+            let to_deadline = Duration(self.deadline_ns.saturating_sub(monotonic_ns()) / 1_000 + 1);
+            patience = if is_late { SAMPLE } else { to_deadline };
+            patience = limit.map_or(patience, |limit| patience.min(limit.since(now)));
+        }
+    }
+
+    fn on_report(
+        &mut self,
+        interpreter: &mut Interpreter,
+        report: Report,
+        wake: &OwnedFd,
+    ) -> Result<Step, Obstacle> {
+        match report {
+            Report::Started => {}
+            Report::Prepared => {
+                if std::mem::take(&mut self.is_preparing) {
+                    self.limit_from = self.equipment.clock.now();
+                }
+            }
+            Report::Value(usage, pickle) => {
+                let (name, content) = (RESULT_OUTPUT.to_vec(), OutputContent::Packed(pickle));
+                let output =
+                    Output { kind: OutputKind::File, name, mode: 0o644, is_cut: false, content };
+                let ending = Ending { outputs: vec![output], ..Ending::exit(0) };
+                return Ok(self.ended(ending, Usage { wall: usage.wall + OVERHEAD, ..usage }));
+            }
+            Report::Ended { usage, has_failed, is_spent } => {
+                self.tell();
+                let began = self.equipment.clock.now();
+                if let Some(cause) = interpreter.exceeded_limit(began, has_failed)? {
+                    return self.abort(interpreter, cause, wake).map(Step::Return);
+                }
+                if is_spent {
+                    interpreter.end(self.equipment, false, wake)?;
+                }
+                let ending = self.gather(interpreter, Ending::exit(has_failed.into()));
+                let wall = usage.wall + self.equipment.clock.now().since(began);
+                if is_spent || ending.state == TaskState::Lost {
+                    self.give_back();
+                    interpreter.end(self.equipment, false, wake)?;
+                }
+                interpreter.send(&wire::reply(Ok(&[])));
+                return Ok(self.ended(ending, Usage { wall, ..usage }));
+            }
+            Report::Paused { deadline_ns } if deadline_ns == self.deadline_ns => {
+                self.long_call = None;
+                return Ok(Step::SendBatch);
+            }
+            // The slot had given the rest of that earlier batch back.
+            Report::Paused { .. } => {}
+            Report::File(pointer) => self.show(interpreter, pointer)?,
+            Report::Lend => {
+                let lent = self.following.lend();
+                interpreter
+                    .send(&wire::reply(lent.as_ref().map(|()| &[][..]).map_err(String::as_str)));
+            }
+            Report::Reclaim => self.following.reclaim(),
+        }
+        Ok(Step::Read)
+    }
+
+    /// The current call has ended; the next claimed one becomes the current one.
+    fn ended(&mut self, ending: Ending, usage: Usage) -> Step {
+        let Usage { wall, cpu, peak_memory_bytes } = usage;
+        let ending = Ending { cpu, peak_memory_bytes, ..ending };
+        self.wall = Some(wall);
+        if self.claimed == 0 {
+            return Step::Return(ending);
+        }
+        let end = self.end_of(ending);
+        self.ends.push(end);
+        self.claimed -= 1;
+        self.task.index = TaskIndex(self.task.index.0 + 1);
+        Step::Read
+    }
+
+    fn end_of(&mut self, ending: Ending) -> TaskEnd {
+        self.following.reclaim();
+        self.long_call = None;
+        let (now, started) = (self.equipment.clock.now(), self.task.started);
+        // Results are read in groups, so only the agent knows each call's time.
+        let wall = self.wall.take().unwrap_or(Duration(u64::MAX)).min(now.since(started));
+        (self.task.started, self.limit_from) = (started + wall, now);
+        let start_unix_us = self.epoch.as_micros().saturating_add(started.0);
+        ending.at(self.slot, self.task.index, start_unix_us, wall)
+    }
+
+    /// Hands the ends over; true if there were any.
+    fn tell(&mut self) -> bool {
+        let has_ends = !self.ends.is_empty();
+        if has_ends {
+            self.following.tell(&mut self.ends);
+        }
+        has_ends
+    }
+
+    fn give_back(&mut self) {
+        let next = self.task.index.0 + 1;
+        self.following.give_back(next..next + std::mem::take(&mut self.claimed));
+    }
+
+    fn list(&mut self, interpreter: &mut Interpreter) {
+        let (job, task, attempt) = (self.task.spec.job, self.task.index, self.task.attempt);
+        let folder = interpreter.folder();
+        let listed = self.equipment.running.begin(RunningTask {
+            job,
+            task,
+            attempt,
+            start_unix_us: self.epoch.as_micros().saturating_add(self.task.started.0),
+            stdout: folder.stdout(),
+            stderr: folder.stderr(),
+            progress: progress(folder),
+        });
+        listed.is_at(RunningStage::Executed);
+        let file =
+            self.equipment.spawner.folder().join(name_of(&CrashedTask { job, task, attempt }));
+        // Without the file, the worker's death counts as a lost attempt.
+        let _ = fs::File::create(&file);
+        self.long_call = Some(LongCall { _listed: listed, file });
+    }
+
+    /// Answers a request for the path of a stored file.
+    fn show(&mut self, interpreter: &mut Interpreter, pointer: Pointer) -> Result<(), Obstacle> {
+        self.tell();
+        let began = self.equipment.clock.now();
+        match self.equipment.inputs.show(pointer, self.cancel) {
+            Ok((prepared, path)) => {
+                match interpreter.loaded.as_mut().filter(|_| self.is_preparing) {
+                    Some(loaded) => loaded.files.push(prepared.into()),
+                    None => interpreter.files.push(prepared.into()),
+                }
+                interpreter.send(&wire::reply(Ok(path.as_os_str().as_bytes())));
+            }
+            Err(Missing::Job(_, reason)) => interpreter.send(&wire::reply(Err(&reason))),
+            Err(other) => return Err(other.into()),
+        }
+        self.limit_from += self.equipment.clock.now().since(began);
+        Ok(())
+    }
+
+    /// Collects streams and files. A call that failed because the mount did runs again.
+    fn gather(&self, interpreter: &mut Interpreter, ending: Ending) -> Ending {
+        if ending.state == TaskState::Failed {
+            self.equipment.inputs.mend();
+        }
+        if interpreter.has_failed_reads() {
+            return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
+        }
+        let folder = interpreter.folder();
+        let ending = outputs::gather(ending, folder, &[], &self.equipment.client, self.cancel);
+        folder.forget_cuts();
+        ending
+    }
+
+    /// Ends the interpreter and fails the current call. [`Cause::Signal`] stands for any end of the
+    /// process, and [`Cause::OutputFailed`] for garbage on its socket.
+    fn abort(
+        &mut self,
+        interpreter: &mut Interpreter,
+        cause: Cause,
+        wake: &OwnedFd,
+    ) -> Result<Ending, Obstacle> {
+        self.tell();
+        interpreter.end(self.equipment, cause == Cause::TimeLimit, wake)?;
+        self.give_back();
+        let (exit_code, cause, reason) = match (
+            cause,
+            interpreter.exit_code().unwrap_or(EXIT_KILLED),
+        ) {
+            (Cause::Signal, EXIT_KILLED) => {
+                let reason = "SIGKILL ended the interpreter during the call; Linux sends it when the \
+                              machine has no memory left. Declare the need with options(mem=...)";
+                (EXIT_KILLED, cause, reason.to_owned())
+            }
+            (Cause::Signal, code @ ..0) => {
+                (code, cause, format!("signal {} ended the interpreter during the call", -code))
+            }
+            (Cause::Signal, code) => {
+                let reason = format!("the interpreter exited with code {code} during the call");
+                (code.max(1), Cause::None, reason)
+            }
+            (Cause::OutputFailed, _) => {
+                (EXIT_KILLED, cause, "the call wrote to a descriptor of Remuda's".to_owned())
+            }
+            (cause, _) => (EXIT_KILLED, cause, interpreter.explain_limit(cause)),
+        };
+        if cause == Cause::InputFailed {
+            return Ok(Ending::of(TaskState::Lost, 0, cause));
+        }
+        if crate::room::is_full(interpreter.folder().path()) {
+            return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
+        }
+        interpreter.folder().explain(&reason)?;
+        let mut ending = self.gather(interpreter, Ending::of(TaskState::Failed, exit_code, cause));
+        // A result may be half written.
+        ending.outputs.retain(|output| output.name.is_empty());
+        Ok(ending)
+    }
+}
+
+/// The clock that Python's `time.monotonic_ns` reads.
+fn monotonic_ns() -> u64 {
+    let now = clock_gettime(ClockId::Monotonic);
+    now.tv_sec.cast_unsigned() * 1_000_000_000 + now.tv_nsec.cast_unsigned()
+}

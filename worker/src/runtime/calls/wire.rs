@@ -1,0 +1,160 @@
+//! The messages between a worker and the agent in an interpreter (`agent.py`).
+//!
+//! A message is a letter, the length of its body as four bytes, and the body. Numbers are little-endian.
+//! A call can write to the socket too, so the worker trusts nothing that it reads.
+
+use proto::ids::{FileId, JobId};
+use proto::limits::PACKED_OUTPUT_BYTES;
+use proto::name::Pointer;
+use proto::time::Duration;
+
+/// Bytes of the three numbers of a [`Usage`].
+const USAGE_BYTES: usize = 24;
+
+/// What a call used, as the agent measured it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Usage {
+    pub(super) wall: Duration,
+    pub(super) cpu: Duration,
+    pub(super) peak_memory_bytes: u64,
+}
+
+/// A message of the agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Report {
+    /// `S`: the interpreter has the right version and has loaded the job's `remuda` package.
+    Started,
+    /// `P`: the job's function is loaded.
+    Prepared,
+    /// `V`: the call returned this small pickle and left nothing else.
+    Value(Usage, Vec<u8>),
+    /// `E`: the call's result and all else lie in the folder. The agent waits for a reply.
+    Ended { usage: Usage, has_failed: bool, is_spent: bool },
+    /// `X`: the batch with this deadline is over, and its other calls have not begun.
+    Paused { deadline_ns: u64 },
+    /// `F`: asks for the path of a stored file or tree.
+    File(Pointer),
+    /// `L`: asks to lend the slot.
+    Lend,
+    /// `U`: ends the loan.
+    Reclaim,
+}
+
+/// Bytes that are not a message of the agent.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Garbled;
+
+/// Reads the first message and its length in bytes; `None` if it is incomplete.
+pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
+    let Some((&[kind, a, b, c, d], rest)) = bytes.split_first_chunk() else { return Ok(None) };
+    let length = u32::from_le_bytes([a, b, c, d]) as usize;
+    if length > USAGE_BYTES + PACKED_OUTPUT_BYTES || !b"SPVEXFLU".contains(&kind) {
+        return Err(Garbled);
+    }
+    let Some(mut body) = rest.get(..length) else { return Ok(None) };
+    let body = &mut body;
+    let report = match kind {
+        b'S' => Report::Started,
+        b'P' => Report::Prepared,
+        b'V' => Report::Value(usage(body)?, body.to_vec()),
+        b'E' => {
+            Report::Ended { usage: usage(body)?, has_failed: flag(body)?, is_spent: flag(body)? }
+        }
+        b'X' => Report::Paused { deadline_ns: number(body)? },
+        b'F' => {
+            let file = FileId(u128::from_be_bytes(take(body)?));
+            Report::File(Pointer { file, length: number(body)?, is_tree: flag(body)? })
+        }
+        b'L' => Report::Lend,
+        _ => Report::Reclaim,
+    };
+    Ok(Some((report, 5 + length)))
+}
+
+fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], Garbled> {
+    let (first, rest) = body.split_first_chunk().ok_or(Garbled)?;
+    *body = rest;
+    Ok(*first)
+}
+
+fn number(body: &mut &[u8]) -> Result<u64, Garbled> {
+    take(body).map(u64::from_le_bytes)
+}
+
+fn flag(body: &mut &[u8]) -> Result<bool, Garbled> {
+    take(body).map(|[byte]| byte != 0)
+}
+
+fn usage(body: &mut &[u8]) -> Result<Usage, Garbled> {
+    let mut time = || number(body).map(|nanoseconds| Duration(nanoseconds.div_ceil(1_000)));
+    Ok(Usage { wall: time()?, cpu: time()?, peak_memory_bytes: number(body)? })
+}
+
+fn message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let length: usize = parts.iter().map(|part| part.len()).sum();
+    // The largest body is a batch of a few megabytes.
+    [&[&[kind][..], &(length as u32).to_le_bytes()], parts].concat().concat()
+}
+
+/// `J`: the following batches belong to this job.
+pub(super) fn job(job: JobId, program: &[u8]) -> Vec<u8> {
+    message(b'J', &[job.to_string().as_bytes(), program])
+}
+
+/// The arguments of consecutive calls.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Batch {
+    /// The number of the first item.
+    pub(super) first: u64,
+    /// The start of each item, then the end of the last; `text` begins at the first of them.
+    pub(super) offsets: Vec<u64>,
+    pub(super) text: Vec<u8>,
+}
+
+impl Batch {
+    pub(super) fn count(&self) -> u64 {
+        self.offsets.len() as u64 - 1
+    }
+
+    /// `B`: run these calls. Only the first may begin after the deadline, a time of `CLOCK_MONOTONIC`.
+    pub(super) fn message(&self, attempt: u64, deadline_ns: u64) -> Vec<u8> {
+        let offsets: Vec<u8> = self.offsets.iter().flat_map(|it| it.to_le_bytes()).collect();
+        let (first, count) = (self.first.to_le_bytes(), (self.count() as u32).to_le_bytes());
+        let (attempt, deadline) = (attempt.to_le_bytes(), deadline_ns.to_le_bytes());
+        message(b'B', &[&first, &count, &attempt, &deadline, &offsets, &self.text])
+    }
+}
+
+/// `Y` or `N`: the reply to a request.
+pub(super) fn reply(reply: Result<&[u8], &str>) -> Vec<u8> {
+    match reply {
+        Ok(body) => message(b'Y', &[body]),
+        Err(reason) => message(b'N', &[reason.as_bytes()]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_value_is_read_once_it_is_whole() {
+        let bytes = message(b'V', &[&1_500u64.to_le_bytes(), &[0; 16], b"pickle"]);
+        assert!((0..bytes.len()).all(|length| read(&bytes[..length]) == Ok(None)));
+        let usage = Usage { wall: Duration(2), cpu: Duration::ZERO, peak_memory_bytes: 0 };
+        assert_eq!(read(&bytes), Ok(Some((Report::Value(usage, b"pickle".into()), bytes.len()))));
+        assert_eq!(read(b"V\xff\xff\xff\xff"), Err(Garbled));
+        assert_eq!(read(&message(b'E', &[&[0; USAGE_BYTES]])), Err(Garbled));
+    }
+
+    proptest! {
+        #[test]
+        fn any_body_is_read_or_refused(kind in "[A-Z]", body in any::<Vec<u8>>()) {
+            let bytes = message(kind.as_bytes()[0], &[&body]);
+            let length = read(&bytes).map(|read| read.map(|(_, length)| length));
+            prop_assert!(length == Err(Garbled) || length == Ok(Some(bytes.len())));
+        }
+    }
+}
