@@ -47,7 +47,9 @@ def build_wheel(
     program = _build_program(glibc)
     if glibc:
         tag = f"manylinux_{glibc.replace('.', '_')}"
-        config_settings = {"build-args": ["--zig", "--compatibility", tag]}
+        # maturin calls zig in another way, so one folder would be rebuilt by turns.
+        folder = str(Path(program).parents[2] / "extension")
+        config_settings = {"build-args": ["--zig", "--compatibility", tag, "--target-dir", folder]}
     (DATA / "scripts").mkdir(parents=True, exist_ok=True)
     try:
         shutil.copy(program, DATA / "scripts")

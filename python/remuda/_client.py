@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import operator
 import os
 import uuid
@@ -29,10 +28,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-@functools.cache
-def _connector_in_call(patience: float) -> Connector:
-    # The calls of an interpreter share one connection to the worker's cluster.
-    return Connector(None, patience)
+# The calls of an interpreter share their connections to the worker's cluster; by patience.
+_in_call: dict[float, Connector] = {}
 
 
 def _unpickled(cluster: str | None, patience: float, options: Options) -> Client:
@@ -55,7 +52,7 @@ class Client:
         if not patience > 0:
             raise ValueError(f"patience is a number of seconds above 0, not {patience!r}")
         if cluster is None and _task.header:
-            self._connector = _connector_in_call(patience)
+            self._connector = _in_call.setdefault(patience, Connector(None, patience))
         else:
             self._connector = Connector(None if cluster is None else os.fspath(cluster), patience)
         self._options = Options()

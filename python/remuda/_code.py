@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import importlib.util
 import os
 import sys
@@ -22,6 +21,11 @@ _RUNTIME = ("remuda", "cloudpickle")
 # A loop of `submit` looks at the files of local modules this often, in seconds.
 _RESCAN = 1.0
 
+_STANDARD = tuple(sysconfig.get_path(it) + os.sep for it in ("stdlib", "platstdlib"))
+
+# By the file of a module.
+_is_local: dict[str, bool] = {}
+
 
 def attributes(module: object) -> dict[str, Any]:
     """Returns the globals of a module without loading a lazy one."""
@@ -32,11 +36,11 @@ def attributes(module: object) -> dict[str, Any]:
     return found
 
 
-@functools.cache
 def _is_local_file(path: str) -> bool:
-    standard = tuple(sysconfig.get_path(it) + os.sep for it in ("stdlib", "platstdlib"))
-    is_installed = path.startswith(standard) or any(map(_packages.is_site, path.split(os.sep)))
-    return not is_installed and os.path.isfile(path)
+    if path not in _is_local:
+        is_installed = path.startswith(_STANDARD) or any(map(_packages.is_site, path.split(os.sep)))
+        _is_local[path] = not is_installed and os.path.isfile(path)
+    return _is_local[path]
 
 
 def local_file(name: str) -> str | None:

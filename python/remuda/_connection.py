@@ -53,12 +53,12 @@ class Connector:
     def __init__(self, cluster: str | None, patience: float) -> None:
         self.cluster = cluster
         self.patience = patience
-        self.is_closed = False
+        self._is_closed = False
         # By process and number of replicas.
         self._connections: dict[tuple[int, int], Connection] = {}
 
     def get(self, replicas: int = 0) -> Connection:
-        if self.is_closed:
+        if self._is_closed:
             raise ClusterNotFound("the LocalCluster of this client is closed")
         key = (os.getpid(), replicas)
         connection = self._connections.get(key)
@@ -74,7 +74,7 @@ class Connector:
 
     def close(self) -> None:
         """Fails all open futures, because the cluster ends."""
-        self.is_closed = True
+        self._is_closed = True
         for (process, _), connection in list(self._connections.items()):
             if process == os.getpid() and connection.dispatcher:
                 connection.dispatcher.abandon()

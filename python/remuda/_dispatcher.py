@@ -83,9 +83,8 @@ class Call:
                 self.future.set_result(value)
 
     def parcel(self, job_function: bytes) -> bytes:
-        results = [
-            self.packer.pack(it.result(), "a result", inline=4 << 10) for it in self.waits_for
-        ]
+        values = [future.result() for future in self.waits_for]
+        results = self.packer.pack(values, "the result of a future") if values else None
         own = None if self.function == job_function else self.function
         return bytes([_runner.CALL]) + pickle.dumps((own, self.arguments, results), 5)
 
@@ -138,6 +137,9 @@ class Dispatcher:
     def add(self, call: Call) -> None:
         """Sends a call once the futures among its arguments have their results."""
         left = set(call.waits_for)
+        if _task.agent:
+            # The interpreter may end with the current call.
+            _task.before_end.add(self.flush)
 
         def on_done(future: Any) -> None:
             error = (
@@ -153,10 +155,10 @@ class Dispatcher:
             elif is_last and not call.future.done():
                 self._enqueue(call)
 
-        for future in call.waits_for:
-            future.add_done_callback(on_done)
-        if not call.waits_for:
+        if not left:
             self._enqueue(call)
+        for future in list(left):
+            future.add_done_callback(on_done)
 
     def _enqueue(self, call: Call) -> None:
         with self._changed:
@@ -221,7 +223,8 @@ class Dispatcher:
     def _submit(self, first: Call, calls: list[Call], parcels: list[bytes]) -> None:
         connection, items = self._connection, Items(self._connection)
         self._check_open()
-        items.extend(parcels)
+        for start in range(0, len(parcels), 100):
+            items.extend(parcels[start : start + 100])
         items.finish()
         files = {pointer: it for call in calls for pointer, it in call.packer.stored.items()}
         block = self._block(first.options.owner)
@@ -238,7 +241,7 @@ class Dispatcher:
             connection.jobs.cancel(job)
             raise
         for call in calls:
-            call.arguments = b""
+            call.arguments, call.waits_for = b"", []
         with self._changed:
             self._check_open()
             block.unread += 1

@@ -77,7 +77,8 @@ class Executor(futures.Executor):
                 self._sent.discard(ended)
             while self._waiting and len(self._sent) != self._max_workers:
                 call = self._waiting.popleft()
-                if not call.future.cancelled():
+                # A call within `max_workers` counts as running, as in a pool.
+                if call.begin() if self._max_workers else not call.future.cancelled():
                     self._sent.add(call.future)
                     calls.append(call)
             if not self._sent:

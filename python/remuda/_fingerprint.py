@@ -7,12 +7,12 @@ script. They also name a function of a local module without its code.
 from __future__ import annotations
 
 import abc
-import enum
 import functools
 import hashlib
 import pickle
 import sys
 import types
+from concurrent import futures
 from typing import Any
 
 import cloudpickle
@@ -25,8 +25,13 @@ _SIMPLE = frozenset({int, float, str, bytes, bool, tuple, list, dict, type(None)
 # The pickle of a set, or of a value from the script, has one of these.
 _UNSTABLE = (pickle.EMPTY_SET, pickle.FROZENSET, b"cloudpickle", b"remuda")
 
-_METHODS = (types.FunctionType, staticmethod, classmethod, property, functools.cached_property)
-_CONSTANTS = (*_SIMPLE, set, frozenset, enum.Enum)
+_METHODS: tuple[type, ...] = (
+    types.FunctionType,
+    staticmethod,
+    classmethod,
+    property,
+    functools.cached_property,
+)
 
 
 class _Digest:
@@ -86,12 +91,11 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if isinstance(value, types.FunctionType):
             return _function_parts(value)
         if isinstance(value, type) and _is_own(value.__module__):
-            members = sorted(vars(value).items())
+            # Python's own attributes, such as __firstlineno__, begin and end with an underscore.
             kept = [
-                (name, member)
-                for name, member in members
-                if isinstance(member, _METHODS)
-                or (isinstance(member, _CONSTANTS) and not name.startswith("_"))
+                (name, _or_type(member))
+                for name, member in sorted(vars(value).items())
+                if isinstance(member, _METHODS) or not name[0] == name[-1] == "_"
             ]
             return value.__qualname__, [it for it in value.__bases__ if it is not abc.ABC], kept
         if isinstance(value, Ref):
@@ -102,6 +106,8 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return value.func
         if type(value).__module__ == "functools" and hasattr(value, "__wrapped__"):
             return "cached", value.__wrapped__
+        if isinstance(value, futures.Future):
+            return "future", value.result()
         if type(value).__module__.startswith("remuda."):
             # A client or a job.
             return type(value).__name__, str(getattr(value, "id", ""))
@@ -149,9 +155,9 @@ def _used(space: dict[str, Any], names: list[str], entered: set[int]) -> list[ob
     return used
 
 
-def _or_type(value: object) -> object:
+def _or_type(value: Any) -> object:
     """The value, or the name of its type if it cannot be pickled, as a lock of a module."""
-    if not isinstance(value, (Ref, File)) and not callable(value):
+    if not isinstance(value, (*_METHODS, type)):
         try:
             _Plain(_Digest(), protocol=5).dump(value)
         except Exception:
@@ -163,7 +169,7 @@ class _Plain(cloudpickle.Pickler):  # type: ignore[misc]
     """Tries whether a value can be pickled."""
 
     def persistent_id(self, value: object) -> str | None:
-        return "stored" if isinstance(value, (Ref, File)) else None
+        return "stored" if isinstance(value, (Ref, File, futures.Future)) else None
 
 
 def _digest(value: object, seen: dict[int, tuple[object, str]]) -> str:

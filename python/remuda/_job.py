@@ -8,7 +8,6 @@ import collections
 import contextlib
 import operator
 import os
-import pickle
 import sys
 import time
 import uuid
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 from . import _native, _task
 from ._connection import Connection
 from ._errors import ClusterError, ClusterNotFound
-from ._output import Decoder, Entry, Failure, TaskOutput
+from ._output import Decoder, Entry, TaskOutput, unwrap
 from ._parts import Part
 from ._status import Status
 
@@ -27,7 +26,6 @@ if TYPE_CHECKING:
     from ._client import Client
 
 T = TypeVar("T")
-Errors = Literal["raise", "return"]
 
 # The position of the first item, its decoder, its task, and the entries of consecutive items.
 Chunk = tuple[int, Decoder, int, list[Entry]]
@@ -101,7 +99,7 @@ class Job(Generic[T]):
     def __getitem__(self, index: int) -> T:
         """Returns one result. Waits only for that task."""
         decoder, task, entry = self._entry(index)
-        value: T = _unwrap(decoder.value(task, entry), False)
+        value: T = decoder.read(task, entry)
         return value
 
     def output(self, index: int) -> TaskOutput:
@@ -117,17 +115,19 @@ class Job(Generic[T]):
     def results(
         self, *, errors: Literal["return"], timeout: float | None = None
     ) -> Iterator[T | BaseException]: ...
-    def results(self, *, errors: Errors = "raise", timeout: float | None = None) -> Iterator[Any]:
+    def results(
+        self, *, errors: Literal["raise", "return"] = "raise", timeout: float | None = None
+    ) -> Iterator[Any]:
         """Yields the results in the order of the items.
 
         With `errors="return"`, exceptions stand among the results. `timeout` counts from this call;
         the job goes on after a TimeoutError.
         """
         pairs = self._values(self._chunks(True), returns_errors(errors), deadline_of(timeout))
-        return (value for _, value in pairs)
+        return map(operator.itemgetter(1), pairs)
 
     def as_completed(
-        self, *, errors: Errors = "raise", timeout: float | None = None
+        self, *, errors: Literal["raise", "return"] = "raise", timeout: float | None = None
     ) -> Iterator[tuple[int, Any]]:
         """Yields (index, result) as the tasks end."""
         return self._values(self._chunks(False), returns_errors(errors), deadline_of(timeout))
@@ -141,14 +141,14 @@ class Job(Generic[T]):
                 _, decoder, first, entries = chunk
                 for task, entry in enumerate(entries, first):
                     if isinstance(entry, bytes):
-                        yield _unwrap(decoder.value(task, entry), False)
+                        yield decoder.read(task, entry)
                     else:
-                        yield _unwrap(await asyncio.to_thread(decoder.value, task, entry), False)
+                        value = await asyncio.to_thread(decoder.value, task, entry)
+                        yield unwrap(value, False)
 
     def _values(
         self, chunks: Iterator[Chunk | None], returns: bool, deadline: float
     ) -> Iterator[tuple[int, Any]]:
-        loads = pickle.loads
         with self._interruptible():
             for chunk in chunks:
                 if chunk is None:
@@ -156,14 +156,8 @@ class Job(Generic[T]):
                     continue
                 first_item, decoder, first_task, entries = chunk
                 for offset, entry in enumerate(entries):
-                    try:
-                        is_read = decoder.has_calls and type(entry) is bytes
-                        value = loads(entry) if is_read else None  # type: ignore[arg-type]
-                    except Exception:
-                        is_read = False
-                    if not is_read:
-                        value = _unwrap(decoder.value(first_task + offset, entry), returns)
-                    yield first_item + offset, value
+                    # No variable holds the value, so it is freed when the reader drops it.
+                    yield first_item + offset, decoder.read(first_task + offset, entry, returns)
 
     def _check(self, deadline: float) -> None:
         if time.monotonic() >= deadline:
@@ -304,14 +298,6 @@ class Job(Generic[T]):
         job = jobs.retry(str(self.id)) if self._parts else None
         parts = [Part.of(job, [(0, jobs.status(job)[3])])] if job else []
         return Job[T](self._client, parts, self.name, self._known_calls)._own()
-
-
-def _unwrap(value: Any, returns_errors: bool) -> Any:
-    if not isinstance(value, Failure):
-        return value
-    if returns_errors:
-        return value.error
-    raise value.error
 
 
 def interrupt_at_exit() -> None:

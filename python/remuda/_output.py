@@ -35,6 +35,15 @@ class Failure:
     error: BaseException
 
 
+def unwrap(value: Any, returns_errors: bool) -> Any:
+    """Returns a value. Raises the exception of a Failure, or returns it."""
+    if not isinstance(value, Failure):
+        return value
+    if returns_errors:
+        return value.error
+    raise value.error
+
+
 class TaskOutput:
     """The exit code of a task, what it printed, and the files in its folder of outputs."""
 
@@ -103,6 +112,16 @@ class Decoder:
         return CancelledError(
             f"task {task} of {self._label} did not run: the job was cancelled or reached max_fails"
         )
+
+    def read(self, task: int, entry: Entry, returns_errors: bool = False) -> Any:
+        """As `value` with `unwrap`, and quicker for a small result."""
+        if type(entry) is bytes and self.has_calls:
+            try:
+                return pickle.loads(entry)
+            except Exception:
+                # `value` tries again and explains the error.
+                pass
+        return unwrap(self.value(task, entry), returns_errors)
 
     def value(self, task: int, entry: Entry) -> Any:
         """Returns the call's value, the program's TaskOutput, or a Failure."""

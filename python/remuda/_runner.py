@@ -22,7 +22,7 @@ Pointer = tuple[str, int, bool]
 
 # The first byte of a parcel. It is a pickle; or STORED and a pickle of (the pickle or its pointer,
 # pointers of buffers); or, for `submit`, CALL and a pickle of the parcels of (function or None,
-# arguments, results of futures).
+# arguments, results of futures or None).
 PICKLE, STORED, CALL = b"\x80SC"
 
 RESULT, ERROR = "result.pickle", "error.pickle"
@@ -37,8 +37,8 @@ _KEPT_FUNCTIONS = 64
 # Counts the references to stored files that were handed to the user's code.
 _references = 0
 
-# The parcels of the futures among the arguments that are being unpickled.
-_future_results: list[bytes] = []
+# The results of the futures among the arguments that are being unpickled.
+_future_results: list[Any] = []
 
 
 def _path(pointer: Pointer) -> str:
@@ -83,7 +83,7 @@ def path_of(pointer: Pointer, inside: str) -> pathlib.Path:
 
 def future_result(position: int) -> Any:
     """A `Future` is pickled as a call of this function."""
-    return unpack(_future_results[position])
+    return _future_results[position]
 
 
 def _load_function(parcel: bytes) -> tuple[Callable[..., Any], bool]:
@@ -132,10 +132,12 @@ class Runner:
                 item = self._items[index]
             function = self._function
             if item and item[0] == CALL:
-                own, arguments, _future_results[:] = loads(item[1:])
+                own, arguments, results = loads(item[1:])
+                _future_results[:] = unpack(results) if results else ()
                 if own is not None or function is None:
                     function = _load_function(own or self._parcel)[0]
                 args, kwargs = unpack(arguments)
+                _future_results.clear()
                 value = function(*args, **kwargs)
             else:
                 if function is None:
@@ -144,6 +146,8 @@ class Runner:
                     value = function(self._numbers[index])
                 else:
                     value = function(*unpack(item))
+            while _task.before_end:
+                _task.before_end.pop()()
             return self._pickled(value)
         except BaseException as error:
             self._buffers = []

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import itertools
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar
 
+from ._errors import ClusterError, ClusterNotFound
 from ._job import Chunk, Job
 
 if TYPE_CHECKING:
@@ -58,14 +60,17 @@ class Stream(Job[T]):
                 offset += len(self._jobs.popleft())
                 self._fill()
         finally:
-            # Nothing can read the rest.
-            self.cancel()
+            # Nothing can read the rest, whether it has a name or not.
+            self._on_interrupt()
 
     def cancel(self) -> None:
         self._items = iter(())
-        if not self._client._connector.is_closed:
-            for job in self._jobs:
-                job.cancel()
+        for job in self._jobs:
+            job.cancel()
+
+    def _on_interrupt(self) -> None:
+        with contextlib.suppress(ClusterError, ClusterNotFound):
+            self.cancel()
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
         raise TypeError("a map with buffersize has no known end: iterate over it, or cancel it")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Callable, Protocol
 
 if TYPE_CHECKING:
     import pathlib
@@ -30,6 +30,9 @@ class Agent(Protocol):
 # The runner sets these in an interpreter of a worker. `header` is that of the current job.
 agent: Agent | None = None
 header: dict[str, Any] = {}
+
+# The runner calls these before the current call ends.
+before_end: set[Callable[[], None]] = set()
 
 
 def _leave_call() -> None:

@@ -29,7 +29,7 @@ def _error(code: int, path: str) -> OSError:
     return OSError(code, os.strerror(code), f"remuda://{path}")
 
 
-class _Transaction(Transaction):  # type: ignore[misc]
+class _Transaction(Transaction):
     """Moves each name once for all files."""
 
     def complete(self, commit: bool = True) -> None:
@@ -42,7 +42,7 @@ class _Transaction(Transaction):  # type: ignore[misc]
             fs._apply([file.change for file in files], [it.path for it in files if it.is_exclusive])
 
 
-class RemudaFileSystem(AbstractFileSystem):  # type: ignore[misc]
+class RemudaFileSystem(AbstractFileSystem):
     """The names of a cluster as top-level files and folders. `cluster` is as for `Client`."""
 
     protocol = "remuda"
@@ -210,7 +210,7 @@ class RemudaFileSystem(AbstractFileSystem):  # type: ignore[misc]
         return b"".join(read_pieces(self._client._connection(), self._pointer(path)))
 
 
-class _File(AbstractBufferedFile):  # type: ignore[misc]
+class _File(AbstractBufferedFile):
     """A reader keeps the version that it opened."""
 
     def __init__(

@@ -26,7 +26,7 @@ def _run(batch: Callable[[], list[Any]]) -> list[Any]:
     return batch()
 
 
-class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
+class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     """Runs joblib's batches as calls. `parallel_config` passes `client` and the options on to here."""
 
     supports_retrieve_callback = True

@@ -55,6 +55,11 @@ def test_futures_among_the_arguments_become_their_results(client):
         client.submit(abs, client.submit(operator.truediv, 1, 0)).result()
 
 
+def test_a_call_takes_the_results_of_many_futures(client):
+    parts = [client.submit(bytes, 4000) for _ in range(1500)]
+    assert client.submit(lambda parts: sum(map(len, parts)), parts).result() == 6_000_000
+
+
 def test_cancel_stops_a_call_that_is_alone_in_its_job(client, tmp_path, until):
     future = client.submit(lambda: (calls.note(tmp_path, 0), calls.wait_for(tmp_path / "never")))
     held = client.submit(abs, future)

@@ -47,6 +47,14 @@ def test_parents_that_take_the_whole_worker(client, options):
     assert list(client.options(**options).map(parent, range(8))) == [[n, n] for n in range(8)]
 
 
+def test_calls_that_nobody_waits_for_run(narrow, tmp_path, until):
+    def parent():
+        narrow.submit((tmp_path / "ran").touch)
+
+    narrow.options(fresh=True).submit(parent).result()
+    until((tmp_path / "ran").exists)
+
+
 def test_a_call_cannot_wait_for_its_own_gpu(client):
     gpu = client.options(gpus=1)
     with pytest.raises(ValueError, match="holds the resource 'gpu'"):

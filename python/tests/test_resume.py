@@ -5,11 +5,13 @@ import os
 import random
 import signal
 import subprocess
+import textwrap
 
 import calls
 import pytest
 
 import remuda
+from remuda import _fingerprint
 from remuda._connection import find_program
 from remuda._parts import Part, joined
 
@@ -102,6 +104,39 @@ def test_failed_calls_run_again_and_a_changed_function_is_refused(
     job = client.job(str(tmp_path))
     assert (list(job), job[17], sorted(job.as_completed())) == (mixed, 134, list(enumerate(mixed)))
     assert (job.status().state, job.status().done, job.status().failed) == ("done", 20, 0)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("_rate = 1", "_rate = 2"),
+        ("ones(2)", "ones(3)"),
+        ("x + 1", "x + 2"),
+        ("n=1", "n=2"),
+        ("make(1)", "make(2)"),
+    ],
+)
+def test_a_change_that_the_function_depends_on_changes_its_digest(old, new):
+    def digest(source):
+        space = {"__name__": "__main__"}
+        exec(textwrap.dedent(source), space)
+        return _fingerprint.of_function(space["function"], ())
+
+    source = """
+        import functools, numpy
+        @functools.lru_cache
+        def step(x):
+            return x + 1
+        class Model:
+            _rate = 1
+            weights = numpy.ones(2)
+            def run(self, n=1):
+                return step(n)
+        def make(offset):
+            return lambda: Model().run() + offset
+        function = make(1)
+    """
+    assert digest(source) == digest("\n\n" + source) != digest(source.replace(old, new))
 
 
 def test_a_cancelled_job_is_resumed_and_a_forgotten_one_starts_anew(client, cli, tmp_path):

@@ -71,6 +71,9 @@ class Agent:
     def lend(self) -> int:
         """Lends the call's slot to other calls. Returns a token for `reclaim`."""
         with self._lock:
+            if self._serial % 2 == 0:
+                # A thread has outlived its call.
+                return -1
             if self._loans == 0:
                 self._ask(b"L", b"")
             self._loans += 1
