@@ -145,7 +145,7 @@ class Runner:
                 if self._numbers is not None:
                     value = function(self._numbers[index])
                 else:
-                    value = function(*unpack(item))
+                    value = function(*(loads(item) if item[0] == PICKLE else unpack(item)))
             while _task.before_end:
                 _task.before_end.pop()()
             return self._pickled(value)

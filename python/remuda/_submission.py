@@ -231,22 +231,22 @@ def _pack_items(
 ) -> None:
     is_sized = any(isinstance(it, Sized) for it in iterables)
     warn_at = None if is_sized else time.monotonic() + _READING
-    pack, size = packer.pack, 0
     parcels: list[bytes] = []
-    for index, item in enumerate(zip(*iterables)):
-        parcel = pack(item, index)
+    size = 0
+    for item, parcel in packer.pack_items(zip(*iterables)):
         if digest:
             digest.add(item, parcel)
         parcels.append(parcel)
         size += len(parcel)
-        if warn_at and time.monotonic() > warn_at:
-            warnings.warn(f"{index:,} items so far: {_ENDLESS}", stacklevel=5)
-            warn_at = None
         if size >= 1 << 20:
             items.extend(parcels)
             parcels, size = [], 0
-        is_large = items.bytes + packer.stored_bytes > MAX_UNSIZED_BYTES
-        if not is_sized and (index >= MAX_UNSIZED_ITEMS or is_large):
+        if is_sized:
+            continue
+        if warn_at and time.monotonic() > warn_at:
+            warnings.warn(f"{items.count + len(parcels):,} items so far: {_ENDLESS}", stacklevel=5)
+            warn_at = None
+        if items.count > MAX_UNSIZED_ITEMS or items.bytes + packer.stored_bytes > MAX_UNSIZED_BYTES:
             raise ValueError(
                 f"the items exceed the limit for an iterator ({MAX_UNSIZED_ITEMS:,} items, "
                 f"{MAX_UNSIZED_BYTES >> 30} GiB), and {_ENDLESS}"

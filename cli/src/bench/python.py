@@ -15,6 +15,7 @@ import statistics
 import sys
 import threading
 import time
+import warnings
 from typing import Any, Callable
 
 import remuda
@@ -77,6 +78,7 @@ def speed(count: str) -> Figures:
 def memory(count: str, leader: str) -> Figures:
     """Peak memory of this process and of the leading master after a small and a large map."""
     client, figures = remuda.Client(), {}
+    warnings.filterwarnings("ignore", ".*items so far")
     for size, calls in (("small", min(10_000, int(count))), ("large", int(count))):
         check(client.map(same, (number for number in range(calls))), calls)
         figures[f"client_{size}"] = mebibytes("/proc/self/status", "VmHWM")

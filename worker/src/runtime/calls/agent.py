@@ -138,7 +138,7 @@ class Agent:
         offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
         base = BATCH.size + 8 * (count + 1) - offsets[0]
         stdout, stderr = self._streams
-        flush, lseek, lock = sys.stdout.flush, os.lseek, self._lock
+        flush, lseek, write, lock = sys.stdout.flush, os.lseek, os.write, self._lock
         self._cpu = process_time_ns()
         began = monotonic_ns()
         for number in range(count):
@@ -166,9 +166,10 @@ class Agent:
                 with lock:
                     self._serial += 1
                     self._loans = 0
-                    self._write(
-                        END.pack(b"V", USAGE_BYTES + len(result), wall, cpu, self._peak) + result
-                    )
+                    size = USAGE_BYTES + len(result)
+                    message = END.pack(b"V", size, wall, cpu, self._peak) + result
+                    if (written := write(self._socket, message)) < len(message):
+                        self._write(message[written:])
                 os.fchdir(self._scratch)
             else:
                 self._hand_over(result, wall, cpu, is_spent)
