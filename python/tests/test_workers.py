@@ -1,0 +1,90 @@
+"""Workers with other settings than those of a LocalCluster."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import calls
+import numpy as np
+import pytest
+
+import remuda
+from remuda._connection import find_program
+
+
+@pytest.fixture
+def start_worker(cluster):
+    """Starts a worker that joins the cluster. Jobs with its label run only there."""
+    started = []
+
+    def start(label, settings):
+        (folder / "worker.toml").write_text(f"""
+            [node]
+            data = "{folder}/data"
+            listen = "ipc://{folder}/listen"
+            telemetry = "ipc://{folder}/telemetry"
+            masters = ["{cluster.address}"]
+            [worker]
+            slots = 1
+            {settings}
+            [worker.resources]
+            {label} = true
+        """)
+        command = [find_program(), "serve", "worker", "--config", folder / "worker.toml"]
+        started.append(subprocess.Popen(command))
+        return started[-1]
+
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        folder.chmod(0o711)
+        yield start
+        for process in started:
+            process.terminate()
+            process.wait(60)
+        subprocess.run(["chmod", "-R", "u+w", folder], check=True, timeout=60)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with remuda.LocalCluster(slots=1) as cluster:
+        yield cluster
+
+
+def test_a_worker_without_a_mount(client, start_worker):
+    start_worker("copies", f'inputs = "materialise"\nuser = "{os.getuid()}"')
+    array = client.scatter(np.arange(1 << 18))
+    job = client.options(resources={"copies": 1}).map(np.take, [array] * 3, range(3))
+    assert list(job) == [0, 1, 2]
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root runs tasks as another user")
+def test_a_worker_that_is_root_runs_calls_as_nobody(client, start_worker):
+    if not os.path.exists("/usr/bin/python{}.{}".format(*sys.version_info)):
+        pytest.skip("the system has another Python")
+
+    def look(n):
+        print(n)
+        (remuda.current_task().outputs / "file").touch()
+        return os.getuid()
+
+    start_worker("others", "")
+    job = client.options(resources={"others": 1}).map(look, range(3))
+    assert list(job) == [65534] * 3
+    assert (job.output(2).stdout, list(job.output(2).files)) == (b"2\n", ["file"])
+
+
+def test_a_call_that_was_running_when_its_worker_died_counts_as_crashed(
+    client, cli, start_worker, tmp_path, until
+):
+    settings = f'inputs = "materialise"\nuser = "{os.getuid()}"'
+    worker = start_worker("doomed", settings)
+    job = client.options(resources={"doomed": 1}).map(calls.wait_for, [tmp_path / "go"], ["again"])
+    until(lambda: "worker" in cli("tasks", job.id, "--running", "--json"))
+    worker.kill()
+    worker.wait(60)
+    start_worker("doomed", settings)
+    until(lambda: '"crashed_attempts":1' in cli("status", job.id, "--json").replace(" ", ""))
+    (tmp_path / "go").touch()
+    assert list(job) == ["again"]
