@@ -4,8 +4,10 @@
 //! `python/remuda/_native.pyi`.
 //!
 //! - `link.rs`: the client behind a `Connection`, calls that Ctrl-C interrupts, and errors
+//! - `exit.rs`: threads that return while the interpreter shuts down
 //! - `jobs.rs`, `files.rs`, `results.rs`: the classes that Python sees
 
+mod exit;
 mod files;
 mod jobs;
 mod link;
@@ -15,6 +17,7 @@ use pyo3::prelude::*;
 
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    exit::watch(module.py())?;
     module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<link::Connection>()?;
     module.add_class::<files::Files>()?;

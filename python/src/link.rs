@@ -52,7 +52,8 @@ impl Link {
     ) -> PyResult<T> {
         let client = self.client()?;
         if rustix::thread::gettid() != rustix::process::getpid() {
-            return py.detach(|| work(client)).map_err(|error| exception(py, &error));
+            let (result, _pass) = py.detach(|| (work(client), crate::exit::Pass::take()));
+            return result.map_err(|error| exception(py, &error));
         }
         let (link, (sender, receiver)) = (self.clone(), mpsc::channel());
         std::thread::Builder::new().name("remuda call".into()).spawn(move || {
@@ -134,6 +135,9 @@ pub(crate) fn exception(py: Python<'_>, error: &ClientError) -> PyErr {
 pub(crate) fn draft_exception(error: &DraftError) -> PyErr {
     let text = node::log::chain(error);
     match error {
+        DraftError::Invalid(invalid) if let Some(hint) = invalid.hint() => {
+            PyValueError::new_err(format!("{text}: {hint}"))
+        }
         DraftError::Unreadable { source, .. } => os_error(source, text),
         _ => PyValueError::new_err(text),
     }

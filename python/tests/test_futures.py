@@ -109,3 +109,18 @@ def test_a_cluster_outlives_the_thread_that_started_it_and_fails_its_futures_at_
         assert remuda.Client().submit(abs, -1).result() == 1
         future = cluster.client.submit(calls.wait_for, tmp_path / "never")
     assert isinstance(future.exception(5), remuda.ClusterNotFound)
+
+
+def test_a_script_may_end_while_daemon_threads_use_the_client(scripts):
+    for _ in range(3):
+        scripts.run("""
+            import threading
+            job = client.map(abs, [1])
+            job.results()
+            def ask():
+                while True:
+                    job.status()
+            for _ in range(4):
+                threading.Thread(target=ask, daemon=True).start()
+            job.status()
+        """)

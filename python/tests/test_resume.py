@@ -196,8 +196,8 @@ def test_a_map_survives_the_loss_of_a_worker_a_storage_node_and_the_leader(tmp_p
 
     with remuda.LocalCluster(1, workers=2, masters=3, storage=3) as cluster:
         job = cluster.client.map(square, list(range(4000)))
-        future = cluster.client.submit(square, 5000)
         until(lambda: job.status().running == 2)
+        future = cluster.client.submit(square, 5000)
         command = [find_program(), "dev", "status", "--json", "--dir", cluster.folder]
         status = json.loads(subprocess.run(command, capture_output=True, timeout=60).stdout)
         processes = {it["tier"]: it for it in sorted(status, key=lambda it: bool(it["leads"]))}
