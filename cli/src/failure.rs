@@ -8,6 +8,8 @@ use std::error::Error;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use node::stop::Stop;
+
 use crate::output::style::{self, Stream};
 
 /// What the caller's shell is told.
@@ -31,12 +33,14 @@ pub(crate) struct Failure {
     exit: Exit,
     text: String,
     hint: Option<String>,
+    /// The signal that interrupted the command, and that ends the process.
+    signal: Option<i32>,
 }
 
 impl Failure {
     /// The job failed, or the command could not do what it was asked.
     pub(crate) fn failed(text: impl Into<String>) -> Failure {
-        Failure { exit: Exit::Failed, text: text.into(), hint: None }
+        Failure { exit: Exit::Failed, text: text.into(), hint: None, signal: None }
     }
 
     /// The command line or a configuration is wrong.
@@ -50,8 +54,8 @@ impl Failure {
     }
 
     /// The user did not want to wait any longer, and was told how to go on.
-    pub(crate) fn interrupted() -> Failure {
-        Failure { exit: Exit::Interrupted, ..Failure::failed("") }
+    pub(crate) fn interrupted(stop: &Stop) -> Failure {
+        Failure { exit: Exit::Interrupted, signal: stop.signal(), ..Failure::failed("") }
     }
 
     /// Standard output could not be written.
@@ -78,9 +82,15 @@ impl Failure {
         Failure { hint: Some(hint.into()), ..self }
     }
 
+    /// Puts the place of the fault before the text.
+    pub(crate) fn within(self, place: &str) -> Failure {
+        Failure { text: format!("{place}: {}", self.text), ..self }
+    }
+
     /// Says it on standard error; the exit code for the shell.
     pub(crate) fn report(&self) -> ExitCode {
         if self.exit != Exit::ReaderGone && !self.text.is_empty() {
+            crate::output::end_line();
             let mut stderr = io::stderr().lock();
             let label = Stream::Error.paint(style::error(), "error:");
             // Nobody who reads it changes nothing about the exit code.
@@ -89,6 +99,9 @@ impl Failure {
                 let label = Stream::Error.paint(style::hint(), "hint:");
                 let _ = writeln!(stderr, "\n{label} {hint}");
             }
+        }
+        if let Some(signal) = self.signal {
+            node::stop::die_of(signal);
         }
         ExitCode::from(self.exit as u8)
     }
@@ -102,7 +115,9 @@ pub(crate) trait During<T> {
 
 impl<T, E: Error> During<T> for Result<T, E> {
     fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure> {
-        self.map_err(|error| Failure::failed(format!("{}: {}", what(), node::log::chain(&error))))
+        self.map_err(|error| {
+            Failure::failed(format!("cannot {}: {}", what(), node::log::chain(&error)))
+        })
     }
 }
 
@@ -115,7 +130,7 @@ mod tests {
         let inner = io::Error::new(io::ErrorKind::NotFound, "not there");
         let outer = node::log::LogError::Open { path: "x".into(), source: inner };
         let failure = Err::<(), _>(outer).during(|| "start".into()).unwrap_err();
-        assert_eq!(failure, Failure::failed("start: open log file x: not there"));
+        assert_eq!(failure, Failure::failed("cannot start: open log file x: not there"));
     }
 
     #[test]

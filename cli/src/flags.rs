@@ -22,7 +22,7 @@ pub(crate) use live::{Logs, Progress};
 pub(crate) use overview::{VERSION, command, parse};
 pub(crate) use register::{GetRegister, Register, SetRegister, WatchRegister};
 pub(crate) use ring::{Ring, Waiting};
-pub(crate) use submit::Submit;
+pub(crate) use submit::{Limits, Submit};
 pub(crate) use why::{Accounting, Explain};
 
 use crate::quantity::number;
@@ -42,84 +42,84 @@ pub(crate) struct Flags {
 pub(crate) enum Command {
     /// Submit a job and print its UUID
     Submit(Box<Submit>),
-    /// Wait until a job is done; exit code 1 where it failed or was cancelled
+    /// Wait for a job to finish; exit code 1 if it failed or was cancelled
     Wait(OneJob),
     /// Show the state of a job
     Status(Status),
     /// List the jobs, newest first
     Jobs(Jobs),
-    /// List what became of a job's tasks
+    /// List the tasks of a job and their outcomes
     Tasks(Tasks),
-    /// Show what tasks print
+    /// Show the output (stdout and stderr) of tasks
     Logs(Logs),
-    /// Say what holds a job or task up, and what to do about it
+    /// Explain why a job or task is not progressing, and what to do about it
     Explain(Explain),
-    /// List what the tasks of a job used: time, CPU, memory, worker, attempts
+    /// List the time, CPU and memory that each task used, its worker and its attempts
     Accounting(Accounting),
-    /// Tell how far a task is, inside of it
+    /// Report the progress of a task, from inside the task
     Progress(Progress),
-    /// Cancel what has no outcome of a job
+    /// Cancel the unfinished tasks of a job
     Cancel(Cancel),
-    /// Deal no more tasks of a job until it is released; those that run go on
+    /// Start no more tasks of a job until it is released; running tasks continue
     Hold(ChangeJob),
-    /// Deal the tasks of a job that is on hold
+    /// Resume a job that is on hold
     Release(ChangeJob),
     /// Change the priority of a job
     Priority(Priority),
     /// Submit the failed or cancelled tasks of a job as a new job
     Retry(Retry),
-    /// Take a job that ended, and what it wrote, out of all listings
+    /// Remove a finished job and its results from all listings
     Forget(Forget),
-    /// Store a file or folder and print what it is called there
+    /// Store a file or folder in the cluster and print its address (file:UUID)
     Put(Put),
     /// Fetch a file or folder
     Get(Get),
     /// Print a file
     Cat(Cat),
-    /// List the names of files and folders, or what is in a stored folder
+    /// List named files and folders, or the contents of a stored folder
     Ls(Ls),
-    /// Remove a name; what nothing else refers to is deleted some time later
+    /// Remove a name; its data is deleted later unless something else refers to it
     Rm(Rm),
-    /// Show files, names and the inputs of jobs as a read-only folder, until interrupted
+    /// Mount files, names and job inputs as a read-only folder until interrupted
     Mount(Mount),
     /// Read and write registers: small values that all tasks and clients share
     #[command(subcommand)]
     Register(Register),
-    /// List the nodes of the cluster, and which of them answer
+    /// List the nodes of the cluster and whether each of them responds
     Nodes(Nodes),
-    /// Ask every node how it is; exit code 1 where something is degraded or down
+    /// Check the health of every node; exit code 1 if anything is degraded or down
     #[command(after_help = "Exit codes: 0 all is well, 1 something is degraded or down, 2 wrong \
                             usage, 3 no master answers.")]
     Health(Listing),
-    /// List the storage nodes with the space that they have
+    /// Show the used and free space of the storage nodes
     Df(Listing),
-    /// Change which storage nodes keep what, and see how far that is
+    /// Add, drain or remove storage nodes, and watch their data move
     #[command(subcommand)]
     Ring(Ring),
     /// Run a whole cluster on this machine
     Dev(Dev),
-    /// Measure this machine: figures of a cluster that is started for them
+    /// Run benchmarks on a temporary cluster on this machine
     Bench(Bench),
     /// Run one node of a tier in the foreground
     Serve(Serve),
-    /// Make a cluster
+    /// Create a cluster, or add a master to one
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Look at configuration files
+    /// Check configuration files
     #[command(subcommand)]
     Config(Config),
-    /// Print a script that completes commands and flags in a shell
+    /// Print a shell completion script
     Completion(Completion),
-    /// Write the manual: a page for the program and one for each command
+    /// Write the manual pages
     Man(Man),
 }
 
 /// Which cluster is meant.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Where {
-    /// Cluster: addresses of any of its nodes (tcp://HOST:PORT, separated by commas), the folder of
-    /// a local one, a file, or a name [default: $REMUDA_CLUSTER, the nearest .remuda, or the only
-    /// local one that runs]
+    /// Cluster to use: node addresses (tcp://HOST:PORT, comma-separated), the folder of a local
+    /// cluster, a file, or a name [default: $REMUDA_CLUSTER, else the nearest .remuda folder, else
+    /// the only running local cluster]
     #[arg(long, value_name = "CLUSTER")]
     pub(crate) cluster: Option<String>,
 }
@@ -127,7 +127,7 @@ pub(crate) struct Where {
 /// A command about one job.
 #[derive(Debug, Args)]
 pub(crate) struct OneJob {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
     #[command(flatten)]
     pub(crate) place: Where,
@@ -136,8 +136,9 @@ pub(crate) struct OneJob {
 /// `remuda cancel`.
 #[derive(Debug, Args)]
 pub(crate) struct Cancel {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
-    pub(crate) job: String,
+    /// The jobs: of each its UUID or a unique prefix of it, its name, or `last`
+    #[arg(required = true, value_name = "JOB")]
+    pub(crate) jobs: Vec<String>,
     #[command(flatten)]
     pub(crate) listing: Listing,
 }
@@ -145,7 +146,7 @@ pub(crate) struct Cancel {
 /// `remuda status`.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     #[arg(default_value = "last")]
     pub(crate) job: String,
     #[command(flatten)]
@@ -155,7 +156,7 @@ pub(crate) struct Status {
 /// `remuda jobs`.
 #[derive(Debug, Args)]
 pub(crate) struct Jobs {
-    /// At most this many
+    /// Maximum number of jobs to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     #[arg(value_parser = number(1..=u32::MAX, "default: 100"))]
     pub(crate) limit: u32,
@@ -166,16 +167,16 @@ pub(crate) struct Jobs {
 /// `remuda tasks`.
 #[derive(Debug, Args)]
 pub(crate) struct Tasks {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     #[arg(default_value = "last")]
     pub(crate) job: String,
     /// Only tasks in this state
     #[arg(long, value_parser = ["queued", "running", "done", "failed", "cancelled"])]
     pub(crate) state: Option<String>,
-    /// Only tasks that run at present: since when, on which worker, and how far they say they are
+    /// List only running tasks, with run time, worker and reported progress
     #[arg(long, conflicts_with = "state")]
     pub(crate) running: bool,
-    /// Only tasks that failed for good, as --state failed
+    /// List only failed tasks; same as --state failed
     #[arg(long, conflicts_with_all = ["state", "running"])]
     pub(crate) failed: bool,
     #[command(flatten)]
@@ -183,7 +184,7 @@ pub(crate) struct Tasks {
 }
 
 /// How and from where something is listed.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Listing {
     /// Print JSON
     #[arg(long)]
@@ -198,7 +199,7 @@ pub(crate) struct Listing {
 pub(crate) struct Nodes {
     #[command(subcommand)]
     pub(crate) command: Option<NodesCommand>,
-    /// Go on with what the nodes say of themselves, until interrupted: state and alerts
+    /// Keep printing state changes and alerts of the nodes until interrupted
     #[arg(long)]
     pub(crate) follow: bool,
     #[command(flatten)]
@@ -208,18 +209,17 @@ pub(crate) struct Nodes {
 /// What is done with nodes of the roster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodesCommand {
-    /// Take nodes that left for good out of the listing, and their slots out of the count
+    /// Remove nodes that are gone for good from the listing and the slot count
     Forget(ForgetNodes),
 }
 
 /// `remuda nodes forget`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Refused are a node that answers, a balancer that has a seat, and a storage \
-                        node with a place in the ring. A node that comes back registers again."
-)]
+#[command(after_help = "A node that still responds, a balancer that belongs to a group and a \
+                storage node in the ring are refused. A node that comes back registers \
+                again.")]
 pub(crate) struct ForgetNodes {
-    /// The nodes: of each its UUID, an unambiguous beginning of it, or its address
+    /// Nodes: UUID, unique UUID prefix or address of each
     #[arg(required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
@@ -229,15 +229,17 @@ pub(crate) struct ForgetNodes {
 /// `remuda put`.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
-    /// The file or folder
+    /// The file or folder; or job:JOB[/TASK[/PATH]] to keep the results of a job and its retries
     pub(crate) path: PathBuf,
-    /// A name that points to it from now on
+    /// Name for it in the cluster
     pub(crate) name: Option<String>,
-    /// Keep the times of last change in a folder; equal folders then differ by them
+    /// Keep modification times; folders that differ only in times are then stored separately
     #[arg(long)]
     pub(crate) times: bool,
-    /// Storage nodes that keep a copy of it; all of them where there are fewer [default: the
-    /// cluster's, as remuda df shows it]
+    /// Keep links that lead out of the folder, instead of storing their targets
+    #[arg(long)]
+    pub(crate) keep_links: bool,
+    /// Number of replicas, at most one per storage node [default: the cluster's, see remuda df]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1..=REPLICAS as u8, "default: the cluster's"))]
     pub(crate) replicas: Option<u8>,
@@ -248,10 +250,10 @@ pub(crate) struct Put {
 /// `remuda get`.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// What: name:NAME[/PATH] or file:UUID[/PATH]; job:JOB for all that its tasks wrote, a folder
-    /// for each task with its stdout and stderr; job:JOB/TASK[/PATH] for one task, from 0 on
+    /// What to fetch: name:NAME[/PATH], file:UUID[/PATH], job:JOB (outputs of all tasks, one folder
+    /// per task) or job:JOB/TASK[/PATH] (tasks count from 0)
     pub(crate) source: OsString,
-    /// Where to: a new file or folder, or a folder to put it into [default: this folder]
+    /// Destination: a new file or folder, or an existing folder [default: current folder]
     pub(crate) to: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) place: Where,
@@ -269,8 +271,8 @@ pub(crate) struct Cat {
 /// `remuda ls`.
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
-    /// What the names begin with, or a folder: name:NAME[/PATH], file:UUID[/PATH], or what tasks
-    /// wrote: job:JOB[/TASK[/PATH]] [default: all names]
+    /// Name prefix, stored folder (name:NAME[/PATH] or file:UUID[/PATH]) or task outputs
+    /// (job:JOB[/TASK[/PATH]]) [default: all names]
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) source: OsString,
     #[command(flatten)]
@@ -280,7 +282,7 @@ pub(crate) struct Ls {
 /// `remuda rm`.
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
-    /// The name, with or without name: before it
+    /// Name to remove; the prefix name: is optional
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) place: Where,
@@ -289,19 +291,18 @@ pub(crate) struct Rm {
 /// `remuda mount`.
 #[derive(Debug, Args)]
 pub(crate) struct Mount {
-    /// An empty folder: files/UUID, names/NAME and jobs/JOB/inputs appear in it, and trees, which
-    /// leads to the same as file systems of the kernel
+    /// Empty folder to mount on. It will contain files/UUID, names/NAME, jobs/JOB/inputs, and
+    /// trees/, the same content as kernel mounts
     pub(crate) dir: PathBuf,
-    /// How trees leads there: mounted by the kernel (erofs; for root, from Linux 6.12 on), or to the
-    /// other folders (plain)
+    /// How trees/ works: erofs (kernel mounts; needs root and Linux 6.12) or plain (links to the
+    /// other folders)
     #[arg(long, value_name = "WAY", default_value = "auto")]
     #[arg(value_parser = ["auto", "erofs", "plain"])]
     pub(crate) way: String,
-    /// Folder for what was fetched; it is used again the next time [default: one of the user's
-    /// own caches]
+    /// Cache folder, reused by later mounts [default: one in the user's cache directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) cache: Option<PathBuf>,
-    /// Bytes that it may take, such as 512M or 20G
+    /// Maximum size of the cache, such as 512M or 20G
     #[arg(long, value_name = "BYTES", default_value = "4G", value_parser = crate::quantity::bytes)]
     pub(crate) cache_size: u64,
     #[command(flatten)]
@@ -315,25 +316,25 @@ pub(crate) enum Figure {
     All,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
-    /// Tasks per second of a job of processes that do nothing, beside what this machine can start
+    /// Tasks per second with empty processes, compared with how many this machine can start
     Spawn,
     /// Time of one task on an idle cluster
     Latency,
-    /// Time until a job is accepted, and what it costs the leading master in memory
+    /// Time to accept a job, and the memory that it takes on the leading master
     Submit,
-    /// How much faster a job of sleeping tasks gets by 2 to 5 workers
+    /// Speed-up of a job of sleeping tasks with 2 to 5 workers
     Speedup,
-    /// Storing and fetching files, beside the file system of this machine
+    /// Storing and fetching files, compared with the local file system
     Files,
     /// Reading and writing registers
     Registers,
-    /// How much of their inputs tasks read from the machine that they are on
+    /// Share of the inputs that tasks read from their own machine
     Locality,
-    /// What a cluster costs that has nothing to do
+    /// CPU and log usage of an idle cluster
     Idle,
-    /// How long a cluster needs after a process of each tier was killed
+    /// Recovery time after killing a process of each tier
     Recover,
-    /// What a task costs in jobs of 1000 to 10^8 tasks, and on 1 to 64 workers
+    /// Cost per task for jobs of 1000 to 10^8 tasks, and with 1 to 64 workers
     Scale,
     /// Calls per second, latency and memory of the Python package
     Python,
@@ -347,27 +348,27 @@ pub(crate) struct Bench {
     /// What is measured
     #[arg(value_enum, default_value_t = Figure::All)]
     pub(crate) figure: Figure,
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub(crate) json: bool,
-    /// Folder in which the cluster gets one of its own; on a real disk [default: /var/tmp]
+    /// Folder for the temporary cluster; must be on a real disk [default: /var/tmp]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Masters: 1, 3 or 5 [default: 3; noop, latency and submit are taken for 1, 5 and 3]
+    /// Number of masters: 1, 3 or 5 [default: 3; noop, latency and submit run with 1, 5 and 3]
     #[arg(long, value_name = "N", value_parser = odd_masters)]
     pub(crate) masters: Option<u32>,
-    /// Workers; speedup and scale have their own
+    /// Number of workers; speedup and scale ignore it
     #[arg(long, value_name = "N", default_value_t = 2)]
     #[arg(value_parser = number(1u32..=256, "default: 2"))]
     pub(crate) workers: u32,
-    /// Slots of each worker [default: as many as cores, shared among the workers]
+    /// Slots per worker [default: CPU cores divided by the number of workers]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]
     pub(crate) slots: Option<u32>,
     /// Tasks of a job of noop, python or spawn, of the largest of scale [default: 10^6, 10^6, 10000, 10^8]
     #[arg(long, value_name = "N", value_parser = number(1..=TASKS_PER_JOB, ""))]
     pub(crate) tasks: Option<u64>,
-    /// Jobs of noop and spawn, of which the median counts
+    /// Jobs to run for noop and spawn; the median is reported
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = number(1..=u32::MAX, "default: 3"))]
     pub(crate) repeat: u32,
@@ -407,13 +408,23 @@ impl Tier {
 pub(crate) struct Serve {
     /// The tier
     pub(crate) tier: Tier,
-    /// Configuration file; what it does not set comes from REMUDA_<TABLE>_<KEY>, else a default
+    /// Configuration file; environment variables REMUDA_<TABLE>_<KEY> override it
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Print the configuration that holds, with where each value comes from, and exit
+    /// Join this cluster: its name, its file or its masters' addresses. A worker then needs no
+    /// configuration file
+    #[arg(long, value_name = "CLUSTER")]
+    pub(crate) cluster: Option<String>,
+    /// A worker is gone by then: 4h, or 2027-01-31T18:00:00Z [default: the end of its Slurm or PBS job]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+    /// A worker leaves after this long without a task, such as 10m [default: never]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) idle_timeout: Option<String>,
+    /// Print the effective configuration with the origin of each value, and exit
     #[arg(long)]
     pub(crate) show_config: bool,
-    /// Listen without keys on an address that other machines reach
+    /// Allow listening without keys on an address that other machines can reach
     #[arg(long)]
     pub(crate) insecure: bool,
     /// End when this process ends, which must be the one that started this one
@@ -424,20 +435,19 @@ pub(crate) struct Serve {
 /// `remuda cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
-    /// Make a new cluster whose first master has this configuration, and print its UUID
+    /// Create a new cluster with this first master, and print the cluster's UUID
     ///
-    /// Only this makes a cluster. Every other master joins one.
+    /// Only this command creates a cluster. Every other master joins an existing one.
     Init {
         /// Configuration file of the first master
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// Make an empty data folder that of another master of a cluster that runs, and print the
+    /// Prepare an empty data folder for another master of a running cluster, and print the
     /// cluster's UUID
     ///
-    /// The master takes part once it is started with `remuda serve master`. That does the same
-    /// where the folder is empty and its configuration names `masters`; here you learn at once
-    /// whether they answer.
+    /// Start the master with `remuda serve master` afterwards. Starting it with an empty folder and
+    /// `masters` set does the same; this command reports at once whether the masters respond.
     Join {
         /// Configuration file of the new master; its `masters` are those of the cluster
         #[arg(long, value_name = "FILE")]
@@ -448,14 +458,14 @@ pub(crate) enum Cluster {
 /// `remuda config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Tell all that is wrong with a configuration file, with its line; exit code 2 where anything is
+    /// Report all errors in a configuration file with their lines; exit code 2 if there are any
     ///
-    /// Looks at the file alone: not at the environment, and not at whether a folder or address can be
-    /// had. What holds in the end is shown by `remuda serve TIER --config FILE --show-config`.
+    /// Checks only the file, not the environment, folders or addresses. To see the effective
+    /// values: `remuda serve TIER --config FILE --show-config`.
     Check {
         /// The file: of a node, or of a client (~/.config/remuda/NAME.toml)
         file: PathBuf,
-        /// For whom it is [default: as its tables tell]
+        /// Kind of node that the file is for [default: detected from its tables]
         #[arg(long = "for", value_name = "KIND")]
         kind: Option<ConfigKind>,
     },
@@ -513,7 +523,7 @@ pub(crate) struct Completion {
 /// `remuda man`.
 #[derive(Debug, Args)]
 pub(crate) struct Man {
-    /// The folder that they are written into; made where it is missing
+    /// Folder to write the pages to; created if missing
     pub(crate) dir: PathBuf,
 }
 
@@ -533,7 +543,7 @@ pub(crate) struct DevStart {
     /// Masters: 1, 3 or 5 [default: 3]
     #[arg(long, value_name = "N", value_parser = odd_masters)]
     pub(crate) masters: Option<u32>,
-    /// Balancers: each two are a group [default: 2]
+    /// Number of balancers; every two form a group [default: 2]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(crate) balancers: Option<u32>,
     /// Storage nodes [default: 3]
@@ -542,12 +552,12 @@ pub(crate) struct DevStart {
     /// Workers [default: 2]
     #[arg(long, value_name = "N", value_parser = number(0u32..=256, "default: 2"))]
     pub(crate) workers: Option<u32>,
-    /// Slots of each worker [default: as many as cores, shared among the workers]
+    /// Slots per worker [default: CPU cores divided by the number of workers]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]
     pub(crate) slots: Option<u32>,
-    /// How tasks see their inputs: through a mount (one way of it: erofs, plain), as files fetched
-    /// before [default: auto]
+    /// How tasks get their inputs: mount (or one kind of mount: erofs, plain), or materialise to
+    /// copy them first [default: auto]
     #[arg(long, value_name = "WAY")]
     #[arg(value_parser = ["auto", "mount", "erofs", "plain", "materialise"])]
     pub(crate) inputs: Option<String>,
@@ -561,10 +571,10 @@ pub(crate) struct DevStart {
     /// of this machine can then run programs as you
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) tcp: Option<u16>,
-    /// Return when the cluster answers, and leave it running
+    /// Return when the cluster is ready, and keep it running in the background
     #[arg(long)]
     pub(crate) detach: bool,
-    /// Leave a process that dies dead, instead of starting it again after a second
+    /// Do not restart processes that die
     #[arg(long)]
     pub(crate) no_restart: bool,
     /// Become a session of its own; how `--detach` starts the process that stays
@@ -578,7 +588,7 @@ pub(crate) struct DevStart {
 /// Where a local cluster lives.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct DevFolder {
-    /// Folder that holds everything of the cluster
+    /// Data folder of the cluster
     #[arg(long, value_name = "DIR", default_value = ".remuda")]
     pub(crate) dir: PathBuf,
 }
@@ -592,9 +602,9 @@ impl Default for DevFolder {
 /// What is done with a local cluster that runs.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DevCommand {
-    /// End all its processes; its jobs and files stay
+    /// Stop the cluster; jobs and files are kept
     Stop(DevFolder),
-    /// Start one of its processes that is dead
+    /// Start one process that is not running
     Start {
         /// Its name, as `remuda dev status` shows it
         node: String,
@@ -616,7 +626,9 @@ fn odd_masters(text: &str) -> Result<u32, String> {
         "1" => Ok(1),
         "3" => Ok(3),
         "5" => Ok(5),
-        _ => Err("1, 3 or 5 masters: an even number survives no more deaths than one fewer".into()),
+        _ => Err("use 1, 3 or 5 masters: an even number tolerates no more failures than \
+                one fewer"
+            .into()),
     }
 }
 

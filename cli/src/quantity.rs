@@ -47,6 +47,22 @@ pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
     Ok((name.to_owned(), amount.into()))
 }
 
+/// A limit of running tasks with its name: `matlab=5`, or `5` for the job itself.
+pub(crate) fn limit(text: &str) -> Result<(String, u64), String> {
+    let (name, most) = text.split_once('=').unwrap_or(("", text));
+    let most = most
+        .parse()
+        .ok()
+        .filter(|it| *it > 0)
+        .ok_or("expected a number from 1, as in 20 or matlab=5")?;
+    Ok((name.to_owned(), most))
+}
+
+/// A duration that may be 0.
+pub(crate) fn duration_or_zero(text: &str) -> Result<Duration, String> {
+    if ["0", "0s", "0ms"].contains(&text) { Ok(Duration::ZERO) } else { duration(text) }
+}
+
 /// CPUs in thousandths: `2`, `0.5`, `all`.
 pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
     if text == "all" {

@@ -42,8 +42,8 @@ fn help_and_version_are_data() {
     for (arguments, word) in [
         (&["--help"][..], "Exit codes: 0 success, 1 the job or the command failed"),
         (&["--version"], "remuda 0."),
-        (&["submit", "--help"], "A-B[:STEP]"),
-        (&["submit", "--help"], "{line} for its line"),
+        (&["submit", "--help"], "0-99:10"),
+        (&["submit", "--help"], "$REMUDA_LINE"),
         (&["dev", "--help"], "--no-restart"),
     ] {
         let output = remuda(folder.path(), arguments);
@@ -60,15 +60,18 @@ fn wrong_usage_is_2() {
         (&["frobnicate"][..], "unrecognized subcommand"),
         (&["submit", "--noop", "--array", "5-4"], "it is empty"),
         (&["submit", "--noop", "--array", "0-4294967296"], "a job has at most 4294967296 tasks"),
-        (&["submit"], "nothing says what the tasks are"),
+        (&["submit"], "the job has no program"),
         (&["submit", "true"], "unexpected argument 'true'"),
-        (&["submit", "--hold", "true", "-x"], "stand behind --: submit -- true"),
+        (
+            &["submit", "--hold", "true", "-x"],
+            "put -- before the program and its arguments: submit -- true",
+        ),
         (&["submit", "--", "./absent"], "the program ./absent cannot be read"),
         (&["submit", "--input", "absent", "--", "true"], "the input absent cannot be read"),
         (&["submit", "--each-line", "-", "--", "true"], "there would be no task"),
-        (&["submit", "--each-line", "-", "--script", "-"], "both ask for standard input"),
-        (&["submit", "--script", "x", "--upload"], "--upload goes with a program"),
-        (&["get", "job:x/y"], "is no task of a job"),
+        (&["submit", "--each-line", "-", "--script", "-"], "standard input"),
+        (&["submit", "--script", "x", "--upload"], "--upload"),
+        (&["get", "job:x/y"], "is not a task index"),
         (&["submit", "--noop", "--name", "a\nb"], "name"),
         (&["dev", "--masters", "2"], "1, 3 or 5 masters"),
         (&["dev", "status"], ".remuda holds no local cluster"),
@@ -79,7 +82,7 @@ fn wrong_usage_is_2() {
         (&["put", "x", "name:"], "is no name"),
         (&["cat", "data"], "hint: write name:data, or job:data for a job"),
         (&["jobs", "--limit", "0"], "'--limit <N>'"),
-        (&["submit", "--script", "absent"], "the script absent cannot be read: No such file"),
+        (&["submit", "--script", "absent"], "cannot read the script absent: No such file"),
         (&["submit", "--each-line", "/dev/null", "--", "true"], "hint: pipe the lines into it"),
     ] {
         let said = fails(folder.path(), arguments, 2);
@@ -91,7 +94,7 @@ fn wrong_usage_is_2() {
 fn no_cluster_is_3_and_says_how_to_get_one() {
     let folder = tempfile::tempdir().unwrap();
     let said = fails(folder.path(), &["jobs"], 3);
-    assert!(said.contains("\n\nhint: start one: remuda dev --detach"), "{said}");
+    assert!(said.contains("\n\nhint: start a cluster: remuda dev --detach"), "{said}");
 }
 
 #[test]
@@ -143,7 +146,10 @@ fn a_cluster_is_made_once_in_a_folder() {
     let cluster = String::from_utf8(made.stdout).unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let said = fails(folder.path(), &["cluster", "init", "--config", &path], 2);
-    assert!(said.contains(&format!("a master of cluster {} already", cluster.trim())), "{said}");
+    assert!(
+        said.contains(&format!("already belongs to a master of cluster {}", cluster.trim())),
+        "{said}"
+    );
     // The folder is a master's of that cluster from now on.
     let other = text.replace("[node]", "[node]\ncluster = '00000000-0000-0000-0000-000000000001'");
     let path = config(folder.path(), "other.toml", &other);

@@ -27,6 +27,7 @@ use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
 use crate::service::{Caller, Command, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
+use crate::tree::get::Modes;
 
 /// How long the masters are asked before they count as unreachable, unless told otherwise.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -54,6 +55,8 @@ pub struct Client {
     /// Who writes registers: another one at each start, because its writes are counted.
     writer: u128,
     terms: PutTerms,
+    /// The permissions of downloads.
+    pub(crate) modes: Modes,
 }
 
 impl Client {
@@ -75,7 +78,13 @@ impl Client {
     pub fn connect_from(addresses: Vec<String>, machine: MachineId) -> Result<Client, ClientError> {
         let writer = node::random::bits().map_err(ClientError::Start)?;
         let service = ServiceHandle::start(addresses, machine)?;
-        Ok(Client { service, patience: PATIENCE, writer, terms: PutTerms::default() })
+        Ok(Client {
+            service,
+            patience: PATIENCE,
+            writer,
+            terms: PutTerms::default(),
+            modes: Modes::Exact,
+        })
     }
 
     /// How long the masters are asked before they count as unreachable, and the replicas of a
@@ -89,6 +98,11 @@ impl Client {
     /// already gets them, too, and never fewer than it has been given before.
     pub fn set_replicas(&mut self, replica_count: u8) {
         self.terms.replica_count = replica_count;
+    }
+
+    /// Takes the bits of this process's umask out of the permissions of downloads, as `tar` does.
+    pub fn obey_umask(&mut self) {
+        self.modes = Modes::Masked(crate::owner::umask() as u16);
     }
 
     /// Begins a request to the masters.

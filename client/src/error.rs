@@ -24,7 +24,7 @@ pub enum ClientError {
     #[error(transparent)]
     Network(#[from] NetworkError),
     /// The operating system gives no randomness or no thread.
-    #[error("start the client")]
+    #[error("cannot start the client")]
     Start(#[source] std::io::Error),
     /// The masters refused, or were not reached.
     #[error(transparent)]
@@ -52,7 +52,10 @@ pub enum ClientError {
     #[error(transparent)]
     TooLong(#[from] ManifestError),
     /// A file that is longer than what it was asked into.
-    #[error("the file has {length} bytes where at most {limit} are wanted in memory")]
+    #[error(
+        "the file has {length} bytes, more than the {limit} allowed for reading \
+                it into memory"
+    )]
     TooLarge {
         /// Bytes that were asked for.
         length: u64,
@@ -68,7 +71,7 @@ pub enum ClientError {
         source: Box<ClientError>,
     },
     /// Something of this machine that a tree does not hold.
-    #[error("{} is {what}: a tree holds files, folders and links", path.display())]
+    #[error("{} is {what}; only files, folders and symbolic links can be stored", path.display())]
     NotStorable {
         /// Where it is.
         path: PathBuf,
@@ -82,7 +85,7 @@ pub enum ClientError {
     #[error(transparent)]
     Segment(#[from] SegmentError),
     /// A file that should be the description of a job is none.
-    #[error("the description {file} of the job")]
+    #[error("cannot read the job description {file}")]
     Description {
         /// The file.
         file: FileId,
@@ -91,8 +94,8 @@ pub enum ClientError {
     },
     /// Tasks to try again that lie too far apart from each other.
     #[error(
-        "the tasks to try again are {runs} separate runs, more than the description of one \
-             job holds"
+        "the tasks to retry are too scattered: {runs} separate ranges do not fit \
+                into one job"
     )]
     TooScattered {
         /// How many runs, or as many as were looked at.
@@ -107,7 +110,10 @@ pub enum ClientError {
         task: TaskIndex,
     },
     /// A file that has another length than the tree that names it says.
-    #[error("the file has {found} bytes or more where its tree says {wanted}")]
+    #[error(
+        "the file has at least {found} bytes, but its folder listing says \
+                {wanted}"
+    )]
     OtherLength {
         /// What the tree says.
         wanted: u64,
@@ -121,13 +127,13 @@ pub enum ClientError {
         path: String,
     },
     /// A path inside a tree where nothing is.
-    #[error("there is nothing at {path:?} in the tree")]
+    #[error("{path:?} does not exist in the stored folder")]
     NoEntry {
         /// The path, made printable.
         path: String,
     },
     /// A task without an outcome.
-    #[error("task {task} is {state}: what it writes is there when it has ended")]
+    #[error("task {task} is {state}; its outputs are available when it has finished")]
     NotEnded {
         /// The task.
         task: u64,
@@ -135,7 +141,7 @@ pub enum ClientError {
         state: TaskState,
     },
     /// Something that a task did not write.
-    #[error("task {task} wrote no {path:?}")]
+    #[error("task {task} has no output {path:?}")]
     NoOutput {
         /// The task.
         task: u64,
@@ -143,7 +149,10 @@ pub enum ClientError {
         path: String,
     },
     /// Outputs of one task that cannot stand beside each other.
-    #[error("the output {name:?} is there twice, or inside another one that is no folder")]
+    #[error(
+        "the output {name:?} exists twice, or lies inside an output that is not a \
+                folder"
+    )]
     OutputNames {
         /// The path, made printable.
         name: String,
@@ -158,13 +167,13 @@ pub enum ClientError {
     #[error(transparent)]
     Name(#[from] NameError),
     /// A name that nobody set.
-    #[error("there is no name {name:?}")]
+    #[error("the name {name:?} does not exist")]
     NoName {
         /// The name.
         name: String,
     },
     /// A name that somebody else set while it was to be removed.
-    #[error("the name {name:?} was changed meanwhile")]
+    #[error("the name {name:?} was changed by another client in the meantime")]
     NameChanged {
         /// The name.
         name: String,
@@ -174,7 +183,10 @@ pub enum ClientError {
     Stopped(#[from] Closed),
     /// The masters answered another question. Reading answers checks this, so it is a fault of
     /// this library.
-    #[error("the answer is not the one that was asked for")]
+    #[error(
+        "the masters sent an unexpected reply; this is a bug in the client \
+                library"
+    )]
     OtherAnswer,
 }
 
@@ -183,8 +195,14 @@ impl ClientError {
     /// deleted meanwhile: it is to be stored again.
     #[must_use]
     pub fn is_lapsed(&self) -> bool {
-        let ClientError::Call(CallFailure::Refused { code, .. }) = self else { return false };
-        *code == ErrorCode::Lapsed
+        self.code() == Some(ErrorCode::Lapsed)
+    }
+
+    /// The masters' reason, if they refused a request.
+    #[must_use]
+    pub fn code(&self) -> Option<ErrorCode> {
+        let ClientError::Call(CallFailure::Refused { code, .. }) = self else { return None };
+        Some(*code)
     }
 
     /// Trouble with a file of this machine.

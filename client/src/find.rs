@@ -11,7 +11,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use proto::status::Role;
+use proto::digest::Digest;
+use proto::status::{BlockKind, Role};
 use rustix::fs::FlockOperation;
 use serde::Deserialize;
 
@@ -101,14 +102,13 @@ impl Surroundings {
     #[must_use]
     pub fn of_process(flag: Option<String>) -> Surroundings {
         let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-        let user = rustix::process::getuid().as_raw();
         let registry = path("XDG_RUNTIME_DIR").map(|folder| folder.join("remuda"));
         let home = || path("HOME").map(|home| home.join(".config"));
         Surroundings {
             flag,
             variable: std::env::var(VARIABLE).ok().filter(|it| !it.is_empty()),
             folder: std::env::current_dir().unwrap_or_default(),
-            registry: registry.unwrap_or_else(|| PathBuf::from(format!("/tmp/remuda-{user}"))),
+            registry: registry.unwrap_or_else(common_registry),
             names: path("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("remuda")),
         }
     }
@@ -129,7 +129,7 @@ impl Surroundings {
                 return find_local(&local);
             }
         }
-        let mut running = self.running()?;
+        let mut running = self.running_anywhere()?;
         match (running.pop(), running.is_empty()) {
             (None, _) => Err(FindError::None),
             (Some(only), true) => find_local(&only.folder),
@@ -145,7 +145,8 @@ impl Surroundings {
         if text.contains("://") {
             let addresses: Vec<String> =
                 text.split(',').map(str::trim).map(str::to_owned).collect();
-            if addresses.len() > ADDRESSES || !addresses.iter().all(|it| is_address(it)) {
+            if addresses.len() > ADDRESSES || addresses.iter().any(|it| check_address(it).is_err())
+            {
                 return Err(FindError::Unknown(text.to_owned()));
             }
             return Ok(Found { addresses, folder: None });
@@ -172,7 +173,7 @@ impl Surroundings {
                 return read_cluster_file(&path);
             }
         }
-        let mut named = if is_name { self.running()? } else { Vec::new() };
+        let mut named = if is_name { self.running_anywhere()? } else { Vec::new() };
         named.retain(|local| local.cluster.starts_with(text));
         match (named.pop(), named.is_empty()) {
             (Some(only), true) => find_local(&only.folder),
@@ -182,6 +183,35 @@ impl Surroundings {
             }
             (None, _) => Err(FindError::Unknown(text.to_owned())),
         }
+    }
+
+    /// Tells the sessions of one `XDG_RUNTIME_DIR` from others in [`common_registry`]; empty without one.
+    #[must_use]
+    pub fn session(&self) -> String {
+        if self.registry == common_registry() {
+            return String::new();
+        }
+        let digest = Digest::of(BlockKind::Content, self.registry.as_os_str().as_encoded_bytes());
+        format!("{:08x}", digest.file_id().0 >> 96)
+    }
+
+    /// The clusters of both registries. A process with an `XDG_RUNTIME_DIR` does not see those that were
+    /// started with another one.
+    fn running_anywhere(&self) -> Result<Vec<Local>, FindError> {
+        let (session, mut all) = (self.session(), self.running()?);
+        if !session.is_empty() {
+            let common = Surroundings { registry: common_registry(), ..self.clone() }.running();
+            let is_seen = |it: &Local| {
+                it.cluster.split('@').nth(1).is_none_or(|of| of.is_empty() || of == session)
+            };
+            all.extend(common.unwrap_or_default().into_iter().filter(is_seen));
+        }
+        all.iter_mut()
+            .for_each(|it| it.cluster.truncate(it.cluster.find('@').unwrap_or(it.cluster.len())));
+        all.sort_by(|one, other| one.folder.cmp(&other.folder));
+        all.dedup_by(|one, other| one.folder == other.folder);
+        all.sort_by(|one, other| one.cluster.cmp(&other.cluster));
+        Ok(all)
     }
 
     /// The local clusters of this user that run, by UUID.
@@ -213,6 +243,12 @@ impl Surroundings {
         running.sort_by(|one, other| one.cluster.cmp(&other.cluster));
         Ok(running)
     }
+}
+
+/// The registry that every process of this user knows. Its links are named `UUID@SESSION@PROCESS`.
+#[must_use]
+pub fn common_registry() -> PathBuf {
+    PathBuf::from(format!("/tmp/remuda-{}", rustix::process::getuid().as_raw()))
 }
 
 /// Refuses the folder of a local cluster that another user owns: that user would get the jobs and
@@ -274,7 +310,11 @@ pub struct ClusterFile {
     pub addresses: Vec<String>,
 }
 
-fn read_cluster_file(path: &Path) -> Result<Found, FindError> {
+/// Reads a file that names a cluster.
+///
+/// # Errors
+/// [`FindError`].
+pub fn read_cluster_file(path: &Path) -> Result<Found, FindError> {
     let file: ClusterFile = read_toml(path)?;
     checked(path, file.addresses, None)
 }
@@ -288,26 +328,28 @@ fn checked(
     if addresses.is_empty() || addresses.len() > ADDRESSES {
         return Err(wrong(format!("it names {} addresses", addresses.len())));
     }
-    match addresses.iter().find(|address| !is_address(address)) {
-        Some(address) => Err(wrong(format!("{address:?} is no address (tcp://HOST:PORT)"))),
+    match addresses.iter().find_map(|address| Some((address, check_address(address).err()?))) {
+        Some((address, expected)) => Err(wrong(format!("{address:?} is not {expected}"))),
         None => Ok(Found { addresses, folder }),
     }
 }
 
 fn read_toml<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, FindError> {
-    let text = fs::read_to_string(path);
+    let text = node::text::read(path);
     let text = text.map_err(|source| FindError::Read { path: path.to_owned(), source })?;
-    toml::from_str(&text)
-        .map_err(|error| FindError::File { path: path.to_owned(), why: error.message().to_owned() })
+    toml::from_str(&text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let (line, why) = node::text::explain_syntax(&text, offset, error.message());
+        FindError::File { path: path.to_owned(), why: format!("line {line}: {why}") }
+    })
 }
 
-fn is_address(text: &str) -> bool {
-    let Some((host, port)) = text.strip_prefix("tcp://").and_then(|rest| rest.rsplit_once(':'))
-    else {
-        return node::exposure::is_socket_path(text);
-    };
-    let is_host = !host.is_empty() && !host.contains(['/', ',', ' ']);
-    is_host && port.parse::<u16>().is_ok_and(|port| port != 0)
+/// Checks an address to connect to. The error is the form that was expected.
+fn check_address(text: &str) -> Result<(), String> {
+    node::config::check_address(text)?;
+    let has_no_port = text.starts_with("tcp://")
+        && text.rsplit(':').next().and_then(|it| it.parse().ok()) == Some(0u16);
+    if has_no_port { Err("an address whose port is not 0".to_owned()) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@
 //!   clients read and write.
 //! - [`Client::watch`] waits for news of many jobs; [`Client::ask`] sends any request of the catalogue.
 //! - [`Results`] reads the outputs of tasks as they end. [`FileWriter`] stores a file piece by piece.
+//! - [`Extras`] adds tables, limits and dependencies to a draft. [`Lineage`] is a job with its retries.
 //! - [`find`] says which cluster is meant.
 //!
 //! ```no_run
@@ -41,6 +42,7 @@
 //! ```
 
 mod accounting;
+mod awaited;
 mod beside;
 mod blocking;
 mod completion;
@@ -57,6 +59,7 @@ mod names;
 mod nodes;
 mod outputs;
 pub mod owner;
+mod partial;
 mod referred;
 mod registers;
 mod reply;
@@ -72,25 +75,29 @@ mod watch;
 mod writer;
 
 pub use accounting::Accounting;
+pub use awaited::Awaited;
 pub use blocking::{Begun, Client, MEMORY_LIMIT, PATIENCE, Page, Piece, Pieces};
 pub use completion::{Closed, Pending};
 pub use error::ClientError;
 pub use explain::Explained;
 pub use lacking::{Lacking, LackingBlock};
-pub use live::{Activities, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers};
+pub use live::{
+    Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
+};
 pub use local::{FileProgress, Stored};
 pub use names::Named;
 pub use nodes::{NodeState, StorageState, survey};
-pub use outputs::{OutputAt, Outputs, output_length, output_path, owned_output};
+pub use outputs::{Lineage, OutputAt, Outputs, output_length, output_path, owned_output};
+pub use partial::{abandon_downloads, remove_leftovers};
 pub use referred::Referred;
 pub use reply::Reply;
 pub use results::{Arrival, Results};
 pub use retry::Retried;
 pub use sections::{JobSection, Sections};
-pub use tree::{Resolved, Times, TreeEdit, TreeProgress};
+pub use tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
 pub use upload::{
-    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, InputFrom, LinesFrom,
-    Survey, Tasks, Work, new_job_id,
+    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom,
+    LinesFrom, Survey, Tasks, Work, check_program, check_script, new_job_id,
 };
 pub use watch::{Interest, Kept, News, Watch};
 pub use writer::FileWriter;

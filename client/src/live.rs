@@ -6,6 +6,7 @@
 //! that has a task is asked alone until it has it no more, and who keeps silent is left alone for a
 //! while.
 
+mod attempts;
 mod follow;
 mod recorded;
 
@@ -23,6 +24,7 @@ use crate::logic::live::{
     Activity, Chunk, activity_query, output_pull, read_activities, read_chunk,
 };
 
+pub use attempts::Attempt;
 pub use follow::{FollowEvent, TaskEnded, TaskFollow};
 pub use recorded::JobLogs;
 

@@ -1,6 +1,5 @@
 //! Single files of this machine to storage and back, for whoever wants to see how far it is.
 
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +11,7 @@ use proto::time::Duration;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::transfer::PutReport;
+use crate::partial::Partial;
 use crate::source::{LocalFile, Source, plan_file};
 
 /// How often it is told how far storing is.
@@ -81,21 +81,24 @@ impl Client {
         path: &Path,
         progress: &mut dyn FnMut(FileProgress),
     ) -> Result<u64, ClientError> {
-        let mut name = path.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{file}.part"));
-        let part = path.with_file_name(name);
-        let target = std::fs::File::create(&part);
-        let target = target.map_err(|error| ClientError::file("make", path, error))?;
-        let written = self.write_pieces(file, &target, path, progress).and_then(|length| {
-            std::fs::rename(&part, path)
-                .map_err(|error| ClientError::file("rename", path, error))?;
-            Ok(length)
-        });
-        if written.is_err() {
-            // The error that led here is the one to tell.
-            let _ = std::fs::remove_file(&part);
-        }
-        written
+        self.get_file_as(file, 0o666, path, progress)
+    }
+
+    /// As [`Client::get_file_with`]; the file gets these permissions, less the umask.
+    ///
+    /// # Errors
+    /// As [`Client::get_file`].
+    pub fn get_file_as(
+        &self,
+        file: FileId,
+        mode: u16,
+        path: &Path,
+        progress: &mut dyn FnMut(FileProgress),
+    ) -> Result<u64, ClientError> {
+        let partial = Partial::file(path, mode.into())?;
+        let length = self.write_pieces(file, &partial.file, path, progress)?;
+        partial.finish(path)?;
+        Ok(length)
     }
 
     /// Writes a file into one of this machine, which stands at a path and is empty. Returns its
@@ -110,12 +113,12 @@ impl Client {
         let mut pieces = self.stream(file, 0..u64::MAX);
         let mut done = 0;
         while let Some(piece) = pieces.next_piece()? {
-            target
-                .write_all_at(&piece.content, piece.offset)
+            node::files::write_sparse(target, &piece.content, piece.offset)
                 .map_err(|source| ClientError::file("write", path, source))?;
             done += piece.content.len() as u64;
             progress(FileProgress { done, whole: pieces.length().unwrap_or(done) });
         }
+        target.set_len(done).map_err(|source| ClientError::file("write", path, source))?;
         Ok(done)
     }
 }

@@ -34,8 +34,29 @@ impl Client {
         pointer: Pointer,
         stored_round: u64,
     ) -> Result<(), ClientError> {
+        self.set_name_as(name, pointer, 0o644, stored_round)
+    }
+
+    /// As [`Client::set_name`]. The name remembers the permissions of a program or a private file.
+    ///
+    /// # Errors
+    /// As [`Client::set_name`].
+    pub fn set_name_as(
+        &self,
+        name: &str,
+        pointer: Pointer,
+        mode: u16,
+        stored_round: u64,
+    ) -> Result<(), ClientError> {
         let write = Write { key: name::key(name)?, value: Some(pointer.encode()) };
-        match self.transact_stored(Vec::new(), vec![write], stored_round)? {
+        let is_special = !pointer.is_tree && mode & 0o155 != 0o044;
+        let value =
+            is_special.then(|| [pointer.encode(), (mode & 0o777).to_le_bytes().to_vec()].concat());
+        match self.transact_stored(
+            Vec::new(),
+            vec![write, Write { key: mode_key(name), value }],
+            stored_round,
+        )? {
             Some(_) => Ok(()),
             // A transaction without conditions is always applied.
             None => Err(ClientError::OtherAnswer),
@@ -54,6 +75,21 @@ impl Client {
             Some(found) => named(&found),
             None => Err(ClientError::NoName { name: name.to_owned() }),
         }
+    }
+
+    /// The permissions that a name remembers of its file.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn mode_of(&self, named: &Named) -> Result<Option<u16>, ClientError> {
+        if named.pointer.is_tree {
+            return Ok(None);
+        }
+        let key = mode_key(&named.name);
+        let found = self.keys(&key, &[], 1)?.items.into_iter().find(|it| it.key == key);
+        // A client of version 0.1.0 may have pointed the name elsewhere since.
+        let mode = |it: KeyValue| it.value.strip_prefix(&*named.pointer.encode())?.try_into().ok();
+        Ok(found.and_then(mode).map(u16::from_le_bytes))
     }
 
     /// Names that begin so, in order of their bytes, behind another one (empty for the first).
@@ -83,11 +119,19 @@ impl Client {
         let found = self.name(name)?;
         let key = name::key(name)?;
         let compare = Compare { key: key.clone(), version: found.version };
-        match self.transact(vec![compare], vec![Write { key, value: None }])? {
+        match self.transact(
+            vec![compare],
+            [key, mode_key(name)].map(|key| Write { key, value: None }).into(),
+        )? {
             Some(_) => Ok(()),
             None => Err(ClientError::NameChanged { name: name.to_owned() }),
         }
     }
+}
+
+/// The key of a name's permissions. Its value is the name's value, then the mode (16 bits, little-endian).
+fn mode_key(name: &str) -> Vec<u8> {
+    format!("mode/{name}").into_bytes()
 }
 
 fn named(found: &KeyValue) -> Result<Named, ClientError> {

@@ -4,6 +4,8 @@
 //! `outputs/get.rs`; what a running task prints is not on storage yet.
 
 mod get;
+mod lineage;
+mod tree;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,6 +13,8 @@ use std::ops::Range;
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::{Output, OutputContent, OutputRef, Section, TaskOutputs};
 use proto::status::{OutputKind, TaskState};
+
+pub use lineage::Lineage;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
@@ -22,7 +26,7 @@ impl Client {
     /// nothing are left out, and so are those without an outcome.
     #[must_use]
     pub fn outputs(&self, job: JobId, tasks: Range<u64>) -> Outputs<'_> {
-        Outputs { sections: self.sections(job, tasks), ready: VecDeque::new() }
+        Outputs { client: self, sections: self.sections(job, tasks), ready: VecDeque::new() }
     }
 
     /// What one task wrote; nothing where it wrote nothing.
@@ -135,6 +139,7 @@ fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
 
 /// What tasks wrote, task by task.
 pub struct Outputs<'a> {
+    client: &'a Client,
     sections: Sections<'a>,
     ready: VecDeque<TaskOutputs>,
 }
@@ -146,7 +151,8 @@ impl Outputs<'_> {
     /// [`ClientError`].
     pub fn next_task(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
         loop {
-            if let Some(task) = self.ready.pop_front() {
+            if let Some(mut task) = self.ready.pop_front() {
+                self.client.expand(&mut task.outputs)?;
                 return Ok(Some(task));
             }
             match self.sections.next_section()? {

@@ -29,6 +29,15 @@ fn name_of(users: &str, uid: u32) -> Option<String> {
     })
 }
 
+/// The umask of this process. Asking the system call for it would change it for a moment.
+#[must_use]
+pub fn umask() -> u32 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("Umask:"));
+    mask.and_then(|it| u32::from_str_radix(it.trim(), 8).ok())
+        .unwrap_or(proto::description::DEFAULT_UMASK)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

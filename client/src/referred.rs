@@ -10,7 +10,7 @@ use proto::ids::{BlockId, FileId};
 use proto::limits;
 use proto::manifest::Manifest;
 use proto::segment::{ENTRY_BYTES, OutputEntry, SegmentError, SegmentSection};
-use proto::status::{BlockKind, RootKind};
+use proto::status::{BlockKind, OutputKind, RootKind};
 use proto::tree::{Folder, Node};
 use proto::wire::items_of;
 
@@ -158,7 +158,9 @@ impl<'a> Referred<'a> {
             for output in outputs {
                 let file = FileId::from(output.file_uuid);
                 if !file.is_nil() {
-                    let (kind, length) = (RootKind::File, output.content_length);
+                    let is_tree = output.kind == OutputKind::Folder.to_wire();
+                    let kind = if is_tree { RootKind::Tree } else { RootKind::File };
+                    let length = output.content_length;
                     self.walk(&NamedFile { file, kind, length })?;
                 }
             }

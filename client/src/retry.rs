@@ -5,14 +5,14 @@
 
 use std::ops::Range;
 
-use proto::description::{JobDescription, Retry, Runtime};
+use proto::description::{FullDescription, JobDescription, Options, Retry, Runtime};
 use proto::ids::JobId;
 use proto::limits;
+use proto::messages::job::JobDescribe;
 use proto::status::TaskState;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::logic::answers::DescribedJob;
 use crate::logic::jobs::{JobSelector, Submission};
 
 /// Runs of tasks asked for at once.
@@ -47,18 +47,42 @@ impl Client {
         job: JobId,
         change: impl FnOnce(&mut JobDescription),
     ) -> Result<Option<Retried>, ClientError> {
-        let DescribedJob { program, description, .. } = self.describe(JobSelector::Id(other))?;
-        let mut description = self.whole_description(description)?;
+        self.retry_with(other, states, job, |description, _| change(description))
+    }
+
+    /// As [`Client::retry`]; `change` may change the options too.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn retry_with(
+        &self,
+        other: JobId,
+        states: &[TaskState],
+        job: JobId,
+        change: impl FnOnce(&mut JobDescription, &mut Options),
+    ) -> Result<Option<Retried>, ClientError> {
+        let (full, program) = self.describe_fully(other)?;
+        let (mut options, mut description) =
+            (full.options(), self.whole_description(full.description)?);
         // The other job may be forgotten before this one is accepted.
         let stored_round = self.sweep_round()?;
         description.files().iter().try_for_each(|named| self.keep(named))?;
-        let tasks = self.tasks_in(other, states)?;
+        let tasks = self.tasks_in(other, states, RUNS)?;
         let task_count: u64 = tasks.iter().map(|run| run.end - run.start).sum();
         if task_count == 0 {
             return Ok(None);
         }
+        let original = description.retry.as_ref().map(|it| it.job).filter(|it| !it.is_nil());
+        options.made_from = original.map(|_| other);
+        // A job that has begun waits no more.
+        let before = self.status(JobSelector::Id(other))?;
+        if before.done_count + before.failed_count > 0 {
+            options.after.clear();
+        }
         let retry = match &description.retry {
-            Some(before) => Retry { job: before.job, tasks: through(&before.tasks, &tasks) },
+            Some(before) => {
+                Retry { job: original.unwrap_or(other), tasks: through(&before.tasks, &tasks) }
+            }
             None => Retry { job: other, tasks },
         };
         if retry.tasks.len() > RUNS {
@@ -67,7 +91,7 @@ impl Client {
         let of = retry.job;
         description.retry = Some(retry);
         description.is_held = false;
-        change(&mut description);
+        change(&mut description, &mut options);
         // Only the description of a program may be a file.
         if matches!(description.runtime, Runtime::Noop(_))
             && description.encode().is_ok_and(|it| it.len() > limits::DESCRIPTION_BYTES)
@@ -75,13 +99,31 @@ impl Client {
             let runs = description.retry.map_or(0, |retry| retry.tasks.len());
             return Err(ClientError::TooScattered { runs });
         }
-        let submission = self.submission(job, task_count, description, program)?;
+        let submission = self.submission_with(job, task_count, (description, &options), program)?;
         let submission = Submission { stored_round, ..submission };
         Ok(Some(Retried { of, submission }))
     }
 
-    /// The tasks of a job in one of these states, as runs.
-    fn tasks_in(&self, job: JobId, states: &[TaskState]) -> Result<Vec<Range<u64>>, ClientError> {
+    /// The description of a job with its settings, and the script that travels with it.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn describe_fully(&self, job: JobId) -> Result<(FullDescription, Vec<u8>), ClientError> {
+        let reply =
+            self.ask(&JobDescribe { job_uuid: job.to_wire(), ..JobDescribe::default() }, &[b""])?;
+        let (_, [program, _, description]) =
+            reply.open().next().ok_or(ClientError::OtherAnswer)??;
+        let full = FullDescription::decode(description).ok().filter(|it| it.validate().is_ok());
+        Ok((full.ok_or(ClientError::OtherAnswer)?, program.to_vec()))
+    }
+
+    /// The tasks of a job in one of these states, as at most `most` runs.
+    pub(crate) fn tasks_in(
+        &self,
+        job: JobId,
+        states: &[TaskState],
+        most: usize,
+    ) -> Result<Vec<Range<u64>>, ClientError> {
         let mut tasks: Vec<Range<u64>> = Vec::new();
         let mut first = Some(0);
         while let Some(from) = first {
@@ -89,7 +131,7 @@ impl Client {
             for run in page.items.into_iter().filter(|run| states.contains(&run.state)) {
                 push(&mut tasks, run.tasks);
             }
-            if tasks.len() > RUNS {
+            if tasks.len() > most {
                 return Err(ClientError::TooScattered { runs: tasks.len() });
             }
             first = page.next;

@@ -6,6 +6,7 @@
 mod edit;
 pub(crate) mod get;
 mod put;
+pub(crate) mod walk;
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use proto::name::Pointer;
 use proto::tree::{Folder, MAGIC, Node, TreeError};
 
 pub use edit::TreeEdit;
-pub(crate) use put::kind_name;
+pub use walk::{FolderOptions, Links};
 
 use crate::blocking::{Begun, Client};
 use crate::error::ClientError;
@@ -68,23 +69,23 @@ pub enum Resolved {
 }
 
 /// Things that were begun, the oldest first, what each is about and its bytes in memory.
-struct Window<T, A> {
+pub(crate) struct Window<T, A> {
     begun: VecDeque<(A, Begun<T>, u64)>,
     bytes: u64,
 }
 
 impl<T, A> Window<T, A> {
-    fn new() -> Window<T, A> {
+    pub(crate) fn new() -> Window<T, A> {
         Window { begun: VecDeque::new(), bytes: 0 }
     }
 
-    fn push(&mut self, about: A, begun: Begun<T>, bytes: u64) {
+    pub(crate) fn push(&mut self, about: A, begun: Begun<T>, bytes: u64) {
         self.begun.push_back((about, begun, bytes));
         self.bytes += bytes;
     }
 
     /// The oldest one, to be waited for, where there are more than may be, or where `all` are to end.
-    fn pop(&mut self, all: bool) -> Option<(A, Begun<T>)> {
+    pub(crate) fn pop(&mut self, all: bool) -> Option<(A, Begun<T>)> {
         let is_over = self.begun.len() > IN_FLIGHT || self.bytes > IN_FLIGHT_BYTES;
         let (about, begun, bytes) = self.begun.pop_front_if(|_| all || is_over)?;
         self.bytes -= bytes;

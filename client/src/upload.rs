@@ -6,13 +6,18 @@
 
 mod draft;
 mod lines;
+mod list;
+mod program;
+mod reuse;
 mod survey;
+mod table;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use proto::description::{
-    Array, Input, InputSource, JobDescription, Lines, NamedFile, Program, Runtime,
+    Array, FullDescription, Input, InputSource, JobDescription, Lines, NamedFile, Options, Program,
+    Runtime,
 };
 use proto::ids::{FileId, JobId, LogIndex};
 use proto::limits;
@@ -24,14 +29,16 @@ use proto::wire::WireUuid;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::local::FileProgress;
+use crate::local::{FileProgress, Stored};
 use crate::logic::jobs::{NotSendable, Submission};
-use crate::tree::{Resolved, Times, TreeProgress};
+use crate::tree::{FolderOptions, Resolved, TreeProgress};
 
 pub use draft::{
-    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, InputFrom, LinesFrom, Tasks, Work,
+    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks,
+    Work,
 };
 use lines::LineIndex;
+pub use program::{check_program, check_script};
 pub use survey::{Extent, Survey};
 
 /// A UUID for a new job.
@@ -58,8 +65,21 @@ impl Client {
         job: JobId,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<Submission, ClientError> {
+        Ok(self.upload_with_notes(draft, job, progress)?.0)
+    }
+
+    /// As [`Client::upload`]. Also returns notes for the user about links and left-out entries of folders.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn upload_with_notes(
+        &self,
+        draft: CheckedDraft,
+        job: JobId,
+        progress: &mut dyn FnMut(TreeProgress),
+    ) -> Result<(Submission, Vec<String>), ClientError> {
         let task_count = draft.task_count();
-        let CheckedDraft { draft, lines, .. } = draft;
+        let CheckedDraft { draft, lines, extras, .. } = draft;
         // Before anything is stored. A job that needs no files costs no question.
         let stored_round = if draft.names_files() { self.sweep_round()? } else { 0 };
         let Draft { settings, work, inputs, tasks } = draft;
@@ -72,16 +92,19 @@ impl Client {
             // Checking made an index.
             (Tasks::EachLine(_), None) => return Err(ClientError::OtherAnswer),
         };
-        let mut so_far = TreeProgress::default();
+        let mut so_far = (TreeProgress::default(), Vec::new());
         let mut sources = Vec::with_capacity(inputs.len());
-        for DraftInput { name, from, entry } in inputs {
-            let source = self.input(from, &mut so_far, progress)?;
+        for input in inputs {
+            let options = extras.folder_options(&input);
+            let DraftInput { name, from, entry } = input;
+            let source = self.input(from, options, &mut so_far, progress)?;
             sources.push(Input { name, source, entry });
         }
         let inputs = sources;
         let description = JobDescription { runtime, inputs, lines, array, ..settings };
-        let submission = self.submission(job, task_count, description, script)?;
-        Ok(Submission { stored_round, ..submission })
+        let submission =
+            self.submission_with(job, task_count, (description, &extras.options), script)?;
+        Ok((Submission { stored_round, ..submission }, so_far.1))
     }
 
     /// Uploads and submits a job. Where that took so long that some of what was stored may have been
@@ -138,12 +161,29 @@ impl Client {
     fn input(
         &self,
         from: InputFrom,
-        so_far: &mut TreeProgress,
+        options: FolderOptions,
+        so_far: &mut (TreeProgress, Vec<String>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
         match from {
-            InputFrom::Local(path) => self.local_input(&path, so_far, progress),
-            InputFrom::Name { name, path } if path.is_empty() => Ok(InputSource::Name(name)),
+            InputFrom::Local(path) => self.local_input(&path, options, so_far, progress),
+            InputFrom::Name { name, path } if path.is_empty() => match self.name(&name) {
+                // The masters know nothing of permissions.
+                Ok(named)
+                    if let Some(mode) = self.mode_of(&named)?.filter(|it| it & 0o111 != 0) =>
+                {
+                    let Pointer { file, length, .. } = named.pointer;
+                    self.found_input(Resolved::File {
+                        file,
+                        length: Some(length),
+                        mode: Some(mode),
+                    })
+                }
+                Ok(_) | Err(ClientError::NoName { .. } | ClientError::Name(_)) => {
+                    Ok(InputSource::Name(name))
+                }
+                Err(error) => Err(error),
+            },
             InputFrom::Name { name, path } => {
                 let pointer = self.name(&name)?.pointer;
                 self.found_input(self.resolve(pointer, &path)?)
@@ -155,7 +195,8 @@ impl Client {
     fn local_input(
         &self,
         path: &Path,
-        so_far: &mut TreeProgress,
+        options: FolderOptions,
+        (so_far, notes): &mut (TreeProgress, Vec<String>),
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<InputSource, ClientError> {
         let metadata = std::fs::metadata(path);
@@ -167,7 +208,9 @@ impl Client {
             progress(*so_far);
         };
         if metadata.is_dir() {
-            let tree = self.put_tree(path, Times::Without, &mut sum)?.pointer;
+            let (Stored { pointer: tree, .. }, noted) =
+                self.put_tree_with(path, options, &mut sum)?;
+            notes.extend(noted);
             return Ok(InputSource::Tree { tree: tree.file, length: tree.length });
         }
         let mut part = |it: FileProgress| sum(TreeProgress { files: 0, bytes: it.done });
@@ -250,23 +293,34 @@ impl Client {
         &self,
         job: JobId,
         task_count: u64,
-        mut description: JobDescription,
+        description: JobDescription,
+        script: Vec<u8>,
+    ) -> Result<Submission, ClientError> {
+        self.submission_with(job, task_count, (description, &Options::default()), script)
+    }
+
+    pub(crate) fn submission_with(
+        &self,
+        job: JobId,
+        task_count: u64,
+        (mut description, options): (JobDescription, &Options),
         mut script: Vec<u8>,
     ) -> Result<Submission, ClientError> {
-        let fit = fit(&description, script.len())?;
-        if fit == Fit::AllTravels {
-            return Ok(Submission::new(job, &description, task_count, script)?);
-        }
+        let fit = fit(&description, options, script.len())?;
         // Calls keep their program, which is short enough to travel next to any description.
         if let Runtime::Command { program: program @ Program::Inline, .. } =
             &mut description.runtime
+            && fit != Fit::AllTravels
         {
             *program = Program::File(self.put_bytes(std::mem::take(&mut script))?);
         }
         if fit == Fit::DescriptionIsStored {
             description = self.stored(description)?;
         }
-        Ok(Submission::new(job, &description, task_count, script)?)
+        let submission = Submission::new(job, &description, task_count, script)?;
+        let description =
+            FullDescription::new(description, options).encode().map_err(|_| TOO_LONG)?;
+        Ok(Submission { description, ..submission })
     }
 
     /// A short description that names the long one.
@@ -335,7 +389,11 @@ enum Fit {
     DescriptionIsStored,
 }
 
-fn fit(description: &JobDescription, script_bytes: usize) -> Result<Fit, NotSendable> {
+fn fit(
+    description: &JobDescription,
+    options: &Options,
+    script_bytes: usize,
+) -> Result<Fit, NotSendable> {
     // The masters replace names by what they point to, which may be longer.
     let mut longest = description.clone();
     for input in &mut longest.inputs {
@@ -348,7 +406,7 @@ fn fit(description: &JobDescription, script_bytes: usize) -> Result<Fit, NotSend
             }
         }
     }
-    let length = longest.encode().map_err(|_| TOO_LONG)?.len();
+    let length = FullDescription::new(longest, options).encode().map_err(|_| TOO_LONG)?.len();
     if length > limits::DESCRIPTION_BYTES {
         return Ok(Fit::DescriptionIsStored);
     }
@@ -373,12 +431,15 @@ mod tests {
     #[test]
     fn what_is_short_travels_along() {
         let short = command(Vec::new());
-        assert_eq!(fit(&short, 1000), Ok(Fit::AllTravels));
-        assert_eq!(fit(&short, limits::JOB_RECORD_BYTES), Ok(Fit::ScriptIsStored));
+        assert_eq!(fit(&short, &Options::default(), 1000), Ok(Fit::AllTravels));
+        assert_eq!(
+            fit(&short, &Options::default(), limits::JOB_RECORD_BYTES),
+            Ok(Fit::ScriptIsStored)
+        );
         let long = command(vec![vec![b'a'; limits::DESCRIPTION_BYTES]]);
-        assert_eq!(fit(&long, 10), Ok(Fit::DescriptionIsStored));
+        assert_eq!(fit(&long, &Options::default(), 10), Ok(Fit::DescriptionIsStored));
         let too_long = command(vec![vec![b'a'; limits::DESCRIPTION_FILE_BYTES]]);
-        assert_eq!(fit(&too_long, 10), Err(TOO_LONG));
+        assert_eq!(fit(&too_long, &Options::default(), 10), Err(TOO_LONG));
     }
 
     /// A submission that travels whole is one that can be sent, to the byte.
@@ -393,7 +454,7 @@ mod tests {
             description.inputs.push(Input::whole(format!("input-{at}"), source));
         }
         let mut longest = limits::JOB_RECORD_BYTES;
-        while fit(&description, longest) != Ok(Fit::AllTravels) {
+        while fit(&description, &Options::default(), longest) != Ok(Fit::AllTravels) {
             longest -= 1;
         }
         let sent = |length: usize| {
@@ -415,7 +476,8 @@ mod tests {
             }
             description
         };
-        let count = (1..500).find(|count| fit(&with("n", *count), 0) != Ok(Fit::AllTravels));
+        let count = (1..500)
+            .find(|count| fit(&with("n", *count), &Options::default(), 0) != Ok(Fit::AllTravels));
         let mut last = with("n", count.unwrap() - 1);
         for input in &mut last.inputs {
             let (tree, length) = (FileId(u128::MAX), limits::FILE_BYTES);
@@ -424,6 +486,6 @@ mod tests {
         assert!(last.encode().unwrap().len() <= limits::DESCRIPTION_BYTES);
         // Names that are long themselves are measured as they are.
         let name = "n".repeat(limits::NAME_BYTES);
-        assert_eq!(fit(&with(&name, 16), 0), Ok(Fit::DescriptionIsStored));
+        assert_eq!(fit(&with(&name, 16), &Options::default(), 0), Ok(Fit::DescriptionIsStored));
     }
 }

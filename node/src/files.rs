@@ -290,3 +290,24 @@ impl File for RealFile {
         self.file.set_len(length).map_err(|error| named("set length of", &self.path, &error))
     }
 }
+
+/// Writes bytes into a new file, and leaves holes for long runs of zeros. The caller sets the file's length.
+///
+/// # Errors
+/// As the operating system says.
+pub fn write_sparse(file: &std::fs::File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    static HOLE: [u8; 64 << 10] = [0; 64 << 10];
+    let write = |range: std::ops::Range<usize>| {
+        std::os::unix::fs::FileExt::write_all_at(
+            file,
+            &bytes[range.clone()],
+            offset + range.start as u64,
+        )
+    };
+    let mut from = 0;
+    for (number, _) in bytes.chunks(HOLE.len()).enumerate().filter(|(_, it)| **it == HOLE) {
+        write(from..number * HOLE.len())?;
+        from = (number + 1) * HOLE.len();
+    }
+    write(from..bytes.len())
+}

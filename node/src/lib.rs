@@ -21,5 +21,6 @@ pub mod pubsub;
 pub mod random;
 pub mod rpc;
 pub mod stop;
+pub mod text;
 pub mod units;
 pub mod waker;

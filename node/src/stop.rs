@@ -29,6 +29,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     requested: bool,
+    signal: Option<i32>,
     on_stop: Vec<OnStop>,
 }
 
@@ -65,6 +66,12 @@ impl Stop {
     #[must_use]
     pub fn is_requested(&self) -> bool {
         self.state().requested
+    }
+
+    /// The signal that asked for the end, if one did.
+    #[must_use]
+    pub fn signal(&self) -> Option<i32> {
+        self.state().signal
     }
 
     /// Runs `run` once when the end is asked for, on the thread that asks; at once where it was
@@ -106,6 +113,7 @@ impl Stop {
                     std::process::exit(128 + signal);
                 }
                 tracing::info!(signal, "stopping; a second signal ends the process at once");
+                requested.state().signal = Some(signal);
                 requested.request();
             }
         })?;
@@ -116,6 +124,21 @@ impl Stop {
         // Nothing is half done where a holder panics, so the state is good.
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Ends the process by a signal, so that a shell sees the interruption and leaves its loop.
+pub fn die_of(signal: i32) -> ! {
+    // It returns only for a signal that does not end a process.
+    let _ = signal_hook::low_level::emulate_default_handler(signal);
+    std::process::exit(128 + signal)
+}
+
+/// Makes a write beyond the limit of file sizes an error, instead of the end of the process.
+///
+/// # Errors
+/// If the operating system refuses a handler.
+pub fn survive_file_size_limit() -> io::Result<()> {
+    signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default()).map(drop)
 }
 
 /// True where whoever started this process wants it to ignore a signal, as `nohup` does. False

@@ -36,6 +36,28 @@ struct uuid {
     uint64_t lower;
 };
 
+/* One attempt of consecutive tasks that was repeated, cancelled or stopped, and wrote something. */
+struct attempt_log {
+    uint64_t segment_uuid_upper;
+    uint64_t segment_uuid_lower;
+    uint64_t first_task;
+    uint64_t task_count;
+    uint64_t attempt;
+    uint32_t number;
+    uint8_t state;
+    uint8_t cause;
+    int32_t exit_code;
+};
+
+/* A job that another job waits for. */
+struct awaited_job {
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t awaited_uuid_upper;
+    uint64_t awaited_uuid_lower;
+    uint8_t state;
+};
+
 /* How far the tasks of a granted range may have been dealt. */
 struct deal_bound {
     uint64_t job_uuid_upper;
@@ -1011,6 +1033,7 @@ struct worker_heartbeat {
     uint32_t lent_count;
     uint64_t lent_cpu_milli;
     uint64_t lent_memory_bytes;
+    uint64_t left_us;
 };
 
 /* Answers `worker_heartbeat`. */
@@ -1224,6 +1247,42 @@ struct jobs_read {
     uint64_t last_uuid_upper;
     uint64_t last_uuid_lower;
     uint64_t owner_length;
+};
+
+/* Asks which jobs the given jobs wait for. Answered by `awaited_list`. */
+struct awaited_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+    uint8_t is_deep;
+    uint64_t job_count;
+};
+
+/* Answers `awaited_query`. */
+struct awaited_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t awaited_count;
+};
+
+/* Asks for the output of attempts that do not count. Answered by `attempt_list`. */
+struct attempt_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    uint64_t seen_index;
+    uint64_t first_task;
+    uint64_t task_count;
+};
+
+/* Answers `attempt_query`. */
+struct attempt_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t attempt_count;
 };
 
 /* Stores a block. Answered by `block_stored` when it is durable on the receiving node. */
@@ -1599,6 +1658,10 @@ enum remuda_message_type {
     REMUDA_JOB_WATCH = 0x55,
     REMUDA_JOB_NEWS = 0x56,
     REMUDA_JOBS_READ = 0x57,
+    REMUDA_AWAITED_QUERY = 0x58,
+    REMUDA_AWAITED_LIST = 0x59,
+    REMUDA_ATTEMPT_QUERY = 0x5a,
+    REMUDA_ATTEMPT_LIST = 0x5b,
     REMUDA_BLOCK_PUT = 0x60,
     REMUDA_BLOCK_STORED = 0x61,
     REMUDA_BLOCK_GET = 0x62,
@@ -1860,6 +1923,14 @@ enum remuda_reason {
     REMUDA_REASON_NEAR_INPUTS = 19,
     /* Most of the bytes of their inputs are on machines that had no free slot. */
     REMUDA_REASON_FAR_FROM_INPUTS = 20,
+    /* The job waits for the job whose UUID is the text; the number is the state of that job. */
+    REMUDA_REASON_AFTER = 21,
+    /* As many tasks run as `--at-most` allows; the number is the limit, the text its name. */
+    REMUDA_REASON_AT_MOST = 22,
+    /* No worker has enough time left; the number is the seconds that a task asks for. */
+    REMUDA_REASON_NO_TIME = 23,
+    /* No worker sees the folder of `--in-place`; the number counts the workers that tried. */
+    REMUDA_REASON_NO_FOLDER = 24,
 };
 
 enum remuda_block_kind {
@@ -1948,6 +2019,8 @@ enum remuda_offer_state {
 #define REMUDA_LINK_TARGET_BYTES UINT64_C(4095) /* bytes of a symbolic link's target */
 
 static_assert(sizeof(struct generic_message) == 25, "packed");
+static_assert(sizeof(struct attempt_log) == 50, "packed");
+static_assert(sizeof(struct awaited_job) == 33, "packed");
 static_assert(sizeof(struct deal_bound) == 32, "packed");
 static_assert(sizeof(struct explanation) == 45, "packed");
 static_assert(sizeof(struct feed_item) == 62, "packed");
@@ -2033,7 +2106,7 @@ static_assert(sizeof(struct runs_unfinished) == 73, "packed");
 static_assert(sizeof(struct deal_mark) == 106, "packed");
 static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
 static_assert(sizeof(struct worker_status_reply) == 89, "packed");
-static_assert(sizeof(struct worker_heartbeat) == 182, "packed");
+static_assert(sizeof(struct worker_heartbeat) == 190, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 89, "packed");
 static_assert(sizeof(struct task_free) == 81, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
@@ -2055,6 +2128,10 @@ static_assert(sizeof(struct done) == 65, "packed");
 static_assert(sizeof(struct job_watch) == 81, "packed");
 static_assert(sizeof(struct job_news) == 106, "packed");
 static_assert(sizeof(struct jobs_read) == 105, "packed");
+static_assert(sizeof(struct awaited_query) == 74, "packed");
+static_assert(sizeof(struct awaited_list) == 73, "packed");
+static_assert(sizeof(struct attempt_query) == 97, "packed");
+static_assert(sizeof(struct attempt_list) == 73, "packed");
 static_assert(sizeof(struct block_put) == 115, "packed");
 static_assert(sizeof(struct block_stored) == 90, "packed");
 static_assert(sizeof(struct block_get) == 98, "packed");

@@ -7,9 +7,10 @@ use crate::messages::file::{
     StorageSpace,
 };
 use crate::messages::job::{
-    ExplainQuery, ExplainReply, JobAccepted, JobCancel, JobChange, JobDescribe, JobDescribed,
-    JobList, JobNews, JobQuery, JobStatus, JobSubmit, JobWatch, JobsRead, ListEnd, SegmentFold,
-    SegmentFolded, SegmentList, SegmentQuery, TaskOutcomes, TaskQuery,
+    AttemptList, AttemptQuery, AwaitedList, AwaitedQuery, ExplainQuery, ExplainReply, JobAccepted,
+    JobCancel, JobChange, JobDescribe, JobDescribed, JobList, JobNews, JobQuery, JobStatus,
+    JobSubmit, JobWatch, JobsRead, ListEnd, SegmentFold, SegmentFolded, SegmentList, SegmentQuery,
+    TaskOutcomes, TaskQuery,
 };
 use crate::messages::keyspace::{KeyEntry, KeyRange, KeyResult, KeyTransaction};
 use crate::messages::node::{
@@ -193,6 +194,10 @@ catalogue! {
     0x55 job_watch                  JobWatch                 client   -> master: List => JobNews;
     0x56 job_news                   JobNews                  master   -> client;
     0x57 jobs_read                  JobsRead                 client   -> master: Again => Done;
+    0x58 awaited_query              AwaitedQuery             client   -> master: Read => AwaitedList;
+    0x59 awaited_list               AwaitedList              master   -> client;
+    0x5a attempt_query              AttemptQuery             client   -> master: Read => AttemptList;
+    0x5b attempt_list               AttemptList              master   -> client;
     // Storage.
     0x60 block_put                  BlockPut                 any      -> storage;
     0x61 block_stored               BlockStored              storage  -> any;

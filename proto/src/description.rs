@@ -8,6 +8,7 @@
 mod calls;
 mod files;
 mod noop;
+mod options;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,10 @@ use crate::time::Duration;
 pub use calls::{Calls, PYTHON, RESULT_OUTPUT};
 pub use files::NamedFile;
 pub use noop::{Noop, NoopOutcome};
+pub use options::{
+    After, DEFAULT_GRACE, DEFAULT_UMASK, IN_START_FOLDER, Options, ResultsInput, STDIN_INPUT,
+    Start, UMASK_VARIABLE, WORKDIR_INPUT,
+};
 pub use settings::{FullDescription, Settings};
 pub use validation::{Invalid, is_resource_name};
 
@@ -108,7 +113,7 @@ pub struct JobDescription {
 /// so on; `{index}` and `{line}` stand for what they stood for there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retry {
-    /// The other job.
+    /// The other job; nil if the tasks are chosen numbers of an array that was never a job.
     pub job: JobId,
     /// Its tasks, ascending, none twice.
     pub tasks: Vec<Range<u64>>,
@@ -127,6 +132,14 @@ impl Retry {
             left -= count;
         }
         None
+    }
+
+    /// The task of the new job that tries `origin` again: the inverse of [`Retry::origin`].
+    #[must_use]
+    pub fn position(&self, origin: TaskIndex) -> Option<TaskIndex> {
+        let at = self.tasks.iter().position(|run| run.contains(&origin.0))?;
+        let before: u64 = self.tasks[..at].iter().map(|run| run.end - run.start).sum();
+        Some(TaskIndex(before + origin.0 - self.tasks[at].start))
     }
 }
 

@@ -37,6 +37,9 @@ pub const TASKS_PER_JOB: u64 = 1 << 32;
 /// Input files of one job; more belong into a tree.
 pub const INPUTS_PER_JOB: usize = 1024;
 
+/// Jobs that one job may wait for; their UUIDs must fit into its description.
+pub const AWAITED_JOBS: usize = 128;
+
 /// Registers that one job may name for its tasks to run beside; the names travel with each deal.
 pub const REGISTERS_PER_JOB: usize = 64;
 
@@ -72,7 +75,7 @@ pub const TREE_DEPTH: usize = 256;
 /// Target of a symbolic link in bytes; Linux and EROFS allow no more.
 pub const LINK_TARGET_BYTES: usize = 4095;
 
-/// Standard output, and standard error, that is kept of a task: the first bytes.
+/// Standard output, and standard error, that is kept of a task: half from the start, half from the end.
 pub const STREAM_BYTES: u64 = 16 << 20;
 
 /// Largest output of a task that is packed into a segment; a larger one is a file of its own.
@@ -82,7 +85,7 @@ pub const PACKED_OUTPUT_BYTES: usize = 64 << 10;
 /// it are files of their own.
 pub const PACKED_TASK_BYTES: usize = 1 << 20;
 
-/// Outputs of one task: files, links and empty folders. More belong into an archive.
+/// Files, links and empty folders of one task that a segment lists. More are stored as a tree.
 pub const OUTPUTS_PER_TASK: usize = 4096;
 
 /// Largest segment that a worker makes: one block.

@@ -24,6 +24,10 @@ pub use read::{OutputRef, Section, Segment, read_index, read_tail};
 /// The first bytes of a segment; the last of them is the version.
 pub const MAGIC: [u8; 8] = *b"RmdSegm\x01";
 
+/// The name of an output of the kind *folder* whose content is a tree file. The tree holds the outputs of
+/// a task that has too many to list. No other output is below `stdout`.
+pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
+
 /// Bytes of an entry.
 pub const ENTRY_BYTES: usize = size_of::<AccountingEntry>();
 const _: () = assert!(ENTRY_BYTES == 64);

@@ -340,6 +340,14 @@ wire_enum! {
         NearInputs = 19 "near_inputs",
         /// Most of the bytes of their inputs are on machines that had no free slot.
         FarFromInputs = 20 "far_from_inputs",
+        /// The job waits for the job whose UUID is the text; the number is the state of that job.
+        After = 21 "after",
+        /// As many tasks run as `--at-most` allows; the number is the limit, the text its name.
+        AtMost = 22 "at_most",
+        /// No worker has enough time left; the number is the seconds that a task asks for.
+        NoTime = 23 "no_time",
+        /// No worker sees the folder of `--in-place`; the number counts the workers that tried.
+        NoFolder = 24 "no_folder",
     }
 }
 

@@ -172,7 +172,10 @@ class Client:
         return Ref(self._connection(), value)
 
     def upload(self, path: StrPath, name: str | None = None) -> File:
-        """Stores a file or folder. With a `name` it stays, as "name:NAME" and "remuda://NAME"."""
+        """Stores a file or folder. With a `name` it stays, as "name:NAME" and "remuda://NAME".
+
+        A link that leads out of a folder brings its target. Sockets and pipes are left out.
+        """
         connection, path = self._connection(), os.path.abspath(path)
         if os.path.isdir(path):
             stored = Stored.by(connection, lambda files: files.put_folder(path, False))

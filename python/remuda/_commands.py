@@ -71,7 +71,8 @@ def _text_of(lines: Iterable[StrPath]) -> bytes:
                 f"line {number} has a line break or a NUL byte; a UTF-16 file needs "
                 'open(path, encoding="utf-16")'
             )
-        text += line + b"\n"
+        # A list with NULs is taken as it is, so an empty last line stays a task.
+        text += line + b"\0"
     return bytes(text)
 
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use client::logic::answers::Answer;
 use client::logic::jobs::{Compare, Request, Write};
-use client::{Client, ClientError, FileWriter, Resolved, Times, TreeEdit};
+use client::{Client, ClientError, FileWriter, FolderOptions, Resolved, TreeEdit};
 use proto::ids::LogIndex;
 use proto::name::{self, Pointer};
 use proto::tree::Node;
@@ -69,8 +69,11 @@ impl Files {
         path: PathBuf,
         with_times: bool,
     ) -> PyResult<(Plain, u64)> {
-        let times = if with_times { Times::Keep } else { Times::Without };
-        self.store(py, move |client| Ok(client.put_tree(&path, times, &mut |_| {})?.pointer))
+        let mut options = FolderOptions::default();
+        options.keeps_times = with_times;
+        self.store(py, move |client| {
+            Ok(client.put_tree_with(&path, options, &mut |_| {})?.0.pointer)
+        })
     }
 
     /// Makes a tree of local files, each under a path of its own.

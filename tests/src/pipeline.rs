@@ -43,7 +43,7 @@ pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {
         recipes.push(worker(place, [1, 2, 4][rng.usize(0..3)]));
     }
     for place in 0..2 {
-        let jobs = (0..2).map(|number| plan(rng, place, number, storage_count > 0)).collect();
+        let jobs = ordered([0, 1].map(|number| plan(rng, place, number, storage_count > 0)));
         recipes.push(Recipe::JobClient { place, jobs, is_curious: false });
     }
     let (after, pause) = (Duration::from_secs(1), Duration::from_millis(150));
@@ -195,6 +195,21 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         lends: noop.seed.is_multiple_of(5),
         ..JobPlan::new(job, after, noop, 1_000)
     }
+}
+
+/// In some runs the second job waits for the first, and in some the first has a limit.
+fn ordered([mut first, mut second]: [JobPlan; 2]) -> Vec<JobPlan> {
+    if second.noop.seed.is_multiple_of(3) {
+        second.awaits = Some(first.job);
+        // A release would end the wait, and the masters keep a job that is needed.
+        second.changes.clear();
+        first.is_forgotten = false;
+    }
+    if first.noop.seed.is_multiple_of(7) {
+        // Each task takes a round trip, and all must fit the time after healing.
+        (first.at_most, first.task_count) = (Some(2), 100);
+    }
+    vec![first, second]
 }
 
 /// What a user changes of a job while it waits or works.

@@ -68,6 +68,10 @@ mistakes! {
     OldEpoch = "old-epoch" Pipeline "invariant 6",
     /// A worker gives every task its first GPU.
     SharedDevice = "shared-device" Pipeline "no device has two tasks",
+    /// A submission loses the job that it waits for.
+    LostDependency = "lost-dependency" Pipeline "no task begins before",
+    /// A limit reaches the balancer one too high.
+    LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary takes the group's epoch for its own.
     TwoPrimaries = "two-primaries" Pipeline "invariant 6",
     /// A primary does not wait until its auxiliary knows how far it deals, and the auxiliary never

@@ -26,6 +26,7 @@ use crate::checkers::deals::Deals;
 use crate::checkers::history::History;
 use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
+use crate::checkers::order::Order;
 use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
 use crate::complaints;
@@ -167,6 +168,7 @@ pub(crate) struct World {
     jobs: Option<Jobs>,
     blocks: Blocks,
     deals: Deals,
+    order: Order,
     /// The newest primary of each group, and its epoch.
     primaries: BTreeMap<u64, (Epoch, NodeId)>,
     /// The balancers of each group, as of the newest state that a master showed.
@@ -248,6 +250,7 @@ impl World {
             jobs: (!is_bank).then(Jobs::default),
             blocks: Blocks::default(),
             deals: Deals::default(),
+            order: Order::default(),
             primaries: BTreeMap::new(),
             groups: BTreeMap::new(),
             newest: LogIndex(0),
@@ -298,6 +301,7 @@ impl World {
                 self.clients.push(id);
                 for plan in jobs {
                     self.jobs.get_or_insert_default().planned(plan);
+                    self.order.planned(plan);
                 }
             }
             Recipe::Balancer { .. } => self.balancers.push(id),

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use node::clock::time_of_day;
 use node::config::NodeConfig;
+use node::units::duration;
 use proto::description::is_resource_name;
 use proto::limits::RESOURCES_PER_WORKER;
+use proto::time::Duration;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -50,9 +53,43 @@ pub struct WorkerConfig {
     pub inputs_bytes: u64,
     /// Its failure zone (a rack, a building); empty where there is only one.
     pub zone: String,
+    /// When the worker must be gone: a duration from its start such as `4h`, or a time in UTC such as
+    /// `2027-01-31T18:00:00Z`. Empty for the end of its allocation in Slurm or PBS.
+    #[serde(deserialize_with = "until")]
+    pub until: String,
+    /// The worker leaves after this long without a task, such as `10m`. Empty for never.
+    #[serde(deserialize_with = "idle_timeout")]
+    pub idle_timeout: String,
     /// Table `[worker.resources]`: devices, amounts and labels that tasks may ask for.
     #[serde(deserialize_with = "resources")]
     pub resources: BTreeMap<String, Resource>,
+}
+
+impl WorkerConfig {
+    /// The time from now to `until`.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        let end = humantime::parse_rfc3339_weak(&self.until).ok();
+        let end = end.and_then(|end| end.duration_since(std::time::UNIX_EPOCH).ok());
+        let left =
+            end.map(|end| Duration::from_secs(end.as_secs()).0.saturating_sub(time_of_day().0));
+        left.map(Duration).or_else(|| duration(&self.until).ok())
+    }
+}
+
+fn until<'a, D: Deserializer<'a>>(value: D) -> Result<String, D::Error> {
+    let config = WorkerConfig { until: String::deserialize(value)?, ..WorkerConfig::default() };
+    if config.until.is_empty() || config.time_left().is_some() {
+        return Ok(config.until);
+    }
+    Err(D::Error::custom("expected a duration such as 4h, or a time such as 2027-01-31T18:00:00Z"))
+}
+
+fn idle_timeout<'a, D: Deserializer<'a>>(value: D) -> Result<String, D::Error> {
+    let text = String::deserialize(value)?;
+    match duration(&text) {
+        Err(error) if !text.is_empty() => Err(D::Error::custom(error)),
+        _ => Ok(text),
+    }
 }
 
 fn resources<'a, D: Deserializer<'a>>(table: D) -> Result<BTreeMap<String, Resource>, D::Error> {

@@ -10,9 +10,11 @@
 //! - `evidence.rs`: what ran when earlier incarnations died, until the masters know it
 //! - [`cgroup`]: what the kernel enforces limits of memory and processes with, where it may be used
 //! - `resources.rs`: which GPUs and other named resources the machine has
+//! - `allocation.rs`: the time, CPUs and memory that a batch system gives it
 //! - `room.rs`: whether there is room on the disk
 //! - [`config`] and `service.rs`: settings, and the one event loop that [`run`] runs
 
+mod allocation;
 pub mod cgroup;
 pub mod config;
 mod evidence;
@@ -28,4 +30,4 @@ mod service;
 pub mod slots;
 pub mod spawn;
 
-pub use service::{WorkerError, run};
+pub use service::{Stay, WorkerError, remove_data, run, run_as};

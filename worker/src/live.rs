@@ -13,7 +13,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use node::logic::refusal::Refusal;
-use proto::limits::{OUTPUT_CHUNK_BYTES, STREAM_BYTES};
+use proto::limits::OUTPUT_CHUNK_BYTES;
 use proto::messages::task::{ActivityList, ActivityQuery, OutputChunk, OutputPull, TaskActivity};
 use proto::record::{Envelope, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, OutputKind};
@@ -22,6 +22,7 @@ use rustix::fs::OFlags;
 
 use crate::progress::{self, Progress};
 use crate::running::{Running, RunningTask};
+use crate::runtime::END_BYTES;
 
 /// Progress of a task that says nothing of it.
 const NOTHING_SAID: u16 = u16::MAX;
@@ -93,8 +94,8 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
         let text = format!("this worker does not execute task {task} of job {job}");
         return Err(refused(ErrorCode::NotFound, text));
     };
-    // What a task prints beyond this is cut off again and again while it runs.
-    let left = STREAM_BYTES.saturating_sub(pull.offset).min(OUTPUT_CHUNK_BYTES as u64);
+    // The bytes after the first end may turn out to be the middle, which is not kept.
+    let left = END_BYTES.saturating_sub(pull.offset).min(OUTPUT_CHUNK_BYTES as u64);
     let content = read(path(&found), pull.offset, usize::try_from(left).unwrap_or(0));
     let content = content.map_err(|error| {
         let text = format!("what task {task} of job {job} printed cannot be read: {error}");
@@ -278,9 +279,9 @@ mod tests {
         assert_eq!(bench.pull(3, OutputKind::File, 0), Err(ErrorCode::Invalid));
         // What is cut off at the end is not shown before.
         let stdout = File::options().write(true).open(bench.folder.path().join("stdout-3"));
-        stdout.unwrap().set_len(STREAM_BYTES + 10).unwrap();
-        assert_eq!(bench.pull(3, OutputKind::Stdout, STREAM_BYTES - 3).unwrap().len(), 3);
-        assert_eq!(bench.pull(3, OutputKind::Stdout, STREAM_BYTES), Ok(Vec::new()));
+        stdout.unwrap().set_len(END_BYTES + 10).unwrap();
+        assert_eq!(bench.pull(3, OutputKind::Stdout, END_BYTES - 3).unwrap().len(), 3);
+        assert_eq!(bench.pull(3, OutputKind::Stdout, END_BYTES), Ok(Vec::new()));
     }
 
     #[test]

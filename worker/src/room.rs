@@ -83,6 +83,7 @@ pub(crate) fn took_most(own: &Path, all: &Path) -> bool {
 /// Blocks that the first [`ENTRIES`] of what is in a folder take. No link is followed.
 fn blocks_in(folder: &Path) -> u64 {
     let (mut folders, mut blocks, mut count) = (vec![folder.to_owned()], 0u64, 0);
+    let device = fs::metadata(folder).map(|it| it.dev()).ok();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             count += 1;
@@ -91,7 +92,8 @@ fn blocks_in(folder: &Path) -> u64 {
             }
             let Ok(metadata) = entry.metadata() else { continue };
             blocks = blocks.saturating_add(metadata.blocks());
-            if metadata.is_dir() {
+            // A layer over inputs is another device.
+            if metadata.is_dir() && Some(metadata.dev()) == device {
                 folders.push(entry.path());
             }
         }

@@ -3,16 +3,19 @@
 //! Nothing here decides anything, and nothing here waits for a task: that is the slots' threads'.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
+use client::logic::jobs::Request;
 use client::{Client, ClientError};
+use node::clock::Clock;
 use node::daemon::{self, Daemon, DaemonError, system};
 use node::logic::explanations::explain_reply;
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
 use node::logic::refusal::Refusal;
 use node::logic::updates::AlertLevel;
 use node::stop::Stop;
-use proto::ids::{LogIndex, TaskIndex};
+use proto::ids::{Incarnation, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::ExplainQuery;
 use proto::messages::session::ErrorReply;
 use proto::record::{Message, Record, set_request_id};
@@ -20,6 +23,7 @@ use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 use serde_json::json;
 
+use crate::allocation::{Allocation, working_time};
 use crate::cgroup::{Cgroups, ProcessLimit};
 use crate::config::{Config, TASK_PROCESSES, WorkerConfig};
 use crate::evidence::Evidence;
@@ -35,6 +39,9 @@ use crate::spawn::{HelperProgram, Spawner, TaskUser, left_running};
 
 /// How often the status is published.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a worker that leaves tries to reach the masters.
+const SIGN_OFF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a worker cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +60,27 @@ pub enum WorkerError {
 /// [`WorkerError`], at the start; or when the first master that it meets belongs to another
 /// cluster than its folder.
 pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
+    run_as(config, Stay::Lasting, stop)
+}
+
+/// Whether a worker's data folder is used again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stay {
+    /// It is, so the masters expect the worker back unless its time is over.
+    Lasting,
+    /// It is not: the worker takes itself off the masters' list when it stops.
+    Once,
+}
+
+/// As [`run`], for either kind of data folder.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError> {
     let Config { node: settings, worker } = config;
+    let allocation = Allocation::find();
+    let left = worker.time_left().into_iter().chain(allocation.left).min();
+    let clock = Clock::start();
     let masters = settings.masters.clone();
     let folder = daemon::open_folder_below_masters(&settings, Role::Worker)?;
     let daemon = Daemon::listen(&settings, Role::Worker, folder, stop)?;
@@ -66,16 +93,17 @@ pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
         address: daemon.address().to_owned(),
         telemetry_address: daemon.publisher.address().to_owned(),
         machine: node::machine::id(&settings.machine),
-        ..machine(&worker).map_err(system("ask the system what the machine has"))?
+        ..machine(&worker, allocation).map_err(system("ask the system what the machine has"))?
     };
     let user = TaskUser::of_setting(&worker.user).map_err(system("find the user of tasks"))?;
     if let Some(user) = user {
         tracing::info!(uid = user.uid, gid = user.gid, "tasks run as another user");
     }
     // Before the folders go that tell it.
-    let left = left_running(folder.path()).map_err(system("find what ran when the worker died"))?;
-    let left = left.iter().filter_map(|name| task_of(name)).collect();
-    let evidence = Evidence::keep(folder.path(), left);
+    let crashed =
+        left_running(folder.path()).map_err(system("find what ran when the worker died"))?;
+    let crashed = crashed.iter().filter_map(|name| task_of(name)).collect();
+    let evidence = Evidence::keep(folder.path(), crashed);
     let evidence = evidence.map_err(system("note what ran when the worker died"))?;
     let spawner = Spawner::open(folder.path(), HelperProgram::this_one(user));
     let spawner = spawner.map_err(system("clear what an earlier start left running"))?;
@@ -86,7 +114,11 @@ pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
     let client = Client::connect_from(masters.clone(), setting.machine);
     let client = Arc::new(client.map_err(WorkerError::Client)?);
     let locator = Locator::new(client.clone(), waker.clone());
+    let leaves_at = left.map(|left| {
+        daemon.clock.now() + Duration(working_time(left).0.saturating_sub(clock.now().0))
+    });
     let clock = daemon.clock;
+    let identity = (setting.node, setting.incarnation);
     let inputs = Inputs::open(folder.path(), folder.incarnation(), &worker, clock, client.clone());
     let inputs = inputs.map_err(system("make the folder of inputs"))?;
     let equipment = Equipment::new(clock, spawner, client, inputs, &masters)
@@ -111,8 +143,41 @@ pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
         slot_count,
         status_due,
         is_short_of_room: false,
+        leaves_at,
+        idle_timeout: node::units::duration(&worker.idle_timeout).ok(),
+        last_busy: (status_due, 0),
     };
-    service.run(stop)
+    if let Some(left) = left {
+        tracing::info!(%left, slot_count, "the worker leaves before its time ends");
+    }
+    let is_due = service.run(stop)?;
+    if is_due || left.is_some() || stay == Stay::Once {
+        drop(equipment);
+        sign_off(masters, identity);
+    }
+    Ok(())
+}
+
+/// Removes the data folder of a worker that has ended.
+///
+/// # Errors
+/// If a mount stays in it, or as the operating system says.
+pub fn remove_data(data: &Path) -> io::Result<()> {
+    match crate::inputs::clean(data).into_iter().next() {
+        Some(error) => Err(io::Error::other(node::log::chain(&error))),
+        None => crate::runtime::remove_folder(data),
+    }
+}
+
+/// Takes a worker off the masters' list, so that nobody counts it as lost.
+fn sign_off(masters: Vec<String>, (node, incarnation): (NodeId, Incarnation)) {
+    let forgotten = Client::connect(masters).and_then(|mut client| {
+        client.set_patience(SIGN_OFF_TIMEOUT);
+        client.begin(Request::ForgetNode { node, incarnation }).wait()?
+    });
+    if let Err(error) = forgotten {
+        tracing::info!(%error, "the masters still list this worker: `remuda nodes forget` removes it");
+    }
 }
 
 /// How many processes and threads tasks may have. The helpers are the same user's.
@@ -123,8 +188,9 @@ fn process_limit(worker: &WorkerConfig, slot_count: u32) -> ProcessLimit {
 }
 
 /// What the machine has, where the settings leave it open.
-fn machine(worker: &WorkerConfig) -> io::Result<Setting> {
+fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<Setting> {
     let slot_count = match worker.slots {
+        0 if let Some(count) = allocation.cpu_count => count,
         0 => u32::try_from(std::thread::available_parallelism()?.get()).unwrap_or(u32::MAX),
         slots => slots,
     };
@@ -135,7 +201,7 @@ fn machine(worker: &WorkerConfig) -> io::Result<Setting> {
             cpu_milli => cpu_milli,
         },
         memory_bytes: match worker.memory_bytes {
-            0 => machine_memory()?,
+            0 => machine_memory()?.min(allocation.memory_bytes.unwrap_or(u64::MAX)),
             bytes => bytes,
         },
         offer: crate::resources::find(&worker.resources),
@@ -176,20 +242,31 @@ struct Service {
     status_due: Instant,
     /// Whether that had too little room the last time.
     is_short_of_room: bool,
+    /// When it stops by itself.
+    leaves_at: Option<Instant>,
+    idle_timeout: Option<Duration>,
+    /// When it was last seen with a task, and the number of tasks that had ended by then.
+    last_busy: (Instant, u64),
 }
 
 impl Service {
-    fn run(mut self, stop: &Stop) -> Result<(), WorkerError> {
+    /// Returns true if the worker stopped by itself.
+    fn run(mut self, stop: &Stop) -> Result<bool, WorkerError> {
         let mut effects = Vec::new();
-        let mut is_stopping = false;
+        let (mut is_stopping, mut is_due) = (false, false);
+        if let Some(at) = self.leaves_at {
+            self.logic.handle(self.daemon.clock.now(), Event::Leaves { at }, &mut effects);
+        }
         let tasks = self.evidence.as_ref().map_or(Vec::new(), |it| it.tasks().to_vec());
         if !tasks.is_empty() {
             tracing::warn!(count = tasks.len(), "the worker died with tasks the last time");
             self.logic.handle(self.daemon.clock.now(), Event::Crashed { tasks }, &mut effects);
         }
         while !self.logic.is_finished(self.daemon.clock.now()) {
-            if stop.is_requested() && !is_stopping {
+            is_due |= !is_stopping && self.is_due_to_leave();
+            if (is_due || stop.is_requested()) && !is_stopping {
                 is_stopping = true;
+                self.slots.stop();
                 tracing::info!("the worker gives back what it has not begun");
                 self.logic.handle(self.daemon.clock.now(), Event::Stop, &mut effects);
             }
@@ -234,7 +311,19 @@ impl Service {
             self.perform(&mut effects)?;
         }
         tracing::info!("the worker stops");
-        Ok(())
+        Ok(is_due)
+    }
+
+    /// True once its time is over, or it was idle for its timeout.
+    fn is_due_to_leave(&mut self) -> bool {
+        let (now, ended_count) = (self.daemon.clock.now(), self.logic.ended_count());
+        if self.idle_timeout.is_some()
+            && (self.logic.held().run_count() > 0 || ended_count != self.last_busy.1)
+        {
+            self.last_busy = (now, ended_count);
+        }
+        let idle_until = self.idle_timeout.map(|timeout| self.last_busy.0 + timeout);
+        self.leaves_at.into_iter().chain(idle_until).any(|at| at <= now)
     }
 
     fn perform(&mut self, effects: &mut Vec<Effect>) -> Result<(), WorkerError> {
@@ -285,6 +374,7 @@ impl Service {
             "inputs_jobs": inputs.jobs,
             "inputs_bytes": inputs.bytes,
             "inputs_bytes_limit": inputs.limit,
+            "resources": self.logic.resources(),
             "memory_limits": self.memory_limits,
             "explanation": self.logic.explain(),
         });

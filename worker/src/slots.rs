@@ -177,6 +177,11 @@ impl Slots {
         }
     }
 
+    /// Cancels every task because the worker stops.
+    pub fn stop(&self) {
+        self.slots.iter().filter_map(|slot| slot.cancel.as_ref()).for_each(Cancel::stop);
+    }
+
     /// What ended since the last look.
     ///
     /// # Panics
@@ -247,7 +252,7 @@ impl Drop for Slots {
         for slot in &self.slots {
             slot.shared.state().is_closed = true;
             slot.shared.changed.notify_one();
-            slot.cancel.iter().for_each(Cancel::cancel);
+            slot.cancel.iter().for_each(Cancel::kill);
         }
         for slot in &mut self.slots {
             let joined = slot.thread.take().map(JoinHandle::join);
@@ -403,6 +408,7 @@ mod tests {
 
     fn spec(runtime: Runtime) -> Arc<JobSpec> {
         Arc::new(JobSpec {
+            options: Default::default(),
             job: JobId(1),
             task_count: 1_000_000,
             program: Vec::new(),

@@ -59,6 +59,10 @@ impl Balancer {
         if self.locality_due.take_if(|due| now >= *due).is_some() {
             self.replan = Replan::Everyone;
         }
+        // A task that ends on one worker makes room under a limit for every worker.
+        if self.replan != Replan::Nothing && !self.tasks.limits.jobs.is_empty() {
+            self.replan = Replan::Everyone;
+        }
         let nodes = match std::mem::replace(&mut self.replan, Replan::Nothing) {
             Replan::Nothing => Vec::new(),
             Replan::Worker(worker) => vec![worker],
@@ -157,18 +161,30 @@ impl Balancer {
             until.is_some()
         };
         let waiting = self.tasks.waiting();
-        let planned = waiting.filter(|(_, job)| fits(&job.needs) && !is_held(job));
+        let is_refused =
+            |job: &JobTasks| workers.iter().all(|it| job.refused_by.contains(&it.worker));
+        let planned =
+            waiting.filter(|(_, job)| fits(&job.needs) && !is_refused(job) && !is_held(job));
+        // Jobs that share a limit get its room in their order.
+        let mut usage = self.tasks.usage();
+        let planned = planned.filter_map(|(id, job)| {
+            let count = job.open_count().min(usage.room(job));
+            usage.add(job, count);
+            (count > 0).then_some((id, job, count))
+        });
         let planned = planned
             .take(PLANNED_JOBS)
-            .map(|(id, job)| JobView {
+            .map(|(id, job, pending_count)| JobView {
                 job: id,
                 priority: job.priority,
                 needs: job.needs,
-                pending_count: job.open_count(),
+                pending_count,
                 near: near(job),
                 busy_count: job.busy_count(),
                 served: job.served(),
-                mean_us: job.mean_us(),
+                // A limited task that waited at a worker would keep another one from running.
+                mean_us: job.mean_us().filter(|_| job.at_most.is_empty()),
+                refused_by: job.refused_by.clone(),
             })
             .collect();
         self.locality_due = locality_due;
@@ -249,8 +265,12 @@ impl Balancer {
         let mut held = self.tasks.held_by(busiest.worker);
         held.retain(|(job, _, dealt)| {
             // What no idle worker has room for would only come back here.
-            let needs = self.tasks.job(*job).map(|job| job.needs).unwrap_or_default();
-            dealt.stage == Stage::Busy && idle.iter().any(|view| view.free_lanes(&needs) > 0)
+            let Some(job) = self.tasks.job(*job) else { return false };
+            let takes = |view: &&WorkerView| {
+                let is_fit = view.room.holds(&job.needs) && !job.refused_by.contains(&view.worker);
+                is_fit && view.free_lanes(&job.needs) > 0
+            };
+            dealt.stage == Stage::Busy && idle.iter().any(takes)
         });
         held.sort_by_key(|(_, tasks, dealt)| std::cmp::Reverse((dealt.attempt, tasks.start)));
         for (job, tasks, dealt) in held {

@@ -12,7 +12,7 @@ use proto::messages::job::ExplainQuery;
 use proto::messages::job::JobSubmit;
 use proto::record::{Record, RecordError, set_request_id};
 use proto::status::{Reason as WireReason, TaskState};
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 
 use super::near::Locality;
 use super::plan::Needs;
@@ -258,6 +258,11 @@ impl Balancer {
             let left = until.map_or(0, |until| until.since(now).as_millis());
             return vec![Why { number: left, ..with(WireReason::TakingOver) }];
         }
+        if let Some((name, most, used)) = self.tasks.usage().tightest(job)
+            && used >= most
+        {
+            return vec![Why { number: most, text: name.to_owned(), ..with(WireReason::AtMost) }];
+        }
         self.explain_workers(seat, id, job, next)
     }
 
@@ -268,17 +273,29 @@ impl Balancer {
         let Some((largest, _, room)) = self.workers.rooms().max_by_key(key) else {
             return vec![with(WireReason::NoWorker)];
         };
-        let large: Vec<(NodeId, Standing)> = self
+        let mut large: Vec<(NodeId, Standing)> = self
             .workers
             .rooms()
             .filter(|(_, _, room)| room.holds(&job.needs))
             .map(|(node, standing, _)| (node, standing))
             .collect();
+        let timeless = Needs { time: Duration::ZERO, ..job.needs };
+        if large.is_empty() && self.workers.rooms().any(|(_, _, room)| room.holds(&timeless)) {
+            return vec![Why {
+                number: job.needs.time.as_millis() / 1_000,
+                ..with(WireReason::NoTime)
+            }];
+        }
         if large.is_empty() {
             let Needs { cpu_milli, memory_bytes, .. } = room;
             let text = format!("{}{}", Room { cpu_milli, memory_bytes }, resources_of(job));
             let too_large = with(WireReason::TooLarge);
             return vec![Why { subject: largest, number: cpu_milli, text, ..too_large }];
+        }
+        let number = large.len() as u64;
+        large.retain(|(node, _)| !job.refused_by.contains(node));
+        if large.is_empty() {
+            return vec![Why { number, ..with(WireReason::NoFolder) }];
         }
         let mut whys = Vec::new();
         let mut full = large.iter().filter(|(_, it)| *it == Standing::Full).map(|(node, _)| *node);

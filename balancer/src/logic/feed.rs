@@ -4,7 +4,7 @@
 //! acknowledges everything before it. A batch that answers no pull of ours, or repeats what is
 //! known, changes nothing.
 
-use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Runtime};
+use proto::description::{DEFAULT_CPU_MILLI, FullDescription, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -158,12 +158,16 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
         return;
     };
     // A job in the given form has no description; what cannot be read is the worker's to refuse.
-    let (needs, has_inputs) = match JobDescription::decode(description) {
-        Ok(description) => {
+    let full = FullDescription::decode(description);
+    let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
+    let (needs, has_inputs) = match full {
+        Ok(FullDescription { description, .. }) => {
+            let time = options.time_request.or(description.time_limit).unwrap_or_default();
             let cpu_milli = u64::from(description.cpu_milli);
             let resources = description.resources.iter();
             let resources = Amounts::of(resources.map(|(name, it)| ResourceAmount::new(name, *it)));
-            let needs = Needs { cpu_milli, memory_bytes: description.memory_bytes, resources };
+            let needs =
+                Needs { cpu_milli, memory_bytes: description.memory_bytes, resources, time };
             // What stands in a file may name inputs.
             let is_stored = matches!(description.runtime, Runtime::Stored { .. });
             let has_inputs = !description.inputs.is_empty() || !description.registers.is_empty();
@@ -180,6 +184,7 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
         needs,
         has_inputs,
         move_number: Epoch(item.move_number),
+        at_most: &options.at_most,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
     tasks.grant(&granted, &range, LogIndex(item.index), how);

@@ -129,6 +129,12 @@ impl Balancer {
             let foreign_count = usize::try_from(heartbeat.foreign_count).unwrap_or(usize::MAX);
             let own = runs.split_at(runs.len().saturating_sub(foreign_count));
             self.workers.note_running(worker, own.0);
+            self.tasks.limits.listed(worker, |job| {
+                let of_job = runs.iter().filter(|run| run.job_uuid == job.to_wire());
+                of_job
+                    .filter(|run| is_busy(run))
+                    .fold(0, |sum, run| run.task_count.saturating_add(sum))
+            });
             let listed;
             (listed, orders) = self.take_inventory(now, worker, own);
             self.miss(worker, heartbeat.deal_echo, &listed);
@@ -164,10 +170,7 @@ impl Balancer {
         for (run, is_own) in own.iter().map(|run| (run, true)).chain(foreign) {
             let (job, tasks) = (run.job_uuid.into(), range_of(run));
             listed.entry((job, run.attempt)).or_default().insert(tasks.clone());
-            let stage = match TaskState::from_wire(run.state) {
-                Some(TaskState::Queued | TaskState::Running) => Stage::Busy,
-                _ => Stage::Free,
-            };
+            let stage = if is_busy(run) { Stage::Busy } else { Stage::Free };
             let mut pieces = vec![tasks.clone()];
             if !is_own {
                 let [here, elsewhere] = self.tasks.granted_of(job, &tasks);
@@ -219,6 +222,7 @@ impl Balancer {
 
     /// A worker is silent or was restarted: what it held is lost, unless the masters know better.
     pub(super) fn give_up(&mut self, worker: NodeId) {
+        self.tasks.limits.listed(worker, |_| 0);
         for (job, tasks, dealt) in self.tasks.held_by(worker) {
             if !matches!(dealt.stage, Stage::Asked(_)) {
                 self.counters.asked += tasks.end - tasks.start;
@@ -230,17 +234,29 @@ impl Balancer {
     fn on_free(&mut self, worker: NodeId, free: &TaskFree, runs: &[TaskRun]) {
         let total = runs.iter().fold(0u64, |sum, run| sum.saturating_add(run.task_count));
         self.replan = self.replan.and_worker(worker);
+        let mut is_measure = total > 0;
         for run in runs {
             let freed = self.tasks.free(run.job_uuid.into(), &range_of(run), run.attempt);
             if freed < run.task_count {
                 self.workers.foreign_ended(worker, run);
             }
+            if run.state == TaskState::Returned.to_wire()
+                && let Some(job) = self.tasks.jobs.get_mut(&run.job_uuid.into())
+            {
+                job.refused_by.insert(worker);
+                is_measure = false;
+            }
         }
         // All runs of one record are of one job.
-        if let Some(run) = runs.first().filter(|_| total > 0)
+        if let Some(run) = runs.first().filter(|_| is_measure)
             && self.tasks.measure(run.job_uuid.into(), free.busy_us as f64 / total as f64)
         {
             self.replan = Replan::Everyone;
         }
     }
+}
+
+/// True if a listed run has a slot, or waits for one.
+fn is_busy(run: &TaskRun) -> bool {
+    matches!(TaskState::from_wire(run.state), Some(TaskState::Queued | TaskState::Running))
 }

@@ -12,6 +12,7 @@
 //!   execute of other groups
 //! - [`plan`]: who gets what, a pure function; `dealing.rs`: deals and recalls; [`near`]: on which
 //!   machines the inputs of tasks are
+//! - `limits.rs`: the counts for `--at-most`
 //! - [`explain`]: why a task is where it is
 
 pub mod amounts;
@@ -24,6 +25,7 @@ mod followed;
 mod foreign;
 mod held;
 mod inventory;
+mod limits;
 mod lost;
 pub mod marks;
 mod moved;

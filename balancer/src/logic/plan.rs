@@ -4,7 +4,7 @@
 //! as much as the way to it takes, so that its slots never wait for a round trip, and no more, so that a
 //! late joiner still finds work. While the rate is unknown it gets one task for each free slot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::description::ALL_CPUS;
 use proto::ids::{JobId, MachineId, NodeId};
@@ -27,13 +27,15 @@ pub struct Needs {
     pub memory_bytes: u64,
     /// Named resources.
     pub resources: Amounts,
+    /// The time that a task asks for, or that a worker has left; zero if none is set.
+    pub time: Duration,
 }
 
 impl Needs {
     /// CPUs and memory without named resources.
     #[must_use]
     pub fn new(cpu_milli: u64, memory_bytes: u64) -> Needs {
-        Needs { cpu_milli, memory_bytes, resources: Amounts::default() }
+        Needs { cpu_milli, memory_bytes, resources: Amounts::default(), time: Duration::ZERO }
     }
 
     /// The thousandths of a CPU that `task` takes on a machine of this size.
@@ -47,6 +49,7 @@ impl Needs {
         self.cpu_of(task) <= self.cpu_milli
             && task.memory_bytes <= self.memory_bytes
             && self.resources.lanes(&Amounts::default(), &task.resources) > 0
+            && (self.time == Duration::ZERO || task.time <= self.time)
     }
 
     /// What `count` tasks use together.
@@ -56,6 +59,7 @@ impl Needs {
             cpu_milli: self.cpu_milli.saturating_mul(count),
             memory_bytes: self.memory_bytes.saturating_mul(count),
             resources: self.resources.times(count),
+            time: Duration::ZERO,
         }
     }
 
@@ -66,6 +70,7 @@ impl Needs {
             cpu_milli: self.cpu_milli.saturating_add(other.cpu_milli),
             memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
             resources: self.resources.plus(&other.resources),
+            time: Duration::ZERO,
         }
     }
 }
@@ -141,6 +146,8 @@ pub struct JobView {
     pub served: u64,
     /// Mean time that one keeps its slot, in microseconds; unknown until one ended.
     pub mean_us: Option<f64>,
+    /// Workers that cannot run it.
+    pub refused_by: BTreeSet<NodeId>,
 }
 
 /// One decision.
@@ -202,7 +209,9 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
 /// the fewest dealt tasks.
 fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut JobView> {
     let order = |job: &JobView| (std::cmp::Reverse(job.priority), job.busy_count, job.served);
-    jobs.iter_mut().filter(|job| worker.room.holds(&job.needs)).min_by_key(|job| order(job))
+    let fits =
+        |job: &JobView| worker.room.holds(&job.needs) && !job.refused_by.contains(&worker.worker);
+    jobs.iter_mut().filter(|job| fits(job)).min_by_key(|job| order(job))
 }
 
 /// Time that all slots of a worker offer within the window.
@@ -260,6 +269,7 @@ mod tests {
             near: None,
             busy_count,
             served: 0,
+            refused_by: Default::default(),
             mean_us,
         }
     }

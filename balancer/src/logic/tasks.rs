@@ -13,6 +13,7 @@ use proto::status::TaskState;
 use proto::time::Instant;
 
 use super::held::{Dealt, HeldIndex, Stage};
+use super::limits::Limits;
 use super::marks::{Doubt, implied};
 use super::moved::{Moves, Recent};
 use super::near::{Locality, Near};
@@ -40,6 +41,8 @@ pub struct GrantedJob<'a> {
     /// Attempts of the range go under this number at least: it was another group's before. 0 where
     /// it was not.
     pub move_number: Epoch,
+    /// Its limits of running tasks.
+    pub at_most: &'a [(String, u64)],
 }
 
 /// A job of which the group was granted tasks.
@@ -80,6 +83,10 @@ pub struct JobTasks {
     served: u64,
     /// Mean time that a task keeps its slot, in microseconds; unknown until one ended.
     mean_us: Option<f64>,
+    /// Its limits of running tasks.
+    pub(super) at_most: Vec<(String, u64)>,
+    /// Workers that do not see the folder in which its tasks start.
+    pub(super) refused_by: BTreeSet<NodeId>,
 }
 
 /// Stands for a worker where none is known to have the tasks.
@@ -136,6 +143,8 @@ impl JobTasks {
             busy_count: 0,
             served: 0,
             mean_us: None,
+            at_most: job.at_most.to_vec(),
+            refused_by: BTreeSet::new(),
         }
     }
 
@@ -315,6 +324,8 @@ pub struct Tasks {
     pub(super) early: BTreeMap<JobId, Ranges>,
     /// What was moved here lately.
     pub(super) recent: Recent,
+    /// The jobs with `--at-most`.
+    pub(super) limits: Limits,
 }
 
 /// Which waiting tasks are dealt first.
@@ -390,6 +401,9 @@ impl Tasks {
         how: Granted,
     ) {
         let id = granted.job;
+        if !granted.at_most.is_empty() {
+            self.limits.jobs.insert(id);
+        }
         let early = &mut self.early;
         let job = self.jobs.entry(id).or_insert_with(|| {
             let marked = early.remove(&id).unwrap_or_default();
@@ -445,13 +459,15 @@ impl Tasks {
             return Vec::new();
         };
         self.waiting.remove(&(std::cmp::Reverse(job.priority), job.index, id));
-        let mut busy = Vec::new();
+        let (mut busy, mut counts) = (Vec::new(), BTreeMap::new());
         for (&first, dealt) in &job.dealt {
             self.index.remove(id, first, dealt);
             if dealt.stage == Stage::Busy {
+                *counts.entry(dealt.worker).or_default() += dealt.end - first;
                 busy.push((dealt.worker, run_of(id, &(first..dealt.end), dealt.attempt)));
             }
         }
+        self.limits.end(id, &job, counts);
         busy
     }
 

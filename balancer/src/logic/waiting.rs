@@ -29,6 +29,11 @@ impl Waiting {
         self.open.count() + self.beyond.count() + self.doubtful.count()
     }
 
+    /// Number of tasks that an earlier primary may have dispatched.
+    pub(super) fn doubtful_count(&self) -> u64 {
+        self.doubtful.count()
+    }
+
     /// True where a task waits for the auxiliary.
     pub(super) fn has_beyond(&self) -> bool {
         !self.beyond.is_empty()

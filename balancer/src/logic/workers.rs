@@ -210,6 +210,7 @@ impl Workers {
             slot_count: heartbeat.slot_count,
             room: Needs {
                 resources: before.map(|it| it.room.resources).unwrap_or_default(),
+                time: Duration(heartbeat.left_us),
                 ..Needs::new(heartbeat.cpu_milli, heartbeat.memory_bytes)
             },
             lent: (
@@ -567,6 +568,7 @@ mod tests {
             near: None,
             busy_count: 0,
             served: 0,
+            refused_by: Default::default(),
             mean_us: Some(1_000.0),
         };
         plan(&[worker], &[job]).iter().map(|deal| deal.task_count).sum()

@@ -279,13 +279,13 @@ impl Rows {
         if without_accounting > 0 && self.form != Form::Json {
             let job = self.job;
             let why = match self.is_final {
-                true => "a worker that dies takes what it did not say within two seconds with it",
-                false => "it follows an outcome within two seconds, unless its worker dies",
+                true => "a worker that dies loses the accounting of its last two seconds",
+                false => "it arrives within two seconds of the outcome, unless the worker dies",
             };
             let tasks = if without_accounting == 1 { "task" } else { "tasks" };
             output::note(&format!(
-                "of {without_accounting} {tasks} of job {job} that ended it is not known what was \
-                 used: {why}"
+                "no accounting for {without_accounting} finished {tasks} of job {job}: \
+                {why}"
             ));
         }
         Ok(())

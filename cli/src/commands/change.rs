@@ -5,7 +5,7 @@ use client::logic::jobs::{Change, JobSelector};
 use proto::ids::JobId;
 
 use super::connect::{Asked, connect};
-use super::jobs::{selector, show};
+use super::jobs::{awaited, selector, show, show_waiting};
 use crate::failure::Failure;
 use crate::flags::{ChangeJob, Forget, Listing, Priority};
 
@@ -33,7 +33,11 @@ pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
 fn change(job: &str, change: Change, flags: &Listing) -> Result<(), Failure> {
     let client = connect(&flags.place)?;
     let job = one(&client, &selector(job))?;
-    show(&client.change(job, change).asked()?, flags.json)
+    let changed = client.change(job, change).asked()?;
+    if flags.json {
+        return show(&changed, true);
+    }
+    show_waiting(&changed, &awaited(&client, &changed)?)
 }
 
 /// The UUID of a job that is meant.

@@ -27,7 +27,7 @@ pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
 }
 
 fn is_made(cluster: ClusterId) -> Failure {
-    Failure::usage(format!("the data folder holds a master of cluster {cluster} already"))
+    Failure::usage(format!("the data folder already belongs to a master of cluster {cluster}"))
         .hint("start it: remuda serve master --config FILE")
 }
 
@@ -39,9 +39,11 @@ fn join(config: &master::Config) -> Result<ClusterId, Failure> {
         match (&error, cluster) {
             (MasterError::Disk(DiskError::AlreadyMade(_)), Some(cluster)) => is_made(cluster),
             (MasterError::NoAnswer(_), _) => Failure::unreachable(text)
-                .hint("see whether the masters run that the configuration names"),
-            (MasterError::NoCluster(_), _) => Failure::usage("nothing says which cluster to join")
-                .hint("name its masters in table [node]: masters = [\"tcp://HOST:PORT\"]"),
+                .hint("check that the masters in the configuration are running"),
+            (MasterError::NoCluster(_), _) => {
+                Failure::usage("the configuration names no cluster to join")
+                    .hint("name its masters in table [node]: masters = [\"tcp://HOST:PORT\"]")
+            }
             (MasterError::NoFixedPort, _) => Failure::usage(text),
             _ => Failure::failed(text),
         }
@@ -69,7 +71,7 @@ pub(crate) fn found(config: Option<&Path>) -> Result<Founding, Failure> {
                 (MasterError::Disk(DiskError::AlreadyMade(_)), Some(cluster)) => {
                     Ok(Founding::Before(cluster))
                 }
-                _ => Err(error).during(|| "make a cluster".into()),
+                _ => Err(error).during(|| "create the cluster".into()),
             }
         }
     }

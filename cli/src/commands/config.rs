@@ -25,10 +25,12 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
         ConfigKind::Storage => check(file, |it: &storage::config::Config| &it.node)?,
         ConfigKind::Client => {
             none_of(file, &config::check_flat::<ClusterFile>(file))?;
+            client::find::read_cluster_file(file)
+                .map_err(|error| Failure::usage(node::log::chain(&error)))?;
             Vec::new()
         }
     };
-    output::print(&format!("{}: good for a {}\n", file.display(), kind.name()))?;
+    output::print(&format!("{}: valid configuration of a {}\n", file.display(), kind.name()))?;
     for address in exposed {
         output::note(&address);
     }
@@ -59,17 +61,14 @@ fn none_of(file: &Path, found: &[ConfigError]) -> Result<(), Failure> {
         _ => {
             let count = lines.len();
             let lines = lines.join("\n  ");
-            Err(Failure::usage(format!(
-                "{count} things are wrong with {}:\n  {lines}",
-                file.display()
-            )))
+            Err(Failure::usage(format!("{count} errors in {}:\n  {lines}", file.display())))
         }
     }
 }
 
 /// For whom a file is, as its tables tell: also where they are almost right.
 fn kind_of(file: &Path) -> Result<ConfigKind, Failure> {
-    let text = std::fs::read_to_string(file)
+    let text = node::text::read(file)
         .map_err(|error| Failure::usage(format!("read {}: {error}", file.display())))?;
     // With mistakes in it, what of it can be read tells enough.
     let keys = keys_of(&text);
@@ -79,8 +78,8 @@ fn kind_of(file: &Path) -> Result<ConfigKind, Failure> {
     let table = exact.or_else(near);
     let kind = ConfigKind::TABLES.into_iter().find(|(name, _)| Some(*name) == table);
     kind.map(|(_, kind)| kind).ok_or_else(|| {
-        Failure::usage(format!("{} does not say for whom it is", file.display()))
-            .hint("say it: --for master, balancer, worker, storage or client")
+        Failure::usage(format!("cannot tell which kind of node {} is for", file.display()))
+            .hint("name the kind with --for master, balancer, worker, storage or client")
     })
 }
 

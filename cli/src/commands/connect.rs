@@ -1,7 +1,9 @@
 //! From what the user says to a client of the cluster that is meant, and from the client's errors
 //! to failures with an exit code.
 
-use client::find::{FindError, Found, Surroundings, VARIABLE};
+use std::path::PathBuf;
+
+use client::find::{FindError, Found, LOCAL_FOLDER, Surroundings, VARIABLE};
 use client::logic::registers::RegisterError;
 use client::logic::session::CallFailure;
 use client::{Client, ClientError};
@@ -11,6 +13,7 @@ use proto::time::Duration;
 
 use crate::failure::{During, Failure};
 use crate::flags::Where;
+use crate::output;
 
 /// How long the masters are asked: several elections.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -25,13 +28,26 @@ pub(crate) fn connect(place: &Where) -> Result<Client, Failure> {
 
 /// Where the cluster that is meant is, without asking it anything.
 pub(super) fn find(place: &Where) -> Result<Found, Failure> {
-    Surroundings::of_process(place.cluster.clone()).find().map_err(|error| {
+    let around = Surroundings::of_process(place.cluster.clone());
+    let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
+    let note_if_unnamed = |found: &Found| {
+        let is_near = |folder: &&PathBuf| {
+            folder.ends_with(LOCAL_FOLDER)
+                && folder.parent().is_some_and(|it| around.folder.starts_with(it))
+        };
+        if let Some(folder) = found.folder.as_ref().filter(|it| !is_named && !is_near(it)) {
+            output::note(&format!("the cluster of {}", folder.display()));
+        }
+    };
+    around.find().inspect(note_if_unnamed).map_err(|error| {
         let text = node::log::chain(&error);
         match error {
             FindError::Stopped(folder) => Failure::unreachable(text)
                 .hint(format!("start it: remuda dev --detach --dir {}", folder.display())),
-            FindError::None => Failure::unreachable(text)
-                .hint("start one: remuda dev --detach; or name one: --cluster tcp://HOST:PORT"),
+            FindError::None => Failure::unreachable(text).hint(
+                "start a cluster: remuda dev --detach; or select one: --cluster \
+                tcp://HOST:PORT",
+            ),
             FindError::Several(several) => {
                 let line = |local: &client::find::Local| {
                     format!("\n  --cluster {}", local.folder.display())
@@ -39,9 +55,17 @@ pub(super) fn find(place: &Where) -> Result<Found, Failure> {
                 let list: String = several.iter().map(line).collect();
                 Failure::usage(text).hint(format!("one of{list}"))
             }
+            FindError::Unknown(given)
+                if given.contains("://")
+                    && let Some(expected) = given
+                        .split(',')
+                        .find_map(|it| node::config::check_address(it.trim()).err()) =>
+            {
+                Failure::usage(text).hint(format!("write {expected}"))
+            }
             FindError::Unknown(_) => Failure::usage(text).hint(format!(
-                "--cluster and {VARIABLE} take addresses, a folder, a file or the name of one in \
-                 ~/.config/remuda"
+                "--cluster and {VARIABLE} accept node addresses, a cluster folder, a \
+                file, or a name from ~/.config/remuda"
             )),
             FindError::Read { .. } | FindError::File { .. } | FindError::NotOurs(_) => {
                 Failure::usage(text)
@@ -56,8 +80,8 @@ pub(crate) fn failure(error: &ClientError) -> Failure {
     let text = node::log::chain(error);
     match error {
         ClientError::Call(CallFailure::Unreachable { .. }) => Failure::unreachable(text).hint(
-            "see whether its masters run (a local cluster: remuda dev status), or name \
-                 another one: --cluster tcp://HOST:PORT",
+            "check that its masters are running (local cluster: remuda dev status), \
+                or select another cluster: --cluster tcp://HOST:PORT",
         ),
         ClientError::Call(CallFailure::Refused { code, .. }) => match code {
             ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::JobDiffers => {
@@ -70,15 +94,15 @@ pub(crate) fn failure(error: &ClientError) -> Failure {
         | ClientError::Name(NameError::Name { .. })
         | ClientError::Path { .. } => Failure::usage(text),
         ClientError::Register(error) => register_failure(error, text),
-        ClientError::NoName { .. } => Failure::failed(text).hint("see what there is: remuda ls"),
+        ClientError::NoName { .. } => Failure::failed(text).hint("list the names: remuda ls"),
         ClientError::NotEnded { .. } => {
-            Failure::failed(text).hint("see what it prints meanwhile: remuda logs JOB/TASK")
+            Failure::failed(text).hint("show its output so far: remuda logs JOB/TASK")
         }
         ClientError::NoOutput { .. } => {
             Failure::failed(text).hint("see what there is: remuda ls job:JOB/TASK")
         }
         ClientError::IsLink { .. } => {
-            Failure::failed(text).hint("name what it leads to, or the whole folder")
+            Failure::failed(text).hint("use the path of the link's target, or the whole folder")
         }
         ClientError::NoEntry { .. } => {
             Failure::failed(text).hint("see what there is: remuda ls name:NAME[/PATH]")
@@ -92,11 +116,12 @@ fn register_failure(error: &RegisterError, text: String) -> Failure {
         RegisterError::TooLong { .. } => Failure::usage(text),
         RegisterError::NoRing => Failure::unreachable(text),
         RegisterError::NoNode { .. } => {
-            Failure::failed(text).hint("see which there are: remuda df")
+            Failure::failed(text).hint("list the storage nodes: remuda df")
         }
-        RegisterError::OutcomeUnknown { .. } => {
-            Failure::failed(text).hint("read it: who reads the new value has it stored for all")
-        }
+        RegisterError::OutcomeUnknown { .. } => Failure::failed(text).hint(
+            "read the register: if the read returns the new value, the write is \
+                complete",
+        ),
         RegisterError::Unavailable { .. } => {
             Failure::failed(text).hint("see which storage nodes answer: remuda health")
         }

@@ -59,13 +59,11 @@ pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
     }
     output::print(&table(&space))?;
     if let Some(count) = standing.as_ref().map(ring::lacking).filter(|count| *count > 0) {
-        output::note(&format!(
-            "{count} blocks have fewer replicas than they should: remuda ring status"
-        ));
+        output::note(&format!("{count} blocks have too few replicas; see remuda ring status"));
     }
     let silent = space.nodes.iter().filter(|it| !it.answers).count();
     if silent > 0 {
-        output::note(&format!("{silent} storage nodes do not answer: remuda health"));
+        output::note(&format!("{silent} storage nodes do not respond; see remuda health"));
     }
     Ok(())
 }
@@ -117,7 +115,7 @@ fn table(space: &Space) -> String {
     let known = space.nodes.iter().filter_map(|it| it.used_bytes);
     let used: u64 = known.sum();
     let sum = format!(
-        "{} in use, with the {} replicas of each file\n",
+        "{} used, including all {} replicas of each file\n",
         shown_bytes(used),
         space.replicas
     );
@@ -163,7 +161,7 @@ mod tests {
             "ADDRESS    STATE     USED     BLOCKS  FREE     OF        NODE\n\
              tcp://a:1  draining  3.0 MiB  7       5.0 GiB  10.0 GiB  n1\n\
              tcp://b:1  down      -        -       -        -         n2\n\
-             3.0 MiB in use, with the 2 replicas of each file\n"
+             3.0 MiB used, including all 2 replicas of each file\n"
         );
     }
 }

@@ -9,12 +9,13 @@ use client::{
     CheckedDraft, Draft, DraftInput, DraftProgram, Extent, InputFrom, LinesFrom, Survey, Tasks,
     Work,
 };
-use proto::description::ALL_CPUS;
+use proto::description::{
+    ALL_CPUS, DEFAULT_GRACE, IN_START_FOLDER, STDIN_INPUT, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+};
+use proto::ids::JobId;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
 use crate::failure::Failure;
-use crate::flags::Listing;
 use crate::output::{self, json};
 
 /// A job that would be submitted as it is shown to programs.
@@ -27,7 +28,7 @@ struct Shown {
     step: Option<u64>,
     /// `None` for tasks that do nothing.
     program: Option<String>,
-    /// `worker`, `upload` or `script`.
+    /// `worker`, `folder`, `upload` or `script`.
     program_from: Option<&'static str>,
     arguments: Vec<String>,
     inputs: Vec<ShownInput>,
@@ -46,6 +47,19 @@ struct Shown {
     held: bool,
     keep_scratch: bool,
     writable_inputs: bool,
+    /// The numbers, if only some of an array or of the lines are chosen.
+    numbers: Option<String>,
+    /// The columns of the table that the job uses; `None` without a table.
+    columns: Option<Vec<String>>,
+    workdir: Option<String>,
+    in_place: Option<String>,
+    stdin: Option<String>,
+    after: Vec<String>,
+    after_any: Vec<String>,
+    /// The limit of this job has the empty name.
+    at_most: BTreeMap<String, u64>,
+    grace_seconds: f64,
+    time_request_seconds: Option<f64>,
     /// At most: what the cluster has already is not sent again.
     upload_files: u64,
     upload_bytes: u64,
@@ -61,26 +75,45 @@ struct ShownInput {
     bytes: Option<u64>,
 }
 
-/// Checks what only storing a draft would find, and prints what it is.
-pub(super) fn run(draft: &CheckedDraft, flags: &Listing) -> Result<(), Failure> {
-    let survey = draft.survey().asked()?;
-    if draft.draft().inputs.iter().any(|it| !matches!(it.from, InputFrom::Local(_))) {
-        connect(&flags.place)?.look_up_inputs(draft).asked()?;
-    }
-    let shown = shown(draft, &survey);
-    if flags.json {
-        return json::print(&shown);
-    }
-    output::print(&text(draft.draft(), &shown, &survey))
+/// Prints a job. `label` names the jobs that it needs.
+pub(super) fn run(
+    draft: &CheckedDraft,
+    survey: &Survey,
+    label: &dyn Fn(JobId) -> String,
+    as_json: bool,
+) -> Result<(), Failure> {
+    let shown = shown(draft, survey, label);
+    if as_json { json::print(&shown) } else { output::print(&text(draft.draft(), &shown, survey)) }
 }
 
-fn shown(draft: &CheckedDraft, survey: &Survey) -> Shown {
+fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String) -> Shown {
+    let options = draft.options();
+    let after = |is_any_end| {
+        options
+            .after
+            .iter()
+            .filter(|it| it.is_any_end == is_any_end)
+            .map(|it| label(it.job))
+            .collect()
+    };
+    let own = |name: &str| draft.draft().inputs.iter().find(|it| it.name == name).map(source);
+    let results = options.results.iter().map(|it| ShownInput {
+        name: it.name.clone(),
+        source: format!("job:{}/{}", label(it.job), it.path).trim_end_matches('/').to_owned(),
+        files: None,
+        bytes: None,
+    });
     let settings = draft.settings();
     let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (program, program_from, arguments) = match &draft.draft().work {
         Work::Noop(_) => (None, None, Vec::new()),
         Work::Command { program, arguments } => {
             let (name, from) = match program {
+                DraftProgram::Installed(path)
+                    if let Some(inside) = path.strip_prefix(IN_START_FOLDER) =>
+                {
+                    (format!("./{}", lossy(inside)), "worker")
+                }
                 DraftProgram::Installed(path) => (lossy(path), "worker"),
                 DraftProgram::Local(path) => (path.display().to_string(), "upload"),
                 DraftProgram::Script(_) => ("script".to_owned(), "script"),
@@ -109,10 +142,18 @@ fn shown(draft: &CheckedDraft, survey: &Survey) -> Shown {
                 files: extent.map(|it| it.files),
                 bytes: extent.map(|it| it.bytes),
             })
+            .filter(|it| ![WORKDIR_INPUT, STDIN_INPUT].contains(&it.name.as_str()))
+            .chain(results)
             .collect(),
         registers: settings.registers.clone(),
         outputs: settings.outputs.clone(),
-        environment: settings.environment.iter().cloned().collect(),
+        environment: settings
+            .environment
+            .iter()
+            .filter(|it| it.0 != UMASK_VARIABLE)
+            .cloned()
+            .chain(options.byte_variables.iter().map(|(name, value)| (name.clone(), lossy(value))))
+            .collect(),
         cpus: if settings.cpu_milli == ALL_CPUS {
             0.0
         } else {
@@ -128,6 +169,24 @@ fn shown(draft: &CheckedDraft, survey: &Survey) -> Shown {
         held: settings.is_held,
         keep_scratch: settings.keep_scratch,
         writable_inputs: settings.writable_inputs,
+        numbers: settings.retry.as_ref().map(|chosen| {
+            let base = first_index.unwrap_or(0);
+            let run = |run: &std::ops::Range<u64>| match run.end - run.start {
+                1 => (base + run.start).to_string(),
+                _ => format!("{}-{}", base + run.start, base + (run.end - 1)),
+            };
+            chosen.tasks.iter().map(run).collect::<Vec<_>>().join(",")
+        }),
+        columns: options.columns.as_ref().map(|all| all.iter().map(|it| it.1.clone()).collect()),
+        workdir: own(WORKDIR_INPUT),
+        in_place: if let Start::InPlace(path) = &options.start { Some(lossy(path)) } else { None },
+        stdin: own(STDIN_INPUT)
+            .map(|it| if it.starts_with("/proc/self/fd/") { "-".into() } else { it }),
+        after: after(false),
+        after_any: after(true),
+        at_most: options.at_most.iter().cloned().collect(),
+        grace_seconds: options.grace.unwrap_or(DEFAULT_GRACE).as_secs_f64(),
+        time_request_seconds: options.time_request.map(|it| it.as_secs_f64()),
         upload_files: whole.files,
         upload_bytes: whole.bytes,
     }
@@ -170,13 +229,24 @@ fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
     lines.extend([
         ("cpus", if shown.cpus == 0.0 { "all".to_owned() } else { shown.cpus.to_string() }),
         ("memory", or_none(shown.memory_bytes.map(|it| format!("{it} bytes")))),
-        ("time", or_none(shown.time_limit_seconds.map(|it| format!("{it} s an attempt")))),
+        ("time", or_none(shown.time_limit_seconds.map(|it| format!("{it} s per attempt")))),
         ("retries", shown.retries.to_string()),
-        ("crashes", format!("at most {} of a task", shown.max_crashes)),
+        ("crashes", format!("at most {} per task", shown.max_crashes)),
         ("fails", or_none(shown.max_fails.map(|it| format!("at most {it} tasks")))),
         ("priority", shown.priority.to_string()),
     ]);
     lines.extend(shown.resources.iter().map(|(name, it)| ("resource", format!("{name}={it}"))));
+    let optional = [
+        ("numbers", &shown.numbers),
+        ("workdir", &shown.workdir),
+        ("in place", &shown.in_place),
+        ("stdin", &shown.stdin),
+    ];
+    lines.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))));
+    lines.extend(shown.columns.iter().flatten().map(|name| ("column", name.clone())));
+    lines.extend(shown.after.iter().map(|job| ("after", job.clone())));
+    lines.extend(shown.after_any.iter().map(|job| ("after", format!("{job}, however it ends"))));
+    lines.extend(shown.at_most.iter().map(|(name, most)| ("at most", format!("{most} {name}"))));
     if shown.held {
         lines.push(("held", "until it is released".to_owned()));
     }
@@ -184,7 +254,7 @@ fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
         lines.push(("scratch", "stays on the worker".to_owned()));
     }
     if shown.writable_inputs {
-        lines.push(("inputs", "each task may write over its own".to_owned()));
+        lines.push(("inputs", "each task may modify its own copy".to_owned()));
     }
     let upload = match survey.whole() {
         Extent { files: 0, .. } => "nothing".to_owned(),
@@ -198,11 +268,13 @@ fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
 fn tasks(draft: &Draft, shown: &Shown) -> String {
     let count = shown.tasks;
     match (&draft.tasks, shown.first_index, shown.step) {
+        _ if shown.columns.is_some() => format!("{count}, a row of the table each"),
+        (Tasks::Array { .. }, ..) if shown.numbers.is_some() => count.to_string(),
         (Tasks::EachLine(LinesFrom::Local(path)), ..) => {
-            format!("{count}, a line of {} each", path.display())
+            format!("{count}, one for each line of {}", path.display())
         }
         (Tasks::EachLine(LinesFrom::Memory(_)), ..) => {
-            format!("{count}, a line of standard input each")
+            format!("{count}, a line of the list each")
         }
         (_, Some(first), Some(step)) if count > 1 => {
             let last = first.saturating_add(step.saturating_mul(count - 1));
@@ -217,8 +289,11 @@ fn program(shown: &Shown, survey: &Survey) -> String {
     let size = survey.program.map(|it| format!("{} bytes", it.bytes)).unwrap_or_default();
     match (&shown.program, shown.program_from) {
         (Some(_), Some("script")) => format!("a script of {size}"),
-        (Some(program), Some("upload")) => format!("{program}, {size} from here"),
-        (Some(program), _) => format!("{program}, as the workers have it"),
+        (Some(program), Some("upload")) => format!("{program}, {size}, uploaded from this machine"),
+        (Some(program), _) if program.starts_with("./") => {
+            format!("{program}, in the folder where tasks start")
+        }
+        (Some(program), _) => format!("{program}, as installed on the workers"),
         (None, _) => "none: the tasks do nothing".to_owned(),
     }
 }

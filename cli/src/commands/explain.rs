@@ -66,7 +66,7 @@ pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
     let task = flags.task.map(TaskIndex);
     let explained = match client.explain(selector(&flags.job), task) {
         Err(error @ ClientError::NoTask { .. }) => {
-            return Err(Failure::usage(error.to_string()).hint("tasks are counted from 0 on"));
+            return Err(Failure::usage(error.to_string()).hint("task indexes start at 0"));
         }
         other => other.asked()?,
     };
@@ -134,7 +134,7 @@ impl Words<'_> {
         let head = match self.task {
             Some(task) => format!("task {task} of job {} is {}", job.job, self.state()),
             None => format!(
-                "job {} is {}: {} of {} tasks have their outcome",
+                "job {} is {}: {} of {} tasks are finished",
                 job.job,
                 self.state(),
                 job.done_count + job.failed_count,
@@ -148,7 +148,7 @@ impl Words<'_> {
         };
         let does_not_answer = |node: &NodeSummary| {
             let text = format!("{} {} does not answer", node.role, node.address);
-            (text, Some("see how the cluster is: remuda health".to_owned()))
+            (text, Some("check the cluster: remuda health".to_owned()))
         };
         // An auxiliary balancer that is silent keeps no task from being dealt.
         let matters = |node: &&NodeSummary| node.role != Role::Balancer || node.leads;
@@ -165,7 +165,7 @@ impl Words<'_> {
             say(text, advice);
         }
         if told.is_empty() && silent.is_empty() {
-            say("nobody knows of anything that holds it up: ask again".to_owned(), None);
+            say("no reason for a delay was found; try again".to_owned(), None);
         }
         lines.join("\n") + "\n"
     }
@@ -177,7 +177,7 @@ impl Words<'_> {
             0 => String::new(),
             count if count == self.explained.job.task_count => String::new(),
             1 => format!("task {}: ", told.first_task),
-            count => format!("{count} tasks, from {} on: ", told.first_task),
+            count => format!("{count} tasks, starting at {}: ", told.first_task),
         }
     }
 
@@ -200,70 +200,114 @@ impl Words<'_> {
             text => format!("{words}: {text}"),
         };
         let plain = |words: &str| (words.to_owned(), None);
-        let health = || Some("see how the cluster is: remuda health".to_owned());
+        let health = || Some("check the cluster: remuda health".to_owned());
         match told.reason {
             Reason::Finished => (self.finished(told), None),
             Reason::Cancelled if job.state == JobState::Failed => plain(
-                "never executed: the job failed before, as more tasks failed than --max-fails \
-                 allows",
+                "not started: the job had failed because more tasks failed than \
+                --max-fails allows",
             ),
             Reason::Cancelled => plain("never executed: the job was cancelled"),
             Reason::Held => (
-                "the job is held: nothing more of it is dealt".to_owned(),
+                "the job is on hold: no more of its tasks are started".to_owned(),
                 Some(format!("let it go on: remuda release {id}")),
+            ),
+            Reason::After => {
+                let (other, state) =
+                    (&told.text, u8::try_from(number).ok().and_then(JobState::from_wire));
+                match state.filter(|it| it.is_final()) {
+                    Some(state) => (
+                        format!("the job waits for job {other}, which is {state}"),
+                        Some(format!(
+                            "remuda retry {other} --failed --cancelled: this job then starts by itself; or start it now: remuda release {id}"
+                        )),
+                    ),
+                    None => (
+                        format!("the job waits for job {other} to finish"),
+                        Some(format!("see why that one is not done: remuda explain {other}")),
+                    ),
+                }
+            }
+            Reason::AtMost => {
+                let of = if told.text.is_empty() {
+                    "this job".to_owned()
+                } else {
+                    format!("{:?}", told.text)
+                };
+                (format!("{} of {of} run, and {number} may (--at-most)", tasks(number)), None)
+            }
+            Reason::NoTime => (
+                format!(
+                    "no worker has {} left, which a task asks for",
+                    crate::quantity::span(Duration::from_secs(number))
+                ),
+                Some(
+                    "start a worker with more time, or submit with a shorter --time-request"
+                        .to_owned(),
+                ),
+            ),
+            Reason::NoFolder => (
+                format!("no worker sees the folder of --in-place ({number} tried)"),
+                Some("submit from a folder that the workers share, or with --workdir .".to_owned()),
             ),
             Reason::Running => (self.running(told), None),
             Reason::Reporting => {
-                let words = format!("executed at {}", self.name(told.subject));
+                let words = format!(
+                    "finished on {}; the masters have not recorded the outcome yet",
+                    self.name(told.subject)
+                );
                 (beside(format!("{words}, the masters have no outcome yet")), None)
             }
             Reason::AtWorker => {
                 let worker = self.name(told.subject);
                 match number {
-                    _ if told.tier == Role::Balancer => (format!("dealt to {worker}"), None),
+                    _ if told.tier == Role::Balancer => (format!("assigned to {worker}"), None),
                     0 => (beside(format!("next at {worker}")), None),
-                    _ => (beside(format!("waits at {worker} behind {}", tasks(number))), None),
+                    _ => (beside(format!("queued on {worker} behind {}", tasks(number))), None),
                 }
             }
             Reason::NearInputs => {
                 let worker = self.name(told.subject);
-                (format!("placed at {worker}, whose machine has most of what it reads"), None)
+                (format!("placed on {worker}, whose machine has most of its input data"), None)
             }
             Reason::FarFromInputs => {
                 let worker = self.name(told.subject);
-                let why = "no machine with more of what it reads had a free slot";
+                let why = "no machine with more of its input data had a free slot";
                 (format!("placed at {worker}, as {why}"), None)
             }
             Reason::Inputs => {
                 let worker = self.name(told.subject);
-                (format!("waits at {worker} for its inputs, which are on their way"), None)
+                (format!("waiting on {worker} for its inputs"), None)
             }
             Reason::NoBalancer if told.tier == Role::Balancer => {
-                let words = format!("{} deals nothing at present", self.name(Some(told.by)));
+                let words =
+                    format!("{} is not starting any tasks at the moment", self.name(Some(told.by)));
                 (beside(words), health())
             }
             Reason::NoBalancer => {
-                (format!("nobody deals the tasks of balancer group {number} at present"), health())
+                (format!("balancer group {number} has no active balancer at the moment"), health())
             }
             Reason::NotGranted => {
-                let words =
-                    format!("dealt later, when most tasks before {number} have their outcome");
+                let words = format!("starts later, when most tasks before {number} are finished");
                 (words, None)
             }
             Reason::TakingOver if number > 0 => {
                 let left = shown_time(Duration::from_millis(number));
-                let words = "the balancer took over and lets the workers say what they hold";
+                let words = "a new balancer took over and is collecting the workers' task lists";
                 (format!("{words}, for {left} more"), None)
             }
             Reason::TakingOver => (beside("the balancer takes over".to_owned()), None),
             Reason::Asked => {
                 let worker = self.name(told.subject);
-                let words = format!("{worker} has it no more, the masters are asked what became");
+                let words = format!(
+                    "{worker} no longer has it; the balancer is asking the masters for the \
+                outcome"
+                );
                 (format!("{words} of it"), None)
             }
             Reason::NoWorker => {
                 let advice = "start one: remuda serve worker --config FILE".to_owned();
-                (beside("there is no worker to deal it to".to_owned()), Some(advice))
+                (beside("no worker is available".to_owned()), Some(advice))
             }
             Reason::TooLarge => {
                 let needs = match memory_bytes {
@@ -276,22 +320,26 @@ impl Words<'_> {
                     text => text.to_owned(),
                 };
                 let advice = "start a larger worker, or submit the job with less --cpus and --mem";
-                let words = format!("no worker is large enough: a task takes {needs}");
+                let words = format!("no worker is large enough: a task needs {needs}");
                 (format!("{words}; the largest, {largest}, has {has}"), Some(advice.to_owned()))
             }
             Reason::SlotsBusy => {
-                let advice = "it goes on by itself; more workers make it faster".to_owned();
+                let advice = "nothing to do; more workers would make it faster".to_owned();
                 (beside(format!("all slots are busy, with {}", tasks(number))), Some(advice))
             }
             Reason::Behind => (
-                format!("{} of jobs with a higher priority are dealt before", tasks(number)),
-                Some(format!("let this job come first: remuda priority {id} N")),
+                format!("{} of jobs with a higher priority come first", tasks(number)),
+                Some(format!("raise the priority of this job: remuda priority {id} N")),
             ),
             Reason::WorkersFull => {
-                let advice = "see whether storage has room and answers, remuda df, and whether the \
-                              disks of workers have room";
+                let advice = "check the free space of the storage nodes (remuda df) and of the \
+                workers' disks";
                 let words = match number {
-                    1 => format!("{} takes no tasks", self.name(told.subject)),
+                    1 => format!(
+                        "{} accepts no tasks: its results cannot be stored or recorded, or its \
+                disk is full",
+                        self.name(told.subject)
+                    ),
                     number => format!("{number} workers take no tasks"),
                 };
                 let words = format!(
@@ -304,9 +352,9 @@ impl Words<'_> {
                 let count = if number == 1 { String::new() } else { format!("{number} ") };
                 let most = if self.task.is_some() { "" } else { "up to " };
                 let most = if number == 1 { "" } else { most };
-                (beside(format!("tried before, {most}{count}{times} without an outcome")), None)
+                (beside(format!("retried after {most}{count}{times} without an outcome")), None)
             }
-            Reason::Next => (beside("nothing holds it up: it is dealt next".to_owned()), None),
+            Reason::Next => (beside("ready: it starts next".to_owned()), None),
             Reason::NoLeader => {
                 (plain("the masters have no leader: nothing is accepted or recorded").0, health())
             }
@@ -343,9 +391,9 @@ impl Words<'_> {
         let longest = there.clone().map(|(_, activity)| since(activity.start_unix_us)).max();
         let span = longest.map(|it| format!(", for {}", shown_time(it))).unwrap_or_default();
         let part = match (self.task, there.clone().next()) {
-            (Some(_), Some((_, activity))) => activity
-                .progress
-                .map(|it| format!(", {:.1} % done as it says", f64::from(it) / 10.0)),
+            (Some(_), Some((_, activity))) => {
+                activity.progress.map(|it| format!(", reports {:.1} % done", f64::from(it) / 10.0))
+            }
             _ => None,
         };
         format!("runs at {worker}{span}{}", part.unwrap_or_default())

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use client::logic::transfer::PutReport;
-use client::{Client, FileProgress, Resolved, Stored, Times};
+use client::{Client, FileProgress, FolderOptions, Links, Resolved, Stored};
+use node::stop::Stop;
 use proto::ids::FileId;
 use proto::name;
 
 use super::connect::{Asked, connect};
 use super::outputs;
 use super::source::Source;
-use crate::failure::Failure;
+use crate::failure::{During, Failure};
 use crate::flags::{Cat, Get, Put};
 use crate::output;
 use crate::output::progress::Progress;
@@ -29,20 +32,34 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     if let Some(name) = name {
         name::key(name).map_err(|error| Failure::usage(error.to_string()))?;
     }
+    if path.as_os_str().as_bytes().starts_with(b"job:")
+        && !path.exists()
+        && let Source::Written(written) = Source::parse(path.as_os_str())?
+    {
+        return outputs::put(flags, &written, name);
+    }
     let metadata = std::fs::metadata(path)
         .map_err(|error| Failure::usage(format!("look at {}: {error}", path.display())))?;
     let mut client = connect(&flags.place)?;
     client.set_replicas(flags.replicas.unwrap_or(0));
     let Stored { pointer, report } = if metadata.is_dir() {
-        let times = if flags.times { Times::Keep } else { Times::Without };
+        let mut options = FolderOptions::default();
+        options.keeps_times = flags.times;
+        options.links = if flags.keep_links { Links::Keep } else { Links::FollowOutside };
         let mut bar = Progress::files();
-        client.put_tree(path, times, &mut |so_far| bar.count(so_far)).asked()?
+        let (stored, notes) =
+            client.put_tree_with(path, options, &mut |so_far| bar.count(so_far)).asked()?;
+        drop(bar);
+        notes.iter().for_each(|note| output::note(note));
+        stored
     } else {
         let mut bar = None;
         client.put_file_with(path, &mut |so_far| show(&mut bar, so_far)).asked()?
     };
     if let Some(name) = name {
-        client.set_name(name, pointer, report.stamp).asked()?;
+        client
+            .set_name_as(name, pointer, (metadata.mode() & 0o777) as u16, report.stamp)
+            .asked()?;
     }
     output::print(&format!("file:{}\n", pointer.file))?;
     for note in notes(report, flags.replicas) {
@@ -50,8 +67,8 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     }
     if name.is_none() {
         output::note(
-            "nothing refers to it yet: it is deleted after an hour at the earliest, unless it has a \
-             name (remuda put PATH NAME) or is the input of a job",
+            "no name or job uses it yet; it may be deleted after an hour, unless you \
+                name it (remuda put PATH NAME) or use it as the input of a job",
         );
     }
     Ok(())
@@ -64,13 +81,14 @@ fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
     if present_count > 0 {
         let (present, all) = (shown_bytes(present_bytes), shown_bytes(block_bytes));
         notes.push(format!(
-            "{present_count} of {block_count} blocks, {present} of {all}, were on storage already"
+            "{present_count} of {block_count} blocks ({present} of {all}) were \
+                already stored"
         ));
     }
     if let Some(wanted) = replicas.filter(|wanted| usize::from(*wanted) > report.replica_count) {
         notes.push(format!(
-            "{wanted} replicas are wanted, and there are nodes for {}: others get theirs when they \
-             join",
+            "{wanted} replicas were requested, but there are only {} storage nodes; \
+                the rest follow when more nodes join",
             report.replica_count
         ));
     }
@@ -78,7 +96,7 @@ fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
 }
 
 /// Shows how far a file is, where it is one that takes long.
-fn show(bar: &mut Option<Progress>, so_far: FileProgress) {
+pub(super) fn show(bar: &mut Option<Progress>, so_far: FileProgress) {
     if so_far.whole > LARGE_BYTES {
         bar.get_or_insert_with(|| Progress::bytes(so_far.whole)).show(so_far.done);
     }
@@ -92,14 +110,25 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
         Some(to) => to.clone(),
         None => PathBuf::from(source.file_name()),
     };
+    // `x/` and `x/.` mean `x`.
+    let to: PathBuf = to.components().collect();
     refuse_missing_folder(&to)?;
-    let client = connect(&flags.place)?;
+    let mut client = connect(&flags.place)?;
+    client.obey_umask();
+    guard_download(&to)?;
     let stored = match source {
         Source::Stored(stored) => stored,
         Source::Written(written) => return outputs::get(&client, &written, &to),
     };
     match stored.resolve(&client)? {
-        Resolved::File { file, .. } => get_file(&client, file, &to),
+        Resolved::File { file, mode, .. } => {
+            let mode = mode.map_or_else(|| stored.mode(&client), |mode| Ok(Some(mode)))?;
+            let mut bar = None;
+            client
+                .get_file_as(file, mode.unwrap_or(0o666), &to, &mut |so_far| show(&mut bar, so_far))
+                .asked()
+                .map(drop)
+        }
         Resolved::Folder(folder) => {
             refuse_used(&to)?;
             let mut bar = Progress::files();
@@ -110,10 +139,24 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     }
 }
 
-/// Fetches a file to a path.
-pub(super) fn get_file(client: &Client, file: FileId, to: &Path) -> Result<(), Failure> {
-    let mut bar = None;
-    client.get_file_with(file, to, &mut |so_far| show(&mut bar, so_far)).asked().map(|_| ())
+/// Removes the leftovers of killed downloads next to `to`, and sees to it that a signal leaves none.
+fn guard_download(to: &Path) -> Result<(), Failure> {
+    let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    for path in client::remove_leftovers(folder) {
+        output::note(&format!(
+            "removed {}, the leftover of a download that was killed",
+            path.display()
+        ));
+    }
+    let failed = || "watch for signals".to_owned();
+    node::stop::survive_file_size_limit().during(failed)?;
+    let stop = Stop::on_signals().during(failed)?;
+    let asked = stop.clone();
+    stop.on_request(move || {
+        client::abandon_downloads();
+        Failure::interrupted(&asked).report();
+    });
+    Ok(())
 }
 
 /// Refuses to put a folder where something is.
@@ -128,7 +171,7 @@ pub(super) fn refuse_used(to: &Path) -> Result<(), Failure> {
 fn refuse_missing_folder(to: &Path) -> Result<(), Failure> {
     match to.parent() {
         Some(folder) if !folder.as_os_str().is_empty() && !folder.is_dir() => {
-            Err(Failure::usage(format!("there is no folder {}", folder.display())))
+            Err(Failure::usage(format!("folder {} does not exist", folder.display())))
         }
         _ => Ok(()),
     }
@@ -137,8 +180,11 @@ fn refuse_missing_folder(to: &Path) -> Result<(), Failure> {
 /// What is said of a link where a file is wanted.
 pub(super) fn is_link(target: &[u8]) -> Failure {
     let target = String::from_utf8_lossy(target);
-    Failure::failed(format!("it is a link to {target:?}: links in a tree are not followed"))
-        .hint("name what it leads to, or get the whole folder")
+    Failure::failed(format!(
+        "this is a symbolic link to {target:?}; links in stored folders are not \
+                followed"
+    ))
+    .hint("name what it leads to, or get the whole folder")
 }
 
 /// `remuda cat`.
@@ -168,6 +214,7 @@ pub(super) fn print(client: &Client, file: FileId) -> Result<(), Failure> {
         early.insert(piece.offset, piece.content);
         while let Some(content) = early.remove(&at) {
             stdout.write_all(&content).map_err(|error| Failure::output(&error))?;
+            output::wrote(output::style::Stream::Output, &content);
             at += content.len() as u64;
         }
     }
@@ -192,9 +239,9 @@ mod tests {
         assert_eq!(
             notes(again, Some(5)),
             [
-                "3 of 5 blocks, 12.0 MiB of 20.0 MiB, were on storage already",
-                "5 replicas are wanted, and there are nodes for 2: others get theirs when they \
-                 join",
+                "3 of 5 blocks (12.0 MiB of 20.0 MiB) were already stored",
+                "5 replicas were requested, but there are only 2 storage nodes; the rest follow \
+                 when more nodes join",
             ]
         );
     }

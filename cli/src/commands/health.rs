@@ -84,7 +84,7 @@ pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
                 output::note(&format!("{} {address} does not answer", tier.tier));
             }
             if let Some(more) = tier.silent.len().checked_sub(NAMED).filter(|more| *more > 0) {
-                output::note(&format!("{more} more of tier {} do not answer", tier.tier));
+                output::note(&format!("{more} more {} nodes do not respond", tier.tier));
             }
         }
     }
@@ -186,7 +186,7 @@ fn balancers(nodes: &[&NodeState]) -> Tier {
         let primary = primary.max_by_key(|(_, status)| number(status, "epoch"));
         let Some((primary, status)) = primary else {
             balancers.state = State::Down;
-            texts.push(format!("nobody deals in group {group}"));
+            texts.push(format!("group {group} has no active balancer"));
             continue;
         };
         let (address, epoch) = (&primary.node.address, number(&status, "epoch"));
@@ -195,11 +195,11 @@ fn balancers(nodes: &[&NodeState]) -> Tier {
             0 => "no auxiliary",
             _ => "with an auxiliary",
         };
-        texts.push(format!("{address} deals in group {group} under epoch {epoch}, {auxiliary}"));
+        texts.push(format!("{address} is primary of group {group} in epoch {epoch}, {auxiliary}"));
     }
     if texts.is_empty() && !nodes.is_empty() {
         balancers.state = State::Down;
-        texts.push("none of them is in a group".to_owned());
+        texts.push("no balancer belongs to a group".to_owned());
     }
     if !texts.is_empty() {
         balancers.text = texts.join("; ");
@@ -307,7 +307,7 @@ mod tests {
             table(&health),
             "TIER      STATE  ANSWER  DETAIL\n\
              master    ok     3 of 3  tcp://a:1 leads in term 2\n\
-             balancer  ok     2 of 2  tcp://a:4 deals in group 1 under epoch 5, with an auxiliary\n\
+             balancer  ok     2 of 2  tcp://a:4 is primary of group 1 in epoch 5, with an auxiliary\n\
              worker    ok     1 of 1  3 of 4 slots are busy\n\
              storage   ok     1 of 1  4.0 GiB free\n"
         );
@@ -337,12 +337,12 @@ mod tests {
         (nodes[4].status, nodes[4].node.group) = (None, 0);
         assert_eq!(states(&nodes)[1], State::Degraded);
         let text = &health(&nodes, None).tiers[1].text;
-        assert_eq!(text, "tcp://a:4 deals in group 1 under epoch 5, no auxiliary");
+        assert_eq!(text, "tcp://a:4 is primary of group 1 in epoch 5, no auxiliary");
         nodes[3].node.group = 0;
         let health = health(&nodes, None);
         assert_eq!(
             (health.tiers[1].state, &*health.tiers[1].text),
-            (State::Down, "none of them is in a group")
+            (State::Down, "no balancer belongs to a group")
         );
     }
 
@@ -352,7 +352,10 @@ mod tests {
         nodes[1].status = Some(r#"{"leads":true,"term":3}"#.into());
         assert_eq!(health(&nodes, None).tiers[0].text, "tcp://a:2 leads in term 3");
         nodes[4].status = Some(r#"{"is_primary":true,"epoch":6}"#.into());
-        assert!(health(&nodes, None).tiers[1].text.starts_with("tcp://a:5 deals"), "{nodes:?}");
+        assert!(
+            health(&nodes, None).tiers[1].text.starts_with("tcp://a:5 is primary"),
+            "{nodes:?}"
+        );
     }
 
     #[test]

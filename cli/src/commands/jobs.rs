@@ -2,9 +2,8 @@
 
 use client::logic::answers::{JobSummary, OutcomeRun};
 use client::logic::jobs::JobSelector;
-use client::{Client, Interest, Kept, News};
+use client::{Client, Kept, News};
 use node::clock::time_of_day;
-use node::stop::Stop;
 use proto::ids::{JobId, LogIndex};
 use proto::status::{Cause, JobState, TaskState};
 use proto::time::Duration;
@@ -12,10 +11,9 @@ use serde::Serialize;
 
 use super::connect::{Asked, connect};
 use super::progress;
-use crate::failure::{During, Failure};
+use crate::failure::Failure;
 use crate::flags::{Cancel, Jobs, OneJob, Status, Tasks};
 use crate::output::human::Table;
-use crate::output::progress::Progress;
 use crate::output::style::{self, Stream};
 use crate::output::{self, json};
 use crate::quantity;
@@ -26,11 +24,8 @@ const PAGE: u32 = 1_000;
 /// The state of a job of which nothing is dealt, for people.
 const HELD: &str = "held";
 
-/// How soon a wait notices Ctrl-C.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The bar rests this long after it moved: a busy job has news with every log entry.
-const BAR_PAUSE: Duration = Duration::from_millis(50);
+/// The state of a job that waits for other jobs, for people.
+const WAITING: &str = "waiting";
 
 /// The job that a text on the command line means.
 pub(crate) fn selector(text: &str) -> JobSelector {
@@ -42,35 +37,7 @@ pub(crate) fn selector(text: &str) -> JobSelector {
 
 /// `remuda wait`.
 pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
-    wait_for(&connect(&flags.place)?, &selector(&flags.job))
-}
-
-/// Waits until a job's state is final; a failure where it is not *done*. Shows a bar on a terminal.
-/// Interrupted, it says how to go on: the job does.
-pub(crate) fn wait_for(client: &Client, job: &JobSelector) -> Result<(), Failure> {
-    // The name may mean another job later: the bar and the end are about one.
-    let first = client.status(job.clone()).asked()?;
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
-    let mut progress = Progress::tasks(first.task_count);
-    let interest = if progress.is_seen() { Interest::Counts } else { Interest::End };
-    let mut watch = client.watch(&[first.job], interest).asked()?;
-    let mut shown = first;
-    while !shown.state.is_final() {
-        let count = shown.done_count + shown.failed_count;
-        progress.show_tasks(count, shown.failed_count, shown.running_count);
-        if stop.is_requested() {
-            drop(progress);
-            return Err(interrupted(shown.job));
-        }
-        if let Some(news) = watch.next_news(PROGRESS_INTERVAL).asked()?.pop() {
-            shown = summary(client, &news)?;
-            if !news.is_last && shown.done_count + shown.failed_count > count {
-                std::thread::park_timeout(BAR_PAUSE.to_std());
-            }
-        }
-    }
-    drop(progress);
-    verdict(&shown)
+    super::waiting::wait_for(&connect(&flags.place)?, &[selector(&flags.job)])
 }
 
 /// The state of a watched job. Where it is gone, the masters' refusal says why.
@@ -83,34 +50,6 @@ pub(super) fn kept_text(kept: Kept) -> String {
     match kept {
         Kept::UntilRemoved => "until you remove it (remuda forget)".to_owned(),
         Kept::For(span) => format!("until {}", quantity::date(time_of_day() + span)),
-    }
-}
-
-/// Nobody waits any longer, and the job does not care.
-fn interrupted(job: JobId) -> Failure {
-    output::note(&format!(
-        "job {job} goes on; wait again: remuda wait {job}; cancel it: remuda cancel {job}"
-    ));
-    Failure::interrupted()
-}
-
-fn verdict(job: &JobSummary) -> Result<(), Failure> {
-    match job.state {
-        JobState::Done => Ok(()),
-        JobState::Failed => {
-            let text = format!(
-                "job {} failed: {} of {} tasks failed, the lowest exit code is {}",
-                job.job, job.failed_count, job.task_count, job.exit_code
-            );
-            Err(Failure::failed(text).hint(format!(
-                "see which: remuda tasks {0} --failed; try them again: remuda retry {0} --failed",
-                job.job
-            )))
-        }
-        state => Err(Failure::failed(format!(
-            "job {} is {state}: {} of {} tasks are done",
-            job.job, job.done_count, job.task_count
-        ))),
     }
 }
 
@@ -170,12 +109,13 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let job = client.status(selector(&flags.job)).asked()?;
     let kept = client.kept(&job).asked()?;
+    let after = awaited(&client, &job)?;
     if flags.listing.json {
         let kept_seconds =
             if let Some(Kept::For(span)) = kept { Some(span.as_secs_f64()) } else { None };
-        return json::print(&JobWithRetention { job: Shown::from(&job), kept_seconds });
+        return json::print(&JobWithRetention { job: Shown::from(&job), after, kept_seconds });
     }
-    show(&job, false)?;
+    show_waiting(&job, &after)?;
     kept.map_or(Ok(()), |kept| output::print(&format!("{:8} {}\n", "kept", kept_text(kept))))
 }
 
@@ -184,6 +124,8 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
 struct JobWithRetention {
     #[serde(flatten)]
     job: Shown,
+    /// The jobs that it still waits for.
+    after: Vec<String>,
     /// How much longer it is kept, where an end is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept_seconds: Option<f64>,
@@ -192,8 +134,24 @@ struct JobWithRetention {
 /// `remuda cancel`.
 pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
-    let job = super::change::one(&client, &selector(&flags.job))?;
-    show(&client.cancel(job).asked()?, flags.listing.json)
+    let cancel = |text: &String| {
+        let job = super::change::one(&client, &selector(text))?;
+        show(&client.cancel(job).asked()?, flags.listing.json)
+    };
+    // One unknown job does not keep the others running.
+    let mut failures: Vec<Failure> =
+        flags.jobs.iter().filter_map(|job| cancel(job).err()).collect();
+    let last = failures.pop();
+    for failure in &failures {
+        failure.report();
+    }
+    last.map_or(Ok(()), Err)
+}
+
+/// The UUIDs of the jobs that a job still waits for.
+pub(super) fn awaited(client: &Client, job: &JobSummary) -> Result<Vec<String>, Failure> {
+    let jobs = if job.state == JobState::Queued { vec![job.job] } else { Vec::new() };
+    Ok(client.awaited(&jobs).asked()?.iter().map(|it| it.job.to_string()).collect())
 }
 
 /// The state for people. A job runs while a task of it does. The masters' own state says `running`
@@ -213,16 +171,21 @@ fn paint_state(state: &str) -> String {
 
 /// Prints one job.
 pub(super) fn show(job: &JobSummary, as_json: bool) -> Result<(), Failure> {
+    if as_json { json::print(&Shown::from(job)) } else { show_waiting(job, &[]) }
+}
+
+/// Prints one job for people, with the jobs that it waits for.
+pub(super) fn show_waiting(job: &JobSummary, after: &[String]) -> Result<(), Failure> {
     let shown = Shown::from(job);
-    if as_json {
-        return json::print(&shown);
-    }
     let mut lines = vec![
         ("job", shown.job),
         ("name", if shown.name.is_empty() { "-".to_owned() } else { shown.name }),
         ("owner", if shown.owner.is_empty() { "-".to_owned() } else { shown.owner }),
         ("age", quantity::span(job.age)),
-        ("state", paint_state(seen_state(job))),
+        (
+            "state",
+            paint_state(if after.is_empty() || job.is_held { seen_state(job) } else { WAITING }),
+        ),
         ("tasks", shown.tasks.to_string()),
         ("done", shown.done.to_string()),
         ("failed", shown.failed.to_string()),
@@ -231,9 +194,10 @@ pub(super) fn show(job: &JobSummary, as_json: bool) -> Result<(), Failure> {
         ("crashed", format!("{} attempts", shown.crashed_attempts)),
         ("priority", shown.priority.to_string()),
     ];
+    lines.extend(after.iter().map(|job| ("after", job.clone())));
     if let Some(other) = &shown.retry_of {
         let tasks = if shown.tasks == 1 { "task" } else { "tasks" };
-        lines.push(("retry", format!("tries again {} {tasks} of {other}", shown.tasks)));
+        lines.push(("retry", format!("retries {} {tasks} of {other}", shown.tasks)));
     }
     if let Some(seconds) = shown.seconds {
         lines.push(("time", format!("{seconds:.3} s")));
@@ -262,10 +226,14 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     }
     let mut table =
         Table::new(&["job", "name", "owner", "age", "state", "tasks", "done", "failed", "running"]);
+    let queued =
+        jobs.iter().filter(|it| it.state == JobState::Queued && !it.is_held).map(|it| it.job);
+    let awaited = client.awaited(&queued.collect::<Vec<JobId>>()).asked()?;
+    let waiting: std::collections::BTreeSet<JobId> = awaited.iter().map(|it| it.by).collect();
     for job in &jobs {
         let it = Shown::from(job);
         let counts = [it.tasks, it.done, it.failed, it.running].map(|count| count.to_string());
-        let state = seen_state(job).to_owned();
+        let state = if waiting.contains(&job.job) { WAITING } else { seen_state(job) }.to_owned();
         let age = quantity::span(job.age);
         table.row([vec![it.job, it.name, it.owner, age, state], counts.to_vec()].concat());
     }
@@ -356,7 +324,7 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
     if wanted(TaskState::Queued) && job.running_count > 0 {
         let count = job.running_count;
         output::note(&format!(
-            "{count} of the queued tasks run at present: remuda tasks {} --running",
+            "{count} of the queued tasks are running now: remuda tasks {} --running",
             flags.job
         ));
     }

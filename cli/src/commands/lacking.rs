@@ -56,7 +56,7 @@ pub(super) fn list(flags: &Listing) -> Result<(), Failure> {
 
 fn text(blocks: &[LackingBlock], total: u64, roster: &[NodeSummary]) -> String {
     if total == 0 {
-        return "no block lacks replicas\n".to_owned();
+        return "all blocks have enough replicas\n".to_owned();
     }
     let addresses: BTreeMap<NodeId, &str> =
         roster.iter().map(|it| (it.node, it.address.as_str())).collect();
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn blocks_are_shown_with_who_has_them_and_who_has_not() {
-        assert_eq!(text(&[], 0, &[]), "no block lacks replicas\n");
+        assert_eq!(text(&[], 0, &[]), "all blocks have enough replicas\n");
         let block = LackingBlock {
             block: BlockId(5),
             kind: BlockKind::Content,

@@ -4,11 +4,12 @@
 //! says of its own is a note on standard error.
 
 use std::io::{self, Write};
+use std::ops::Range;
 
-use client::logic::answers::JobSummary;
+use client::logic::answers::{JobSummary, OutcomeRun};
 use client::logic::jobs::JobSelector;
 use client::logic::live::Shown;
-use client::{Client, FollowEvent, Interest, TaskEnded};
+use client::{Attempt, Client, FollowEvent, Interest, TaskEnded};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, TaskState};
@@ -16,9 +17,11 @@ use proto::time::Duration;
 
 use super::connect::{Asked, connect};
 use super::jobs::{selector, summary};
+use super::waiting::reason;
 use crate::failure::Failure;
 use crate::flags::Logs;
-use crate::output::note;
+use crate::output::style::Stream;
+use crate::output::{note, wrote};
 
 /// How long news of a followed job is waited for before it is checked that a master answers.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -34,6 +37,9 @@ pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     }
     let mut printer = Printer::new(flags);
     match task.or((job.task_count == 1).then_some(TaskIndex(0))) {
+        Some(task) if flags.attempts => show_attempts(&client, &job, task, &mut printer),
+        None if flags.attempts => Err(Failure::usage("--attempts shows one task")
+            .hint(format!("name it: remuda logs {}/TASK --attempts", flags.job))),
         Some(task) if flags.follow => follow_task(&client, job.job, task, &mut printer),
         Some(task) => show_task(&client, job.job, task, &mut printer),
         None if flags.follow => follow_job(&client, job.job, &mut printer),
@@ -46,7 +52,7 @@ fn parse(text: &str) -> Result<(JobSelector, Option<TaskIndex>), Failure> {
     let Some((job, task)) = text.split_once('/') else { return Ok((selector(text), None)) };
     match task.parse() {
         Ok(task) if !job.is_empty() => Ok((selector(job), Some(TaskIndex(task)))),
-        _ => Err(Failure::usage(format!("{text:?} names no task of a job"))
+        _ => Err(Failure::usage(format!("{text:?} is not a task"))
             .hint("write JOB/TASK with the task's index, such as last/0")),
     }
 }
@@ -59,9 +65,80 @@ fn follow_task(
 ) -> Result<(), Failure> {
     let mut follow = client.follow_task(job, task).asked()?;
     while let Some(event) = follow.next_event().asked()? {
+        let is_cancelled =
+            matches!(event, FollowEvent::Ended(TaskEnded { state: TaskState::Cancelled, .. }));
+        if is_cancelled && !printer.has_printed {
+            show_newest(client, job, task.0..task.0 + 1, printer)?;
+        }
         printer.event(task, event)?;
     }
     Ok(())
+}
+
+/// Shows the newest attempt of each of these tasks that has no outcome.
+fn show_newest(
+    client: &Client,
+    job: JobId,
+    tasks: Range<u64>,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let attempts = client.other_attempts(job, tasks).asked()?;
+    for newest in attempts.chunk_by(|a, b| a.task == b.task).filter_map(<[_]>::last) {
+        let run = client.outcomes(job, newest.task.0, 1).asked()?.items.pop();
+        if run.is_some_and(|it| !matches!(it.state, TaskState::Done | TaskState::Failed)) {
+            printer.attempt(client, newest)?;
+        }
+    }
+    Ok(())
+}
+
+/// Shows every attempt of a task that left output, and then the one that counts or runs.
+fn show_attempts(
+    client: &Client,
+    job: &JobSummary,
+    task: TaskIndex,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let run = client.outcomes(job.job, task.0, 1).asked()?.items.pop();
+    let attempts = client.other_attempts(job.job, task.0..task.0 + 1).asked()?;
+    let earlier = run.as_ref().map_or(0, |run| run.earlier_attempts);
+    let missing = (earlier as usize)
+        .saturating_sub(attempts.iter().filter(|it| it.number <= earlier).count());
+    if missing > 0 {
+        note(&format!(
+            "{missing} of {earlier} earlier attempts left no output: they printed nothing, died with their worker, or came before the last five"
+        ));
+    }
+    for attempt in &attempts {
+        note(&format!("attempt {}: {}", attempt.number, end_text(attempt.ended)));
+        printer.attempt(client, attempt)?;
+    }
+    let Some(OutcomeRun { state, exit_code, cause, .. }) =
+        run.filter(|it| it.state != TaskState::Cancelled)
+    else {
+        return Ok(());
+    };
+    let end = if state == TaskState::Queued {
+        "not finished".to_owned()
+    } else {
+        end_text(TaskEnded { state, exit_code, cause })
+    };
+    note(&format!("attempt {}: {end}", earlier.saturating_add(1)));
+    for event in client.follow_task(job.job, task).and_then(|mut it| it.so_far()).asked()? {
+        if !matches!(event, FollowEvent::Ended(_)) {
+            printer.event(task, event)?;
+        }
+    }
+    Ok(())
+}
+
+fn end_text(TaskEnded { state, exit_code, cause }: TaskEnded) -> String {
+    match (state, cause) {
+        (TaskState::Failed, _) => format!("failed ({})", reason(exit_code, cause)),
+        (TaskState::Lost, Cause::Shutdown) => "stopped with its worker".to_owned(),
+        (TaskState::Lost, cause) => cause.to_string(),
+        (state, _) => state.to_string(),
+    }
 }
 
 fn show_task(
@@ -73,15 +150,19 @@ fn show_task(
     let mut follow = client.follow_task(job, task).asked()?;
     let events = follow.so_far().asked()?;
     let has_ended = events.iter().any(|event| matches!(event, FollowEvent::Ended(_)));
+    if follow.worker().is_none() || has_ended {
+        show_newest(client, job, task.0..task.0 + 1, printer)?;
+    }
     for event in events {
         printer.event(task, event)?;
     }
     match follow.worker() {
         _ if has_ended => {}
-        Some(worker) => {
-            note(&format!("task {task} runs on worker {}; --follow waits", worker.node))
-        }
-        None => note(&format!("task {task} does not run yet; --follow waits for it")),
+        Some(worker) => note(&format!(
+            "task {task} is still running on worker {}; use --follow to wait for it",
+            worker.node
+        )),
+        None => note(&format!("task {task} has not started yet; use --follow to wait for it")),
     }
     Ok(())
 }
@@ -92,8 +173,14 @@ fn show_job(client: &Client, job: &JobSummary, printer: &mut Printer) -> Result<
         printer.log(client, &log)?;
     }
     let left = job.task_count - job.done_count - job.failed_count;
+    if left > 0 && job.state.is_final() {
+        show_newest(client, job.job, 0..job.task_count, printer)?;
+    }
     if left > 0 && !job.state.is_final() {
-        note(&format!("{left} of {} tasks have not ended; --follow waits", job.task_count));
+        note(&format!(
+            "{left} of {} tasks are not finished; use --follow to wait for them",
+            job.task_count
+        ));
     }
     if job.failed_count > 0 {
         let (failed, all) = (job.failed_count, job.task_count);
@@ -130,6 +217,7 @@ fn follow_job(client: &Client, job: JobId, printer: &mut Printer) -> Result<(), 
 struct Printer {
     only: Option<OutputKind>,
     has_prefix: bool,
+    has_printed: bool,
     /// The task whose line of this stream is not complete.
     open: [Option<TaskIndex>; 2],
 }
@@ -141,32 +229,40 @@ impl Printer {
             (false, true) => Some(OutputKind::Stderr),
             (false, false) => None,
         };
-        Printer { only, has_prefix: flags.prefix, open: [None; 2] }
+        Printer { only, has_prefix: flags.prefix, has_printed: false, open: [None; 2] }
     }
 
     fn event(&mut self, task: TaskIndex, event: FollowEvent) -> Result<(), Failure> {
         match event {
             FollowEvent::Shown(Shown::Attempt { instead_of: None, .. }) => {}
-            FollowEvent::Shown(Shown::Attempt { instead_of: Some(_), .. }) => note(&format!(
-                "task {task} is executed again: another attempt follows from its beginning"
-            )),
+            FollowEvent::Shown(Shown::Attempt { instead_of: Some(_), .. }) => {
+                note(&format!("task {task} was restarted; the output of the new attempt follows"))
+            }
             FollowEvent::Shown(Shown::Printed { kind, content }) => {
                 self.print(task, kind, &content)?;
             }
             FollowEvent::Cut(kind) => self.cut(task, kind),
             FollowEvent::Ended(TaskEnded { state: TaskState::Done, .. }) => {}
             FollowEvent::Ended(TaskEnded { state: TaskState::Failed, exit_code, cause }) => {
-                let why = match cause {
-                    Cause::None => String::new(),
+                let how = match cause {
+                    Cause::None | Cause::Signal => format!(" with {}", reason(exit_code, cause)),
                     cause => format!(" ({cause})"),
                 };
-                note(&format!("task {task} failed with exit code {exit_code}{why}"));
+                note(&format!("task {task} failed{how}"));
             }
             FollowEvent::Ended(TaskEnded { state, .. }) => {
                 note(&format!("task {task} is {state}"));
             }
         }
         Ok(())
+    }
+
+    fn attempt(&mut self, client: &Client, attempt: &Attempt) -> Result<(), Failure> {
+        let outputs = client.attempt_streams(attempt).asked()?;
+        self.log(
+            client,
+            &TaskOutputs { task_index: attempt.task.0, attempt: attempt.attempt, outputs },
+        )
     }
 
     fn log(&mut self, client: &Client, log: &TaskOutputs) -> Result<(), Failure> {
@@ -186,18 +282,25 @@ impl Printer {
 
     fn cut(&self, task: TaskIndex, kind: OutputKind) {
         if self.only.is_none_or(|only| only == kind) {
-            note(&format!("task {task} printed more; what is kept of {kind} ends here"));
+            note(&format!(
+                "task {task} printed more than is kept: the middle of its {kind} is missing"
+            ));
         }
     }
 
     fn print(&mut self, task: TaskIndex, kind: OutputKind, content: &[u8]) -> Result<(), Failure> {
+        self.has_printed = true;
         let written = match (self.only, kind) {
             (Some(only), kind) if only != kind => Ok(()),
             (Some(_), _) | (None, OutputKind::Stdout) => {
+                wrote(Stream::Output, content);
                 let mut stdout = io::stdout().lock();
                 self.write(&mut stdout, 0, task, content).and_then(|()| stdout.flush())
             }
-            (None, _) => self.write(&mut io::stderr().lock(), 1, task, content),
+            (None, _) => {
+                wrote(Stream::Error, content);
+                self.write(&mut io::stderr().lock(), 1, task, content)
+            }
         };
         written.map_err(|error| Failure::output(&error))
     }
@@ -247,7 +350,8 @@ mod tests {
 
     #[test]
     fn lines_begin_with_their_task_where_that_is_wanted() {
-        let mut printer = Printer { only: None, has_prefix: true, open: [None; 2] };
+        let mut printer =
+            Printer { only: None, has_prefix: true, open: [None; 2], has_printed: false };
         let mut text = Vec::new();
         for (task, content) in [(3, "one\ntw"), (3, "o\n\n"), (4, "open"), (5, "next"), (5, "\n")] {
             printer.write(&mut text, 0, TaskIndex(task), content.as_bytes()).unwrap();

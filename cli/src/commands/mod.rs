@@ -28,6 +28,7 @@ mod ring_change;
 pub(crate) mod serve;
 mod source;
 mod submit;
+mod waiting;
 
 use crate::bench;
 use crate::dev;

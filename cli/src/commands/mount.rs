@@ -44,7 +44,7 @@ pub(crate) fn run(flags: &Mount) -> Result<(), Failure> {
     mount.on_end(move || ended.request());
     let at = mount.at().display().to_string();
     eprintln!("mounted at {at}; interrupt this (Ctrl-C) to unmount it");
-    output::note("files/UUID and jobs/UUID are there without being listed");
+    output::note("files/UUID and jobs/UUID can be opened but are not listed");
     stop.wait();
     let was_taken = !mount.is_alive();
     drop(mount);
@@ -67,7 +67,7 @@ fn start_with_own_cache(flags: &Mount, client: &Arc<Client>) -> Result<::mount::
             started => return started.map_err(|error| failure(flags, &error)),
         }
     }
-    Err(Failure::usage(format!("{CACHES} mounts use the caches in {}", caches.display()))
+    Err(Failure::usage(format!("all {CACHES} cache folders in {} are in use", caches.display()))
         .hint("name another folder: --cache DIR"))
 }
 
@@ -75,7 +75,7 @@ fn user_caches() -> Result<PathBuf, Failure> {
     let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let caches = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
     caches.map(|caches| caches.join("remuda")).ok_or_else(|| {
-        Failure::usage("neither XDG_CACHE_HOME nor HOME says where caches belong")
+        Failure::usage("no cache folder: neither XDG_CACHE_HOME nor HOME is set")
             .hint("name a folder: --cache DIR")
     })
 }

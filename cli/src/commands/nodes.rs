@@ -32,6 +32,8 @@ struct Shown {
     ring: Option<&'static str>,
     /// How tasks of a worker that answers see their inputs.
     inputs: Option<String>,
+    /// The named resources of a worker that responds.
+    resources: Option<serde_json::Value>,
 }
 
 impl Shown {
@@ -39,6 +41,7 @@ impl Shown {
         Shown {
             answers,
             inputs: None,
+            resources: None,
             ring: ring::state_of(ring, node.node).map(|it| it.state.name()),
             node: node.node.to_string(),
             tier: node.role.name(),
@@ -63,7 +66,8 @@ pub(crate) fn list(flags: &Listing) -> Result<(), Failure> {
     let shown = nodes.into_iter().zip(statuses).map(|(node, status)| {
         let inputs = status.as_deref().and_then(inputs_of);
         let shown = Shown::of((node, status.is_some()), standing.as_ref());
-        Shown { inputs, ..shown }
+        let status = status.and_then(|it| serde_json::from_str::<serde_json::Value>(&it).ok());
+        Shown { inputs, resources: status.and_then(|it| it.get("resources").cloned()), ..shown }
     });
     let mut shown: Vec<Shown> = shown.collect();
     shown.sort_by(|one, other| (one.tier, &one.address).cmp(&(other.tier, &other.address)));
@@ -105,8 +109,11 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
     }
     let answering = client.answering(&gone).asked()?;
     if let Some((node, _)) = gone.iter().zip(answering).find(|(_, answers)| *answers) {
-        return Err(Failure::failed(format!("{} answers: it has not left", described(node)))
-            .hint("stop it first; what is listed and answers is part of the cluster"));
+        return Err(Failure::failed(format!(
+            "{} still responds and cannot be forgotten",
+            described(node)
+        ))
+        .hint("stop it first; what is listed and answers is part of the cluster"));
     }
     let mut forgotten = Vec::new();
     let mut failure = None;
@@ -152,7 +159,7 @@ pub(super) fn named<'a>(roster: &'a [NodeSummary], text: &str) -> Result<&'a Nod
         (Some(node), None) => Ok(node),
         (Some(one), Some(other)) => {
             let (one, other) = (described(one), described(other));
-            Err(Failure::usage(format!("{text:?} is {one}, or {other}"))
+            Err(Failure::usage(format!("{text:?} is ambiguous: {one} or {other}"))
                 .hint("give more digits of its UUID"))
         }
         (None, _) => Err(Failure::failed(format!("there is no node {text:?}"))

@@ -1,8 +1,6 @@
 //! What tasks wrote: getting it, printing it, listing it.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write;
 use std::path::Path;
 
 use client::logic::answers::JobSummary;
@@ -11,11 +9,12 @@ use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 use serde::Serialize;
 
-use super::connect::Asked;
+use super::connect::{Asked, connect};
 use super::entries::{self, ShownEntry};
 use super::files;
-use super::source::Written;
-use crate::failure::Failure;
+use super::source::{Written, tidy_path};
+use crate::failure::{During, Failure};
+use crate::flags::Put;
 use crate::output::human::Table;
 use crate::output::progress::Progress;
 use crate::output::{self, json};
@@ -38,6 +37,14 @@ fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Resu
         client.get_job_outputs(job.job, to, &mut |so_far| bar.count(so_far)).asked()?;
         drop(bar);
         note_rest(job);
+        if job.done_count + job.failed_count > 0 {
+            note_no_files(to, 1);
+        }
+        if let Some(original) = job.retry_of {
+            output::note(&format!(
+                "this job retries tasks of job {original}; for all tasks under their first index: remuda put job:{original} NAME; remuda get name:NAME"
+            ));
+        }
         return Ok(());
     };
     match client.output_at(job.job, task, &source.path).asked()? {
@@ -46,6 +53,9 @@ fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Resu
             client.get_outputs(&outputs, to, &mut |so_far| bar.count(so_far)).asked()?;
             drop(bar);
             outputs.iter().for_each(note_cut);
+            if source.path.is_empty() {
+                note_no_files(to, 0);
+            }
             Ok(())
         }
         OutputAt::One(output) => {
@@ -61,22 +71,56 @@ fn get_one(client: &Client, output: &Output, to: &Path) -> Result<(), Failure> {
         OutputContent::Packed(target) if output.kind == OutputKind::Link => {
             Err(files::is_link(target))
         }
-        OutputContent::Packed(bytes) => {
-            let mut file = File::create(to).map_err(|error| cannot("make", to, &error))?;
-            file.write_all(bytes).map_err(|error| cannot("write", to, &error))
+        // A device such as /dev/stdout must not be replaced.
+        OutputContent::Packed(bytes)
+            if to.metadata().is_ok_and(|it| !it.is_file()) || to.starts_with("/dev") =>
+        {
+            std::fs::write(to, bytes).during(|| format!("write {}", to.display()))
         }
-        OutputContent::File { file, .. } => files::get_file(client, *file, to),
+        _ => {
+            let mut bar = None;
+            client.get_output(output, to, &mut |so_far| files::show(&mut bar, so_far)).asked()
+        }
     }
 }
 
-fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {
-    Failure::failed(format!("{what} {}: {error}", path.display()))
+/// Notes where results have to lie if a download has nothing but streams.
+fn note_no_files(to: &Path, depth: usize) {
+    fn has_file(folder: &Path, depth: usize) -> bool {
+        std::fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| match depth {
+            0 => entry.file_name() != "stdout" && entry.file_name() != "stderr",
+            _ => has_file(&entry.path(), depth - 1),
+        })
+    }
+    if !has_file(to, depth) {
+        output::note("no task left a file: files are kept in $REMUDA_OUTPUTS, or by --output");
+    }
+}
+
+/// `remuda put job:…`: stores results so that they outlive their job.
+pub(super) fn put(flags: &Put, source: &Written, name: Option<&str>) -> Result<(), Failure> {
+    let name = name.ok_or_else(|| {
+        Failure::usage("results need a name to be kept").hint("remuda put job:JOB NAME")
+    })?;
+    let mut client = connect(&flags.place)?;
+    client.set_replicas(flags.replicas.unwrap_or(0));
+    let job = client.status(source.job()).asked()?;
+    let task = source.task.map(|task| task.to_string()).unwrap_or_default();
+    let path = tidy_path(&[b"./", task.as_bytes(), b"/", &source.path].concat());
+    let (pointer, round) = client.put_results(&client.lineage(job.job).asked()?, &path).asked()?;
+    client.set_name(name, pointer, round).asked()?;
+    output::print(&format!("file:{}\n", pointer.file))?;
+    note_rest(&job);
+    if job.state.is_final() && job.done_count < job.task_count {
+        output::note("only the tasks that are done are in it, also those of retries");
+    }
+    Ok(())
 }
 
 /// Prints one output.
 pub(super) fn cat(client: &Client, source: &Written) -> Result<(), Failure> {
     let is_folder = || {
-        Failure::usage("what a task wrote is a folder")
+        Failure::usage("the outputs of a task are a folder")
             .hint("print a file of it: remuda cat job:JOB/TASK/stdout")
     };
     let Some(task) = source.task else {
@@ -149,7 +193,7 @@ fn note_rest(job: &JobSummary) {
     if !job.state.is_final() {
         let ended = job.done_count + job.failed_count;
         output::note(&format!(
-            "the job is {}: this is what {ended} of {} tasks wrote",
+            "the job is {}; these are the outputs of {ended} of {} tasks",
             job.state, job.task_count
         ));
     }
@@ -159,6 +203,6 @@ fn note_rest(job: &JobSummary) {
 fn note_cut(written: &Output) {
     if written.is_cut {
         let path = String::from_utf8_lossy(output_path(written));
-        output::note(&format!("the task wrote more to {path} than is kept"));
+        output::note(&format!("the task wrote more to {path} than is kept: its middle is missing"));
     }
 }

@@ -19,7 +19,10 @@ pub(crate) fn tell(flags: &Progress) -> Result<(), Failure> {
         .map_err(|error| Failure::usage(error.to_string()))?;
     let Some(file) = std::env::var_os(VARIABLE) else {
         return Err(Failure::usage(format!("${VARIABLE} is not set: this is not inside a task"))
-            .hint("the program of a job calls it; see how far tasks are: remuda tasks --running"));
+            .hint(
+                "call it inside a task; to see the progress of tasks: remuda tasks \
+                --running",
+            ));
     };
     told.write(file.as_ref()).during(|| format!("write {}", file.display()))
 }
@@ -47,7 +50,7 @@ pub(crate) fn list_running(
         client.workers().asked()?.activities(Some(job.job)).asked()?;
     if !silent.is_empty() {
         let count = silent.len();
-        output::note(&format!("{count} workers do not answer; what they execute is not listed"));
+        output::note(&format!("{count} workers do not respond; their tasks are not listed"));
     }
     tasks.sort_by_key(|(_, activity)| (activity.task, activity.attempt));
     let shown = tasks.into_iter().map(|(place, activity)| Shown {

@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_millis(100);
 #[derive(Debug, PartialEq, Serialize)]
 struct Shown {
     register: u64,
-    /// False where nobody wrote it.
+    /// False if it was never written.
     written: bool,
     /// Where the value is text.
     text: Option<String>,
@@ -140,9 +140,10 @@ fn limited(source: impl Read, what: &str) -> Result<Vec<u8>, Failure> {
     source.read_to_end(&mut value).during(|| format!("read {what}"))?;
     if value.len() > REGISTER_VALUE_BYTES {
         return Err(Failure::usage(format!(
-            "{what} has more than the {REGISTER_VALUE_BYTES} bytes that a register holds"
+            "{what} is too long: a register holds at most {REGISTER_VALUE_BYTES} \
+                bytes"
         ))
-        .hint("store it as a file (remuda put), and its source in the register"));
+        .hint("store it as a file (remuda put) and write the file:UUID to the register"));
     }
     Ok(value)
 }

@@ -1,11 +1,14 @@
 //! `remuda retry`: a new job of those tasks of another one that failed or were cancelled.
 
 use client::logic::jobs::JobSelector;
+use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Options};
 use proto::status::TaskState;
 use serde::Serialize;
 
 use super::connect::{Asked, connect};
-use super::jobs::{selector, wait_for};
+use super::jobs::selector;
+use super::submit::apply_limits;
+use super::waiting::wait_for;
 use crate::failure::Failure;
 use crate::flags::Retry;
 use crate::output::{self, json};
@@ -27,17 +30,28 @@ pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
     let cancelled = flags.cancelled.then_some(TaskState::Cancelled);
     let states: Vec<TaskState> = failed.into_iter().chain(cancelled).collect();
     let job = client::new_job_id().asked()?;
-    let change = |settings: &mut proto::description::JobDescription| {
+    let mut applied = Ok(());
+    let change = |settings: &mut JobDescription, options: &mut Options| {
+        // `--cpus 1` has set this variable, and workers set it for every other number.
+        if settings.cpu_milli == DEFAULT_CPU_MILLI
+            && flags.limits.cpus.is_some_and(|it| it != DEFAULT_CPU_MILLI)
+        {
+            settings
+                .environment
+                .retain(|(name, value)| (&**name, &**value) != ("OMP_NUM_THREADS", "1"));
+        }
+        applied = apply_limits(&flags.limits, settings, options);
         settings.owner = client::owner::of_this_process();
         if let Some(name) = &flags.name {
             settings.name.clone_from(name);
         }
     };
-    let Some(retried) = client.retry(other.job, &states, job, change).asked()? else {
+    let Some(retried) = client.retry_with(other.job, &states, job, change).asked()? else {
         let states = states.iter().map(|state| state.name()).collect::<Vec<_>>().join(" or ");
         return Err(Failure::usage(format!("job {} has no {states} tasks", other.job))
-            .hint(format!("see what became of its tasks: remuda tasks {}", other.job)));
+            .hint(format!("list its tasks: remuda tasks {}", other.job)));
     };
+    applied?;
     let tasks = retried.submission.task_count;
     client.submit(retried.submission).asked()?;
     if flags.listing.json {
@@ -48,12 +62,12 @@ pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
     }
     if !other.state.is_final() {
         output::note(&format!(
-            "job {} is {}: what fails of it from now on is not tried again",
+            "job {} is still {}; tasks that fail from now on are not retried",
             other.job, other.state
         ));
     }
     if flags.wait {
-        wait_for(&client, &JobSelector::Id(job))?;
+        wait_for(&client, &[JobSelector::Id(job)])?;
     }
     Ok(())
 }

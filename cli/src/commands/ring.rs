@@ -110,8 +110,9 @@ pub(super) fn lacking(standing: &RingStanding) -> u64 {
 pub(super) fn missed(standing: &RingStanding) -> Option<String> {
     (standing.missed_count > 0).then(|| {
         format!(
-            "{} storage nodes that were silent are off the ring and may alone have some files, which \
-             are unavailable: start them again, or give them up with remuda ring remove",
+            "{} storage nodes stopped responding and were removed from the ring; \
+                files that only they have are unavailable: restart them, or give the \
+                files up with remuda ring remove",
             standing.missed_count
         )
     })
@@ -211,8 +212,9 @@ fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec
         let through = parts.iter().filter(|it| it.progress.passed_version >= version).count();
         let (done, total) = passes(standing);
         lines.push(format!(
-            "ring version {version}: blocks still lie by versions from {} on; {through} of {} nodes \
-             are through, {done} of {total} blocks are where they belong",
+            "ring version {version}: some blocks are still placed by older versions \
+                (from {}); {through} of {} nodes are finished, {done} of {total} blocks \
+                are in place",
             standing.oldest,
             parts.len(),
         ));
@@ -224,7 +226,7 @@ fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec
                 format!(", and is taken off the ring in {}", span(removal))
             });
             lines.push(format!(
-                "storage node {} at {address} is silent for {}{removal}",
+                "storage node {} at {address} has not responded for {}{removal}",
                 node.node,
                 span(silent)
             ));
@@ -232,7 +234,7 @@ fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec
     }
     if standing.register_parts > 0 {
         let count = standing.register_parts;
-        lines.push(format!("{count} parts of the registers do not go by version {version} yet"));
+        lines.push(format!("{count} register shards have not moved to version {version} yet"));
     }
     lines.extend(missed(standing));
     let lacking = lacking(standing);
@@ -243,24 +245,24 @@ fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec
     }
     let (done, total) = scrubs(standing);
     if parts.iter().any(|it| it.progress.scrub_round < standing.scrub_round) {
-        lines.push(format!("{done} of {total} blocks are checked by the scrub that was asked for"));
+        lines.push(format!("requested scrub: {done} of {total} blocks are checked"));
     }
     if standing.sweep_round < standing.sweep_target
         || parts.iter().any(|it| it.progress.swept_round < standing.sweep_target)
     {
         let what = match standing.is_marked {
-            true => "storage nodes delete what is not",
+            true => "storage nodes are deleting unused blocks",
             false => "a worker marks what is referred to",
         };
         lines.push(format!(
-            "sweep round {} of {} that were asked for: {what}",
+            "requested sweep, round {} of {}: {what}",
             standing.sweep_round, standing.sweep_target
         ));
     }
     let sum = |of: fn(&StorageProgress) -> u64| parts.iter().map(|it| of(&it.progress)).sum();
     let (damaged, mended): (u64, u64) = (sum(|it| it.damaged_count), sum(|it| it.mended_count));
     if damaged > 0 {
-        lines.push(format!("{damaged} blocks were found damaged, {mended} of them were mended"));
+        lines.push(format!("{damaged} damaged blocks were found, {mended} of them repaired"));
     }
     lines
 }
@@ -465,14 +467,14 @@ pub(super) mod tests {
                  -\n\
                  tcp://a:3  {}  east  100     member    8       0 B      4        1        0 B      \
                  1m 0s\n\
-                 ring version 7: blocks still lie by versions from 5 on; 1 of 3 nodes are through, \
-                 13 of 27 blocks are where they belong\n\
-                 storage node {} at tcp://a:3 is silent for 1m 0s, and is taken off the ring in \
-                 4m 0s\n\
-                 12 parts of the registers do not go by version 7 yet\n\
+                 ring version 7: some blocks are still placed by older versions (from 5); \
+                 1 of 3 nodes are finished, 13 of 27 blocks are in place\n\
+                 storage node {} at tcp://a:3 has not responded for 1m 0s, and is taken off the \
+                 ring in 4m 0s\n\
+                 12 register shards have not moved to version 7 yet\n\
                  8 blocks have fewer replicas than they should: remuda ring lacking\n\
-                 0 of 26 blocks are checked by the scrub that was asked for\n\
-                 2 blocks were found damaged, 1 of them were mended\n",
+                 requested scrub: 0 of 26 blocks are checked\n\
+                 2 damaged blocks were found, 1 of them repaired\n",
                 id(4),
                 id(1),
                 id(2),
@@ -488,7 +490,7 @@ pub(super) mod tests {
         let at_rest = standing(vec![node(1, RingState::Member, progress)]);
         assert_eq!(shown(&at_rest, &[]).text, ["ring version 7: nothing moves"]);
         let missed = shown(&RingStanding { missed_count: 2, ..at_rest.clone() }, &[]).text;
-        assert!(missed[1].starts_with("2 storage nodes that were silent are off"), "{missed:?}");
+        assert!(missed[1].starts_with("2 storage nodes stopped responding"), "{missed:?}");
         assert_eq!(lacking(&at_rest), 0);
     }
 }

@@ -66,7 +66,7 @@ fn change_all(order: RingOrder, waiting: &Waiting) -> Result<(), Failure> {
 fn of_storage(roster: &[NodeSummary], text: &str) -> Result<NodeSummary, Failure> {
     let node = named(roster, text)?;
     if node.role != Role::Storage {
-        let what = format!("{} is no storage node", described(node));
+        let what = format!("{} is not a storage node", described(node));
         return Err(Failure::usage(what).hint("see which there are: remuda ring status"));
     }
     Ok(node.clone())
@@ -86,7 +86,8 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
     output::print(&match action {
         RingAction::Add | RingAction::Drain | RingAction::Remove => {
             format!(
-                "all blocks and registers lie where ring version {version} says; {moved} were moved\n"
+                "all blocks and registers are in place for ring version {version}; \
+                {moved} moved"
             )
         }
         RingAction::Rebalance => format!("all blocks were looked at; {moved} were moved\n"),
@@ -101,7 +102,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
         }
         RingAction::Sweep => {
             let count = swept(&after).saturating_sub(swept(&before));
-            format!("{count} blocks that nobody refers to were deleted\n")
+            format!("{count} unused blocks were deleted\n")
         }
     })
 }
@@ -109,14 +110,16 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
 /// What was asked for, in a sentence.
 fn said(action: RingAction, node: &str, before: RingVersion, version: RingVersion) -> String {
     match action {
-        RingAction::Rebalance => "every storage node looks whether its blocks lie right".to_owned(),
+        RingAction::Rebalance => {
+            "every storage node is checking the placement of its blocks".to_owned()
+        }
         RingAction::Scrub => "every storage node checks the digests of its blocks".to_owned(),
-        RingAction::Sweep => "what nobody refers to is looked for, and deleted".to_owned(),
+        RingAction::Sweep => "finding and deleting unused data".to_owned(),
         _ if version <= before => {
-            format!("{node}: nothing is to be changed, ring version {version}")
+            format!("{node}: nothing to change in ring version {version}")
         }
         RingAction::Add => format!("{node} is a member by ring version {version}"),
-        RingAction::Drain => format!("{node} hands over what it has by ring version {version}"),
+        RingAction::Drain => format!("{node} is moving its data away in ring version {version}"),
         RingAction::Remove => format!("{node} is no member any more by ring version {version}"),
     }
 }
@@ -166,8 +169,8 @@ fn wait_for(
         bar.show_blocks(done, whole, &shown_bytes(moved));
         if stop.is_requested() {
             drop(bar);
-            output::note("it goes on without you; see how far it is: remuda ring status");
-            return Err(Failure::interrupted());
+            output::note("it continues in the background; to see the progress: remuda ring status");
+            return Err(Failure::interrupted(&stop));
         }
         std::thread::park_timeout(LOOK);
         standing = client.ring_status().asked()?;
@@ -235,15 +238,15 @@ mod tests {
         let roster = [of(0x12ab_0000, Role::Storage), of(0x34cd_0000, Role::Worker)];
         assert_eq!(of_storage(&roster, "12ab").ok().as_ref(), roster.first());
         let refused = of_storage(&roster, "34").unwrap_err();
-        assert!(format!("{refused:?}").contains("is no storage node"), "{refused:?}");
+        assert!(format!("{refused:?}").contains("is not a storage node"), "{refused:?}");
         assert!(of_storage(&roster, "56").is_err());
     }
 
     #[test]
     fn what_is_so_already_is_said_to_be_so() {
         let text = said(RingAction::Drain, "storage n at a", RingVersion(7), RingVersion(7));
-        assert_eq!(text, "storage n at a: nothing is to be changed, ring version 7");
+        assert_eq!(text, "storage n at a: nothing to change in ring version 7");
         let text = said(RingAction::Drain, "storage n at a", RingVersion(7), RingVersion(8));
-        assert_eq!(text, "storage n at a hands over what it has by ring version 8");
+        assert_eq!(text, "storage n at a is moving its data away in ring version 8");
     }
 }

@@ -1,17 +1,21 @@
 //! `remuda serve`: one node of a tier, in the foreground, until it is asked to end.
 
+mod joining;
+
 use std::error::Error;
 use std::path::Path;
 
-use node::config::{ConfigError, Loaded, NodeConfig, Override};
+use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
 use node::stop::Stop;
 use rustix::process::{Pid, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use worker::Stay;
 
 use crate::failure::{During, Failure};
-use crate::flags::{Serve, Tier, VERSION};
+use crate::flags::{Serve, Tier, VERSION, Where};
 use crate::output;
+use joining::{TemporaryData, own_address, setting};
 
 /// Runs a node of the tier that the flags name.
 pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
@@ -19,28 +23,37 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
         end_with(parent)?;
     }
     match flags.tier {
-        Tier::Master => serve(flags, |it: &master::Config| &it.node, master::run),
-        Tier::Balancer => serve(flags, |it: &balancer::config::Config| &it.node, balancer::run),
-        Tier::Worker => {
-            serve(flags, |it: &worker::config::Config| &it.node, |it, stop| worker::run(it, &stop))
+        Tier::Master => {
+            serve(flags, |it: &master::Config| &it.node, |it, stop, _| master::run(it, stop))
         }
-        Tier::Storage => serve(flags, |it: &storage::config::Config| &it.node, storage::run),
+        Tier::Balancer => serve(
+            flags,
+            |it: &balancer::config::Config| &it.node,
+            |it, stop, _| balancer::run(it, stop),
+        ),
+        Tier::Worker => serve(
+            flags,
+            |it: &worker::config::Config| &it.node,
+            |it, stop, stay| worker::run_as(it, stay, &stop),
+        ),
+        Tier::Storage => serve(
+            flags,
+            |it: &storage::config::Config| &it.node,
+            |it, stop, _| storage::run(it, stop),
+        ),
     }
 }
 
 fn serve<C, E>(
     flags: &Serve,
     node: fn(&C) -> &NodeConfig,
-    run: fn(C, Stop) -> Result<(), E>,
+    run: fn(C, Stop, Stay) -> Result<(), E>,
 ) -> Result<(), Failure>
 where
     C: DeserializeOwned + Serialize,
     E: Error,
 {
-    let insecure =
-        Override { flag: "--insecure".into(), key: "node.insecure".into(), value: "true".into() };
-    let overrides = if flags.insecure { vec![insecure] } else { Vec::new() };
-    let loaded: Loaded<C> = load(flags.config.as_deref(), &overrides)?;
+    let (loaded, temporary): (Loaded<C>, _) = settings(flags, node)?;
     if flags.show_config {
         let text = loaded.show().during(|| "show the configuration".into())?;
         return output::print(&text);
@@ -55,7 +68,9 @@ where
     let tier = flags.tier.role();
     tracing::info!(%tier, version = VERSION, "starting");
     let log_file = settings.log_file.is_some();
-    let ended = run(loaded.settings, stop);
+    end_with_folder(&settings.data, stop.clone());
+    let ended =
+        run(loaded.settings, stop, if temporary.is_some() { Stay::Once } else { Stay::Lasting });
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
         // Elsewhere the last words on standard error stand in the log already.
@@ -63,6 +78,68 @@ where
         Err(_) => {}
     }
     ended.during(|| format!("run a {tier}"))
+}
+
+/// The settings that hold, and a worker's temporary data folder if none is set.
+fn settings<C: DeserializeOwned>(
+    flags: &Serve,
+    node: fn(&C) -> &NodeConfig,
+) -> Result<(Loaded<C>, Option<TemporaryData>), Failure> {
+    let given = [
+        ("--insecure", "node.insecure", flags.insecure.then(|| "true".to_owned())),
+        ("--until", "worker.until", flags.until.clone()),
+        ("--idle-timeout", "worker.idle_timeout", flags.idle_timeout.clone()),
+    ];
+    let set = |(flag, key, value): (&str, &str, Option<String>)| {
+        Some(Override { flag: flag.into(), key: key.into(), value: value? })
+    };
+    let mut overrides: Vec<Override> = given.into_iter().filter_map(set).collect();
+    if let Some(wrong) =
+        overrides.iter().find(|it| it.key.starts_with("worker.") && flags.tier != Tier::Worker)
+    {
+        return Err(Failure::usage(format!("{} is for workers only", wrong.flag)));
+    }
+    let file = flags.config.as_deref();
+    if flags.cluster.is_none() {
+        return Ok((load(file, &overrides)?, None));
+    }
+    let masters = super::connect::find(&Where { cluster: flags.cluster.clone() })?.addresses;
+    overrides.push(setting("masters", masters.join(",")));
+    let trial = node::config::load::<C>(file, &node::config::environment(), &overrides);
+    let lacks_data = matches!(&trial, Err(ConfigError::Missing { key, .. }) if key == "node.data");
+    let temporary =
+        (lacks_data && flags.tier == Tier::Worker).then(TemporaryData::make).transpose()?;
+    overrides.extend(temporary.as_ref().map(|it| setting("data", it.0.display().to_string())));
+    let loaded: Loaded<C> = load(file, &overrides)?;
+    for key in ["listen", "telemetry"] {
+        if flags.tier == Tier::Worker && *loaded.origin(&format!("node.{key}")) == Origin::Default {
+            overrides.push(setting(key, own_address(&masters, &node(&loaded.settings).data, key)?));
+        }
+    }
+    Ok((load(file, &overrides)?, temporary))
+}
+
+/// Requests the stop when the lock file of a folder was there and is gone: somebody removed the folder.
+pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
+    const INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
+    let lock = folder.join("lock");
+    let mut was_there = lock.exists();
+    std::thread::spawn(move || {
+        for round in 0u32.. {
+            match lock.try_exists() {
+                Ok(false) if was_there => break,
+                found => was_there |= found.unwrap_or(false),
+            }
+            // A node makes the file in its first moments.
+            std::thread::park_timeout(if was_there || round > 100 {
+                INTERVAL
+            } else {
+                INTERVAL / 50
+            });
+        }
+        tracing::warn!(lock = %lock.display(), "the data folder is gone");
+        stop.request();
+    });
 }
 
 /// Reads the settings of a tier: file, environment, flags.
@@ -73,8 +150,9 @@ pub(crate) fn load<C: DeserializeOwned>(
     node::config::load(file, &node::config::environment(), overrides).map_err(|error| {
         let failure = Failure::usage(node::log::chain(&error));
         match file {
-            Some(file) if !matches!(error, ConfigError::Read { .. }) => failure
-                .hint(format!("see all that is wrong: remuda config check {}", file.display())),
+            Some(file) if !matches!(error, ConfigError::Read { .. }) => {
+                failure.hint(format!("list all errors: remuda config check {}", file.display()))
+            }
             _ => failure,
         }
     })

@@ -51,7 +51,9 @@ impl Source {
     pub(crate) fn parse(text: &OsStr) -> Result<Source, Failure> {
         let bytes = text.as_bytes();
         let wrong = || {
-            let failure = Failure::usage(format!("{text:?} names nothing that is stored"));
+            let failure = Failure::usage(format!(
+                "{text:?} is not the address of a stored file, folder or output"
+            ));
             match text.to_str().filter(|text| !text.is_empty() && !text.contains(':')) {
                 Some(text) => failure.hint(format!("write name:{text}, or job:{text} for a job")),
                 None => failure.hint(
@@ -65,10 +67,12 @@ impl Source {
         let (root, path) = first_part(rest.get(1..).unwrap_or_default());
         let root = std::str::from_utf8(root).map_err(|_| wrong())?;
         let usage = |error: &dyn std::error::Error| Failure::usage(error.to_string());
-        if path.split(|byte| *byte == b'/').any(|part| part == b"." || part == b"..") {
-            return Err(Failure::usage(format!("the path in {text:?} has a part . or .."))
-                .hint("write the path from the stored folder on, without them"));
+        let path = tidy_path(&[b".", path].concat());
+        if path.split(|byte| *byte == b'/').any(|part| part == b"..") {
+            return Err(Failure::usage(format!("the path in {text:?} contains .."))
+                .hint("write the path from the stored folder on, without .."));
         }
+        let path: &[u8] = &if path.is_empty() { path } else { [b"/", &path[..]].concat() };
         let root = match kind {
             b"name" => {
                 name::key(root).map_err(|error| usage(&error))?;
@@ -122,6 +126,12 @@ impl Stored {
         }
     }
 
+    /// The permissions that a name remembers of its file.
+    pub(crate) fn mode(&self, client: &Client) -> Result<Option<u16>, Failure> {
+        let Root::Name(name) = &self.root else { return Ok(None) };
+        client.mode_of(&client.name(name).asked()?).asked()
+    }
+
     /// What stands there.
     pub(crate) fn resolve(&self, client: &Client) -> Result<Resolved, Failure> {
         match &self.root {
@@ -144,7 +154,7 @@ impl Written {
                 let task = std::str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
                 let task = task.ok_or_else(|| {
                     let task = String::from_utf8_lossy(digits);
-                    Failure::usage(format!("{task:?} is no task of a job"))
+                    Failure::usage(format!("{task:?} is not a task index"))
                         .hint("write job:JOB/TASK[/PATH] with the task's index, from 0 on")
                 })?;
                 Some(TaskIndex(task))
@@ -167,6 +177,13 @@ impl Written {
             (None, None) => (&self.job).into(),
         }
     }
+}
+
+/// A relative path without `.` and empty parts: `./x` and `x/` mean `x`. An absolute path stays absolute.
+pub(crate) fn tidy_path(path: &[u8]) -> Vec<u8> {
+    let parts = path.split(|it| *it == b'/').filter(|part| !matches!(*part, b"" | b"."));
+    let root = path.starts_with(b"/").then_some(&b""[..]);
+    root.into_iter().chain(parts).collect::<Vec<_>>().join(&b'/')
 }
 
 /// What stands before the first slash, and the rest from the slash on.
@@ -195,15 +212,13 @@ mod tests {
         assert_eq!((stored.input_name(), source.file_name()), (None, file.to_string().into()));
         assert_eq!(source, Source::Stored(stored));
         let source = parse("name:data/a:b/c d/").unwrap();
-        let (root, path) = (Root::Name("data".to_owned()), b"/a:b/c d/".to_vec());
+        let (root, path) = (Root::Name("data".to_owned()), b"/a:b/c d".to_vec());
         assert_eq!(source.file_name(), "c d");
         assert_eq!(source, Source::Stored(Stored { root, path }));
         assert_eq!(parse("name:data").unwrap().file_name(), "data");
         let raw = Source::parse(OsStr::from_bytes(b"name:data/\xff")).unwrap();
         assert_eq!(raw.file_name(), OsStr::from_bytes(b"\xff"));
-        for wrong in
-            ["", "data", "file:", "file:x", "name:", "name:..", "name:a/../b", "x:y", "name:a/."]
-        {
+        for wrong in ["", "data", "file:", "file:x", "name:", "name:..", "name:a/../b", "x:y"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

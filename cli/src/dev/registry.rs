@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use client::find::Surroundings;
+use client::find::{Surroundings, common_registry};
 use proto::ids::ClusterId;
 
 use crate::failure::{During, Failure};
@@ -16,6 +16,31 @@ use crate::failure::{During, Failure};
 /// The folder of links, where clients look too.
 pub(crate) fn folder() -> PathBuf {
     Surroundings::of_process(None).registry
+}
+
+/// Also lists a cluster where processes without `XDG_RUNTIME_DIR` look. Another user may have taken that
+/// folder's name; the cluster then runs without this entry.
+pub(crate) fn add_common(cluster: ClusterId, folder: &Path) -> Option<Entry> {
+    let name =
+        format!("{cluster}@{}@{}", Surroundings::of_process(None).session(), std::process::id());
+    Entry::named(&common_registry(), &name, folder).ok()
+}
+
+/// The entry and the supervisor of a cluster that had this folder, which is an absolute path.
+pub(crate) fn find_common(folder: &Path) -> Option<(Entry, u32)> {
+    let links = std::fs::read_dir(common_registry()).ok()?.flatten().map(|entry| entry.path());
+    let mut own = links.filter(|link| std::fs::read_link(link).is_ok_and(|it| it == folder));
+    own.find_map(|link| supervisor_of(&link).map(|pid| (Entry { link }, pid)))
+}
+
+fn supervisor_of(link: &Path) -> Option<u32> {
+    link.file_name()?.to_str()?.split('@').nth(2)?.parse().ok()
+}
+
+/// True while this process is a `remuda dev`.
+pub(crate) fn is_supervisor(pid: u32) -> bool {
+    let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    words.split(|it| *it == 0).nth(1) == Some(b"dev")
 }
 
 /// A cluster's entry; removed when this is dropped.
@@ -31,10 +56,14 @@ impl Entry {
         cluster: ClusterId,
         folder: &Path,
     ) -> Result<Entry, Failure> {
+        Entry::named(registry, &cluster.to_string(), folder)
+    }
+
+    fn named(registry: &Path, name: &str, folder: &Path) -> Result<Entry, Failure> {
         let failed = || format!("list the cluster in {}", registry.display());
         super::make_private(registry, 0o022).during(failed)?;
         remove_ended(registry);
-        let link = registry.join(cluster.to_string());
+        let link = registry.join(name);
         match std::fs::remove_file(&link) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).during(failed)?,
             _ => symlink(folder, &link).during(failed)?,
@@ -55,7 +84,9 @@ fn remove_ended(registry: &Path) {
         return;
     };
     for link in entries.flatten().map(|entry| entry.path()) {
-        if std::fs::read_link(&link).is_ok_and(|folder| !super::lock::is_held(&folder)) {
+        if std::fs::read_link(&link).is_ok_and(|folder| !super::lock::is_held(&folder))
+            && !supervisor_of(&link).is_some_and(is_supervisor)
+        {
             let _ = std::fs::remove_file(&link);
         }
     }

@@ -31,10 +31,10 @@ use crate::identity::identity_of;
 use crate::output;
 
 /// How long a process that was asked to end may take before it is killed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(17);
 
 /// How long the processes of a supervisor that was killed may take to end after it.
-const LEFTOVER_PATIENCE: Duration = Duration::from_secs(15);
+const LEFTOVER_PATIENCE: Duration = Duration::from_secs(20);
 
 /// How long a starting cluster may take until it answers: recovery of large logs included.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -62,6 +62,8 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     }
     let stop = Stop::on_signals().during(|| "watch for signals".into())?;
     let entry = Entry::add(&registry::folder(), made.cluster, &made.folder)?;
+    let common = registry::add_common(made.cluster, &made.folder);
+    serve::end_with_folder(&made.folder, stop.clone());
     let failure = Arc::new(Mutex::new(None));
     let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
     let told = match (flags.detached, flags.parent) {
@@ -83,6 +85,10 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     supervisor.run(&stop);
     clean_mounts(&made);
     drop(entry);
+    if !made.folder.join("lock").exists() {
+        // `remuda dev stop` finds by this link that the folder had a cluster.
+        std::mem::forget(common);
+    }
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
 }

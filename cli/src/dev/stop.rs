@@ -1,9 +1,10 @@
 //! `remuda dev stop`: ends a local cluster and waits until it is gone.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::listeners::SocketFolder;
 use super::lock::Holder;
+use super::registry;
 use crate::failure::Failure;
 
 /// More than the supervisor gives its processes altogether.
@@ -11,6 +12,11 @@ const PATIENCE_SECONDS: u32 = 60;
 
 /// Ends the cluster of a folder. One that does not run is left as it is.
 pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
+    if !folder.join("lock").exists()
+        && let Some((_entry, pid)) = resolved(folder).and_then(|it| registry::find_common(&it))
+    {
+        return await_orphan(pid);
+    }
     let plan = super::plan_of(folder)?;
     let Some(holder) = Holder::find(folder) else {
         // Removes the sockets that a killed supervisor left.
@@ -25,4 +31,23 @@ pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
     let text = format!("process {} does not end within {PATIENCE_SECONDS} s", holder.pid);
     Err(Failure::failed(text)
         .hint(format!("kill it: kill -9 {}; its processes follow", holder.pid)))
+}
+
+/// The absolute path that a removed folder had.
+fn resolved(folder: &Path) -> Option<PathBuf> {
+    let folder = std::path::absolute(folder).ok()?;
+    folder
+        .ancestors()
+        .find_map(|above| Some(above.canonicalize().ok()?.join(folder.strip_prefix(above).ok()?)))
+}
+
+/// Waits for a cluster whose folder was removed. It ends by itself.
+fn await_orphan(pid: u32) -> Result<(), Failure> {
+    for _ in 0..PATIENCE_SECONDS * 20 {
+        if !registry::is_supervisor(pid) {
+            return Ok(());
+        }
+        std::thread::park_timeout(std::time::Duration::from_millis(50));
+    }
+    Err(Failure::failed(format!("process {pid} does not end within {PATIENCE_SECONDS} s")))
 }

@@ -2,13 +2,13 @@
 
 use clap::Args;
 
-use super::Listing;
+use super::{Limits, Listing};
 use crate::quantity::number;
 
 /// `remuda hold` and `remuda release`.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeJob {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
     #[command(flatten)]
     pub(crate) listing: Listing,
@@ -17,13 +17,12 @@ pub(crate) struct ChangeJob {
 /// `remuda forget`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Finished jobs are forgotten by themselves after 7 days; of more than 10,000 the \
-                        oldest first, none within its first hour. The UUID of a forgotten job is \
-                        remembered for 7 days: submitting it again is refused. The space that its \
-                        outputs take on the storage nodes is not freed yet."
+    after_help = "A finished job without a name is forgotten after 7 days; a named one stays. Each \
+                  owner keeps the newest 10,000 of each kind. The job's outputs are deleted within \
+                  hours, unless a name refers to them: remuda put job:JOB NAME."
 )]
 pub(crate) struct Forget {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
     #[command(flatten)]
     pub(crate) listing: Listing,
@@ -32,10 +31,10 @@ pub(crate) struct Forget {
 /// `remuda priority`.
 #[derive(Debug, Args)]
 pub(crate) struct Priority {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
-    /// Its new priority: jobs of a higher one are dealt first; a job begins with 0 unless
-    /// `submit --priority` says otherwise
+    /// New priority; jobs with a higher priority start first. Jobs start with 0 unless `submit
+    /// --priority` sets another
     #[arg(value_name = "N", allow_negative_numbers = true)]
     #[arg(value_parser = number(i32::MIN..=i32::MAX, "a job begins with 0; higher is dealt first"))]
     pub(crate) priority: i32,
@@ -45,25 +44,29 @@ pub(crate) struct Priority {
 
 /// `remuda retry`.
 #[derive(Debug, Args)]
-#[command(after_help = "The new job has the same program, inputs, environment and limits. In it, \
-                        {index}, {line}, $REMUDA_INDEX and $REMUDA_LINE stand for what they stood \
-                        for in the old one; its tasks are counted from 0.")]
+#[command(
+    after_help = "The new job has the same program, inputs and environment, and the same limits \
+                        unless you change them. {index}, {line} and the columns keep their values; its \
+                        tasks are counted from 0. Jobs that wait for the old job start when it is done."
+)]
 #[command(group = clap::ArgGroup::new("which").required(true).multiple(true))]
 pub(crate) struct Retry {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
-    /// Its tasks that failed for good
+    /// Retry the failed tasks
     #[arg(long, group = "which")]
     pub(crate) failed: bool,
-    /// Its tasks that were cancelled before they had an outcome
+    /// Retry the cancelled tasks
     #[arg(long, group = "which")]
     pub(crate) cancelled: bool,
-    /// Name of the new job, for people [default: that of the old one]
+    /// Name of the new job [default: name of the old job]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Wait until it is done, as `remuda wait` does
+    /// Wait for the job to finish, like `remuda wait`
     #[arg(long)]
     pub(crate) wait: bool,
+    #[command(flatten)]
+    pub(crate) limits: Limits,
     #[command(flatten)]
     pub(crate) listing: Listing,
 }

@@ -7,22 +7,26 @@ use super::Where;
 /// `remuda logs`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "What tasks printed on standard output goes to standard output, the rest to \
-                        standard error, both as it was printed. Of a job of many tasks, those \
-                        that have ended are shown, each as a whole."
+    after_help = "Standard output of tasks goes to standard output, and standard error to standard \
+                  error. The two keep no order between them: use 2>&1 in the task for that. Of each \
+                  stream the first and the last 8 MiB are kept. For a job of many tasks, only \
+                  finished tasks are shown."
 )]
 pub(crate) struct Logs {
-    /// The job, or one of its tasks: the job's UUID, an unambiguous beginning of it, its name, or
-    /// `last`; a task by its index from 0
+    /// Job (UUID or unique prefix, name, or `last`), optionally with a task index, from 0
     #[arg(default_value = "last", value_name = "JOB[/TASK]")]
     pub(crate) job: String,
-    /// Go on until the end: with a single task as it prints, with more whenever one ends
+    /// Keep printing until the end: output of a single task as it appears, of several tasks as each
+    /// one ends
     #[arg(long, short)]
     pub(crate) follow: bool,
+    /// Show the earlier attempts of a task too, up to five, each after a line with its number and end
+    #[arg(long, conflicts_with = "follow")]
+    pub(crate) attempts: bool,
     /// Only standard output
     #[arg(long)]
     pub(crate) stdout: bool,
-    /// Only standard error, and to standard output
+    /// Show only standard error, on standard output
     #[arg(long, conflicts_with = "stdout")]
     pub(crate) stderr: bool,
     /// Begin each line with the index of its task
@@ -34,13 +38,11 @@ pub(crate) struct Logs {
 
 /// `remuda progress`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "For programs of jobs: it is shown by `remuda tasks JOB --running`. A program \
-                        may as well write the same words into the file $REMUDA_PROGRESS."
-)]
+#[command(after_help = "Call this inside a task; `remuda tasks JOB --running` shows it. Writing \
+                the same text to the file $REMUDA_PROGRESS also works.")]
 pub(crate) struct Progress {
     /// How much is done: 40%, 0.4 or 3/7
     pub(crate) part: String,
-    /// What to show beside it
+    /// Text to show with it
     pub(crate) text: Vec<String>,
 }

@@ -19,10 +19,10 @@ pub(crate) const VERSION: &str =
 const GROUPS: &[(&str, &[&str])] = &[
     ("Try it", &["dev", "bench"]),
     ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
-    ("See what jobs do", &["jobs", "status", "tasks", "logs", "explain", "accounting", "progress"]),
+    ("Monitor jobs", &["jobs", "status", "tasks", "logs", "explain", "accounting", "progress"]),
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
-    ("Shared memory", &["register"]),
-    ("See how the cluster is", &["nodes", "health", "df"]),
+    ("Shared values", &["register"]),
+    ("Monitor the cluster", &["nodes", "health", "df"]),
     ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
     ("This program", &["completion", "man", "help"]),
 ];
@@ -55,16 +55,38 @@ pub(crate) fn parse() -> Flags {
 /// Adds what is meant where a program stands after `submit` without `--` before it, as with programs
 /// that have no flags of their own behind.
 fn explained(mut error: Error) -> Error {
+    if error.kind() == ErrorKind::InvalidUtf8 {
+        return not_utf8().unwrap_or(error);
+    }
     let is_submit = std::env::args_os().nth(1).is_some_and(|command| command == "submit");
     if is_submit
         && error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
         && !word.starts_with('-')
     {
-        let tip = format!("the program and its arguments stand behind --: submit -- {word}");
+        let tip = format!("put -- before the program and its arguments: submit -- {word}");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
+}
+
+/// Names the flag whose value is not UTF-8. Paths and the arguments of programs may be any bytes.
+fn not_utf8() -> Option<Error> {
+    let words: Vec<_> = std::env::args_os().collect();
+    // The first such word that is refused by itself.
+    let lossy = |word: &std::ffi::OsString| word.to_string_lossy().into_owned();
+    let at = (0..words.len()).filter(|at| words[*at].to_str().is_none()).find(|at| {
+        let others = words
+            .iter()
+            .enumerate()
+            .map(|(other, word)| if other == *at { word.clone() } else { lossy(word).into() });
+        command().try_get_matches_from(others).is_err_and(|it| it.kind() == ErrorKind::InvalidUtf8)
+    })?;
+    let flag = words[..=at].iter().rev().take(2).map(lossy).find(|word| word.starts_with("--"));
+    let subject = flag.map_or("the argument".to_owned(), |it| {
+        format!("the value of {}", it.split('=').next().unwrap_or_default())
+    });
+    Some(Error::raw(ErrorKind::InvalidUtf8, format!("{subject} must be UTF-8: {:?}\n", words[at])))
 }
 
 /// The commands with what each is for, group by group.

@@ -12,7 +12,7 @@ use crate::quantity::{duration, register};
 /// What is done with a register.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Register {
-    /// Print what a register holds; exit code 1 where nobody wrote it
+    /// Print the value of a register; exit code 1 if it was never written
     Get(GetRegister),
     /// Put a value into a register
     Set(SetRegister),
@@ -23,11 +23,11 @@ pub(crate) enum Register {
 /// `remuda register get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetRegister {
-    /// The register: a number of 64 bits, decimal or 0x…
+    /// Address of the register: a 64-bit number, decimal or 0x…
     #[arg(value_name = "ADDR", value_parser = register)]
     pub(crate) address: u64,
-    /// Only look at the copy of this storage node, which may be an older one: its UUID, an
-    /// unambiguous beginning of it, or its address
+    /// Read only the copy on this storage node (UUID, unique prefix or address); it may be out of
+    /// date
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     #[command(flatten)]
@@ -36,14 +36,12 @@ pub(crate) struct GetRegister {
 
 /// `remuda register set`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "When this returns, a majority of the register's replicas has the value on \
-                        disk. There is no compare-and-set of registers: that needs the agreement of \
-                        the masters, and is Client::transact of the Rust library."
-)]
+#[command(after_help = "Returns when a majority of the register's replicas has the value on \
+                disk. Registers have no compare-and-set; use Client::transact of the \
+                Rust library for that.")]
 #[command(group = clap::ArgGroup::new("what").required(true))]
 pub(crate) struct SetRegister {
-    /// The register: a number of 64 bits, decimal or 0x…
+    /// Address of the register: a 64-bit number, decimal or 0x…
     #[arg(value_name = "ADDR", value_parser = register)]
     pub(crate) address: u64,
     /// The value, at most 64 KiB; - for standard input
@@ -59,10 +57,11 @@ pub(crate) struct SetRegister {
 /// `remuda register watch`.
 #[derive(Debug, Args)]
 pub(crate) struct WatchRegister {
-    /// The register: a number of 64 bits, decimal or 0x…
+    /// Address of the register: a 64-bit number, decimal or 0x…
     #[arg(value_name = "ADDR", value_parser = register)]
     pub(crate) address: u64,
-    /// Time between two reads, such as 100ms or 2s; what is overwritten in between is not seen
+    /// Time between two reads, such as 100ms or 2s; values that are overwritten in between are
+    /// missed
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration)]
     pub(crate) interval: Duration,
     #[command(flatten)]

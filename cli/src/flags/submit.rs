@@ -11,96 +11,134 @@ use proto::time::Duration;
 use super::Listing;
 use crate::quantity::{self, number};
 
+const TASKS: &str = "Tasks";
+const FILES: &str = "Program and files";
+const ORDER: &str = "Order and failures";
+const GENERAL: &str = "Options";
+
+const EXAMPLES: &str = "\
+Examples:
+  remuda submit --array 1-100 --wait -- ./simulate.sh {index}
+  remuda submit --name align --table samples.csv --workdir . --output '*.bam' -- ./align.sh {sample}
+  remuda submit --input parts=job:align --wait -- sh -c 'ls \"$REMUDA_INPUTS\"/parts/*'
+  remuda logs align; remuda get job:align results
+
+Each task starts in an empty folder on a worker, with an empty standard input. It sees no file of this \
+machine unless you use --workdir, --input or --in-place. Remuda keeps its output, the files that it writes \
+to $REMUDA_OUTPUTS, and those that match --output.
+
+A program such as ./x or dir/x is uploaded. An absolute path or a bare name must exist on the workers. A \
+script may set flags in lines such as `#REMUDA --cpus 4` before its first command; the command line wins.
+
+In arguments and in the path of an input, {index} is the task's number (0 without --array), {line} its \
+line, and {COLUMN} its field of the table. Inside shell or Python code, use $REMUDA_INDEX and $REMUDA_LINE.";
+
 /// `remuda submit`.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "A program given as ./x or dir/x is stored and runs everywhere; an absolute \
-                        path or a bare name is the workers' own. In arguments, {index} stands for \
-                        the task's number and {line} for its line; in the path of an input, too: with \
-                        --input part=name:N/{line} each task sees its own entry of the folder. A \
-                        task finds its inputs in $REMUDA_INPUTS and leaves its outputs in \
-                        $REMUDA_OUTPUTS."
-)]
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct Submit {
-    /// Name of the job, for people
+    /// A name for the job; a named job is kept until you forget it
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Numbers of the tasks, both ends included [default: a single task]
-    #[arg(long, value_name = "A-B[:STEP]", allow_hyphen_values = true)]
-    pub(crate) array: Option<String>,
-    /// A task for each line of this file (- for standard input), in place of --array
-    #[arg(long, value_name = "FILE", conflicts_with = "array")]
-    pub(crate) each_line: Option<PathBuf>,
-    /// What tasks see as $REMUDA_INPUTS/NAME: a file or folder of this machine, name:N[/PATH] or
-    /// file:UUID[/PATH]; NAME may be left out where VALUE has no = and ends in a name [repeatable]
-    #[arg(long = "input", value_name = "[NAME=]VALUE")]
-    pub(crate) inputs: Vec<OsString>,
-    /// A register that tasks use: they run on a machine that has a copy of it where they can
-    /// [repeatable]
-    #[arg(long = "register", value_name = "ADDR", value_parser = quantity::register)]
-    pub(crate) registers: Vec<u64>,
-    /// Storage nodes that keep a copy of what is stored for the job; all of them where there are
-    /// fewer [default: the cluster's]
-    #[arg(long, value_name = "N")]
-    #[arg(value_parser = number(1..=REPLICAS as u8, "default: the cluster's"))]
-    pub(crate) replicas: Option<u8>,
-    /// Files of the working folder that are outputs too, beside all in $REMUDA_OUTPUTS [repeatable]
-    #[arg(long = "output", value_name = "GLOB")]
-    pub(crate) outputs: Vec<String>,
-    /// A variable in the environment of tasks [repeatable]
-    #[arg(long = "env", value_name = "NAME=VALUE")]
-    pub(crate) environment: Vec<String>,
-    /// CPUs of a task; with `all`, a task is alone on its worker [default: 1]
-    #[arg(long, value_name = "N", value_parser = quantity::cpu_milli)]
-    pub(crate) cpus: Option<u32>,
-    /// A GPU, amount or label that a task needs, such as gpu=1 or a100 [repeatable]
-    #[arg(long = "resource", value_name = "NAME[=N]", value_parser = quantity::resource)]
-    pub(crate) resources: Vec<(String, u64)>,
-    /// Memory that a task may use, such as 512M or 4G; above it is killed [default: no limit]
-    #[arg(long, value_name = "SIZE", value_parser = quantity::bytes)]
-    pub(crate) mem: Option<u64>,
-    /// How long an attempt may take, such as 90s or 1h30m [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = quantity::duration)]
-    pub(crate) time_limit: Option<Duration>,
-    /// How often a failed task is attempted again [default: 0]
-    #[arg(long, value_name = "N", value_parser = number(0..=u32::MAX, "default: 0"))]
-    pub(crate) retries: Option<u32>,
-    /// How often a task's worker may die with it before the task failed [default: 5]
-    #[arg(long, value_name = "N", value_parser = number(0..=u32::MAX, "default: 5"))]
-    pub(crate) max_crashes: Option<u32>,
-    /// The job stops once more tasks than this failed [default: it goes on]
-    #[arg(long, value_name = "N", value_parser = number(0..=TASKS_PER_JOB, "default: it goes on"))]
-    pub(crate) max_fails: Option<u64>,
-    /// Jobs of a higher priority are dealt first [default: 0]
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    #[arg(value_parser = number(i32::MIN..=i32::MAX, "default: 0; higher is dealt first"))]
-    pub(crate) priority: Option<i32>,
-    /// Deal none of its tasks before `remuda release`
-    #[arg(long)]
-    pub(crate) hold: bool,
-    /// A script (- for standard input) that begins with #!; what stands behind -- are its arguments
-    #[arg(long, value_name = "FILE")]
-    pub(crate) script: Option<PathBuf>,
-    /// Store the program also where it is a bare name or an absolute path of this machine
-    #[arg(long)]
-    pub(crate) upload: bool,
-    /// Leave the working folder of each task on its worker
-    #[arg(long)]
-    pub(crate) keep_scratch: bool,
-    /// Let each task write over its inputs and beside them; what it changes is its own and goes with it
-    #[arg(long)]
-    pub(crate) writable_inputs: bool,
-    /// Check everything and print what would be submitted; stores and submits nothing
-    #[arg(long, conflicts_with = "wait")]
-    pub(crate) dry_run: bool,
-    /// Wait until it is done, as `remuda wait` does
+    /// Wait for the job to finish, as `remuda wait` does
     #[arg(long)]
     pub(crate) wait: bool,
-    /// UUID of the job: submitting the same under it again is harmless [default: a new one]
+    /// Check everything and print the job; store and submit nothing
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) dry_run: bool,
+    /// Submit nothing if an equal job is done, runs or waits; print that job's UUID
+    #[arg(long, conflicts_with = "job")]
+    pub(crate) reuse: bool,
+    /// Submit the jobs of a TOML file (- for standard input): each [[job]] has these flags as keys,
+    /// and `command`
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["script", "command", "name", "job", "noop"])]
+    pub(crate) file: Option<PathBuf>,
+    /// The job's UUID; submitting the same job under it again is harmless [default: a new one]
     #[arg(long, value_name = "UUID")]
     pub(crate) job: Option<JobId>,
-    /// Tasks that do nothing, for measuring; their outcomes follow from the seed
-    #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "0")]
+    #[command(flatten)]
+    pub(crate) listing: Listing,
+
+    /// Task numbers: 0-99, 0-99:10 or 1,3,7; a final %4 is --at-most 4. With a list or table, only
+    /// these lines, from 0 [default: one task]
+    #[arg(long, value_name = "NUMBERS", allow_hyphen_values = true, help_heading = TASKS)]
+    pub(crate) array: Option<String>,
+    /// One task for each line of this file (- for standard input); `find -print0` works too
+    #[arg(long, value_name = "FILE", help_heading = TASKS)]
+    pub(crate) each_line: Option<PathBuf>,
+    /// One task for each row of this CSV or TSV file (- for standard input); its first row names the
+    /// columns
+    #[arg(long, value_name = "FILE", conflicts_with = "each_line", help_heading = TASKS)]
+    pub(crate) table: Option<PathBuf>,
+    /// Set a variable for tasks; without =VALUE, to its value here [repeatable]
+    #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = TASKS)]
+    pub(crate) environment: Vec<OsString>,
+
+    /// Start each task in its own copy of this folder; the command is what you would type there
+    #[arg(long, value_name = "DIR", help_heading = FILES)]
+    pub(crate) workdir: Option<PathBuf>,
+    /// Start tasks in the current folder itself, on workers that share it; the folder is not uploaded
+    #[arg(long, conflicts_with = "workdir", help_heading = FILES)]
+    pub(crate) in_place: bool,
+    /// Give tasks a file or folder as $REMUDA_INPUTS/NAME. VALUE is a local path, name:N[/PATH],
+    /// file:UUID[/PATH], or job:JOB[/{task}[/PATH]], which waits for that job. NAME defaults to the
+    /// last part of VALUE [repeatable]
+    #[arg(long = "input", value_name = "[NAME=]VALUE", help_heading = FILES)]
+    pub(crate) inputs: Vec<OsString>,
+    /// The standard input of tasks: a local file, name:N, file:UUID, or - for this command's own
+    #[arg(long, value_name = "FILE", help_heading = FILES)]
+    pub(crate) stdin: Option<OsString>,
+    /// Also keep the files in the task's working folder that match this pattern [repeatable]
+    #[arg(long = "output", value_name = "GLOB", help_heading = FILES)]
+    pub(crate) outputs: Vec<String>,
+    /// Run this script (- for standard input), which begins with #!; its arguments follow --
+    #[arg(long, value_name = "FILE", help_heading = FILES)]
+    pub(crate) script: Option<PathBuf>,
+    /// Upload the program even if it is a bare name or an absolute path
+    #[arg(long, help_heading = FILES)]
+    pub(crate) upload: bool,
+    /// Keep links that lead out of an uploaded folder, instead of uploading their targets
+    #[arg(long, help_heading = FILES)]
+    pub(crate) keep_links: bool,
+    /// Let each task change its inputs; the changes are private and end with the task
+    #[arg(long, help_heading = FILES)]
+    pub(crate) writable_inputs: bool,
+    /// Keep each task's working folder on its worker
+    #[arg(long, help_heading = FILES)]
+    pub(crate) keep_scratch: bool,
+    /// Number of storage nodes that keep a copy of the uploads [default: the cluster's]
+    #[arg(long, value_name = "N", help_heading = FILES)]
+    #[arg(value_parser = number(1..=REPLICAS as u8, "default: the cluster's"))]
+    pub(crate) replicas: Option<u8>,
+    /// A register that tasks use; they prefer a machine with a copy of it [repeatable]
+    #[arg(long = "register", value_name = "ADDR", value_parser = quantity::register, help_heading = FILES)]
+    pub(crate) registers: Vec<u64>,
+
+    /// Start only when every task of this job is done, also by `remuda retry` [repeatable]
+    #[arg(long, value_name = "JOB", help_heading = ORDER)]
+    pub(crate) after: Vec<String>,
+    /// Start only when this job has ended, in any way [repeatable]
+    #[arg(long, value_name = "JOB", help_heading = ORDER)]
+    pub(crate) after_any: Vec<String>,
+    /// Start no task before `remuda release`
+    #[arg(long, help_heading = ORDER)]
+    pub(crate) hold: bool,
+    /// Jobs with a higher priority start first [default: 0]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = ORDER)]
+    #[arg(value_parser = number(i32::MIN..=i32::MAX, "default: 0; higher starts first"))]
+    pub(crate) priority: Option<i32>,
+    /// Stop the job when more than N tasks have failed [default: never]
+    #[arg(long, value_name = "N", value_parser = number(0..=TASKS_PER_JOB, "default: never"), help_heading = ORDER)]
+    pub(crate) max_fails: Option<u64>,
+    /// Fail a task after its worker has died N times while running it [default: 5]
+    #[arg(long, value_name = "N", value_parser = number(0..=u32::MAX, "default: 5"), help_heading = ORDER)]
+    pub(crate) max_crashes: Option<u32>,
+
+    #[command(flatten)]
+    pub(crate) limits: Limits,
+
+    /// Run tasks that do nothing, for benchmarks; the seed decides their outcomes
+    #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "0", help_heading = GENERAL)]
     #[arg(value_parser = number(0..=u64::MAX, "default: 0"))]
     #[arg(conflicts_with_all = ["script", "upload", "command"])]
     pub(crate) noop: Option<u64>,
@@ -120,9 +158,38 @@ pub(crate) struct Submit {
     #[arg(long, value_name = "N", default_value_t = 0, hide = true, requires = "noop")]
     #[arg(value_parser = number(0..=u32::MAX, ""))]
     pub(crate) noop_printed: u32,
-    #[command(flatten)]
-    pub(crate) listing: Listing,
     /// The program and its arguments
     #[arg(last = true, value_name = "PROGRAM")]
     pub(crate) command: Vec<OsString>,
 }
+
+/// The resources and limits of a task, for `submit` and `retry`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Limits {
+    /// CPUs for each task; with `all`, a task is alone on its worker [default: 1]
+    #[arg(long, value_name = "N", value_parser = quantity::cpu_milli, help_heading = LIMITS)]
+    pub(crate) cpus: Option<u32>,
+    /// Memory limit of a task, such as 512M or 4G; a task that exceeds it is killed [default: none]
+    #[arg(long, value_name = "SIZE", value_parser = quantity::bytes, help_heading = LIMITS)]
+    pub(crate) mem: Option<u64>,
+    /// A GPU, amount or label that a task needs, such as gpu=1 or a100 [repeatable]
+    #[arg(long = "resource", value_name = "NAME[=N]", value_parser = quantity::resource, help_heading = LIMITS)]
+    pub(crate) resources: Vec<(String, u64)>,
+    /// Time limit of each attempt, such as 90s or 1h30m [default: none]
+    #[arg(long, value_name = "DURATION", value_parser = quantity::duration, help_heading = LIMITS)]
+    pub(crate) time_limit: Option<Duration>,
+    /// Start a task only on a worker that has this much time left [default: the time limit]
+    #[arg(long, value_name = "DURATION", value_parser = quantity::duration, help_heading = LIMITS)]
+    pub(crate) time_request: Option<Duration>,
+    /// Time between SIGTERM and SIGKILL at the time limit or a cancellation [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = quantity::duration_or_zero, help_heading = LIMITS)]
+    pub(crate) grace: Option<Duration>,
+    /// Run at most N tasks at once: of this job, or of all jobs that use this NAME [repeatable]
+    #[arg(long, value_name = "[NAME=]N", value_parser = quantity::limit, help_heading = LIMITS)]
+    pub(crate) at_most: Vec<(String, u64)>,
+    /// Run a failed task again up to N times [default: 0]
+    #[arg(long, value_name = "N", value_parser = number(0..=u32::MAX, "default: 0"), help_heading = LIMITS)]
+    pub(crate) retries: Option<u32>,
+}
+
+const LIMITS: &str = "Resources and limits";

@@ -8,15 +8,13 @@ use crate::quantity::number;
 
 /// `remuda explain`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The masters are asked, the balancer that deals the job's tasks, and the workers \
-                        that have them; what stops most comes first. Nodes that do not answer \
-                        are named."
-)]
+#[command(after_help = "Asks the masters, the job's balancers and the workers that hold its \
+                tasks. The most important reason comes first. Nodes that do not respond \
+                are listed.")]
 pub(crate) struct Explain {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
-    /// One of its tasks, from 0 on [default: the job as a whole]
+    /// Index of one task, from 0 [default: the whole job]
     #[arg(value_parser = number(0..=TASKS_PER_JOB - 1, "default: the job as a whole"))]
     pub(crate) task: Option<u64>,
     #[command(flatten)]
@@ -25,17 +23,14 @@ pub(crate) struct Explain {
 
 /// `remuda accounting`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Times of CPU and wall are of the attempt that has the outcome. The percentiles \
-                        are exact within one in a hundred. What a task used may follow its \
-                        outcome by two seconds, and is lost with a worker that dies within them."
-)]
+#[command(after_help = "CPU and wall time are those of the attempt that counts. Percentiles are \
+                accurate to 1 %. The figures of a task may arrive two seconds after its \
+                outcome; if the worker dies before that, they are lost.")]
 pub(crate) struct Accounting {
-    /// The job: its UUID, an unambiguous beginning of it, its name, or `last`
+    /// Job: UUID or unique UUID prefix, name, or `last`
     #[arg(default_value = "last")]
     pub(crate) job: String,
-    /// Print a line of comma-separated values for each task, below a line of their names; times
-    /// are in microseconds
+    /// Print CSV with a header line; times are in microseconds
     #[arg(long, conflicts_with = "json")]
     pub(crate) csv: bool,
     /// Print JSON

@@ -122,7 +122,7 @@ pub fn merge(master: Vec<Told>, balancer: Vec<Told>, workers: Vec<Told>) -> Vec<
         };
         let is_said = all.iter().any(|other| {
             (other.reason, other.first_task) == (it.reason, it.first_task)
-                && it.reason != Reason::Retried
+                && !matches!(it.reason, Reason::Retried | Reason::After)
         });
         if !is_settled && !is_said {
             all.push(it);
@@ -147,11 +147,11 @@ fn pressing(reason: Reason) -> u8 {
     match reason {
         Reason::NoLeader => 0,
         Reason::Cancelled => 1,
-        Reason::Held => 2,
+        Reason::Held | Reason::After => 2,
         Reason::NoBalancer => 3,
         Reason::TakingOver => 4,
         Reason::NoWorker => 5,
-        Reason::TooLarge => 6,
+        Reason::TooLarge | Reason::NoTime | Reason::NoFolder | Reason::AtMost => 6,
         Reason::WorkersFull => 7,
         Reason::Asked => 8,
         Reason::Inputs => 9,

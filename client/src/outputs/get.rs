@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -16,14 +17,15 @@ use proto::status::OutputKind;
 use super::output_path;
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::local::FileProgress;
+use crate::partial::Partial;
 use crate::tree::TreeProgress;
 use crate::tree::get::{Fetching, Finish, fill_new_folder};
 
-/// How a folder is left that only lies on the way to an output.
-const FOLDER_MODE: u16 = 0o755;
-
-/// How a stream is left.
-const STREAM_MODE: u16 = 0o644;
+/// The mode of a folder that only lies on the way to an output.
+const FOLDER_MODE: u16 = 0o777;
+/// The mode of a stream.
+const STREAM_MODE: u16 = 0o666;
 
 impl Client {
     /// Writes what all tasks of a job wrote into the folder `to`, which is absent or an empty
@@ -39,7 +41,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
-            let mut fetching = Fetching::new(self, progress);
+            let mut fetching = Fetching::new(self, self.modes, progress);
             let mut outputs = self.outputs(job, 0..u64::MAX);
             while let Some(task) = outputs.next_task()? {
                 let folder = part.join(task.task_index.to_string());
@@ -49,6 +51,31 @@ impl Client {
             }
             fetching.finish()
         })
+    }
+
+    /// Writes one file or stream of a task to a path, which is made or replaced in one step.
+    ///
+    /// # Errors
+    /// [`ClientError`]; nothing of it is left then.
+    pub fn get_output(
+        &self,
+        output: &Output,
+        to: &Path,
+        progress: &mut dyn FnMut(FileProgress),
+    ) -> Result<(), ClientError> {
+        let mode = if output.kind == OutputKind::File { output.mode & 0o777 } else { STREAM_MODE };
+        match &output.content {
+            OutputContent::File { file, .. } => {
+                self.get_file_as(*file, mode, to, progress).map(drop)
+            }
+            OutputContent::Packed(bytes) => {
+                let partial = Partial::file(to, mode.into())?;
+                (&partial.file)
+                    .write_all(bytes)
+                    .map_err(|it| ClientError::file("write", to, it))?;
+                partial.finish(to)
+            }
+        }
     }
 
     /// Writes outputs of one task into the folder `to`, which is absent or an empty folder.
@@ -62,7 +89,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
-            let mut fetching = Fetching::new(self, progress);
+            let mut fetching = Fetching::new(self, self.modes, progress);
             write(&mut fetching, outputs, part)?;
             fetching.finish()
         })
@@ -70,7 +97,11 @@ impl Client {
 }
 
 /// Writes the outputs of one task into a new folder.
-fn write(fetching: &mut Fetching<'_>, outputs: &[Output], to: &Path) -> Result<(), ClientError> {
+pub(super) fn write(
+    fetching: &mut Fetching<'_>,
+    outputs: &[Output],
+    to: &Path,
+) -> Result<(), ClientError> {
     for (name, planned) in plan(outputs)? {
         let path = to.join(OsStr::from_bytes(name));
         let output = match planned {
@@ -78,10 +109,18 @@ fn write(fetching: &mut Fetching<'_>, outputs: &[Output], to: &Path) -> Result<(
                 fetching.make_folder(Finish { path, mode, modified: None })?;
                 continue;
             }
+            Planned::OnTheWay => {
+                fetching.make_folder(Finish {
+                    path,
+                    mode: fetching.modes.unstored(FOLDER_MODE),
+                    modified: None,
+                })?;
+                continue;
+            }
             Planned::Output(output) => output,
         };
         let mode = match output.kind {
-            OutputKind::Stdout | OutputKind::Stderr => STREAM_MODE,
+            OutputKind::Stdout | OutputKind::Stderr => fetching.modes.unstored(STREAM_MODE),
             _ => output.mode & 0o777,
         };
         match (&output.content, output.kind) {
@@ -103,6 +142,7 @@ fn write(fetching: &mut Fetching<'_>, outputs: &[Output], to: &Path) -> Result<(
 /// What is made under a name.
 enum Planned<'a> {
     Folder(u16),
+    OnTheWay,
     Output(&'a Output),
 }
 
@@ -125,8 +165,8 @@ fn plan(outputs: &[Output]) -> Result<BTreeMap<&[u8], Planned<'_>>, ClientError>
         let name = output_path(output);
         for (at, _) in name.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
             let outer = name.get(..at).unwrap_or_default();
-            let outer = planned.entry(outer).or_insert(Planned::Folder(FOLDER_MODE));
-            if !matches!(outer, Planned::Folder(_)) {
+            let outer = planned.entry(outer).or_insert(Planned::OnTheWay);
+            if matches!(outer, Planned::Output(_)) {
                 return Err(wrong(name));
             }
         }
@@ -157,9 +197,9 @@ mod tests {
         assert_eq!(names, wanted);
         let modes = planned.values().filter_map(|it| match it {
             Planned::Folder(mode) => Some(*mode),
-            Planned::Output(_) => None,
+            Planned::OnTheWay | Planned::Output(_) => None,
         });
-        assert_eq!(modes.collect::<Vec<_>>(), [0o755, 0o755, 0o600]);
+        assert_eq!(modes.collect::<Vec<_>>(), [0o600]);
     }
 
     #[test]

@@ -18,6 +18,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use super::{SMALL_BYTES, TreeProgress, Window, deeper};
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::partial::Partial;
 
 impl Client {
     /// Recreates a tree as the folder `to`, which is absent or an empty folder; see
@@ -46,7 +47,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
-            let mut fetching = Fetching::new(self, progress);
+            let mut fetching = Fetching::new(self, self.modes, progress);
             fetching.folder(folder, part, 1)?;
             fetching.finish()
         })
@@ -60,19 +61,10 @@ pub(crate) fn fill_new_folder<T>(
     fill: impl FnOnce(&Path) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     refuse_used(to)?;
-    let mut name = to.file_name().unwrap_or_default().to_owned();
-    name.push(".part");
-    let part = to.with_file_name(name);
-    std::fs::create_dir(&part).map_err(|it| ClientError::file("make", &part, it))?;
-    let filled = fill(&part).and_then(|filled| {
-        std::fs::rename(&part, to).map_err(|it| ClientError::file("make", to, it))?;
-        Ok(filled)
-    });
-    if filled.is_err() {
-        // The error that led here is the one to tell.
-        let _ = std::fs::remove_dir_all(&part);
-    }
-    filled
+    let partial = Partial::folder(to)?;
+    let filled = fill(&partial.path)?;
+    partial.finish(to)?;
+    Ok(filled)
 }
 
 /// A rename replaces an empty folder and fails for anything else, but only at the end.
@@ -88,6 +80,33 @@ fn refuse_used(to: &Path) -> Result<(), ClientError> {
     Err(ClientError::file("make", to, there))
 }
 
+/// The permissions that downloads get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Modes {
+    /// The stored ones.
+    Exact,
+    /// The stored ones without the bits of this umask.
+    Masked(u16),
+    /// Everybody may read, and execute what the owner may.
+    ReadOnly,
+}
+
+impl Modes {
+    pub(crate) fn of(self, stored: u16) -> u16 {
+        match self {
+            Modes::Exact => stored,
+            Modes::Masked(mask) => stored & !mask,
+            Modes::ReadOnly if stored & 0o100 == 0 => 0o444,
+            Modes::ReadOnly => 0o555,
+        }
+    }
+
+    /// The mode of something that was stored without one, before [`Modes::of`].
+    pub(crate) fn unstored(self, full: u16) -> u16 {
+        if self == Modes::Exact { full & !0o022 } else { full }
+    }
+}
+
 /// How a file or folder is to be left.
 pub(crate) struct Finish {
     pub(crate) path: PathBuf,
@@ -100,8 +119,8 @@ impl Finish {
         Finish { path, mode: entry.mode, modified: entry.modified }
     }
 
-    fn apply(&self) -> Result<(), ClientError> {
-        let mode = Permissions::from_mode(u32::from(self.mode));
+    fn apply(&self, modes: Modes) -> Result<(), ClientError> {
+        let mode = Permissions::from_mode(u32::from(modes.of(self.mode)));
         std::fs::set_permissions(&self.path, mode)
             .map_err(|it| ClientError::file("set the mode of", &self.path, it))?;
         set_time(&self.path, self.modified)
@@ -111,6 +130,7 @@ impl Finish {
 /// Files and folders on their way into a new folder.
 pub(crate) struct Fetching<'a> {
     client: &'a Client,
+    pub(crate) modes: Modes,
     progress: &'a mut dyn FnMut(TreeProgress),
     so_far: TreeProgress,
     /// Small files with their lengths.
@@ -122,16 +142,17 @@ pub(crate) struct Fetching<'a> {
 impl<'a> Fetching<'a> {
     pub(crate) fn new(
         client: &'a Client,
+        modes: Modes,
         progress: &'a mut dyn FnMut(TreeProgress),
     ) -> Fetching<'a> {
         let (so_far, window, folders) = (TreeProgress::default(), Window::new(), Vec::new());
-        Fetching { client, progress, so_far, window, folders }
+        Fetching { client, modes, progress, so_far, window, folders }
     }
 
     /// Waits for everything that is under way; how much it was.
     pub(crate) fn finish(mut self) -> Result<TreeProgress, ClientError> {
         self.wait(true)?;
-        self.folders.iter().rev().try_for_each(Finish::apply)?;
+        self.folders.iter().rev().try_for_each(|it| it.apply(self.modes))?;
         Ok(self.so_far)
     }
 
@@ -173,8 +194,13 @@ impl<'a> Fetching<'a> {
     pub(crate) fn make_folder(&mut self, finish: Finish) -> Result<(), ClientError> {
         std::fs::create_dir(&finish.path)
             .map_err(|it| ClientError::file("make", &finish.path, it))?;
-        self.folders.push(finish);
+        self.finish_later(finish);
         Ok(())
+    }
+
+    /// Sets the mode of a folder once all is inside.
+    pub(crate) fn finish_later(&mut self, finish: Finish) {
+        self.folders.push(finish);
     }
 
     /// Makes a file of bytes that are here.
@@ -220,7 +246,7 @@ impl<'a> Fetching<'a> {
         if wanted != found {
             return Err(ClientError::OtherLength { wanted, found }.at(&finish.path));
         }
-        finish.apply()?;
+        finish.apply(self.modes)?;
         self.so_far.files += 1;
         self.so_far.bytes += found;
         (self.progress)(self.so_far);

@@ -5,17 +5,22 @@
 //! name is there.
 
 use std::fs::{File, Metadata};
-use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use proto::description::{
-    Array, Input, InputSource, Invalid, JobDescription, Lines, Noop, Program, Runtime,
+    Array, FullDescription, Input, InputSource, Invalid, JobDescription, Lines, Noop, Options,
+    Program, Runtime, WORKDIR_INPUT,
 };
-use proto::ids::FileId;
+use proto::ids::{FileId, JobId};
 use proto::limits;
 
 use super::lines::{LINES_MAX, LineIndex};
+use super::program::{check_program, check_script};
+use super::{list, table};
+use crate::tree::{FolderOptions, Links};
+
+/// The most bytes of settings. They travel inline, next to the name, the owner and the limits.
+const OPTIONS_BYTES: usize = 3_000;
 
 /// A job whose program, inputs and lines may still be on this machine.
 #[derive(Clone, Debug)]
@@ -170,12 +175,42 @@ pub enum DraftError {
     Invalid(#[from] Invalid),
 }
 
+/// The parts of a job that a [`Draft`] has no field for.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Extras {
+    /// The settings of the description. Checking fills in the columns.
+    pub options: Options,
+    /// True if the lines are a CSV table.
+    pub is_table: bool,
+    /// True if every link in a local folder stays a link.
+    pub keeps_links: bool,
+}
+
+impl Extras {
+    /// How a local folder is stored for an input.
+    pub(super) fn folder_options(&self, input: &DraftInput) -> FolderOptions {
+        let links = match input.entry.is_empty() {
+            _ if self.keeps_links => Links::Keep,
+            true => Links::FollowOutside,
+            false => Links::FollowAll,
+        };
+        FolderOptions {
+            links,
+            skips_clusters: input.name == WORKDIR_INPUT,
+            ..FolderOptions::default()
+        }
+    }
+}
+
 /// A draft that was looked at.
 #[derive(Clone, Debug)]
 pub struct CheckedDraft {
     pub(super) draft: Draft,
     pub(super) lines: Option<LineIndex>,
     task_count: u64,
+    pub(super) extras: Extras,
+    notes: Vec<String>,
 }
 
 impl CheckedDraft {
@@ -183,6 +218,30 @@ impl CheckedDraft {
     #[must_use]
     pub fn task_count(&self) -> u64 {
         self.task_count
+    }
+
+    /// Sentences for the user about things in the lines or the program that are seldom meant.
+    #[must_use]
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// The settings of the description.
+    #[must_use]
+    pub fn options(&self) -> &Options {
+        &self.extras.options
+    }
+
+    /// Replaces the UUID of each job that this one waits for or reads.
+    pub fn rename_jobs(&mut self, new: impl Fn(JobId) -> JobId) {
+        let options = &mut self.extras.options;
+        options.after.iter_mut().for_each(|it| it.job = new(it.job));
+        options.results.iter_mut().for_each(|it| it.job = new(it.job));
+    }
+
+    /// Takes a variable out of the environment. Returns true if it was there.
+    pub fn remove_variable(&mut self, name: &str) -> bool {
+        self.draft.settings.environment.extract_if(.., |it| it.0 == name).count() > 0
     }
 }
 
@@ -214,6 +273,14 @@ impl Draft {
     /// # Errors
     /// [`DraftError`]: the first problem.
     pub fn check(self) -> Result<CheckedDraft, DraftError> {
+        self.check_with(Extras::default())
+    }
+
+    /// As [`Draft::check`], for a job with extras.
+    ///
+    /// # Errors
+    /// [`DraftError`]: the first problem.
+    pub fn check_with(mut self, mut extras: Extras) -> Result<CheckedDraft, DraftError> {
         if let Tasks::Array { count, .. } = self.tasks
             && !(1..=limits::TASKS_PER_JOB).contains(&count)
         {
@@ -221,9 +288,8 @@ impl Draft {
         }
         let trial = self.trial();
         trial.validate()?;
-        if let Work::Command { program, .. } = &self.work {
-            check_program(program)?;
-        }
+        extras.options.validate(&trial)?;
+        let mut notes = check_work(&self.work)?;
         for input in &self.inputs {
             if input.entry.contains("{line}") && !matches!(self.tasks, Tasks::EachLine(_)) {
                 return Err(DraftError::NoLineForInput { name: input.name.clone() });
@@ -236,21 +302,68 @@ impl Draft {
                 }
             }
         }
-        let lines = match &self.tasks {
-            Tasks::Array { .. } => None,
-            Tasks::EachLine(LinesFrom::Memory(text)) => Some(LineIndex::of(text.as_slice())?),
-            Tasks::EachLine(LinesFrom::Local(path)) => {
-                let (file, _) = open_file("file of lines", path)?;
-                Some(LineIndex::of(file)?)
-            }
-        };
-        let task_count = match (&self.tasks, &lines) {
+        let lines = self.read_lines(&mut extras, &mut notes)?;
+        let mut task_count = match (&self.tasks, &lines) {
             (Tasks::Array { count, .. }, _) => *count,
             (_, Some(lines)) if lines.line_count > 0 => lines.line_count,
             _ => return Err(DraftError::NoLines),
         };
         trial.check_startable(task_count, lines.as_ref().map(|lines| lines.longest))?;
-        Ok(CheckedDraft { draft: self, lines, task_count })
+        if let Some(chosen) = self.settings.retry.as_ref().filter(|it| it.job.is_nil()) {
+            if let Some(last) =
+                chosen.tasks.last().filter(|it| lines.is_some() && it.end > task_count)
+            {
+                let text = format!(
+                    "--array names line {}, but the lines are 0 to {}",
+                    last.end - 1,
+                    task_count - 1
+                );
+                return Err(
+                    Invalid::new(text, "--array counts lines from 0, as {index} does").into()
+                );
+            }
+            task_count = chosen.tasks.iter().map(|run| run.end - run.start).sum();
+        }
+        let settings = FullDescription::new(
+            JobDescription::new(Runtime::Noop(Noop::default())),
+            &extras.options,
+        );
+        if !settings.encode().is_ok_and(|it| it.len() <= OPTIONS_BYTES) {
+            let text = format!(
+                "the job's column names, awaited jobs, folder and byte values take more than {OPTIONS_BYTES} bytes"
+            );
+            return Err(Invalid::new(
+                text,
+                "use fewer of them, or pass them in a file with --input",
+            )
+            .into());
+        }
+        Ok(CheckedDraft { draft: self, lines, task_count, extras, notes })
+    }
+
+    /// Reads the list or table, and puts its clean form in its place.
+    fn read_lines(
+        &mut self,
+        extras: &mut Extras,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<LineIndex>, DraftError> {
+        let Tasks::EachLine(from) = &mut self.tasks else { return Ok(None) };
+        let given = std::mem::replace(from, LinesFrom::Memory(Vec::new()));
+        let list = if extras.is_table {
+            let mut texts: Vec<&[u8]> = self.inputs.iter().map(|it| it.entry.as_bytes()).collect();
+            texts.extend(extras.options.results.iter().map(|it| it.path.as_bytes()));
+            if let Work::Command { arguments, .. } = &self.work {
+                texts.extend(arguments.iter().map(Vec::as_slice));
+            }
+            let mut table = table::read(given)?;
+            extras.options.columns = Some(table.columns_in(&texts)?);
+            table.list
+        } else {
+            list::read(given)?
+        };
+        *from = list.from;
+        notes.extend(list.notes);
+        Ok(Some(list.index))
     }
 
     /// The description as it will be, but for the UUIDs of what is not stored yet.
@@ -289,7 +402,7 @@ impl Draft {
 }
 
 /// Opens a file, which may be a link to one.
-fn open_file(what: &'static str, path: &Path) -> Result<(File, Metadata), DraftError> {
+pub(super) fn open_file(what: &'static str, path: &Path) -> Result<(File, Metadata), DraftError> {
     let unreadable = |source| DraftError::Unreadable { what, path: path.to_owned(), source };
     // A pipe would wait for its writer: it is looked at before it is opened.
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
@@ -301,28 +414,14 @@ fn open_file(what: &'static str, path: &Path) -> Result<(File, Metadata), DraftE
     Ok((file, metadata))
 }
 
-fn check_program(program: &DraftProgram) -> Result<(), DraftError> {
-    match program {
-        DraftProgram::Installed(_) => Ok(()),
-        DraftProgram::Script(script) if script.starts_with(b"#!") => Ok(()),
-        DraftProgram::Script(_) => Err(DraftError::NoInterpreter),
-        DraftProgram::Local(path) => {
-            let (mut file, metadata) = open_file("program", path)?;
-            if metadata.permissions().mode() & 0o111 == 0 {
-                return Err(DraftError::NotExecutable(path.clone()));
-            }
-            let mut head = Vec::new();
-            let read = file.by_ref().take(4).read_to_end(&mut head);
-            read.map_err(|source| {
-                let path = path.clone();
-                DraftError::Unreadable { what: "program", path, source }
-            })?;
-            if head.starts_with(b"#!") || head == b"\x7fELF" {
-                Ok(())
-            } else {
-                Err(DraftError::NotAProgram(path.clone()))
-            }
+fn check_work(work: &Work) -> Result<Vec<String>, DraftError> {
+    match work {
+        Work::Command { program: DraftProgram::Local(path), .. } => check_program(path),
+        Work::Command { program: DraftProgram::Script(script), .. } => {
+            let notes = check_script(script, "SCRIPT")?;
+            if script.starts_with(b"#!") { Ok(notes) } else { Err(DraftError::NoInterpreter) }
         }
+        Work::Command { .. } | Work::Noop(_) => Ok(Vec::new()),
     }
 }
 
@@ -337,6 +436,8 @@ fn check_input(path: &Path) -> Result<(), DraftError> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     fn work(program: DraftProgram) -> Work {

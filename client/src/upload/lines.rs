@@ -52,6 +52,24 @@ impl LineIndex {
         Ok(index)
     }
 
+    /// Joins lines, which may contain line feeds, into a text with its index.
+    pub(super) fn join<'a>(
+        lines: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(Vec<u8>, LineIndex), DraftError> {
+        let (mut text, mut index) = (Vec::new(), LineIndex::default());
+        for line in lines {
+            index.begin(text.len() as u64)?;
+            if line.len() >= index.longest.1 {
+                index.longest = (index.line_count, line.len());
+            }
+            text.extend_from_slice(line);
+            text.push(b'\n');
+        }
+        index.text_length = text.len() as u64;
+        index.offsets.extend_from_slice(&index.text_length.to_le_bytes());
+        Ok((text, index))
+    }
+
     fn begin(&mut self, offset: u64) -> Result<(), DraftError> {
         if self.line_count == LINES_MAX {
             return Err(DraftError::TooManyLines);

@@ -6,12 +6,14 @@
 use std::path::Path;
 
 use proto::description::JobDescription;
-use proto::tree::TreeError;
+use proto::ids::FileId;
+use proto::tree::{Folder, Node};
 
 use super::draft::{CheckedDraft, Draft, DraftInput, DraftProgram, InputFrom, Tasks, Work};
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::tree::{Resolved, deeper, kind_name};
+use crate::tree::walk::{Visitor, walk};
+use crate::tree::{FolderOptions, Resolved};
 
 /// So many files and bytes of this machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,6 +65,15 @@ impl CheckedDraft {
     /// # Errors
     /// [`ClientError`], with the path of what could not be stored.
     pub fn survey(&self) -> Result<Survey, ClientError> {
+        Ok(self.survey_with_notes()?.0)
+    }
+
+    /// As [`CheckedDraft::survey`], with the notes that storing the folders would give.
+    ///
+    /// # Errors
+    /// As [`CheckedDraft::survey`].
+    pub fn survey_with_notes(&self) -> Result<(Survey, Vec<String>), ClientError> {
+        let mut notes = Vec::new();
         let memory = |bytes: &[u8]| Extent { files: 1, bytes: bytes.len() as u64 };
         let program = match &self.draft.work {
             Work::Command { program: DraftProgram::Local(path), .. } => Some(file(path)?),
@@ -77,11 +88,13 @@ impl CheckedDraft {
             _ => None,
         };
         let input = |input: &DraftInput| match &input.from {
-            InputFrom::Local(path) => extent(path).map(Some),
+            InputFrom::Local(path) => {
+                extent(path, self.extras.folder_options(input), &mut notes).map(Some)
+            }
             InputFrom::Name { .. } | InputFrom::File { .. } => Ok(None),
         };
         let inputs = self.draft.inputs.iter().map(input).collect::<Result<_, _>>()?;
-        Ok(Survey { program, lines, inputs })
+        Ok((Survey { program, lines, inputs }, notes))
     }
 }
 
@@ -106,14 +119,18 @@ impl Client {
 }
 
 /// A file or folder that is named by the user, and may be a link to one.
-fn extent(path: &Path) -> Result<Extent, ClientError> {
+fn extent(
+    path: &Path,
+    options: FolderOptions,
+    notes: &mut Vec<String>,
+) -> Result<Extent, ClientError> {
     let metadata = std::fs::metadata(path);
     let metadata = metadata.map_err(|error| ClientError::file("look at", path, error))?;
     if !metadata.is_dir() {
         return file(path);
     }
     let mut sum = Extent::default();
-    folder(path, 1, &mut sum)?;
+    notes.extend(walk(path, options, &mut sum)?.1);
     Ok(sum)
 }
 
@@ -123,24 +140,16 @@ fn file(path: &Path) -> Result<Extent, ClientError> {
     Ok(Extent { files: 1, bytes: metadata.len() })
 }
 
-fn folder(path: &Path, depth: usize, sum: &mut Extent) -> Result<(), ClientError> {
-    let failed = |source| ClientError::file("list", path, source);
-    for found in std::fs::read_dir(path).map_err(failed)? {
-        let found = found.map_err(failed)?;
-        let path = found.path();
-        let metadata = found.metadata().map_err(|it| ClientError::file("look at", &path, it))?;
-        let kind = metadata.file_type();
-        if kind.is_dir() {
-            let depth = deeper(depth).map_err(|it: TreeError| ClientError::from(it).at(&path))?;
-            folder(&path, depth, sum)?;
-        } else if kind.is_file() {
-            let it = file(&path)?;
-            *sum = Extent { files: sum.files + 1, bytes: sum.bytes + it.bytes };
-        } else if !kind.is_symlink() {
-            return Err(ClientError::NotStorable { path, what: kind_name(kind) });
-        }
+impl Visitor for Extent {
+    fn file(&mut self, path: &Path, _: u64) -> Result<(FileId, u64), ClientError> {
+        let bytes = file(path)?.bytes;
+        *self = Extent { files: self.files + 1, bytes: self.bytes + bytes };
+        Ok((FileId(1), bytes))
     }
-    Ok(())
+
+    fn folder(&mut self, _: &Path, _: Folder) -> Result<Node, ClientError> {
+        Ok(Node::Folder(Folder::default()))
+    }
 }
 
 #[cfg(test)]
@@ -183,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_stored_is_refused_as_storing_does() {
+    fn a_pipe_is_left_out_as_storing_leaves_it_out() {
         let here = tempfile::tempdir().unwrap();
         let pipe = here.path().join("pipe");
         rustix::fs::mknodat(
@@ -196,7 +205,7 @@ mod tests {
         .unwrap();
         std::fs::set_permissions(&pipe, PermissionsExt::from_mode(0o600)).unwrap();
         let local = InputFrom::Local(here.path().to_owned());
-        let error = draft(&[("local", local)]).check().unwrap().survey().unwrap_err();
-        assert!(matches!(error, ClientError::NotStorable { what: "a pipe", .. }), "{error}");
+        let survey = draft(&[("local", local)]).check().unwrap().survey().unwrap();
+        assert_eq!(survey.inputs, [Some(Extent { files: 0, bytes: 0 })]);
     }
 }

@@ -49,6 +49,13 @@ impl Cluster {
                     ),
                 );
             }
+            JobChange::Forget if let Some(other) = self.dependents_of(id).next() => {
+                let text = format!(
+                    "job {other} waits for job {id} or reads its results: let it finish, or cancel \
+                     it with `remuda cancel {other}`"
+                );
+                return Output::refused(ErrorCode::Invalid, text);
+            }
             JobChange::Forget => {
                 let record = queries::job_status(self, id, job, 0, log_time_us);
                 self.forget(id, log_time_us);
@@ -61,6 +68,10 @@ impl Cluster {
                 );
             }
             JobChange::Hold => (job.priority, true),
+            JobChange::Release if job.is_waiting && !job.is_held => {
+                self.await_only(id, Vec::new(), index);
+                return Output::Changed { job: id };
+            }
             JobChange::Release => (job.priority, false),
             JobChange::Priority(priority) => (priority, job.is_held),
         };
@@ -91,8 +102,14 @@ impl Cluster {
 
     /// Log time from which on [`Cluster::expire`] has something to do.
     pub(super) fn expiry_due_us(&self) -> Option<u64> {
-        let times = [self.expiry.due_us(), self.retention.due_us(), self.read_jobs.due_us()];
+        let expiry = self.expiry.due_us(|job| self.is_needed(job));
+        let times = [expiry, self.retention.due_us(), self.read_jobs.due_us()];
         times.into_iter().flatten().min()
+    }
+
+    /// The jobs that are due to be forgotten, as many as one entry takes.
+    pub(super) fn due_jobs(&self, log_time_us: u64) -> Vec<JobId> {
+        self.expiry.due_jobs(log_time_us, |job| self.is_needed(job))
     }
 
     /// Forgets the jobs that the leader found due, and drops old UUIDs.
@@ -102,11 +119,16 @@ impl Cluster {
         self.read_jobs.drop_due(log_time_us);
         let dropped = remembered - self.remembered_count();
         for &id in jobs {
-            if self.jobs.get(&id).is_some_and(|job| job.state.is_final()) {
+            if self.jobs.get(&id).is_some_and(|job| job.state.is_final()) && !self.is_needed(id) {
                 self.forget(id, log_time_us);
             }
         }
         Output::Retained { is_more: jobs.len().max(dropped) >= ENTRY_JOBS }
+    }
+
+    /// True if an unfinished job waits for this one or reads it.
+    pub(super) fn is_needed(&self, id: JobId) -> bool {
+        self.dependents_of(id).next().is_some()
     }
 
     /// UUIDs and runs of UUIDs that are remembered.
@@ -127,6 +149,8 @@ impl Cluster {
             self.jobs_by_index.remove(&job.index);
             self.retention.unlist(id, job.finished_us);
             self.expiry.remove(id, &job);
+            self.remove_retry(id, &job);
+            self.attempt_logs.remove(&id);
             self.sweeps.let_go();
         }
     }

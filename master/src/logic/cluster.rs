@@ -14,9 +14,11 @@ use proto::name;
 use proto::status::{ErrorCode, JobState, Role};
 use serde::{Deserialize, Serialize};
 
+use super::attempt_logs::AttemptLogs;
 use super::commands::{
     AnsweredRun, Asker, ClientChange, Command, Compare, Output, ReportedSegment, RingChange, Write,
 };
+use super::dependencies::{Dependencies, Retries};
 use super::expiry::Expiry;
 use super::folds::Folds;
 pub use super::grants::FeedEntry;
@@ -24,6 +26,7 @@ use super::grants::Grants;
 use super::handlers::{self, Entry};
 use super::jobs::{Job, ReportedRun};
 use super::keyspace::Keyspace;
+use super::limited::Limited;
 use super::nodes::{Nodes, Registration};
 use super::read_jobs::ReadJobs;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
@@ -84,6 +87,18 @@ pub struct Cluster {
     /// When finished jobs are due; derived from `jobs`.
     #[serde(skip)]
     pub(super) expiry: Expiry,
+    /// Jobs that need other jobs.
+    #[serde(skip)]
+    pub(super) dependencies: Dependencies,
+    /// The retries of each job; derived from `jobs`.
+    #[serde(skip)]
+    pub(super) retries: Retries,
+    /// Jobs with `--at-most`.
+    #[serde(skip)]
+    pub(super) limited: Limited,
+    /// The output of attempts that do not count.
+    #[serde(skip)]
+    pub(super) attempt_logs: AttemptLogs,
 }
 
 impl Cluster {
@@ -349,6 +364,10 @@ impl Cluster {
                 ),
             );
         }
+        let options = submission.options();
+        if let Some(refusal) = self.refuse_unknown_jobs(&options) {
+            return refusal;
+        }
         let resolved = match submission.resolve(&self.keyspace) {
             Ok(resolved) => resolved,
             Err(refusal) => return refusal,
@@ -356,6 +375,8 @@ impl Cluster {
         let job = Job::new(resolved, digest(record), index, log_time_us);
         self.jobs.insert(id, Arc::new(job));
         self.jobs_by_index.insert(index, id);
+        self.add_dependencies(id, &options);
+        self.limited.add(id, &options);
         self.grant_more(id, index);
         Output::Accepted { job: id, index }
     }
@@ -387,6 +408,7 @@ impl Cluster {
             let answer = |tasks| AnsweredRun { job: run.job, tasks, attempt: run.attempt };
             let open = self.jobs.get(&run.job).filter(|job| !job.state.is_final());
             let Some(is_held) = open.map(|job| job.is_held) else {
+                self.keep_log(run, &run.tasks, false);
                 refused.push(answer(run.tasks.clone()));
                 continue;
             };
@@ -397,6 +419,8 @@ impl Cluster {
             for (group, count) in recorded.finished {
                 self.grants.subtract(group, count, is_held);
             }
+            recorded.again.iter().for_each(|tasks| self.keep_log(run, tasks, true));
+            recorded.refused.iter().for_each(|tasks| self.keep_log(run, tasks, false));
             refused.extend(recorded.refused.into_iter().map(answer));
             if is_settled {
                 self.leave_feed(run.job, index);
@@ -451,6 +475,7 @@ impl Cluster {
         let placed = self.jobs.len() - self.folds.task_count() - marking;
         assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
         self.check_grants();
+        self.check_dependencies();
         self.check_folds();
         self.check_sweeps();
         assert_eq!(self.changed.len(), changed, "no change of a job without the job");

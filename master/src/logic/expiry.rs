@@ -85,14 +85,18 @@ impl Expiry {
     }
 
     /// Log time at which the next job is due.
-    pub(super) fn due_us(&self) -> Option<u64> {
-        self.due.get_min().map(|&(due_us, _)| due_us)
+    pub(super) fn due_us(&self, is_needed: impl Fn(JobId) -> bool) -> Option<u64> {
+        self.due.iter().find(|(_, job)| !is_needed(*job)).map(|&(due_us, _)| due_us)
     }
 
     /// The jobs that are due, as many as one entry takes.
-    pub(super) fn due_jobs(&self, log_time_us: u64) -> Vec<JobId> {
+    pub(super) fn due_jobs(
+        &self,
+        log_time_us: u64,
+        is_needed: impl Fn(JobId) -> bool,
+    ) -> Vec<JobId> {
         let due = self.due.iter().take_while(|(due_us, _)| *due_us <= log_time_us);
-        due.take(ENTRY_JOBS).map(|(_, job)| *job).collect()
+        due.map(|(_, job)| *job).filter(|job| !is_needed(*job)).take(ENTRY_JOBS).collect()
     }
 }
 

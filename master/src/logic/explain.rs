@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use node::logic::explanations::{Room, Why, explain_reply};
 use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
+use proto::ids::JobId;
 use proto::messages::job::JobSubmit;
 use proto::record::Records;
 use proto::status::Reason;
@@ -17,12 +18,15 @@ use super::jobs::{Attempts, Job};
 use super::nodes::Node;
 use super::queries::Surroundings;
 
+/// The most awaited jobs that a reply names.
+const AWAITED: usize = 16;
+
 /// The reply about a task of a job, or about the job as a whole. The group that it names is that of
 /// the first task that has no outcome: a large job is several groups'.
 #[must_use]
 pub fn explain(
     cluster: &Cluster,
-    job: &Job,
+    (id, job): (JobId, &Job),
     task: Option<u64>,
     around: &Surroundings<'_>,
 ) -> Vec<u8> {
@@ -39,6 +43,11 @@ pub fn explain(
             whys.push(Why::new(Reason::Finished, asked.start, length(&asked)));
         }
         false => explain_unfinished(cluster, job, around, &unfinished, &mut whys),
+    }
+    for awaited in cluster.awaited_by(id).take(AWAITED) {
+        let number = cluster.jobs.get(&awaited).map_or(0, |job| job.state.to_wire().into());
+        let after = why(Reason::After, &unfinished);
+        whys.extend(after.map(|it| Why { number, text: awaited.to_string(), ..it }));
     }
     let first = unfinished.first().map_or(asked.start, |piece| piece.start);
     let grant = job.grants.iter().find(|grant| grant.tasks.contains(&first));
@@ -87,6 +96,7 @@ fn explain_unfinished(
         unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect()
     };
     let later = why(Reason::NotGranted, &clip(job.next_grant..job.task_count));
+    let later = later.filter(|_| !job.is_waiting);
     whys.extend(later.map(|later| Why { number: job.next_grant, ..later }));
     whys.extend(explain_attempts(job, unfinished));
 }

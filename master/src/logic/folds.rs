@@ -12,7 +12,7 @@ pub mod patience;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use proto::description::{JobDescription, Runtime};
+use proto::description::{FullDescription, JobDescription, Options, Runtime};
 use proto::digest::Digest;
 use proto::ids::{FileId, JobId, LogIndex};
 use proto::messages::job::JobSubmit;
@@ -222,7 +222,7 @@ impl Cluster {
         let Some(fold) = self.folds.folds.get_mut(&(id, number)) else { return };
         let name = format!("fold {number} of job {id}");
         let runtime = Runtime::Fold { job: id, fold: number };
-        let (task, resolved) = internal_job(&name, fold.failures, runtime);
+        let (task, resolved) = internal_job(&name, fold.failures, runtime, &Options::default());
         if self.jobs.contains_key(&task) {
             // Somebody took the UUID for a job of their own.
             return self.rest(id, number, log_time_us);
@@ -345,14 +345,20 @@ impl Cluster {
 }
 
 /// A job of the masters' own with one task: the first under its name, or one that follows failures.
-pub(super) fn internal_job(name: &str, failures: u32, runtime: Runtime) -> (JobId, Resolved) {
+pub(super) fn internal_job(
+    name: &str,
+    failures: u32,
+    runtime: Runtime,
+    options: &Options,
+) -> (JobId, Resolved) {
     // A UUIDv8 of a digest: it is the same on every master, and nobody meets it by accident.
     let origin = format!("remuda: {name}, failures {failures}");
     let task = JobId(Digest::of(BlockKind::Content, origin.as_bytes()).file_id().0);
     let mut description = JobDescription::new(runtime);
     name.clone_into(&mut description.name);
     description.priority = i32::MAX;
-    let encoded = description.encode().expect("an internal job has a short description");
+    let encoded = FullDescription::new(description.clone(), options).encode();
+    let encoded = encoded.expect("an internal job has a short description");
     let submit = JobSubmit {
         job_uuid: task.to_wire(),
         task_count: 1,

@@ -56,7 +56,7 @@ impl Job {
     /// True where tasks of the job are not granted yet.
     #[must_use]
     pub fn has_ungranted(&self) -> bool {
-        !self.state.is_final() && self.next_grant < self.task_count
+        !self.state.is_final() && !self.is_waiting && self.next_grant < self.task_count
     }
 
     fn unfinished_count(&self, range: Range<u64>) -> u64 {
@@ -340,7 +340,12 @@ impl Cluster {
         if !self.jobs.get(&id).is_some_and(|job| job.has_ungranted()) {
             return;
         }
-        let receivers = receivers(&self.nodes);
+        let mut receivers = receivers(&self.nodes);
+        let free = || self.grants.lightest(&receivers, false);
+        let only = self.limited.choose_group(id, &self.jobs, free);
+        if let Some(group) = only {
+            receivers = vec![(group, 0)];
+        }
         let is_one_group = self.nodes.groups.len() <= 1
             || matches!(*receivers, [(group, _)] if !self.nodes.workers().any(|it| it.group != group));
         let Some(job) = self.jobs.get_mut(&id) else { return };
@@ -410,6 +415,8 @@ impl Cluster {
                 self.expiry.add(id, job);
             }
         }
+        self.limited.remove(id);
+        self.resolve_dependencies(id, index);
         self.ended.insert((index, id), ());
         self.feed_index = index;
         while self.ended.len() > ENDED_IN_FEED {

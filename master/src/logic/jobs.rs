@@ -8,9 +8,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use node::logic::ranges::without;
-use proto::description::MAX_LOST_ATTEMPTS;
+use proto::description::{FullDescription, MAX_LOST_ATTEMPTS, Options};
 use proto::ids::{FileId, JobId, LogIndex};
+use proto::messages::job::JobSubmit;
 use proto::messages::task::TaskRun;
+use proto::record::Record;
 use proto::status::{Cause, JobState, TaskState, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -144,6 +146,9 @@ pub struct Job {
     pub next_grant: u64,
     /// Where outputs and accounting are.
     pub segments: SegmentList,
+    /// True while it waits for other jobs. See `dependencies.rs`.
+    #[serde(skip)]
+    pub is_waiting: bool,
 }
 
 /// What a report did to a job.
@@ -189,7 +194,16 @@ impl Job {
             shares: BTreeMap::new(),
             next_grant: 0,
             segments: SegmentList::default(),
+            is_waiting: false,
         }
+    }
+
+    /// The options in its record.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        let opened = Record::first(&self.record).and_then(|it| it.open::<JobSubmit, 3>());
+        let full = opened.ok().and_then(|(_, [_, _, it])| FullDescription::decode(it).ok());
+        full.map(|it| it.options()).unwrap_or_default()
     }
 
     /// Number of tasks that failed for good.

@@ -7,11 +7,13 @@
 //! `replies`.
 
 mod assignments;
+mod attempt_logs;
 mod balance;
 mod changes;
 pub mod cluster;
 pub mod commands;
 mod departures;
+mod dependencies;
 #[cfg(test)]
 mod driven;
 mod expiry;
@@ -25,6 +27,7 @@ mod handlers;
 pub mod jobs;
 pub mod keyspace;
 mod leases;
+mod limited;
 mod members;
 pub mod nodes;
 pub mod queries;
@@ -274,7 +277,7 @@ impl Master {
         if self.next_retention().is_some_and(|due| now >= due) {
             self.is_retaining = true;
             self.retention_due = now + RETENTION_INTERVAL;
-            let jobs = self.cluster().expiry.due_jobs(self.log_time_us());
+            let jobs = self.cluster().due_jobs(self.log_time_us());
             self.invoke(now, &Command::Expire { jobs }, Waiting::Retention, effects);
         }
     }

@@ -7,15 +7,16 @@ mod watch;
 
 use proto::ids::{JobId, LogIndex};
 use proto::messages::job::{
-    ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery, JobStatus, JobSubmit, JobWatch,
-    ListEnd, SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes, TaskQuery,
+    AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
+    JobStatus, JobSubmit, JobWatch, ListEnd, SegmentList, SegmentQuery, SegmentRange, TaskOutcome,
+    TaskOutcomes, TaskQuery,
 };
 use proto::messages::keyspace::{KeyEntry, KeyRange};
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::time::Duration;
-use proto::wire::{WireUuid, bytes_of};
+use proto::wire::{WireUuid, bytes_of, items_of};
 
 use super::cluster::Cluster;
 use super::commands::Output;
@@ -84,8 +85,19 @@ pub(super) fn answer(
         }
         ExplainQuery::TYPE => {
             let query = record.read::<ExplainQuery>()?;
+            let id = query.job_uuid.into();
             let task = Some(query.task_index).filter(|task| *task != u64::MAX);
-            vec![explain::explain(cluster, job(cluster, query.job_uuid.into())?, task, around)]
+            vec![explain::explain(cluster, (id, job(cluster, id)?), task, around)]
+        }
+        AwaitedQuery::TYPE => {
+            let (query, [jobs]) = record.open::<AwaitedQuery, 1>()?;
+            let jobs = items_of::<WireUuid>(jobs).unwrap_or_default().iter().map(|&it| it.into());
+            vec![cluster.awaited_list(jobs.collect(), query.is_deep == 1)]
+        }
+        AttemptQuery::TYPE => {
+            let AttemptQuery { job_uuid, first_task, task_count, .. } = record.read()?;
+            let tasks = first_task..first_task.saturating_add(task_count);
+            vec![cluster.attempt_list(job_uuid.into(), &tasks)]
         }
         JobList::TYPE => {
             let query = record.read::<JobList>()?;

@@ -34,7 +34,7 @@ pub(super) fn handle(record: &Record<'_>) -> Result<Change, RecordError> {
         let read = cluster.jobs.range(first..=last).filter(|(_, job)| {
             job.state.is_final() && job.name.is_empty() && job.owner.as_bytes() == owner
         });
-        for id in read.map(|(id, _)| *id).collect::<Vec<_>>() {
+        for id in read.map(|(id, _)| *id).filter(|id| !cluster.is_needed(*id)).collect::<Vec<_>>() {
             cluster.unlist(id);
             cluster.read_jobs.add(id, entry.log_time_us);
         }

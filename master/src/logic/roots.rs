@@ -69,6 +69,9 @@ impl Roots {
                 found.add(segment.file, RootKind::Segment, 0);
             }
         }
+        for log in cluster.attempt_logs.values().flat_map(|logs| logs.values()) {
+            found.add(log.segment, RootKind::Segment, 0);
+        }
         for (_, value) in cluster.keyspace.range(name::PREFIX, &[]) {
             if let Ok(Pointer { is_tree, file, length }) = Pointer::decode(&value.bytes) {
                 found.add(file, if is_tree { RootKind::Tree } else { RootKind::File }, length);

@@ -49,6 +49,9 @@ impl StateMachine for Cluster {
         let mut end = bytes.len();
         write_piece(&snapshot.format, &mut bytes, &mut end);
         write_piece(&snapshot.read_jobs, &mut bytes, &mut end);
+        write_piece(&snapshot.dependencies, &mut bytes, &mut end);
+        write_piece(&snapshot.limited, &mut bytes, &mut end);
+        write_piece(&snapshot.attempt_logs, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -57,6 +60,9 @@ impl StateMachine for Cluster {
         let mut cluster: Cluster = read(&mut bytes)?;
         cluster.format = read_piece(&mut bytes)?;
         cluster.read_jobs = read_piece(&mut bytes)?;
+        cluster.dependencies = read_piece(&mut bytes)?;
+        cluster.limited = read_piece(&mut bytes)?;
+        cluster.attempt_logs = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \
@@ -67,6 +73,7 @@ impl StateMachine for Cluster {
         for (id, job) in cluster.jobs.iter().filter(|(_, job)| job.state.is_final()) {
             cluster.expiry.add(*id, job);
         }
+        cluster.restore_dependencies();
         Ok(cluster)
     }
 

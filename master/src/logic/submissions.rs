@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use proto::description::{FullDescription, Input, InputSource, JobDescription, Program, Runtime};
+use proto::description::{
+    FullDescription, Input, InputSource, JobDescription, Options, Program, Runtime,
+};
 use proto::ids::FileId;
 use proto::limits;
 use proto::messages::job::JobSubmit;
@@ -121,7 +123,14 @@ impl<'a> Submission<'a> {
     /// The data format that every master must read before this one is proposed.
     #[must_use]
     pub fn format(&self) -> u32 {
-        if matches!(self.full.description.runtime, Runtime::Calls(_)) { 2 } else { 0 }
+        let is_calls = matches!(self.full.description.runtime, Runtime::Calls(_));
+        if is_calls || !self.full.settings.is_empty() { 2 } else { 0 }
+    }
+
+    /// Its options.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        self.full.options()
     }
 
     fn has_names(&self) -> bool {

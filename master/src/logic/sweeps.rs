@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use proto::description::Runtime;
+use proto::description::{Options, Runtime};
 use proto::ids::{FileId, JobId, LogIndex};
 use proto::status::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -164,7 +164,9 @@ impl Cluster {
         }
         let name = format!("mark for sweep round {round}");
         let failures = self.sweeps.failures;
-        let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round });
+        let mut options = Options::default();
+        options.follows_output_trees = self.format >= 2;
+        let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round }, &options);
         if self.jobs.contains_key(&task) {
             // Somebody took the UUID for a job of their own.
             return self.rest_mark(log_time_us);

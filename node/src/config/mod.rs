@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 pub use check::{check, check_flat};
 pub use error::ConfigError;
 pub use nearest::nearest;
-pub use node_config::NodeConfig;
+pub use node_config::{NodeConfig, check_address};
 pub use quantity::{bytes, span};
 use read::{Entry, Setting, Table};
 

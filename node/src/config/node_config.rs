@@ -80,6 +80,21 @@ fn info() -> String {
     "info".into()
 }
 
+/// Checks an address: `tcp://HOST:PORT` or `ipc:///PATH`.
+///
+/// # Errors
+/// The form that was expected.
+pub fn check_address(text: &str) -> Result<(), String> {
+    if is_address(text) || crate::exposure::is_socket_path(text) {
+        return Ok(());
+    }
+    let bare = text.strip_prefix("tcp://").and_then(|rest| rest.rsplit_once(':'));
+    let bracketed = bare.map(|(host, port)| format!("tcp://[{host}]:{port}"));
+    let is_ipv6 = bare.is_some_and(|(host, _)| host.parse::<core::net::Ipv6Addr>().is_ok());
+    let example = bracketed.filter(|_| is_ipv6).unwrap_or_else(|| "tcp://10.0.0.1:7000".to_owned());
+    Err(format!("an address such as {example}"))
+}
+
 fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.strip_prefix("tcp://").and_then(|rest| rest.rsplit_once(':'))
     else {
@@ -87,16 +102,16 @@ fn is_address(text: &str) -> bool {
     };
     let closed = host.starts_with('[') == host.ends_with(']');
     let bare = !host.contains(':') || host.starts_with('[');
-    let visible = !host.is_empty() && host.chars().all(|c| c.is_ascii_graphic() && c != '/');
+    let visible =
+        !host.is_empty() && host.chars().all(|c| c.is_ascii_graphic() && !"/,".contains(c));
     visible && closed && bare && port.parse::<u16>().is_ok()
 }
 
 fn checked<E: serde::de::Error>(text: String) -> Result<String, E> {
-    if is_address(&text) || crate::exposure::is_socket_path(&text) {
-        return Ok(text);
+    match check_address(&text) {
+        Ok(()) => Ok(text),
+        Err(expected) => Err(E::invalid_value(Unexpected::Str(&text), &expected.as_str())),
     }
-    let expected = "an address such as tcp://10.0.0.1:7000";
-    Err(E::invalid_value(Unexpected::Str(&text), &expected))
 }
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {

@@ -59,17 +59,17 @@ pub(super) fn file(
     path: &Path,
     settings: &mut Table,
 ) -> Result<(), (ConfigError, Vec<ConfigError>)> {
-    let text = std::fs::read_to_string(path)
+    let text = crate::text::read(path)
         .map_err(|source| (ConfigError::Read { path: path.to_owned(), source }, Vec::new()))?;
     let line_of = |offset: usize| {
         let before = text.as_bytes().get(..offset).unwrap_or_default();
         before.iter().filter(|&&byte| byte == b'\n').count() + 1
     };
     let (parsed, wrong) = DeTable::parse_recoverable(&text);
-    let mut wrong = wrong.iter().map(|error| ConfigError::Syntax {
-        path: path.to_owned(),
-        line: line_of(error.span().map_or(0, |span| span.start)),
-        text: error.message().to_owned(),
+    let mut wrong = wrong.iter().map(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let (line, text) = crate::text::explain_syntax(&text, offset, error.message());
+        ConfigError::Syntax { path: path.to_owned(), line, text }
     });
     if let Some(first) = wrong.next() {
         return Err((first, wrong.collect()));

@@ -246,9 +246,10 @@ fn addresses_and_ids_are_checked_where_they_are_set() {
         "",
     ];
     for address in bad {
+        let example = if address == "tcp://::1:5" { "[::1]:5" } else { "10.0.0.1:7000" };
         given(SMALL).flag("--listen", "node.listen", address).refused(&format!(
             "flag --listen: node.listen: is string {address:?}, \
-             but must be an address such as tcp://10.0.0.1:7000"
+             but must be an address such as tcp://{example}"
         ));
     }
     for address in ["tcp://[::1]:5", "tcp://master-1.example.org:7000", "tcp://0.0.0.0:0"] {

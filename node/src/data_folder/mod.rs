@@ -189,6 +189,19 @@ impl Drop for Lock {
     }
 }
 
+/// Explains why a lock failed. Network file systems refuse locks unless they are set up for them.
+#[must_use]
+pub fn lock_error(error: rustix::io::Errno) -> io::Error {
+    use rustix::io::Errno;
+    if ![Errno::NOLCK, Errno::NOSYS, Errno::OPNOTSUPP].contains(&error) {
+        return error.into();
+    }
+    io::Error::other(format!(
+        "its file system does not support locks ({error}): choose a folder on a local disk, such as \
+         one in $TMPDIR; or run NFS's lock service, or mount Lustre with -o flock"
+    ))
+}
+
 fn lock(path: &Path) -> Result<Lock, DataFolderError> {
     let failed = |source| DataFolderError::Io { path: path.to_owned(), source };
     let mut options = OpenOptions::new();
@@ -203,7 +216,7 @@ fn lock(path: &Path) -> Result<Lock, DataFolderError> {
             let pid = read.ok().and_then(|_| text.trim().parse().ok());
             return Err(DataFolderError::InUse { path: path.to_owned(), pid });
         }
-        Err(error) => return Err(failed(error.into())),
+        Err(error) => return Err(failed(lock_error(error))),
     }
     let pid = format!("{}\n", std::process::id());
     file.set_len(0).and_then(|()| file.write_all(pid.as_bytes())).map_err(failed)?;

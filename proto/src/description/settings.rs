@@ -5,11 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::options::{KNOWN, Options};
 use super::{JobDescription, NotADescription, SETTINGS_VERSION};
 use crate::limits;
-
-/// The numbers that this version acts on. A number is never used again.
-const KNOWN: &[u16] = &[];
 
 /// A description with its settings.
 ///
@@ -29,6 +27,18 @@ impl From<JobDescription> for FullDescription {
 }
 
 impl FullDescription {
+    /// A description with options.
+    #[must_use]
+    pub fn new(description: JobDescription, options: &Options) -> FullDescription {
+        FullDescription { description, settings: options.into() }
+    }
+
+    /// The options. [`FullDescription::validate`] refuses damaged ones, which count as none here.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        self.settings.options().unwrap_or_default()
+    }
+
     /// The bytes: those of [`JobDescription::encode`] where there is no setting.
     ///
     /// # Errors

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::description::{
-    Calls, FullDescription, InputSource, JobDescription, Lines, Program, Runtime,
+    Calls, FullDescription, Input, InputSource, JobDescription, Lines, Options, Program, Runtime,
+    Start,
 };
-use crate::ids::TaskIndex;
+use crate::ids::{FileId, TaskIndex};
 use crate::limits;
 use crate::time::Duration;
 
@@ -26,7 +27,21 @@ const REPLICAS_MAX: u8 = 9;
 
 /// Why a description cannot be accepted, as a sentence for its author.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invalid(String);
+pub struct Invalid(String, Option<String>);
+
+impl Invalid {
+    /// A problem, and how to mend it.
+    #[must_use]
+    pub fn new(text: String, hint: impl Into<String>) -> Invalid {
+        Invalid(text, Some(hint.into()))
+    }
+
+    /// How to mend it, if the sentence does not say so.
+    #[must_use]
+    pub fn hint(&self) -> Option<&str> {
+        self.1.as_deref()
+    }
+}
 
 impl fmt::Display for Invalid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -40,7 +55,7 @@ impl std::error::Error for Invalid {}
 macro_rules! demand {
     ($condition:expr, $($sentence:tt)+) => {
         if !$condition {
-            return Err(Invalid(format!($($sentence)+)));
+            return Err(Invalid(format!($($sentence)+), None));
         }
     };
 }
@@ -52,12 +67,66 @@ impl FullDescription {
     /// [`Invalid`].
     pub fn validate(&self) -> Result<(), Invalid> {
         if let Some(number) = self.settings.unknown() {
-            return Err(Invalid(format!(
-                "the job has setting {number}, which this version of Remuda does not know: upgrade \
+            return Err(Invalid(
+                format!(
+                    "the job has setting {number}, which this version of Remuda does not know: upgrade \
                  the cluster"
-            )));
+                ),
+                None,
+            ));
         }
-        self.description.validate()
+        let options = self.settings.options();
+        let options =
+            options.ok_or_else(|| Invalid("a setting of the job is damaged".into(), None))?;
+        self.description.validate()?;
+        options.validate(&self.description)
+    }
+}
+
+impl Options {
+    /// Checks the options of a description, or of the stored file that holds the rest of it.
+    ///
+    /// # Errors
+    /// [`Invalid`].
+    pub fn validate(&self, description: &JobDescription) -> Result<(), Invalid> {
+        let count = self.after.len().max(self.results.len());
+        demand!(
+            count <= limits::AWAITED_JOBS,
+            "a job can wait for at most {} jobs, not {count}: put a job in between",
+            limits::AWAITED_JOBS
+        );
+        for (name, most) in &self.at_most {
+            demand!(*most > 0, "--at-most 0 would let no task run: use --hold");
+            demand!(
+                name.is_empty() || is_resource_name(name),
+                "{name:?} is not a valid name for a limit: use letters, digits and - _ . /"
+            );
+        }
+        let names = self.at_most.iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
+        demand!(names.len() == self.at_most.len(), "--at-most sets one limit twice");
+        if let Start::InPlace(path) = &self.start {
+            demand!(
+                path.starts_with(b"/") && !path.contains(&0),
+                "the folder of --in-place is not an absolute path"
+            );
+        }
+        for (name, value) in &self.byte_variables {
+            demand!(!value.contains(&0), "the environment variable {name:.80} contains NUL");
+        }
+        // These count as variables and inputs like the others.
+        let mut whole = JobDescription::new(Runtime::Noop(Default::default()));
+        let variables = self.byte_variables.iter().map(|(name, _)| (name.clone(), String::new()));
+        whole.environment = variables.collect();
+        whole.validate_environment()?;
+        if !self.results.is_empty() {
+            whole.inputs = description.inputs.clone();
+            whole.inputs.extend(self.results.iter().map(|input| Input {
+                name: input.name.clone(),
+                source: InputSource::Tree { tree: FileId(1), length: 0 },
+                entry: input.path.clone(),
+            }));
+        }
+        whole.validate_inputs()
     }
 }
 

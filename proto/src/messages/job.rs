@@ -487,3 +487,95 @@ impl JobsRead {
     /// UUIDs in one request: `apply` must not take long.
     pub const JOBS: u128 = 1_000;
 }
+
+message! {
+    /// Asks which jobs the given jobs wait for. Answered by `awaited_list`.
+    AwaitedQuery {
+        /// The reply must come from a state at least as new as this log index.
+        seen_index: u64,
+        /// 1 to include the jobs that the awaited jobs wait for, and so on.
+        is_deep: u8,
+        /// Number of `jobs`.
+        job_count: u64,
+    }
+    parts {
+        /// The jobs, at most 4,000.
+        jobs: [WireUuid; "uuid"] by job_count,
+    }
+}
+
+item! {
+    /// A job that another job waits for.
+    "awaited_job" AwaitedJob {
+        /// The waiting job.
+        job_uuid: WireUuid,
+        /// The awaited job, or the retry that has all of its missing tasks.
+        awaited_uuid: WireUuid,
+        /// The state of the awaited job; see the list of job states.
+        state: u8,
+    }
+}
+
+message! {
+    /// Answers `awaited_query`.
+    AwaitedList {
+        /// Log index of the state that this is read from.
+        index: u64,
+        /// Number of `awaited`.
+        awaited_count: u64,
+    }
+    parts {
+        /// The first 20,000 or so.
+        awaited: [AwaitedJob; "awaited_job"] by awaited_count,
+    }
+}
+
+message! {
+    /// Asks for the output of attempts that do not count. Answered by `attempt_list`.
+    AttemptQuery {
+        /// The job.
+        job_uuid: WireUuid,
+        /// The reply must come from a state at least as new as this log index.
+        seen_index: u64,
+        /// First task.
+        first_task: u64,
+        /// Number of tasks.
+        task_count: u64,
+    }
+}
+
+item! {
+    /// One attempt of consecutive tasks that was repeated, cancelled or stopped, and wrote something.
+    "attempt_log" AttemptLog {
+        /// The segment with the output.
+        segment_uuid: WireUuid,
+        /// First task.
+        first_task: u64,
+        /// Number of tasks.
+        task_count: u64,
+        /// The attempt.
+        attempt: u64,
+        /// Counts the attempts of the first task from 1.
+        number: u32,
+        /// See the list of task states.
+        state: u8,
+        /// See the list of causes.
+        cause: u8,
+        /// Exit code, minus the signal's number where one ended it.
+        exit_code: i32,
+    }
+}
+
+message! {
+    /// Answers `attempt_query`.
+    AttemptList {
+        /// Log index of the state that this is read from.
+        index: u64,
+        /// Number of `attempts`.
+        attempt_count: u64,
+    }
+    parts {
+        /// By first task, then by attempt; at most 10,000.
+        attempts: [AttemptLog; "attempt_log"] by attempt_count,
+    }
+}

@@ -196,6 +196,8 @@ message! {
             lent_cpu_milli: u64,
             /// The sum of `memory_bytes` in their descriptions.
             lent_memory_bytes: u64,
+            /// Microseconds until the worker leaves; 0 if it stays.
+            left_us: u64,
         }
     }
     parts {

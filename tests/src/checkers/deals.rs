@@ -33,6 +33,12 @@ pub(crate) struct Deals {
 }
 
 impl Deals {
+    /// Whether no later attempt of the task was dispatched.
+    pub(crate) fn is_newest(&self, job: JobId, task: u64, attempt: u64) -> bool {
+        let newest = self.attempts.get(&job).and_then(|it| it.get(task as usize));
+        newest.is_some_and(|(newest, _)| *newest == attempt)
+    }
+
     /// A balancer deals. Returns how many of the tasks another group dealt before.
     pub(crate) fn dealt(&mut self, deal: &Deal) -> Result<u64, Violation> {
         let Deal { under, by, job, ref tasks, attempt } = *deal;

@@ -7,6 +7,7 @@ pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod leaders;
 pub mod linear;
+pub(crate) mod order;
 pub(crate) mod transfers;
 
 use std::fmt;

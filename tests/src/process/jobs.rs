@@ -13,7 +13,7 @@ use ::client::logic::session::{CallFailure, CallId};
 use ::client::logic::transfer::Output;
 use fastrand::Rng;
 use node::logic::network::{Identity, NetworkEffect, NetworkLimits};
-use proto::description::{JobDescription, Noop, Runtime};
+use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
 use proto::ids::{ClusterId, Incarnation, JobId, LogIndex, NodeId, TaskIndex};
 use proto::status::{ErrorCode, JobState, Role};
 use proto::time::{Duration, Instant};
@@ -23,6 +23,7 @@ use super::watcher::Watcher;
 use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
 use crate::checkers::Violation;
 use crate::pipeline::masters;
+use crate::planted::Planted;
 use crate::report::Happening;
 
 /// How long one call may take before the client begins anew.
@@ -57,6 +58,10 @@ pub(crate) struct JobPlan {
     pub(crate) gpus: u64,
     /// Whether its tasks lend their slots, as calls do that wait for calls.
     pub(crate) lends: bool,
+    /// The job of the same client whose end it waits for.
+    pub(crate) awaits: Option<JobId>,
+    /// How many of its tasks may run at once.
+    pub(crate) at_most: Option<u64>,
 }
 
 impl JobPlan {
@@ -73,6 +78,8 @@ impl JobPlan {
             is_forgotten: false,
             gpus: 0,
             lends: false,
+            awaits: None,
+            at_most: None,
         }
     }
 
@@ -85,8 +92,22 @@ impl JobPlan {
             environment: self.lends.then(|| ("LENDS".into(), String::new())).into_iter().collect(),
             ..JobDescription::new(Runtime::Noop(self.noop))
         };
-        Submission::new(self.job, &description, self.task_count, Vec::new())
-            .expect("a noop description is short")
+        let mut options = Options::default();
+        options.after.extend(self.awaits.map(|job| After { job, is_any_end: true }));
+        options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
+        let short = "a noop description is short";
+        let plain = Submission::new(self.job, &description, self.task_count, Vec::new());
+        let description = FullDescription::new(description, &options).encode().expect(short);
+        Submission { description, ..plain.expect(short) }
+    }
+
+    /// The plan that a client with a planted mistake follows.
+    fn mistaken(&self, planted: Option<Planted>) -> JobPlan {
+        JobPlan {
+            awaits: self.awaits.filter(|_| planted != Some(Planted::LostDependency)),
+            at_most: self.at_most.map(|it| it + u64::from(planted == Some(Planted::LooseLimit))),
+            ..self.clone()
+        }
     }
 }
 
@@ -199,7 +220,7 @@ impl JobClient {
         let jobs = jobs
             .iter()
             .map(|plan| Wish {
-                plan: plan.clone(),
+                plan: plan.mistaken(start.planted),
                 due: start.now + plan.after,
                 stage: Stage::Planned,
                 cancel_at: None,
@@ -231,6 +252,11 @@ impl JobClient {
         self.calls.values().any(|&it| it == (job, purpose))
     }
 
+    /// A job can name only a job that exists.
+    fn may_submit(&self, plan: &JobPlan) -> bool {
+        !self.jobs.iter().any(|it| Some(it.plan.job) == plan.awaits && it.stage == Stage::Planned)
+    }
+
     /// Asks whatever is to be asked now.
     fn ask(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let is_looking = self.look_at <= now;
@@ -251,7 +277,7 @@ impl JobClient {
             let selector = JobSelector::Id(plan.job);
             let mut wanted = Vec::new();
             match stage {
-                Stage::Planned if *due <= now => {
+                Stage::Planned if *due <= now && self.may_submit(plan) => {
                     wanted.push((Purpose::Submit, Question::Submit(plan.submission())));
                 }
                 Stage::Accepted => {

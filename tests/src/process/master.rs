@@ -45,6 +45,7 @@ pub(crate) struct MasterProcess {
     told_at: Instant,
     told_job: Option<LogIndex>,
     told_ring: RingVersion,
+    told_ended: usize,
     /// The last segment of each job that the checkers were told of, and what was applied then.
     told_segments: BTreeMap<JobId, u64>,
     listed: LogIndex,
@@ -127,6 +128,7 @@ impl MasterProcess {
             told_at: start.now,
             told_job: None,
             told_ring: RingVersion(0),
+            told_ended: 0,
             told_segments: BTreeMap::new(),
             listed: LogIndex(0),
             applied,
@@ -146,12 +148,14 @@ impl MasterProcess {
         let is_new_job = newest != self.told_job;
         // Storage nodes are about to go by a version that is new.
         let ring = cluster.rings.newest();
-        let is_new = is_new_job || ring != self.told_ring;
+        // Jobs that wait for one that has ended are about to begin.
+        let ended = cluster.jobs.values().filter(|job| job.state.is_final()).count();
+        let is_new = is_new_job || ring != self.told_ring || ended != self.told_ended;
         let is_due = now.since(self.told_at) >= TELL || is_new;
         if cluster.applied > self.told && is_due {
             self.logic.member().check_invariants();
             (self.told, self.told_at) = (cluster.applied, now);
-            (self.told_job, self.told_ring) = (newest, ring);
+            (self.told_job, self.told_ring, self.told_ended) = (newest, ring, ended);
             requests.push(Request::Note(Note::State(Box::new(cluster.clone()))));
         }
         self.tell_segments(requests);

@@ -154,6 +154,7 @@ impl World {
                     cluster.applied.to_string()
                 });
                 self.report.add(Happening::States, 1);
+                self.order.state(&cluster);
                 self.follow_rings(&cluster);
                 self.seat(&cluster);
                 self.look_through(&cluster);
@@ -213,6 +214,7 @@ impl World {
                 self.report.add(Happening::DealtByHeirs, moved_count);
             }
             Note::Begins { job, tasks, attempt } => {
+                self.order.begins(self.agenda.now(), (job, &tasks, attempt), &self.deals)?;
                 self.show(process, What::Begins(job, &tasks, attempt));
             }
             Note::Count(happening, count) => self.report.add(happening, count),

@@ -165,7 +165,7 @@ fn a_put_that_is_killed_leaves_nothing_that_can_be_seen() {
     assert!(ended.is_none(), "it was killed in the middle");
     let found = cluster.run(&["cat", "name:name"]);
     assert_eq!(found.exit, 1);
-    assert!(found.stderr.contains("there is no name"), "{found:?}");
+    assert!(found.stderr.contains("does not exist"), "{found:?}");
 
     cluster.run(&["put", "large", "name"]).ok();
     cluster.run(&["get", "name:name", "copy"]).ok();
@@ -222,6 +222,6 @@ fn a_disk_that_fills_during_a_put_loses_nothing_that_was_stored() {
     cluster.run(&["get", "name:small", "copy"]).ok();
     assert!(fs::read(cluster.place().join("copy")).unwrap() == small);
     let found = cluster.run(&["cat", "name:large"]);
-    assert!(found.stderr.contains("there is no name"), "{found:?}");
+    assert!(found.stderr.contains("does not exist"), "{found:?}");
     cluster.stop();
 }

@@ -155,7 +155,7 @@ fn failed_tasks_are_tried_again_with_the_numbers_and_lines_that_they_had() {
     let shown = cluster.job(&third);
     assert_eq!((&shown["retry_of"], &shown["name"]), (&Value::from(&*first), &Value::from("some")));
     let text = cluster.run(&["status", &third]).ok();
-    assert!(text.contains(&format!("tries again 1 task of {first}")), "{text}");
+    assert!(text.contains(&format!("retries 1 task of {first}")), "{text}");
     assert!(shown["owner"].as_str().is_some_and(|it| it.contains('@')), "{shown}");
     let said = cluster.run(&["retry", &third, "--failed"]);
     assert!(said.exit == 2 && said.stderr.contains("has no failed tasks"), "{said:?}");

@@ -39,7 +39,7 @@ fn a_job_says_what_holds_it_up() {
     let told = reason(&cluster, &[&large], "too_large");
     assert_eq!((&told["subject"], &told["number"]), (&Value::from(worker.clone()), &1_000.into()));
     let words = told["words"].as_str().expect("a sentence");
-    assert!(words.contains("a task takes 64 CPUs and 1.0 PiB of memory"), "{words}");
+    assert!(words.contains("a task needs 64 CPUs and 1.0 PiB of memory"), "{words}");
     assert!(words.contains("has 1 CPU and "), "{words}");
     cluster.run(&["cancel", &large]).ok();
     assert_eq!(reason(&cluster, &[&large, "0"], "cancelled")["told_by"], "master");
@@ -50,7 +50,7 @@ fn a_job_says_what_holds_it_up() {
     let told = reason(&cluster, &[&job, "5"], "slots_busy");
     assert_eq!((&told["told_by"], &told["number"]), (&"balancer".into(), &1.into()));
     let text = cluster.run(&["explain", &job]).ok();
-    assert!(text.contains("is running: 0 of 10 tasks have their outcome\n"), "{text}");
+    assert!(text.contains("is running: 0 of 10 tasks are finished\n"), "{text}");
     assert!(text.contains("\n- 9 tasks, from 1 on: all slots are busy, with 1 task\n"), "{text}");
     assert!(text.contains("\n- task 0: runs at worker ipc://"), "{text}");
 
@@ -77,7 +77,7 @@ fn whoever_does_not_answer_is_named() {
     let lines: Vec<&str> = whole.stdout.lines().collect();
     assert_eq!(lines.len(), 5, "a head and a line for each tier: {whole:?}");
     assert!(lines[1].starts_with("master    ok     3 of 3  ipc://"), "{whole:?}");
-    assert!(lines[2].contains(" deals in group 1 under epoch "), "{whole:?}");
+    assert!(lines[2].contains(" is primary of group 1 in epoch "), "{whole:?}");
 
     let job = cluster.submit(&[ENDLESS, &["--array", "0-9"]].concat());
     reason(&cluster, &[&job, "1"], "running");
@@ -166,5 +166,5 @@ fn what_tasks_used_is_told_of_each_and_of_all() {
     cluster.submit(&["--array", "0-9", "--wait", "--", "echo", "{index}"]);
     let space = cluster.run(&["df", "--json"]).json();
     assert!(space["nodes"][0]["blocks"].as_u64().expect("a number") > 0, "{space}");
-    assert!(cluster.run(&["df"]).ok().contains("in use, with the 1 replicas of each file"));
+    assert!(cluster.run(&["df"]).ok().contains("used, including all 1 replicas of each file"));
 }

@@ -151,20 +151,20 @@ fn names_are_set_listed_moved_and_removed() {
     assert_eq!(names(&["ls"]), ["second tree"]);
 
     let socket = std::os::unix::net::UnixListener::bind(place.join("folder/socket")).unwrap();
+    assert!(cluster.run(&["put", "folder"]).stderr.contains("folder/socket is a socket"));
     for (arguments, exit, said) in [
-        (&["put", "folder"][..], 1, "folder/socket is a socket"),
-        (&["put", "absent", "name"], 2, "absent"),
+        (&["put", "absent", "name"][..], 2, "absent"),
         (&["put", "one", "../climb"], 2, "is no name"),
         (&["put", "one", ".."], 2, "is no name"),
-        (&["cat", "name:first"], 1, "there is no name \"first\""),
-        (&["rm", "first"], 1, "there is no name \"first\""),
-        (&["get", "name:second/../second"], 2, "has a part . or .."),
-        (&["get", "name:second/absent"], 1, "there is nothing at"),
-        (&["get", "name:second/file/deeper"], 1, "there is nothing at"),
+        (&["cat", "name:first"], 1, "the name \"first\" does not exist"),
+        (&["rm", "first"], 1, "the name \"first\" does not exist"),
+        (&["get", "name:second/../second"], 2, "contains .."),
+        (&["get", "name:second/absent"], 1, "does not exist in the stored folder"),
+        (&["get", "name:second/file/deeper"], 1, "does not exist in the stored folder"),
         (&["cat", "name:second"], 1, "is a folder"),
-        (&["cat", "name:second/link"], 1, "links in a tree are not followed"),
+        (&["cat", "name:second/link"], 1, "links in stored folders are not followed"),
         (&["get", "name:second", "one"], 2, "exists already"),
-        (&["get", "name:second", "absent/to"], 2, "there is no folder absent"),
+        (&["get", "name:second", "absent/to"], 2, "folder absent does not exist"),
     ] {
         let found = cluster.run(arguments);
         assert_eq!(found.exit, exit, "{found:?}");

@@ -170,9 +170,8 @@ fn a_task_that_prints_a_gibibyte_costs_neither_memory_nor_other_tasks() {
     assert_eq!(ended(&cluster, &job)["done"], 6);
     let printed = cluster.run(&["logs", &format!("{job}/1")]);
     assert_eq!(printed.exit, 0, "{}", printed.stderr);
-    assert_eq!(printed.stdout.len() as u64, STREAM_BYTES);
-    let note = "task 1 printed more; what is kept of stdout ends here";
-    assert!(printed.stderr.contains(note), "{}", printed.stderr);
+    assert_eq!(printed.stdout.matches('\0').count() as u64, STREAM_BYTES);
+    assert!(printed.stdout.contains("bytes are missing here"));
     for task in ["0", "2", "3", "4", "5"] {
         assert_eq!(cluster.run(&["logs", &format!("{job}/{task}")]).ok(), format!("{task}\n"));
     }

@@ -257,7 +257,7 @@ fn every_task_has_its_line() {
     let last = bench.outcomes(job).pop().unwrap();
     assert_eq!((last.tasks, last.cause), (count..count + 1, Cause::InputFailed));
     let said = bench.complaints(job);
-    assert_eq!(said, format!("remuda: line {count} of --each-line does not exist\n"));
+    assert_eq!(said, format!("remuda: line {} of the list does not exist\n", count + 1));
 }
 
 #[test]

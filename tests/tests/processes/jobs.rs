@@ -42,7 +42,7 @@ fn a_job_ends_with_the_outcomes_of_its_seed() {
     let job = cluster.submit(&flags);
     let waited = cluster.run(&["wait", "mixed"]);
     assert_eq!(waited.exit, 1, "{waited:?}");
-    assert!(waited.stderr.contains("of 50000 tasks failed"), "{waited:?}");
+    assert!(waited.stderr.contains("of 50000 tasks (exit code"), "{waited:?}");
     let noop = Noop { seed: 5, failed_per_million: 20_000, ..Noop::default() };
     assert_outcomes(&cluster, &job, &noop, 50_000);
     let status = cluster.job("mixed");

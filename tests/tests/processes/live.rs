@@ -91,7 +91,7 @@ fn a_task_is_followed_from_before_its_beginning_to_its_end() {
     let job = cluster.submit(&["--name", "lines", "--", "/bin/sh", "-c", &script(&cluster)]);
     let follower = Follower::start(&cluster, &["lines"]);
     let waits = cluster.run(&["logs", "lines/0"]);
-    assert!(waits.stderr.contains("does not run yet"), "{waits:?}");
+    assert!(waits.stderr.contains("has not started yet"), "{waits:?}");
     cluster.run(&["cancel", &first]).ok();
     let task = running(&cluster, &job);
     let attempt = attempt(&task);
@@ -108,7 +108,7 @@ fn a_task_is_followed_from_before_its_beginning_to_its_end() {
     assert!(table.contains("50.0 %    half of attempt "), "{table}");
     let so_far = cluster.run(&["logs", &job, "--stderr"]);
     assert_eq!(so_far.stdout, half);
-    assert!(so_far.stderr.contains("task 0 runs on worker"), "{so_far:?}");
+    assert!(so_far.stderr.contains("task 0 is still running on worker"), "{so_far:?}");
     let_go(&cluster, attempt);
     follower.end();
     let whole = lines(attempt, 2 * LINES) + "end";
@@ -152,7 +152,7 @@ fn following_goes_on_with_the_attempt_after_a_lost_one() {
     assert!(said == lines(lost, LINES) + &whole, "not every byte of both attempts once");
     assert_eq!(
         Follower::said(&cluster, "err"),
-        "note: task 0 is executed again: another attempt follows from its beginning\n"
+        "note: task 0 was restarted; the output of the new attempt follows\n"
     );
     assert!(cluster.run(&["logs", &job]).stdout == whole, "what counts is the last attempt");
 }
@@ -188,7 +188,7 @@ fn what_cannot_be_shown_or_told_says_why() {
     let job = cluster.submit(&["--noop", "--wait"]);
     for (arguments, exit, why) in [
         (&["logs", "nothing"][..], 1, "there is no job"),
-        (&["logs", "last/x"], 2, "names no task"),
+        (&["logs", "last/x"], 2, "is not a task"),
         (&["logs", "last/1"], 2, "has no task 1"),
         (&["progress", "1/2"], 2, "this is not inside a task"),
         (&["progress", "half"], 2, "40%, 0.4 or 3/7"),

@@ -10,7 +10,7 @@ use cluster_tests::wait::until;
 use proto::description::{JobDescription, Noop, Program, Runtime};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::{Output, OutputContent};
-use proto::status::{Cause, JobState, OutputKind};
+use proto::status::{JobState, OutputKind};
 
 use crate::cluster::{Cluster, LONG, kill};
 
@@ -117,7 +117,7 @@ fn all_outputs_of_all_tasks_come_back_although_a_worker_is_killed() {
 }
 
 #[test]
-fn what_is_too_much_is_cut_or_stored_beside_or_refused_with_a_reason() {
+fn what_is_too_much_is_cut_or_stored_beside_or_left_out_with_a_note() {
     let cluster = Cluster::start(SHAPE);
     let client = connect(&cluster);
     let script = r#"
@@ -129,24 +129,22 @@ fn what_is_too_much_is_cut_or_stored_beside_or_refused_with_a_reason() {
         esac"#;
     let job = submit(&client, &shell(script), 4);
     let ended = client.wait(JobSelector::Id(job)).unwrap();
-    assert_eq!((ended.done_count, ended.failed_count), (2, 2));
-    let runs = client.outcomes(job, 2, 10).unwrap().items;
-    assert!(runs.iter().all(|run| (run.exit_code, run.cause) == (0, Cause::OutputFailed)));
+    assert_eq!((ended.done_count, ended.failed_count), (4, 0));
 
     let of = |task| client.task_outputs(job, TaskIndex(task)).unwrap();
     let cut = of(0);
     let kinds: Vec<_> = cut.iter().map(|output| (output.kind, output.is_cut)).collect();
     assert_eq!(kinds, [(OutputKind::Stdout, true), (OutputKind::Stderr, false)]);
-    assert!(client.read_output(&cut[0]).unwrap() == vec![0; 16 << 20]);
+    let both_ends = client.read_output(&cut[0]).unwrap();
+    assert!(both_ends.starts_with(&vec![0; 8 << 20]) && both_ends.ends_with(&vec![0; 8 << 20]));
     let OutputContent::File { file, length } = of(1)[0].content else { panic!("it is packed") };
     assert_eq!(length, (200 << 20) + 1);
     assert_eq!(client.get_range(file, length - 3..length).unwrap(), b"\0\0x");
-    let reason = "remuda: the output pipe is a named pipe: files, folders and links are kept\n";
+    let reason = "remuda: the output pipe is a pipe and was left out\n";
     assert_eq!(client.read_output(&of(2)[0]).unwrap(), reason.as_bytes());
-    // Where there is no room for the reason, it takes that of the last that was printed.
     let stderr = of(3).remove(0);
     let bytes = client.read_output(&stderr).unwrap();
-    assert!(stderr.is_cut && bytes.len() == 16 << 20 && bytes.ends_with(reason.as_bytes()));
+    assert!(stderr.is_cut && bytes.len() < 17 << 20 && bytes.ends_with(reason.as_bytes()));
 }
 
 #[test]

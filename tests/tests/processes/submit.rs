@@ -242,15 +242,15 @@ fn outputs_come_back_as_they_were_written() {
     assert_eq!(printed(&cluster, "writes", 3), "");
     for (arguments, exit, said) in [
         (&["cat", "job:writes/0"][..], 2, "is a folder"),
-        (&["cat", "job:writes"], 2, "is a folder"),
+        (&["cat", "job:writes"], 2, "a folder"),
         (&["cat", "job:writes/0/a"], 2, "is a folder"),
-        (&["cat", "job:writes/0/a/link"], 1, "is a link to \"../nowhere\""),
-        (&["cat", "job:writes/0/absent"], 1, "task 0 wrote no \"absent\""),
+        (&["cat", "job:writes/0/a/link"], 1, "is a symbolic link to \"../nowhere\""),
+        (&["cat", "job:writes/0/absent"], 1, "task 0 has no output \"absent\""),
         (&["cat", "job:writes/4/stdout"], 1, "no task 4"),
         (&["cat", "job:absent/0/stdout"], 1, "absent"),
         (&["get", "job:writes"], 2, "exists already"),
-        (&["get", "job:writes/x"], 2, "is no task"),
-        (&["get", "job:writes/0/../1"], 2, "has a part . or .."),
+        (&["get", "job:writes/x"], 2, "is not a task"),
+        (&["get", "job:writes/0/../1"], 2, "contains .."),
     ] {
         let found = cluster.run(arguments);
         assert_eq!(found.exit, exit, "{arguments:?}: {found:?}");
@@ -282,7 +282,7 @@ fn what_is_there_so_far_is_said_to_be_no_more() {
     assert!(listed.stderr.starts_with("note: the job is "), "{listed:?}");
     let early = cluster.run(&["cat", &format!("job:{job}/1/stdout")]);
     assert_eq!(early.exit, 1, "{early:?}");
-    assert!(early.stderr.contains("what it writes is there when it has ended"), "{early:?}");
+    assert!(early.stderr.contains("its outputs are available when it has finished"), "{early:?}");
     cluster.run(&["cancel", &job]).ok();
 }
 
@@ -290,8 +290,8 @@ fn what_is_there_so_far_is_said_to_be_no_more() {
 fn what_is_seldom_meant_is_said_beside_the_job() {
     let cluster = Cluster::start(IDLE);
     for (arguments, said) in [
-        (&["--", "echo", "a {line}"][..], "note: {line} stays as it is"),
-        (&["--cpus", "2", "--", "true"], "note: no worker is there"),
+        (&["--", "echo", "a {line}"][..], "note: {line} is not replaced"),
+        (&["--cpus", "2", "--", "true"], "note: the cluster has no worker"),
         (&["--cpus", "0.5", "--", "true"], ""),
     ] {
         let found = cluster.run(&[&["submit"], arguments].concat());
@@ -321,19 +321,19 @@ fn mistakes_are_told_before_anything_is_stored() {
         (&["--", "./plain"], "hint: chmod +x ./plain"),
         (&["--", "./text"], "begin a script with its interpreter"),
         (&["--upload", "--", "no-such-program"], "on this machine's PATH"),
-        (&["--script", "absent"], "the script absent cannot be read"),
+        (&["--script", "absent"], "cannot read the script absent"),
         (&["--script", "data"], "does not begin with #!"),
-        (&[], "nothing says what the tasks are"),
+        (&[], "the job has no program"),
         (&["--input", "absent", "--", "true"], "the input absent cannot be read: No such file"),
         (&["--input", "../x=data", "--", "true"], "must be a path inside the inputs"),
         (&["--input", "a=data/{index}", "--", "true"], "the input data is no folder"),
         (&["--input", "a=data/{line}", "--", "true"], "the tasks have no lines"),
-        (&["--input", "a={index}", "--", "true"], "names no folder before {index}"),
+        (&["--input", "a={index}", "--", "true"], "names no folder before its placeholder"),
         (&["--input", "data/{index}", "--", "true"], "has no name"),
         (&["--input", "a/../b=data", "--", "true"], "must be a path inside the inputs"),
         (&["--input", "a=data", "--input", "a=text", "--", "true"], "two inputs are named \"a\""),
         (&["--input", "name:..", "--", "true"], "is no name"),
-        (&["--input", "x=name:data/../y", "--", "true"], "has a part . or .."),
+        (&["--input", "x=name:data/../y", "--", "true"], "contains .."),
         (&["--output", "../x", "--", "true"], "must be a path inside the scratch folder"),
         (&["--env", "REMUDA_TASK=1", "--", "true"], "is Remuda's own"),
         (&["--env", "A", "--", "true"], "--env A=VALUE"),
@@ -341,7 +341,6 @@ fn mistakes_are_told_before_anything_is_stored() {
         (&["--array", &beyond, "--", "true"], "a job has at most 4294967296 tasks"),
         (&["--each-line", "empty", "--", "true"], "there would be no task"),
         (&["--each-line", "absent", "--", "true"], "absent cannot be read"),
-        (&["--each-line", "data", "--array", "0-1", "--", "true"], "cannot be used with"),
         (&["--cpus", "0", "--", "true"], "a thousandth of a CPU"),
         (&["--mem", "lots", "--", "true"], "a size is wanted"),
         (&["--time-limit", "90", "--", "true"], "a duration with its units is wanted"),

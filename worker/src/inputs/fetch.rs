@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +22,7 @@ use proto::tree::{Entry, Folder, Node, TreeError};
 
 use super::lines::LineReader;
 use super::mounted::Shown;
+use super::results::Results;
 use super::trees::Trees;
 use super::{Missing, PASSABLE, View};
 use crate::logic::job::JobSpec;
@@ -76,7 +77,8 @@ impl Fetch<'_> {
         let program = self.program(&spec)?;
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        Ok(View { spec, inputs, trees, program, lines })
+        let results = Results::prepare(&spec, self)?;
+        Ok(View { spec, inputs, trees, program, lines, results })
     }
 
     /// Has the inputs shown by a mount, after a look whether they exist: whoever reads what does
@@ -241,13 +243,14 @@ impl Fetch<'_> {
                 reserved = length;
                 (self.reserve)(length)?;
             }
-            let written = target.write_all_at(&piece.content, piece.offset);
+            let written = node::files::write_sparse(&target, &piece.content, piece.offset);
             written.map_err(|error| self.trouble(&error))?;
             found += piece.content.len() as u64;
         }
         if let Some(wanted) = wanted.filter(|wanted| *wanted != found) {
             return Err(other_length(whose, wanted, found));
         }
+        target.set_len(found).map_err(|error| self.trouble(&error))?;
         target.set_permissions(Permissions::from_mode(mode)).map_err(|error| self.trouble(&error))
     }
 
@@ -390,6 +393,7 @@ fn with_stored(spec: &JobSpec, bytes: &[u8]) -> Result<JobSpec, String> {
         return Err("a stored description is of a program, and this one is not".to_owned());
     }
     let description = spec.description.clone().with_stored(stored);
+    spec.options.validate(&description).map_err(|error| error.to_string())?;
     Ok(JobSpec { description, ..spec.clone() })
 }
 
@@ -464,6 +468,7 @@ mod tests {
         let mut description = JobDescription::new(runtime);
         description.memory_bytes = 7;
         JobSpec {
+            options: Default::default(),
             job: JobId(1),
             task_count: 1,
             program: b"#!".to_vec(),

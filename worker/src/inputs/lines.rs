@@ -81,9 +81,6 @@ impl LineReader {
         if line.last() == Some(&b'\n') {
             line.pop();
         }
-        if line.contains(&0) {
-            return Err(bad(task, "contains a NUL byte, which no argument can"));
-        }
         Ok(line)
     }
 
@@ -177,7 +174,10 @@ fn whose(file: FileId) -> String {
 }
 
 fn bad(task: TaskIndex, what: &str) -> Missing {
-    Missing::Job(Cause::InputFailed, format!("line {task} of --each-line {what}"))
+    Missing::Job(
+        Cause::InputFailed,
+        format!("line {} of the list {what}", task.0.saturating_add(1)),
+    )
 }
 
 /// Where in the file of offsets a task's line and the next one stand.
@@ -271,7 +271,7 @@ mod tests {
             let Err(Missing::Job(Cause::InputFailed, text)) = range(offsets, text_length) else {
                 panic!("{offsets:?} are believed");
             };
-            assert!(text.starts_with("line 3 of --each-line"), "{text}");
+            assert!(text.starts_with("line 4 of the list"), "{text}");
         }
         assert!(place_of_offsets(TaskIndex(u64::MAX)).is_err());
         assert_eq!(place_of_offsets(TaskIndex(2)), Ok(16..32));

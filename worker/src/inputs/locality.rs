@@ -16,7 +16,7 @@ use client::logic::rings::RingAnswer;
 use client::{Client, ClientError};
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
 use node::waker::Waker;
-use proto::description::{InputSource, JobDescription};
+use proto::description::{FullDescription, InputSource, JobDescription, Options};
 use proto::ids::{BlockId, FileId, MachineId, NodeId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
 use proto::manifest::Manifest;
@@ -133,8 +133,8 @@ type Spread = BTreeMap<MachineId, u64>;
 
 fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientError> {
     let Question { query, description, .. } = question;
-    let description = JobDescription::decode(description).map_err(|_| ClientError::OtherAnswer)?;
-    let description = client.whole_description(description)?;
+    let full = FullDescription::decode(description).map_err(|_| ClientError::OtherAnswer)?;
+    let (options, description) = (full.options(), client.whole_description(full.description)?);
     let ring = client.ring()?;
     let mut trees = Listings { client, read: BTreeMap::new() };
     let (mut common, mut has_own) = (Vec::new(), false);
@@ -151,7 +151,7 @@ fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientEr
     }
     let asked = query.first_task..query.first_task.saturating_add(query.task_count);
     let (tasks, own) = match has_own {
-        true => (asked.clone(), trees.own(&description, asked)?),
+        true => (asked.clone(), trees.own(&description, &options, asked)?),
         false => (query.first_task..query.job_task_count, vec![Vec::new()]),
     };
     let all = own.iter().flatten().chain(&common);
@@ -310,6 +310,7 @@ impl Listings<'_> {
     fn own(
         &mut self,
         description: &JobDescription,
+        options: &Options,
         tasks: Range<u64>,
     ) -> Result<Vec<Files>, ClientError> {
         let cancel = Cancel::new(std::thread::current());
@@ -318,10 +319,9 @@ impl Listings<'_> {
         for task in tasks {
             let mut files = Files::new();
             let line = |task| lines.as_ref().map(|lines| lines.line(task, &cancel)).transpose();
-            let task =
-                origin(description, TaskIndex(task)).and_then(|task| Ok((task, line(task)?)));
-            if let Ok((task, line)) = task {
-                let places = Places::new(description, task, line);
+            let task = origin(description, TaskIndex(task))
+                .and_then(|task| Places::new(description, options, task, line(task)?));
+            if let Ok(places) = task {
                 for input in description.inputs.iter().filter(|input| !input.entry.is_empty()) {
                     let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
                     if let (InputSource::Tree { tree, .. }, Some(path)) = (&input.source, path) {

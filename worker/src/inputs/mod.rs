@@ -13,6 +13,7 @@ mod fetch;
 mod lines;
 pub(crate) mod locality;
 mod mounted;
+mod results;
 #[cfg(test)]
 mod tests;
 mod trees;
@@ -91,6 +92,8 @@ pub(crate) struct View {
     /// The program that the job brought.
     pub(crate) program: Option<PathBuf>,
     lines: Option<LineReader>,
+    /// The inputs that other jobs wrote.
+    pub(crate) results: Vec<results::Results>,
 }
 
 impl View {
@@ -278,6 +281,7 @@ impl Inputs {
             program: Vec::new(),
             input_files: Vec::new(),
             description,
+            options: Default::default(),
         };
         let prepared = self.owner.0.prepare(&spec, cancel)?;
         let path = prepared.view().map(|view| view.inputs.join("stored")).unwrap_or_default();
@@ -355,7 +359,9 @@ fn needs_anything(spec: &JobSpec) -> bool {
         description.runtime,
         Runtime::Command { program: Program::Path(_), .. } | Runtime::Noop(_)
     );
-    let are_inputs_here = description.inputs.is_empty() && spec.input_files.is_empty();
+    let are_inputs_here = description.inputs.is_empty()
+        && spec.input_files.is_empty()
+        && spec.options.results.is_empty();
     !(is_program_here && are_inputs_here && description.lines.is_none())
 }
 

@@ -8,6 +8,7 @@ use super::*;
 
 fn spec(job: u128, runtime: Runtime) -> JobSpec {
     JobSpec {
+        options: Default::default(),
         job: JobId(job),
         task_count: 10,
         program: Vec::new(),

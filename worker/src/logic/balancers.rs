@@ -60,6 +60,7 @@ pub(super) struct Heartbeat {
     pub(super) resources: Vec<ResourceAmount>,
     pub(super) machine: MachineId,
     pub(super) refusing: u8,
+    pub(super) left_us: u64,
 }
 
 /// Where a balancer's link belongs that the worker was moved away from.
@@ -340,6 +341,7 @@ impl Heartbeat {
             refusing,
             group: membership.group,
             foreign_count,
+            left_us: self.left_us,
             lent_count: self.loans.count,
             lent_cpu_milli: self.loans.cpu_milli,
             lent_memory_bytes: self.loans.memory_bytes,

@@ -2,6 +2,7 @@
 
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::refusal::Refusal;
+use proto::description::DEFAULT_GRACE;
 use proto::ids::{Epoch, FileId, JobId};
 use proto::limits;
 use proto::messages::task::{TaskReturned, TaskRun, WorkerRequest};
@@ -157,7 +158,7 @@ impl Worker {
         if self.stop_at.is_some() {
             return;
         }
-        self.stop_at = Some(now + STOP_PATIENCE);
+        self.stop_at = Some(now + DEFAULT_GRACE + STOP_PATIENCE);
         self.accounting.hurry();
         self.packing.hurry();
         self.return_waiting(network);

@@ -73,7 +73,7 @@ impl Worker {
             stored_round: end.stored_round,
             entries: if is_internal { Vec::new() } else { vec![entry] },
         };
-        if end.state == TaskState::Lost || end.outputs.is_empty() {
+        if end.outputs.is_empty() {
             self.results.add(outcome);
         } else {
             let outputs = end.outputs;
@@ -82,7 +82,7 @@ impl Worker {
             self.packing.add(Written { outcome, outputs, job_task_count, job_age });
         }
         self.ended_count += 1;
-        if end.state != TaskState::Lost {
+        if matches!(end.state, TaskState::Done | TaskState::Failed) {
             let newest =
                 Means { wall_us: wall_us as f64, output_bytes: output_bytes as f64, since: now };
             let means = self.means.entry(job).or_insert(newest);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::description::{FullDescription, JobDescription, NotADescription};
+use proto::description::{FullDescription, JobDescription, NotADescription, Options};
 use proto::ids::{FileId, JobId};
 use proto::messages::task::WorkerRequest;
 use proto::status::ProgramKind;
@@ -21,6 +21,8 @@ pub struct JobSpec {
     pub input_files: Vec<FileId>,
     /// Everything else.
     pub description: JobDescription,
+    /// The settings of the description.
+    pub options: Options,
 }
 
 /// A deal that cannot be executed.
@@ -65,6 +67,7 @@ impl JobSpec {
             task_count: request.job_task_count,
             program: program.to_vec(),
             input_files: input_files.iter().map(|&file| file.into()).collect(),
+            options: full.options(),
             description: full.description,
         }))
     }

@@ -69,7 +69,7 @@ const HELD_RUNS: usize = 20_000;
 /// Most jobs whose means are remembered.
 const MEANS: usize = 20_000;
 
-/// How long a stopping worker tries to deliver what it has.
+/// How long a stopping worker tries to deliver what it has, after its last task has ended.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a worker is.
@@ -108,7 +108,7 @@ pub struct TaskEnd {
     pub slot: u32,
     /// The task.
     pub task: TaskIndex,
-    /// Done, failed or lost.
+    /// Done, failed or lost; returned if this worker does not see the folder of `--in-place`.
     pub state: TaskState,
     /// Exit code, minus the signal's number where one ended it.
     pub exit_code: i32,
@@ -122,8 +122,7 @@ pub struct TaskEnd {
     pub cpu: Duration,
     /// Largest resident memory that it had, in bytes.
     pub peak_memory_bytes: u64,
-    /// What it wrote: packed within the limits of one task, or durable on storage already. Nothing
-    /// is kept of a lost one.
+    /// What it wrote: packed within the limits of one task, or durable on storage already.
     pub outputs: Vec<Output>,
     /// Lowest sweep round that what is durable is stamped with; the highest number where nothing is.
     pub stored_round: u64,
@@ -176,6 +175,11 @@ pub enum Event<'a> {
     Room {
         /// True while it has.
         is_short: bool,
+    },
+    /// The worker will be stopped at this time.
+    Leaves {
+        /// When.
+        at: Instant,
     },
     /// A deadline passed.
     Tick,
@@ -267,6 +271,8 @@ pub struct Worker {
     ended_count: u64,
     /// When a stopping worker gives up delivering.
     stop_at: Option<Instant>,
+    /// When it will be stopped.
+    leaves_at: Option<Instant>,
 }
 
 impl Worker {
@@ -302,6 +308,7 @@ impl Worker {
             is_short_of_room: false,
             ended_count: 0,
             stop_at: None,
+            leaves_at: None,
         }
     }
 
@@ -323,8 +330,12 @@ impl Worker {
             Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
             Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
             Event::Room { is_short } => self.on_room(is_short, effects, &mut network),
+            Event::Leaves { at } => self.leaves_at = Some(at),
             Event::Tick => {}
             Event::Stop => self.stop(now, effects, &mut network),
+        }
+        if !self.capacity.is_busy() {
+            self.stop_at = self.stop_at.map(|at| at.min(now + STOP_PATIENCE));
         }
         self.tell_or_gather_freed(now, &mut network);
         self.tick_masters(now, &mut network);
@@ -372,6 +383,12 @@ impl Worker {
     #[must_use]
     pub fn held(&self) -> &Held {
         &self.held
+    }
+
+    /// Its named resources.
+    #[must_use]
+    pub fn resources(&self) -> &BTreeMap<String, capacity::Resource> {
+        &self.setting.offer.resources
     }
 
     /// Slots without a task.
@@ -623,6 +640,7 @@ impl Worker {
             resources: self.capacity.amounts(),
             machine: self.setting.machine,
             refusing,
+            left_us: self.leaves_at.map_or(0, |at| at.since(now).0.max(1)),
         };
         if self.balancers.next_deadline().is_some_and(|due| due <= now) {
             // The inventory shows these ends.

@@ -385,6 +385,7 @@ fn it_holds_no_more_runs_than_a_heartbeat_lists() {
     let mut bench = Bench::registered();
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let spec = Arc::new(JobSpec {
+        options: Default::default(),
         job: JobId(5),
         task_count: 1,
         program: Vec::new(),
@@ -434,7 +435,10 @@ fn a_stopping_worker_gives_back_what_waits_and_ends_when_all_is_delivered() {
     bench.hear(PRIMARY, &deal(0..1).record());
     bench.handle(Event::Stop);
     assert!(!bench.worker.is_finished(bench.now));
-    assert!(bench.worker.is_finished(bench.now + STOP_PATIENCE), "not without end");
+    assert!(
+        bench.worker.is_finished(bench.now + proto::description::DEFAULT_GRACE + STOP_PATIENCE),
+        "not without end"
+    );
 }
 
 /// One step of a random life.

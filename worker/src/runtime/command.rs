@@ -8,17 +8,18 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 
 use node::clock::{Clock, time_of_day};
-use proto::description::Runtime as RuntimeKind;
+use proto::description::{DEFAULT_GRACE, Runtime as RuntimeKind};
 use proto::status::{Cause, TaskState};
-use proto::time::Duration;
+use proto::time::{Duration, Instant};
 use rustix::event::Timespec;
 
 use super::folder::TaskFolder;
 use super::invocation::{self, Invocation, Places, progress};
-use super::layer::Layer;
 use super::own_inputs::OwnInputs;
+use super::stage::Stage;
 use super::untouched::Trace;
 use super::{Cancel, Ending, Equipment, Runtime, Task, Wake, outputs};
 use crate::cgroup::Cgroup;
@@ -35,7 +36,10 @@ pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 /// How long a slot rests where the machine, not the task, kept it from starting one.
 pub(super) const REST: Duration = Duration::from_secs(1);
 
-/// Minus the number of SIGKILL, the signal that limits and cancellation send.
+/// The exit codes of a process that SIGTERM ended, and of a shell that reports it.
+const TERMINATED: [i32; 2] = [-15, 143];
+
+/// Minus the number of SIGKILL.
 pub(super) const EXIT_KILLED: i32 = -9;
 
 /// Executes tasks that are processes.
@@ -65,6 +69,8 @@ pub(super) enum Obstacle {
     Machine(Cause, io::Error),
     /// It was cancelled before it began.
     Cancelled,
+    /// This worker does not see the folder of `--in-place`.
+    NoFolder(PathBuf),
     /// Nobody knows how it ended.
     HelperDied,
 }
@@ -108,37 +114,29 @@ impl CommandRuntime {
                 Err(error) => tracing::debug!(%error, "a folder is not used again"),
             }
         }
-        TaskFolder::make(spawner.folder(), task, spawner.user())
+        TaskFolder::make(spawner, task)
     }
 
     fn run(
         &mut self,
         task: &Task<'_>,
         folder: &mut TaskFolder,
-        prepared: &Prepared,
+        (prepared, stage): (&Prepared, &mut Stage<'_>),
         cancel: &Cancel,
     ) -> Result<Ended, Obstacle> {
         let wake = self.wake.raised_by(cancel)?;
         let failures = prepared.failure_count();
         let description = &task.spec.description;
         let origin = invocation::origin(description, task.index)?;
-        let places = &Places::new(description, origin, prepared.line(origin, cancel)?);
+        let line = prepared.line(origin, cancel)?;
+        let places = &Places::new(description, &task.spec.options, origin, line)?;
         let (view, equipment) = (prepared.view(), &self.equipment);
-        let own = view.map(|view| OwnInputs::find(view, places, folder, cancel)).transpose()?;
-        let own = own.unwrap_or_default();
-        let is_writable = task.spec.description.writable_inputs;
-        let inputs = match view {
-            Some(view) if !is_writable => own.beside(view, folder)?,
-            _ => folder.inputs(),
-        };
-        let command = Invocation { task, places, folder, view, inputs, equipment };
-        let command = command.command()?;
-        let layer = view.filter(|_| is_writable);
-        let layer = layer.map(|view| Layer::over(&view.inputs, &own, folder, cancel));
-        let layer = layer.transpose().map_err(|error| match error.kind() {
-            io::ErrorKind::Interrupted => Obstacle::Cancelled,
-            _ => error.into(),
-        })?;
+        let own = view.map(|view| OwnInputs::find(view, (origin, places), folder, cancel));
+        let inputs =
+            stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
+        let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
+        let command =
+            Invocation { task, places, folder, view, inputs, start, equipment }.command()?;
         // Removed on every way out, with what left the task's process group.
         let cgroup = self.equipment.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
@@ -146,8 +144,7 @@ impl CommandRuntime {
         let tells_start = if has_limit { TellsStart::Yes } else { TellsStart::No };
         let mut running = self.equipment.spawner.spawn(command, entrance, tells_start)?;
         let ended = self.watch(task, folder, cancel, &mut running, &wake, cgroup.as_ref())?;
-        // The layer before anybody looks what the task's folder takes.
-        drop((running, cgroup, layer));
+        drop((running, cgroup));
         if let Err(error) = folder.unmark() {
             // A task that may remove it may.
             tracing::debug!(%error, "what tells that a task runs cannot be removed");
@@ -219,7 +216,9 @@ impl CommandRuntime {
         let description = &task.spec.description;
         // Bringing the inputs is not the task's time.
         let limit = description.time_limit.map(|limit| self.clock.now() + limit);
-        let (mut group, mut killed, mut given_up) = (None, None, None);
+        let grace = task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
+        let (mut group, mut stopped, mut kill_at, mut given_up) =
+            (None, None, None::<Instant>, None);
         let (mut is_crowded, mut was_full) = (false, false);
         let crowded =
             |running: &Running| running.is_crowded() || cgroup.is_some_and(Cgroup::is_crowded);
@@ -227,11 +226,11 @@ impl CommandRuntime {
         let mut sample_due = self.clock.now() + SAMPLE;
         loop {
             let until = match limit {
-                Some(limit) if killed.is_none() => limit.min(sample_due),
+                Some(limit) if stopped.is_none() => limit.min(sample_due),
                 _ => sample_due,
             };
             // Whoever cancelled before this task looked raised nothing.
-            let patience = match (cancel.is_cancelled(), killed.is_none()) {
+            let patience = match (cancel.is_cancelled(), stopped.is_none()) {
                 (true, true) => Duration::ZERO,
                 _ => until.since(self.clock.now()),
             };
@@ -242,7 +241,7 @@ impl CommandRuntime {
                 }
                 // What is being killed starts no process any more.
                 Some(Answer::NotStarted { .. })
-                    if matches!(killed, Some((_, Cause::Cancelled))) =>
+                    if matches!(stopped, Some((_, Cause::Cancelled))) =>
                 {
                     return Err(Obstacle::Cancelled);
                 }
@@ -256,11 +255,14 @@ impl CommandRuntime {
                 Some(Answer::Ended { exit_code, cpu_us, peak_memory_bytes, is_alone, .. }) => {
                     memory.look(None);
                     is_crowded |= crowded(running);
-                    let ending = match killed {
-                        // Else it ended by itself before it could be killed.
-                        Some((state, cause)) if exit_code == EXIT_KILLED => {
-                            Ending::of(state, EXIT_KILLED, cause)
-                        }
+                    if stopped.is_none() && TERMINATED.contains(&exit_code) {
+                        // A batch system signals the worker and its tasks together.
+                        cancel.wait(self.clock, self.clock.now() + SAMPLE.times(2));
+                        stopped =
+                            cancel.is_cancelled().then_some((TaskState::Lost, Cause::Cancelled));
+                    }
+                    let ending = match stopped {
+                        Some((state, cause)) => Ending::of(state, exit_code, cause),
                         // Whichever of its processes that was, and whatever the others made of it.
                         _ if memory.excess == Excess::Enforced => {
                             Ending::of(TaskState::Failed, EXIT_KILLED, Cause::MemoryLimit)
@@ -295,7 +297,7 @@ impl CommandRuntime {
             }
             if sample_due <= now {
                 sample_due = now + SAMPLE;
-                if let Err(error) = folder.cut_outputs() {
+                if let Err(error) = folder.thin_streams() {
                     tracing::warn!(%error, "what a task prints is not bounded");
                 }
                 memory.look(group);
@@ -308,19 +310,29 @@ impl CommandRuntime {
                     return Err(Obstacle::HelperDied);
                 }
             }
-            if killed.is_none() {
-                killed = if cancel.is_cancelled() {
-                    Some((TaskState::Lost, Cause::Cancelled))
-                } else if limit.is_some_and(|limit| limit <= now) {
-                    Some((TaskState::Failed, Cause::TimeLimit))
-                } else if memory.excess != Excess::None {
-                    Some((TaskState::Failed, Cause::MemoryLimit))
-                } else if is_crowded {
-                    Some((TaskState::Failed, Cause::ProcessLimit))
-                } else {
-                    None
+            let excess = match (memory.excess, is_crowded) {
+                (Excess::None, false) => None,
+                (Excess::None, true) => Some(Cause::ProcessLimit),
+                _ => Some(Cause::MemoryLimit),
+            };
+            if stopped.is_none() {
+                let reason = match excess {
+                    _ if cancel.is_cancelled() => Some((TaskState::Lost, Cause::Cancelled)),
+                    _ if limit.is_some_and(|limit| limit <= now) => {
+                        Some((TaskState::Failed, Cause::TimeLimit))
+                    }
+                    excess => excess.map(|cause| (TaskState::Failed, cause)),
                 };
-                if killed.is_some() {
+                stopped = reason;
+                if stopped.is_some() && excess.is_none() && grace != Duration::ZERO {
+                    running.terminate();
+                }
+            }
+            if stopped.is_some() && given_up.is_none() {
+                // A worker that stops shortens a grace time that has begun.
+                let latest =
+                    now + if excess.is_some() { Duration::ZERO } else { cancel.grace(grace) };
+                if *kill_at.insert(kill_at.unwrap_or(latest).min(latest)) <= now {
                     running.kill();
                     given_up = Some(now + self.equipment.spawner.patience());
                     cgroup.into_iter().for_each(Cgroup::kill);
@@ -407,12 +419,13 @@ impl Runtime for CommandRuntime {
         let view = prepared.as_ref().ok().and_then(Prepared::view);
         // What stands in a description that is a file holds from here on.
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
+        let mut stage = Stage::new(&task.spec.description.outputs);
         let ended = match &prepared {
             // Its description could not be fetched a moment ago. The next attempt finds its runtime.
             Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
                 Err(Missing::Trouble("the job's description came late".to_owned()).into())
             }
-            Ok(prepared) => self.run(task, &mut folder, prepared, cancel),
+            Ok(prepared) => self.run(task, &mut folder, (prepared, &mut stage), cancel),
             Err(missing) => Err(missing.clone().into()),
         };
         let is_alone = ended.as_ref().is_ok_and(|ended| ended.is_alone);
@@ -427,7 +440,13 @@ impl Runtime for CommandRuntime {
                 ended.ending
             }
             Err(Obstacle::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+            Err(Obstacle::NoFolder(path)) => {
+                tracing::warn!(job = %task.spec.job, folder = %path.display(),
+                    "this worker does not see the folder of --in-place, and leaves the job to others");
+                Ending::of(TaskState::Returned, 0, Cause::NotStarted)
+            }
             Err(Obstacle::Task(cause, reason)) => {
+                stage.sources.patterns = &[];
                 tracing::debug!(job = %task.spec.job, task = %task.index, reason,
                     "a task was not started");
                 if let Err(error) = folder.explain(&reason) {
@@ -449,20 +468,19 @@ impl Runtime for CommandRuntime {
             }
         };
         listed.is_at(RunningStage::Outputs);
-        let patterns = &task.spec.description.outputs;
         let client = &self.equipment.client;
         let was_lost = ending.state == TaskState::Lost;
         let trace = folder.look(is_alone);
         let ending = match trace {
-            Trace::Nothing if patterns.is_empty() => ending,
-            _ => outputs::gather(ending, &mut folder, patterns, client, cancel),
+            Trace::Nothing if stage.sources.patterns.is_empty() => ending,
+            _ => outputs::gather(ending, &mut folder, &stage.sources, client, cancel),
         };
         if ending.state == TaskState::Lost && !was_lost {
             // Storage that refuses at once would else see all attempts of a short task within
             // seconds.
             cancel.wait(self.clock, self.clock.now() + REST);
         }
-        drop(listed);
+        drop((stage, listed));
         let cleared = match task.spec.description.keep_scratch {
             true => folder.keep().map(|()| None),
             false => folder.clear(trace),

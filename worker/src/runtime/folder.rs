@@ -4,14 +4,13 @@
 //! as it was, else removed, or moved to `kept` beside that. Deliberately not here: what runs in it.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use proto::ids::TaskIndex;
-use proto::limits::STREAM_BYTES;
 use rustix::fs::{
     AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, fstat, openat, renameat, renameat_with,
     unlinkat,
@@ -20,13 +19,11 @@ use rustix::io::Errno;
 use rustix::path::Arg;
 
 use super::Task;
+use super::streams::Stream;
 use super::untouched::{Trace, Untouched};
 use crate::logic::CrashedTask;
-use crate::spawn::TaskUser;
 use crate::spawn::processes::MARK;
-
-/// What stands behind an output that was longer.
-const CUT: &str = "\n[remuda: only the first 16 MiB are kept]\n";
+use crate::spawn::{Spawner, TaskUser};
 
 /// Permissions of what its owner may do everything with, others nothing.
 const PRIVATE: u32 = 0o700;
@@ -48,8 +45,10 @@ pub(super) struct TaskFolder {
     path: PathBuf,
     /// Whose everything is that the task makes; `None` where that is the worker's own user.
     user: Option<TaskUser>,
-    /// Whether standard output and standard error were longer than what is kept.
-    was_cut: [bool; 2],
+    /// The path of its temporary folder, and a short form of it.
+    temporary: (PathBuf, PathBuf),
+    /// Standard output and standard error.
+    streams: [Stream; 2],
     /// What it was like when it was made.
     untouched: Untouched,
 }
@@ -58,16 +57,21 @@ impl TaskFolder {
     /// Makes it, below the folder of all of them. A task that runs as another user gets what it
     /// writes to as its own, but not the folder around that: what the worker reads there as root is
     /// not to be replaced by a link.
-    pub(super) fn make(
-        tasks: &Path,
-        task: &Task<'_>,
-        user: Option<TaskUser>,
-    ) -> io::Result<TaskFolder> {
-        TaskFolder::make_at(path_of(tasks, task), user)
+    pub(super) fn make(spawner: &Spawner, task: &Task<'_>) -> io::Result<TaskFolder> {
+        TaskFolder::make_at(spawner, path_of(spawner.folder(), task))
     }
 
     /// As [`TaskFolder::make`], for a process that runs many tasks.
-    pub(super) fn make_at(path: PathBuf, user: Option<TaskUser>) -> io::Result<TaskFolder> {
+    pub(super) fn make_at(spawner: &Spawner, path: PathBuf) -> io::Result<TaskFolder> {
+        TaskFolder::make_for(spawner.user(), path, spawner.temporary())
+    }
+
+    pub(super) fn make_for(
+        user: Option<TaskUser>,
+        path: PathBuf,
+        temporary: &super::temporary::TemporaryFolders,
+    ) -> io::Result<TaskFolder> {
+        let temporary = temporary.next();
         if path.exists() {
             remove_folder(&path)?;
         }
@@ -76,17 +80,18 @@ impl TaskFolder {
         fs::set_permissions(&path, Permissions::from_mode(mode))?;
         let inner = ["inputs", "scratch", "scratch/outputs", "told"].map(|name| path.join(name));
         inner.iter().try_for_each(fs::create_dir)?;
+        DirBuilder::new().mode(PRIVATE).create(&temporary.0)?;
         let files = ["stdout", "stderr", MARK].map(|name| path.join(name));
         for file in &files {
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
         }
         if let Some(TaskUser { uid, gid }) = user {
-            for path in inner.iter().chain(&files) {
+            for path in inner.iter().chain(&files).chain([&temporary.0]) {
                 std::os::unix::fs::chown(path, Some(uid), Some(gid))?;
             }
         }
-        let untouched = Untouched::of(&path)?;
-        Ok(TaskFolder { path, user, was_cut: [false; 2], untouched })
+        let untouched = Untouched::of(&path, &temporary.0)?;
+        Ok(TaskFolder { path, user, temporary, streams: Default::default(), untouched })
     }
 
     /// Hands it on to another task, as if it had just been made for that one. If it cannot be, it is
@@ -107,7 +112,11 @@ impl TaskFolder {
 
     /// Removes it.
     pub(super) fn remove(self) -> io::Result<()> {
-        remove_folder(&self.path)
+        let temporary = remove_folder(self.temporary());
+        // A task of the worker's own user may have removed that one.
+        remove_folder(&self.path).and(
+            temporary.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) }),
+        )
     }
 
     /// Notes that nothing runs here any more: who dies from now on did not interrupt the task.
@@ -151,30 +160,46 @@ impl TaskFolder {
         self.path.join("stderr")
     }
 
-    /// Tells whoever reads what the task printed why it did not run, or what is wrong with it.
+    /// The task's folder for temporary files.
+    pub(super) fn temporary(&self) -> &Path {
+        &self.temporary.0
+    }
+
+    /// The same as `$TMPDIR` names it.
+    pub(super) fn short_temporary(&self) -> &Path {
+        &self.temporary.1
+    }
+
+    /// Appends a line of Remuda's own to the task's standard error.
     pub(super) fn explain(&mut self, reason: &str) -> io::Result<()> {
-        let line = format!("remuda: {reason}\n");
-        // Where the task printed as much as is kept, the end of that makes room.
-        self.was_cut[1] |= cut(&self.stderr(), STREAM_BYTES.saturating_sub(line.len() as u64))?;
         let mut options = OpenOptions::new();
-        options.append(true).create(true);
-        options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
-        options.open(self.stderr())?.write_all(line.as_bytes())
-    }
-
-    /// Cuts what it printed back to [`STREAM_BYTES`]. A task that runs goes on behind that, so this
-    /// is done again and again, and what stays is the beginning. Tells whether standard output and
-    /// standard error were ever longer.
-    pub(super) fn cut_outputs(&mut self) -> io::Result<[bool; 2]> {
-        for (path, was_cut) in [self.stdout(), self.stderr()].iter().zip(&mut self.was_cut) {
-            *was_cut |= cut(path, STREAM_BYTES)?;
+        options.read(true).append(true).create(true);
+        let mut file =
+            options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(self.stderr())?;
+        let mut last = [b'\n'];
+        if let Some(at) = file.metadata()?.len().checked_sub(1) {
+            file.read_at(&mut last, at)?;
         }
-        Ok(self.was_cut)
+        let start = if last == [b'\n'] { "" } else { "\n" };
+        file.write_all(format!("{start}remuda: {reason}\n").as_bytes())
     }
 
-    /// Forgets that the streams were cut, because the next call begins with empty ones.
+    /// Frees the middle of long streams while the task runs.
+    pub(super) fn thin_streams(&mut self) -> io::Result<()> {
+        let (stdout, stderr) = (self.stdout(), self.stderr());
+        self.streams[0].thin(&stdout)?;
+        self.streams[1].thin(&stderr)
+    }
+
+    /// Shortens long streams after the task. Returns for each whether bytes are missing.
+    pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
+        let (stdout, stderr) = (self.stdout(), self.stderr());
+        Ok([self.streams[0].join(&stdout)?, self.streams[1].join(&stderr)?])
+    }
+
+    /// Prepares for the next call of an interpreter, which begins with empty streams.
     pub(super) fn forget_cuts(&mut self) {
-        self.was_cut = [false; 2];
+        self.streams = Default::default();
     }
 
     /// What the task left. Where a process of it may be left, or nobody can tell, that is a change.
@@ -189,22 +214,18 @@ impl TaskFolder {
     /// that, as it was, so that another task may have it; or it is removed.
     pub(super) fn clear(mut self, trace: Trace) -> io::Result<Option<TaskFolder>> {
         if trace != Trace::Changed && self.untouched.clear_streams().unwrap_or(false) {
-            self.was_cut = [false; 2];
+            self.forget_cuts();
             return Ok(Some(self));
         }
         self.remove()?;
         Ok(None)
     }
 
-    /// After its end: says where an output was cut, and moves the folder to where it is kept.
+    /// After its end: shortens long streams, and moves the folder to where it is kept.
     pub(super) fn keep(mut self) -> io::Result<()> {
         fs::remove_file(self.path.join(MARK))?;
-        self.cut_outputs()?;
-        for (path, was_cut) in [self.stdout(), self.stderr()].iter().zip(self.was_cut) {
-            if was_cut {
-                OpenOptions::new().append(true).open(path)?.write_all(CUT.as_bytes())?;
-            }
-        }
+        self.join_streams()?;
+        remove_folder(self.temporary())?;
         let (Some(tasks), Some(name)) = (self.path.parent(), self.path.file_name()) else {
             return Ok(());
         };
@@ -238,20 +259,6 @@ pub(crate) fn task_of(name: &OsStr) -> Option<CrashedTask> {
         task: TaskIndex(task.parse().ok()?),
         attempt: attempt.parse().ok()?,
     })
-}
-
-/// Cuts a file to a length; true where it was longer.
-fn cut(path: &Path, length: u64) -> io::Result<bool> {
-    match fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_file() && metadata.len() > length => {
-            let mut options = File::options();
-            options.write(true).custom_flags(libc::O_NOFOLLOW).open(path)?.set_len(length)?;
-            Ok(true)
-        }
-        Ok(_) => Ok(false),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 /// Removes a folder with all that is in it: also where a task took the permission away, however deep

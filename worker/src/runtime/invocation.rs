@@ -9,7 +9,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use client::find;
-use proto::description::{JobDescription, Program, Runtime as RuntimeKind};
+use proto::description::{
+    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, JobDescription, Options, Program,
+    Runtime as RuntimeKind, STDIN_INPUT, UMASK_VARIABLE,
+};
 use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
@@ -20,9 +23,8 @@ use crate::inputs::{Missing, View};
 use crate::spawn::Command;
 use crate::spawn::processes::{MARK, OUTPUTS_VARIABLE};
 
-/// The environment that tasks have of a worker, with what it is where the worker lacks it too.
-const OWN_VARIABLES: [(&str, &str); 3] =
-    [("PATH", "/usr/local/bin:/usr/bin:/bin"), ("HOME", "/"), ("LANG", "C.UTF-8")];
+/// The variables that tasks get from their worker.
+const INHERITED: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
 
 /// Most bytes of all arguments: three quarters of the stack that Linux counts with, whatever the
 /// limits of a process. A long line that is put in often would fill the worker's memory.
@@ -37,26 +39,48 @@ pub(super) struct Invocation<'a> {
     pub(super) view: Option<&'a View>,
     /// What it sees as `$REMUDA_INPUTS`.
     pub(super) inputs: PathBuf,
+    /// The folder in which it starts.
+    pub(super) start: PathBuf,
     pub(super) equipment: &'a Equipment,
 }
 
-/// What `{index}` and `{line}` stand for in one task.
+/// The values of `{index}`, `{line}` and the columns of a table in one task.
 pub(crate) struct Places {
     index: String,
-    /// `None` where the job has no lines.
+    /// `None` if the job has no lines.
     line: Option<Vec<u8>>,
+    /// Each column's placeholder, and its field.
+    fields: Vec<(String, Vec<u8>)>,
 }
 
 impl Places {
     /// Those of a task that has the number of `origin`, and this line.
-    pub(crate) fn new(job: &JobDescription, origin: TaskIndex, line: Option<Vec<u8>>) -> Places {
-        Places { index: job.array.number(origin).to_string(), line }
+    pub(crate) fn new(
+        job: &JobDescription,
+        options: &Options,
+        origin: TaskIndex,
+        mut line: Option<Vec<u8>>,
+    ) -> Result<Places, Missing> {
+        let mut fields = Vec::new();
+        if let (Some(columns), Some(line)) = (&options.columns, &mut line) {
+            let field =
+                |at: u32| line.split(|it| *it == 0).nth(at as usize).unwrap_or_default().to_vec();
+            fields.extend(columns.iter().map(|(at, name)| (format!("{{{name}}}"), field(*at))));
+            line.iter_mut().filter(|it| **it == 0).for_each(|it| *it = b'\t');
+        }
+        if line.as_ref().is_some_and(|line| line.contains(&0)) {
+            let text = format!("line {} contains a NUL byte, which no argument can", origin.0 + 1);
+            return Err(Missing::Job(Cause::InputFailed, text));
+        }
+        Ok(Places { index: job.array.number(origin).to_string(), line, fields })
     }
 
-    /// A text with both put in; `None` where it is longer than `room` then.
+    /// A text with the values put in; `None` if it is longer than `room` then.
     pub(crate) fn fill(&self, text: &[u8], room: usize) -> Option<Vec<u8>> {
         let line = self.line.as_ref().map(|line| ("{line}", line.as_slice()));
-        let places: Vec<_> = [("{index}", self.index.as_bytes())].into_iter().chain(line).collect();
+        let fields = self.fields.iter().map(|(place, field)| (place.as_str(), field.as_slice()));
+        let places: Vec<_> =
+            [("{index}", self.index.as_bytes())].into_iter().chain(line).chain(fields).collect();
         substitute(text, &places, room)
     }
 }
@@ -68,9 +92,15 @@ impl Invocation<'_> {
         else {
             unreachable!("whoever chooses the runtime goes by the description");
         };
-        let environment = self.environment();
+        let mut environment = self.environment();
+        let umask = environment.remove(OsStr::new(UMASK_VARIABLE));
+        let umask = umask.and_then(|it| u32::from_str_radix(it.to_str()?, 8).ok());
         let fetched = self.view.and_then(|view| view.program.as_ref());
         let (program, name) = match (program, fetched) {
+            (Program::Path(path), _) if let Some(inside) = path.strip_prefix(IN_START_FOLDER) => {
+                let path = self.start.join(OsStr::from_bytes(inside));
+                (path.clone(), into_bytes(path))
+            }
             (Program::Path(path), _) => {
                 (look_up(path, environment.get(OsStr::new("PATH")))?, path.clone())
             }
@@ -99,7 +129,17 @@ impl Invocation<'_> {
             room -= argument.len();
             filled.push(argument);
         }
-        Ok(Command { name, arguments: filled, ..command_in(self.folder, program, environment) })
+        let stdin =
+            self.task.spec.options.has_stdin.then(|| into_bytes(self.inputs.join(STDIN_INPUT)));
+        let (folder, umask) = (into_bytes(self.start.clone()), umask.unwrap_or(DEFAULT_UMASK));
+        Ok(Command {
+            name,
+            arguments: filled,
+            folder,
+            stdin,
+            umask,
+            ..command_in(self.folder, program, environment)
+        })
     }
 
     /// The worker's own, below the job's, below Remuda's.
@@ -107,6 +147,14 @@ impl Invocation<'_> {
         let own = shared_environment(self.folder, self.equipment).into_iter();
         let jobs = &self.task.spec.description.environment;
         let jobs = jobs.iter().map(|(name, value)| (name.into(), value.into()));
+        let bytes = self.task.spec.options.byte_variables.iter();
+        let jobs =
+            jobs.chain(bytes.map(|(name, value)| (name.into(), OsString::from_vec(value.clone()))));
+        let cpu_milli = self.task.spec.description.cpu_milli;
+        let threads = (![DEFAULT_CPU_MILLI, ALL_CPUS].contains(&cpu_milli))
+            .then(|| cpu_milli.div_ceil(1_000));
+        let own =
+            own.chain(threads.map(|count| ("OMP_NUM_THREADS".into(), count.to_string().into())));
         let remudas: [(&str, OsString); 5] = [
             ("REMUDA_JOB", self.task.spec.job.to_string().into()),
             ("REMUDA_TASK", self.task.index.to_string().into()),
@@ -129,25 +177,32 @@ pub(super) fn shared_environment(
     folder: &TaskFolder,
     equipment: &Equipment,
 ) -> BTreeMap<OsString, OsString> {
-    let own = OWN_VARIABLES.map(|(name, default)| {
-        let value = std::env::var_os(name).unwrap_or_else(|| default.into());
-        let value = match name {
-            // Tasks find `remuda`, after all else.
-            "PATH" => {
-                let folders = std::env::split_paths(&value).chain(equipment.programs.clone());
-                std::env::join_paths(folders).unwrap_or(value)
-            }
-            // The worker's home belongs to another user.
-            "HOME" if folder.user().is_some() => folder.scratch().into(),
-            _ => value,
-        };
-        (name, value)
+    let mut variables: BTreeMap<&str, OsString> = equipment.account.iter().cloned().collect();
+    variables.extend([("PATH", "/usr/local/bin:/usr/bin:/bin".into()), ("LANG", "C.UTF-8".into())]);
+    variables
+        .extend(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+    variables.entry("PATH").and_modify(|path| {
+        // Tasks find `remuda`, after all else.
+        let folders = std::env::split_paths(path).chain(equipment.programs.clone());
+        *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
-    let places =
-        [(OUTPUTS_VARIABLE, folder.outputs().into()), ("REMUDA_PROGRESS", progress(folder).into())];
+    if folder.user().is_some() {
+        // The worker's home belongs to another user.
+        variables.insert("HOME", folder.scratch().into());
+    }
+    let places = [
+        ("TMPDIR", folder.short_temporary().into()),
+        (OUTPUTS_VARIABLE, folder.outputs().into()),
+        ("REMUDA_PROGRESS", progress(folder).into()),
+    ];
     let cluster = Some(&equipment.cluster).filter(|it| !it.is_empty());
     let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
-    own.into_iter().chain(places).chain(cluster).map(|(name, value)| (name.into(), value)).collect()
+    variables
+        .into_iter()
+        .chain(places)
+        .chain(cluster)
+        .map(|(name, value)| (name.into(), value))
+        .collect()
 }
 
 /// A program without arguments that runs in a task's folder.
@@ -163,6 +218,8 @@ pub(super) fn command_in(
         arguments: Vec::new(),
         environment: environment.map(|(name, value)| (name.into_vec(), value.into_vec())).collect(),
         folder: into_bytes(folder.scratch()),
+        stdin: None,
+        umask: DEFAULT_UMASK,
         stdout: into_bytes(folder.stdout()),
         stderr: into_bytes(folder.stderr()),
         mark: into_bytes(folder.path().join(MARK)),

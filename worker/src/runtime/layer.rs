@@ -41,7 +41,18 @@ impl Layer {
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> io::Result<Layer> {
-        let (at, user) = (folder.inputs(), folder.user());
+        Layer::at(&folder.inputs(), inputs, own, folder, cancel)
+    }
+
+    /// As [`Layer::over`], in the place of the empty folder `at`. A task has one layer at most.
+    pub(super) fn at(
+        at: &Path,
+        inputs: &Path,
+        own: &OwnInputs,
+        folder: &TaskFolder,
+        cancel: &Cancel,
+    ) -> io::Result<Layer> {
+        let user = folder.user();
         // Nobody but the worker enters it: another task of the same user could put links there.
         let changes = folder.path().join("changes");
         fs::create_dir(&changes)?;
@@ -63,14 +74,14 @@ impl Layer {
         }
         let owner = user.map_or(rustix::process::geteuid().as_raw(), |user| user.uid);
         if fs::metadata(inputs)?.uid() == owner {
-            match Overlay::mount(inputs, &upper, &work, &at) {
+            match Overlay::mount(inputs, &upper, &work, at) {
                 Ok(overlay) => return Ok(Layer { _overlay: Some(overlay) }),
                 Err(error) => tracing::debug!(%error, "inputs are copied: no layer lies over them"),
             }
         }
         copy_all(inputs, &upper, user, cancel)?;
-        fs::remove_dir(&at)?;
-        fs::rename(&upper, &at)?;
+        fs::remove_dir(at)?;
+        fs::rename(&upper, at)?;
         Ok(Layer { _overlay: None })
     }
 }
@@ -120,13 +131,8 @@ fn copy(from: &Path, to: &Path, user: Option<TaskUser>, cancel: &Cancel) -> io::
 
 #[cfg(test)]
 mod tests {
-    use proto::description::{JobDescription, Program, Runtime};
-    use proto::ids::{JobId, TaskIndex};
-    use proto::time::Instant;
-
-    use super::super::Task;
+    use super::super::temporary::TemporaryFolders;
     use super::*;
-    use crate::logic::job::JobSpec;
 
     /// Inputs of another user, as those that root materialised are, or of one who may not mount.
     #[test]
@@ -141,24 +147,10 @@ mod tests {
         }
         let is_root = rustix::process::geteuid().is_root();
         let user = is_root.then_some(TaskUser { uid: 65_534, gid: 65_534 });
-        let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
-        let spec = JobSpec {
-            job: JobId(1),
-            task_count: 2,
-            program: Vec::new(),
-            input_files: Vec::new(),
-            description: JobDescription::new(runtime),
-        };
         let cancel = Cancel::new(std::thread::current());
-        let make = |index| {
-            let task = Task {
-                spec: &spec,
-                index: TaskIndex(index),
-                attempt: 1,
-                devices: &[],
-                started: Instant(0),
-            };
-            TaskFolder::make(place.path(), &task, user).unwrap()
+        let temporary = TemporaryFolders::open(place.path()).unwrap();
+        let make = |index: u8| {
+            TaskFolder::make_for(user, place.path().join(index.to_string()), &temporary).unwrap()
         };
         let folder = make(0);
         let none = OwnInputs::default();

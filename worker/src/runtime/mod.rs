@@ -10,26 +10,31 @@ mod fold;
 mod folder;
 mod invocation;
 mod layer;
+mod listing;
 mod mark;
 mod noop;
 mod outputs;
 mod own_inputs;
 mod pattern;
+mod stage;
+mod streams;
+mod temporary;
 #[cfg(test)]
 mod tests;
 mod untouched;
 
+use std::ffi::OsString;
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
 
 use client::Client;
 use node::clock::Clock;
-use proto::description::Runtime as RuntimeKind;
+use proto::description::{DEFAULT_GRACE, Runtime as RuntimeKind};
 use proto::ids::{Incarnation, NodeId, TaskIndex};
 use proto::segment::Output;
 use proto::status::{Cause, TaskState};
@@ -49,17 +54,32 @@ pub(crate) use invocation::{Places, origin};
 use mark::MarkRuntime;
 use noop::NoopRuntime;
 pub(crate) use own_inputs::PATH_BYTES;
+pub(crate) use streams::END_BYTES;
+pub(crate) use temporary::TemporaryFolders;
 
 /// Asks a slot's task to end. Shared by the loop, which asks, and the slot, which looks.
 #[derive(Clone, Debug)]
 pub struct Cancel {
     asked: Arc<Asked>,
     slot: Thread,
+    /// The lowest urgency that counts for this copy.
+    heeded: Urgency,
+}
+
+/// How soon a task is to end.
+#[derive(Clone, Copy, Debug)]
+enum Urgency {
+    /// After the job's grace time.
+    Cancelled = 1,
+    /// After [`DEFAULT_GRACE`] at most.
+    Stopping,
+    Killed,
 }
 
 #[derive(Debug, Default)]
 struct Asked {
-    is_cancelled: AtomicBool,
+    /// The highest [`Urgency`] so far; 0 for none.
+    urgency: AtomicU8,
     /// What the slot polls, where it does not just sleep.
     wake: Mutex<Option<Arc<OwnedFd>>>,
 }
@@ -68,14 +88,42 @@ impl Cancel {
     /// For what a slot's thread is about to execute.
     #[must_use]
     pub fn new(slot: Thread) -> Cancel {
-        Cancel { asked: Arc::default(), slot }
+        Cancel { asked: Arc::default(), slot, heeded: Urgency::Cancelled }
     }
 
     /// Asks, and wakes the slot where it waits.
     pub fn cancel(&self) {
+        self.ask(Urgency::Cancelled);
+    }
+
+    /// Asks because the worker stops.
+    pub fn stop(&self) {
+        self.ask(Urgency::Stopping);
+    }
+
+    /// Asks, and leaves no grace time.
+    pub fn kill(&self) {
+        self.ask(Urgency::Killed);
+    }
+
+    /// A copy that ignores everything but [`Cancel::kill`].
+    fn only_killing(&self) -> Cancel {
+        Cancel { heeded: Urgency::Killed, ..self.clone() }
+    }
+
+    /// The part of a job's grace time that a task gets.
+    fn grace(&self, of_job: Duration) -> Duration {
+        match self.asked.urgency.load(Ordering::Relaxed) {
+            urgency if urgency >= Urgency::Killed as u8 => Duration::ZERO,
+            urgency if urgency == Urgency::Stopping as u8 => of_job.min(DEFAULT_GRACE),
+            _ => of_job,
+        }
+    }
+
+    fn ask(&self, urgency: Urgency) {
         // Relaxed: the flag carries no data; the lock and unparking order it before the slot's next
         // look.
-        self.asked.is_cancelled.store(true, Ordering::Relaxed);
+        self.asked.urgency.fetch_max(urgency as u8, Ordering::Relaxed);
         if let Some(wake) = &*self.wake() {
             // A counter takes more than anybody asks.
             let _ = rustix::io::write(wake, &1u64.to_ne_bytes());
@@ -86,7 +134,7 @@ impl Cancel {
     /// True once it was asked.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        self.asked.is_cancelled.load(Ordering::Relaxed)
+        self.asked.urgency.load(Ordering::Relaxed) >= self.heeded as u8
     }
 
     /// From now on the counter `wake` is raised as well. Whoever calls this looks afterwards whether
@@ -236,6 +284,8 @@ pub struct Equipment {
     pub interpreters: Pool,
     /// The folder of the running program, which tasks may want to call.
     pub programs: Option<PathBuf>,
+    /// The variables that name the user of tasks.
+    pub account: Vec<(&'static str, OsString)>,
     /// Starts processes.
     pub spawner: Spawner,
     /// Reaches storage.
@@ -269,6 +319,7 @@ impl Equipment {
             clock,
             interpreters,
             programs,
+            account: crate::spawn::account::variables(spawner.user()),
             spawner,
             client,
             running,

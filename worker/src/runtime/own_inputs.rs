@@ -9,6 +9,8 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use proto::ids::TaskIndex;
+
 use super::Cancel;
 use super::folder::TaskFolder;
 use super::invocation::Places;
@@ -29,7 +31,7 @@ impl OwnInputs {
     /// Finds them. What no mount shows is fetched into the folder of the task.
     pub(super) fn find(
         view: &View,
-        places: &Places,
+        (origin, places): (TaskIndex, &Places),
         folder: &TaskFolder,
         cancel: &Cancel,
     ) -> Result<OwnInputs, Missing> {
@@ -41,7 +43,10 @@ impl OwnInputs {
             let at = folder.path().join(format!("input-{number}"));
             Ok((input.name.clone(), view.entry(input, &path, at, cancel)?))
         };
-        inputs.enumerate().map(find).collect::<Result<_, _>>().map(OwnInputs)
+        let results = view.results.iter().enumerate().map(|(number, results)| {
+            results.for_task(origin, places, &folder.path().join(format!("results-{number}")))
+        });
+        inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(OwnInputs)
     }
 
     /// Each with its name.

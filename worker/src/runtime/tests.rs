@@ -110,6 +110,7 @@ fn job(program: Program, arguments: &[&str]) -> JobSpec {
     let mut description = JobDescription::new(kind);
     description.keep_scratch = true;
     JobSpec {
+        options: Default::default(),
         job: JobId(1),
         task_count: 1_000,
         program: Vec::new(),
@@ -263,7 +264,7 @@ fn a_time_limit_kills_grandchildren_too() {
     // Long enough for the child to be started before it.
     spec.description.time_limit = Some(Duration::from_secs(2));
     let end = bench.execute(&spec, 0);
-    assert_eq!(how(&end), (TaskState::Failed, -9, Cause::TimeLimit));
+    assert_eq!(how(&end), (TaskState::Failed, -15, Cause::TimeLimit));
     assert!(end.wall >= Duration::from_secs(2));
     expect_end(&line_of(&child));
 }
@@ -288,7 +289,7 @@ fn cancelling_kills_the_group() {
     let (cancel, thread) = bench.start(shell(&script));
     let pid = line_of(&child);
     cancel.cancel();
-    assert_eq!(how(&thread.join().unwrap()), (TaskState::Lost, -9, Cause::Cancelled));
+    assert_eq!(how(&thread.join().unwrap()), (TaskState::Lost, -15, Cause::Cancelled));
     expect_end(&pid);
 }
 

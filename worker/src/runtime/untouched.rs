@@ -222,6 +222,7 @@ pub(super) struct Untouched {
     scratch: Known,
     outputs: Known,
     told: Known,
+    temporary: Known,
     stdout: Known,
     stderr: Known,
     mark: Known,
@@ -229,7 +230,7 @@ pub(super) struct Untouched {
 
 impl Untouched {
     /// Of a folder that was made just now, and in which nothing ran.
-    pub(super) fn of(path: &Path) -> io::Result<Untouched> {
+    pub(super) fn of(path: &Path, temporary: &Path) -> io::Result<Untouched> {
         let root = Known::folder(path)?;
         Ok(Untouched {
             device: fstat(&root.open)?.st_dev,
@@ -238,6 +239,7 @@ impl Untouched {
             scratch: Known::folder(&path.join("scratch"))?,
             outputs: Known::folder(&path.join("scratch/outputs"))?,
             told: Known::folder(&path.join("told"))?,
+            temporary: Known::folder(temporary)?,
             stdout: Known::file(&path.join("stdout"))?,
             stderr: Known::file(&path.join("stderr"))?,
             mark: Known::file(&path.join(MARK))?,
@@ -274,6 +276,7 @@ impl Untouched {
             && self.outputs.has_only(&[])?
             && self.inputs.has_only(&[])?
             && self.told.has_only(&[])?
+            && self.temporary.has_only(&[])?
             && self.mark.room()?.is_some_and(is_short);
         if !is_as_it_was {
             return Ok(Trace::Changed);
@@ -311,7 +314,7 @@ mod tests {
         for name in ["stdout", "stderr", MARK] {
             fs::write(folder.path().join(name), "").unwrap();
         }
-        let untouched = Untouched::of(folder.path()).unwrap();
+        let untouched = Untouched::of(folder.path(), &folder.path().join("told")).unwrap();
         (folder, untouched)
     }
 
@@ -437,7 +440,7 @@ mod tests {
             }
         };
         made();
-        let mut untouched = Untouched::of(&path).unwrap();
+        let mut untouched = Untouched::of(&path, &path.join("told")).unwrap();
         assert!(renew(&mut untouched, &path));
         fs::rename(&path, other).unwrap();
         made();

@@ -7,6 +7,7 @@
 //!
 //! `docs/decisions/spawn-helper.md` says why. Deliberately not here: what a task is.
 
+pub(crate) mod account;
 pub(crate) mod processes;
 mod starter;
 mod user;
@@ -35,6 +36,7 @@ use rustix::process::{
 };
 
 use crate::cgroup::{Cgroup, Cgroups, Crowd, Crowds};
+use crate::runtime::TemporaryFolders;
 use processes::MARK;
 pub use starter::helper_main;
 pub use user::TaskUser;
@@ -103,6 +105,7 @@ pub struct Spawner {
 struct Shared {
     program: HelperProgram,
     folder: PathBuf,
+    temporary: TemporaryFolders,
     state: Mutex<State>,
 }
 
@@ -185,8 +188,17 @@ impl Spawner {
         if killed > 0 {
             tracing::info!(killed, "the worker ended what its predecessor left running");
         }
+        let temporary = TemporaryFolders::open(data)?;
+        if let Some(user) = user {
+            user.admit(temporary.path())?;
+        }
+        if let Some(text) = starter::noexec(data) {
+            tracing::warn!(
+                "{text}; programs that jobs bring will fail: choose another data folder"
+            );
+        }
         let state = Mutex::default();
-        let shared = Arc::new(Shared { program, folder, state });
+        let shared = Arc::new(Shared { program, folder, temporary, state });
         Ok(Spawner { shared, cgroups: Cgroups::default(), patience: KILL_PATIENCE })
     }
 
@@ -226,6 +238,11 @@ impl Spawner {
     /// Where the folders of tasks are; absolute.
     pub(crate) fn folder(&self) -> &Path {
         &self.shared.folder
+    }
+
+    /// The folders that tasks have as `$TMPDIR`.
+    pub(crate) fn temporary(&self) -> &TemporaryFolders {
+        &self.shared.temporary
     }
 
     /// Who processes run as, where that is another user than the worker's.
@@ -427,6 +444,14 @@ impl Running {
         self.helper.crowd.as_ref().is_some_and(Crowd::was_reached)
     }
 
+    /// Has SIGTERM sent to its process group.
+    pub(crate) fn terminate(&self) {
+        if let Ok(bytes) = encode(&Request::Terminate { id: self.id }) {
+            // The next wait tells if the helper died.
+            let _ = (&self.helper.stream).write_all(&bytes);
+        }
+    }
+
     /// Has its process group killed, and all that it started where that is bounded.
     pub(crate) fn kill(&self) {
         if let Ok(bytes) = encode(&Request::Kill { id: self.id }) {
@@ -504,8 +529,6 @@ impl Helper {
             .args(&program.arguments)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
-            // Signals of a terminal are for the worker, which ends its helpers itself.
-            .process_group(0)
             .spawn()?;
         let pid = Pid::from_child(&child);
         // From here on it ends if anything fails.
@@ -555,7 +578,8 @@ mod tests {
         let folder = PathBuf::new();
         let helpers = BTreeMap::from([(1, helper.clone())]);
         let state = Mutex::new(State { helpers, ..State::default() });
-        let shared = Arc::new(Shared { program, folder, state });
+        let temporary = TemporaryFolders::open(tempfile::tempdir().unwrap().path()).unwrap();
+        let shared = Arc::new(Shared { program, folder, temporary, state });
         let (incoming, has_started, is_good, stops) = (Incoming::default(), false, false, 0);
         let (id, number) = (7, 1);
         let of = shared.clone();

@@ -14,11 +14,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use node::descriptors;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{Mode, StatVfsMountFlags, statvfs};
 use rustix::io::Errno;
 use rustix::process::{
     DumpableBehavior, Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open,
@@ -42,6 +44,9 @@ const WAIT_PAUSE: Duration = Duration::from_millis(5);
 /// How often those are waited for that lost their parent while the process runs.
 const SWEEP: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
+/// How often the helper looks for the end of processes in their grace time.
+const LINGER: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+
 /// Runs the helper over the socket that is its standard input, until that is closed.
 #[must_use]
 pub fn helper_main() -> ExitCode {
@@ -57,6 +62,12 @@ pub fn helper_main() -> ExitCode {
     if soft_limit.is_some_and(|limit| descriptors::lower(limit).is_err()) {
         return ExitCode::FAILURE;
     }
+    // Tasks get no terminal, and a terminal's signals reach only the worker.
+    let _ = rustix::process::setsid();
+    // A batch system sends SIGTERM to every process, and the worker ends its helpers itself. A handler,
+    // unlike an ignored signal, is not passed on to tasks.
+    // SAFETY: the handler does nothing.
+    unsafe { libc::signal(libc::SIGTERM, ignore as extern "C" fn(i32) as libc::sighandler_t) };
     let Ok(nothing) = File::open("/dev/null") else { return ExitCode::FAILURE };
     let mut helper = Helper {
         stream,
@@ -66,6 +77,8 @@ pub fn helper_main() -> ExitCode {
         is_reaper: set_child_subreaper(Some(rustix::process::getpid())).is_ok(),
         is_closed: false,
         child: None,
+        is_terminating: false,
+        lingering: None,
     };
     let ended = helper.run();
     if let Some(child) = helper.child.take() {
@@ -78,6 +91,8 @@ pub fn helper_main() -> ExitCode {
     }
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
+
+extern "C" fn ignore(_: i32) {}
 
 /// The leader of a process group that has not been waited for, so that its number is its own.
 struct Child {
@@ -199,6 +214,10 @@ struct Helper {
     /// Whether other processes of its user are kept out of this one.
     is_closed: bool,
     child: Option<Child>,
+    /// True from SIGTERM to SIGKILL.
+    is_terminating: bool,
+    /// A leader that SIGTERM ended, while processes that it started use their grace time.
+    lingering: Option<(Child, Usage)>,
 }
 
 impl Helper {
@@ -208,6 +227,9 @@ impl Helper {
             let (is_readable, has_ended) = self.wait_for_any()?;
             if has_ended {
                 self.reap()?;
+            }
+            if self.lingering.is_some() {
+                self.sweep()?;
             }
             if !is_readable {
                 continue;
@@ -227,7 +249,19 @@ impl Helper {
                         let stdin = has_stdin.then(next).transpose()?.map(File::from);
                         self.spawn(id, &command, entrance, stdin.as_ref(), tells_start)?;
                     }
+                    Request::Terminate { id } => {
+                        for child in self.child.iter().filter(|it| it.id == id) {
+                            self.is_terminating = self.is_reaper;
+                            // The group may be empty. A stopped process must go on to handle it.
+                            let _ = kill_process_group(child.pid, Signal::TERM);
+                            let _ = kill_process_group(child.pid, Signal::CONT);
+                        }
+                    }
                     Request::Kill { id } => {
+                        self.is_terminating = false;
+                        if let Some((child, usage)) = self.lingering.take() {
+                            self.ended(&child, &usage)?;
+                        }
                         self.child.iter().filter(|it| it.id == id).for_each(Child::kill);
                     }
                 }
@@ -243,7 +277,10 @@ impl Helper {
         let (count, ready) = match &self.child {
             None => {
                 let mut polled = [worker];
-                (poll(&mut polled, None), (is_ready(&polled[0]), false))
+                (
+                    poll(&mut polled, self.lingering.is_some().then_some(&LINGER)),
+                    (is_ready(&polled[0]), false),
+                )
             }
             Some(child) => {
                 let mut polled = [worker, PollFd::new(&child.ending, PollFlags::IN)];
@@ -264,16 +301,34 @@ impl Helper {
 
     /// Waits for those that ended besides the child.
     fn sweep(&mut self) -> io::Result<()> {
-        while let Waited::Ended(pid, usage) = wait_for(-1, libc::WNOHANG)? {
-            if let Some(child) = self.child.take_if(|child| child.pid == pid) {
+        loop {
+            match wait_for(-1, libc::WNOHANG)? {
                 // It ended just now. Its number is given to nobody else for a long time.
-                return self.ended(&child, &usage);
+                Waited::Ended(pid, usage) => match self.child.take_if(|child| child.pid == pid) {
+                    Some(child) if self.is_terminating => self.lingering = Some((child, usage)),
+                    Some(child) => return self.ended(&child, &usage),
+                    None => {}
+                },
+                Waited::Nobody if let Some((child, usage)) = self.lingering.take() => {
+                    return self.ended(&child, &usage);
+                }
+                Waited::NotYet | Waited::Nobody => return Ok(()),
             }
         }
-        Ok(())
     }
 
     fn reap(&mut self) -> io::Result<()> {
+        if self.is_terminating {
+            // A shell dies of SIGTERM at once, while its program may still save its state.
+            self.sweep()?;
+            // A leader that is traced cannot be waited for yet.
+            std::thread::park_timeout(if self.child.is_some() {
+                WAIT_PAUSE
+            } else {
+                Duration::ZERO
+            });
+            return Ok(());
+        }
         let Some(child) = self.child.take() else { return Ok(()) };
         // What the leader left in its group ends with it; the group's number is still its own.
         child.kill();
@@ -282,6 +337,7 @@ impl Helper {
     }
 
     fn ended(&mut self, child: &Child, usage: &Usage) -> io::Result<()> {
+        self.is_terminating = false;
         let is_alone = self.is_reaper && end_rest();
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;
         let id = child.id;
@@ -319,6 +375,10 @@ impl Helper {
                     reason += ": this worker has no such program, or not the interpreter that a \
                                script begins with";
                 }
+                if error.kind() == io::ErrorKind::PermissionDenied {
+                    reason =
+                        noexec(Path::new(OsStr::from_bytes(&command.program))).unwrap_or(reason);
+                }
                 self.answer(&Answer::NotStarted { id, reason, is_of_machine })
             }
         }
@@ -330,6 +390,14 @@ impl Helper {
     }
 }
 
+/// A sentence about the mount, if the file system of a path does not let programs run.
+pub(super) fn noexec(path: &Path) -> Option<String> {
+    let is_noexec =
+        |it: &&Path| statvfs(*it).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::NOEXEC));
+    let mount = path.ancestors().take_while(is_noexec).last()?;
+    Some(format!("programs cannot be executed below {}: it is mounted noexec", mount.display()))
+}
+
 fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "not a record of the worker")
 }
@@ -337,6 +405,11 @@ fn damaged() -> io::Error {
 /// Starts a process, in a cgroup where one is given. What is used here without one lets the standard
 /// library start it without a fork, which would copy tables as large as this process.
 fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) -> io::Result<Child> {
+    let stdin = command
+        .stdin
+        .as_ref()
+        .map_or_else(|| stdin.try_clone(), |path| File::open(OsStr::from_bytes(path)))?;
+    rustix::process::umask(Mode::from_raw_mode(command.umask & 0o777));
     let environment = command.environment.iter();
     let mut process = std::process::Command::new(OsStr::from_bytes(&command.program));
     process
@@ -346,7 +419,7 @@ fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) ->
         .envs(environment.map(|(name, value)| (OsStr::from_bytes(name), OsStr::from_bytes(value))))
         .current_dir(OsStr::from_bytes(&command.folder))
         .process_group(0)
-        .stdin(stdin.try_clone()?)
+        .stdin(stdin)
         .stdout(append_to(&command.stdout)?)
         .stderr(append_to(&command.stderr)?);
     if let Some(entrance) = entrance {
@@ -423,6 +496,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let place = |name: &str| folder.path().join(name).into_os_string().into_encoded_bytes();
         let whole = Command {
+            stdin: None,
+            umask: 0o022,
             program: b"/bin/sleep".to_vec(),
             name: b"sleep".to_vec(),
             arguments: vec![b"1000".to_vec()],

@@ -51,7 +51,7 @@ impl TaskUser {
     }
 
     /// The first folder on an absolute path that this user cannot pass through.
-    fn closed(self, path: &Path) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn closed(self, path: &Path) -> io::Result<Option<PathBuf>> {
         for folder in path.ancestors() {
             let metadata = fs::metadata(folder)?;
             let bit = match (metadata.uid() == self.uid, metadata.gid() == self.gid) {

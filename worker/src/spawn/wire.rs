@@ -23,6 +23,7 @@ const RECORD_BYTES: usize = 16 << 20;
 
 /// What the worker asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly every request is a spawn")]
 pub(super) enum Request {
     /// Start a process.
     Spawn {
@@ -36,6 +37,11 @@ pub(super) enum Request {
         has_stdin: bool,
         /// Whether the worker wants to know when it runs, before it hears of its end.
         tells_start: bool,
+    },
+    /// Send SIGTERM to the process group of one. Its end is then told when all that it started has ended.
+    Terminate {
+        /// Which.
+        id: u64,
     },
     /// Kill the process group of one, if it has not ended.
     Kill {
@@ -57,6 +63,10 @@ pub(crate) struct Command {
     pub(crate) environment: Vec<(Vec<u8>, Vec<u8>)>,
     /// Where it runs.
     pub(crate) folder: Vec<u8>,
+    /// The file that is its standard input.
+    pub(crate) stdin: Option<Vec<u8>>,
+    /// The mask of the files that it makes.
+    pub(crate) umask: u32,
     /// The file that its standard output is appended to.
     pub(crate) stdout: Vec<u8>,
     /// The file that its standard error is appended to.

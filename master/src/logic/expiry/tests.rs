@@ -39,7 +39,7 @@ fn finish(cluster: &mut Cluster, jobs: Range<u128>, owner: &str, name: &str) {
 fn expire(cluster: &mut Cluster, log_time_us: u64) -> Vec<u128> {
     let mut gone = Vec::new();
     while cluster.expiry_due_us().is_some_and(|due_us| due_us <= log_time_us) {
-        let jobs = cluster.expiry.due_jobs(log_time_us);
+        let jobs = cluster.due_jobs(log_time_us);
         gone.extend(jobs.iter().map(|job| job.0));
         cluster.apply(cluster.applied.next(), log_time_us, Command::Expire { jobs });
     }

@@ -58,7 +58,7 @@ fn a_worker_that_left_for_good_is_forgotten_and_one_that_comes_back_works() {
     let worker = cluster.tier("worker").remove(0);
     let alive = forget(&cluster, &worker);
     assert_eq!(alive.exit, 1, "{alive:?}");
-    assert!(alive.stderr.contains(" answers: it has not left"), "{alive:?}");
+    assert!(alive.stderr.contains(" still responds"), "{alive:?}");
     assert!(is_listed(&cluster, &worker));
 
     kill(worker.pid.expect("it runs"));

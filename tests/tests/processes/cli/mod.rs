@@ -9,8 +9,9 @@ mod session;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use cluster_tests::wait::until;
 use rustix::process::{Pid, Signal, kill_process};
@@ -198,9 +199,9 @@ fn a_dry_run_checks_everything_and_sends_nothing() {
     let mut pipe = cluster.command(&["submit", "--dry-run", "--input", "data", "--", "true"]);
     let made = Command::new("mkfifo").arg(place.join("data/pipe")).status().unwrap();
     assert!(made.success());
-    let refused = pipe.output().unwrap();
-    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("a pipe"), "{refused:?}");
+    let noted = pipe.output().unwrap();
+    assert_eq!(noted.status.code(), Some(0), "{noted:?}");
+    assert!(String::from_utf8_lossy(&noted.stderr).contains("a pipe"), "{noted:?}");
 }
 
 #[test]
@@ -490,7 +491,7 @@ impl Waiting {
     }
 
     /// Interrupts it as soon as it listens to that; how it ends and what it says.
-    fn interrupt(mut self) -> (Option<i32>, String) {
+    fn interrupt(mut self) -> (ExitStatus, String) {
         let pid = self.0.id();
         until("a command that waits", LONG, || {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
@@ -501,7 +502,7 @@ impl Waiting {
         kill_process(Pid::from_child(&self.0), Signal::INT).expect("it runs");
         let stderr = self.0.stderr.take().expect("a pipe");
         let said = std::io::read_to_string(stderr).expect("it says UTF-8");
-        (self.0.wait().expect("it ended").code(), said)
+        (self.0.wait().expect("it ended"), said)
     }
 }
 
@@ -514,11 +515,14 @@ fn an_interrupted_wait_says_that_the_job_goes_on() {
     BufReader::new(stdout).read_line(&mut job).expect("it says UTF-8");
     let job = job.trim();
     let expected = format!(
-        "note: job {job} goes on; wait again: remuda wait {job}; cancel it: remuda cancel {job}\n"
+        "note: job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}\n"
     );
-    assert_eq!(submit.interrupt(), (Some(130), expected.clone()));
+    assert_eq!(submit.interrupt(), (ExitStatus::from_raw(Signal::INT.as_raw()), expected.clone()));
     assert_ne!(cluster.job(job)["state"], "cancelled");
-    assert_eq!(Waiting::start(&cluster, &["wait", job]).interrupt(), (Some(130), expected));
+    assert_eq!(
+        Waiting::start(&cluster, &["wait", job]).interrupt(),
+        (ExitStatus::from_raw(Signal::INT.as_raw()), expected)
+    );
     cluster.run(&["cancel", job]).ok();
     let waited = cluster.run(&["wait", job]);
     assert_eq!(waited.exit, 1, "{waited:?}");
@@ -533,7 +537,7 @@ fn what_nodes_say_is_as_documented() {
     let lines = BufReader::new(follow.0.stdout.take().expect("a pipe")).lines();
     let lines: Vec<String> = lines.take(5).map(|line| line.expect("it says UTF-8")).collect();
     assert_eq!(section.differences(&lines.join("\n")), [""; 0]);
-    assert_eq!(follow.interrupt().0, Some(0));
+    assert_eq!(follow.interrupt().0.code(), Some(0));
 }
 
 /// What a command prints to a terminal.
@@ -631,7 +635,7 @@ fn shells_complete_commands_and_flags() {
         String::from_utf8(output.stdout).expect("it says UTF-8")
     };
     assert_eq!(ask("su", "remuda su", 1), "submit\n");
-    assert_eq!(ask("--keep", "remuda submit --keep", 2), "--keep-scratch\n");
+    assert_eq!(ask("--keep", "remuda submit --keep", 2), "--keep-links --keep-scratch\n");
     for shell in ["zsh", "fish", "elvish", "powershell"] {
         assert!(completed(shell).contains("keep-scratch"), "{shell}");
     }

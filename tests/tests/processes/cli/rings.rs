@@ -65,7 +65,7 @@ fn the_last_storage_node_stays_and_strangers_are_told_apart() {
         assert!(is_told, "{change:?}: {said:?}");
     }
     is_refused(&ring(&cluster, &["remove", "--force", &storage.node]), 1, "the last one");
-    is_refused(&ring(&cluster, &["drain", &worker.address]), 2, "is no storage node");
+    is_refused(&ring(&cluster, &["drain", &worker.address]), 2, "is not a storage node");
     is_refused(&ring(&cluster, &["drain", "nobody"]), 1, "there is no node \"nobody\"");
     is_refused(&ring(&cluster, &["add", &storage.node, "--weight", "0"]), 2, "--weight <W>");
     assert_eq!(state(&status(&cluster), &storage), "member");
@@ -76,7 +76,7 @@ fn the_last_storage_node_stays_and_strangers_are_told_apart() {
     let put = cluster.run(&["put", "file", "--replicas", "3"]);
     assert!(put.stderr.contains("3 replicas are wanted, and there are nodes for 1"), "{put:?}");
     let again = cluster.run(&["put", "file"]);
-    assert!(again.stderr.contains("1 of 1 blocks, 10 B of 10 B, were on storage"), "{again:?}");
+    assert!(again.stderr.contains("1 of 1 blocks (10 B of 10 B) were already stored"), "{again:?}");
     assert_eq!(put.ok(), again.ok());
     for round in ["rebalance", "scrub"] {
         let said = ring(&cluster, &[round, "--wait"]).ok();
@@ -95,7 +95,7 @@ fn a_drained_node_has_handed_over_all_that_it_had() {
     cluster.run(&["put", "folder", "data", "--replicas", "2"]).ok();
     let leaving = cluster.tier("storage").remove(0);
     let said = ring(&cluster, &["drain", &leaving.node, "--wait"]).ok();
-    assert!(said.contains("hands over what it has"), "{said}");
+    assert!(said.contains("is moving its data away"), "{said}");
     assert_eq!(state(&status(&cluster), &leaving), "drained");
     // What the master tells of a node is a second old.
     until("an empty node", LONG, || {
@@ -144,5 +144,5 @@ fn one_change_at_a_time_unless_it_is_forced() {
     drop(frozen);
     let status = until_at_rest(&cluster, 3);
     assert_eq!(state(&status, one), "member");
-    assert_eq!(ring(&cluster, &["lacking"]).ok(), "no block lacks replicas\n");
+    assert_eq!(ring(&cluster, &["lacking"]).ok(), "all blocks have enough replicas\n");
 }

@@ -63,6 +63,8 @@ found! {
     a_worker_that_reports_before_the_outputs_are_durable_is_found EarlyOutcome;
     a_worker_that_does_not_check_the_fence_is_found OldEpoch;
     a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice;
+    a_task_that_does_not_wait_for_another_job_is_found LostDependency;
+    a_task_above_its_limit_is_found LooseLimit;
     an_auxiliary_that_deals_under_the_epoch_of_its_primary_is_found TwoPrimaries;
     a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove;
     a_balancer_that_forgets_what_is_to_be_dealt_again_is_found LostRequeue;

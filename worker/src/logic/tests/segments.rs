@@ -250,7 +250,7 @@ fn where_outputs_fill_their_room_no_task_is_started_or_taken() {
 }
 
 #[test]
-fn a_stopping_worker_delivers_what_was_written_and_drops_what_lost_attempts_wrote() {
+fn a_stopping_worker_delivers_what_was_written_before_it_ends() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
     bench.end_with(0, 1, TaskState::Done, 20);
@@ -258,7 +258,7 @@ fn a_stopping_worker_delivers_what_was_written_and_drops_what_lost_attempts_wrot
     bench.hear(PRIMARY, &Deal { attempt: 9, ..deal(2..3) }.record());
     bench.end_with(0, 1, TaskState::Done, 20);
     bench.handle(Event::Stop);
-    bench.end_with(1, 1, TaskState::Lost, 20);
+    bench.end_with(1, 1, TaskState::Lost, 0);
     let (number, runs) = bench.reported();
     assert_eq!(runs, [(1..2, FileId(0))]);
     bench.acknowledge(number, &[]);

@@ -127,7 +127,7 @@ impl Interpreter {
         let Equipment { spawner, inputs, interpreters, .. } = equipment;
         let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
         let agent = path.join("agent.py");
-        let made = TaskFolder::make_at(path, spawner.user())?;
+        let made = TaskFolder::make_at(spawner, path)?;
         let mut variables = shared_environment(&made, equipment);
         environment.add_variables(&mut variables);
         let mut command = command_in(&made, program.to_owned(), variables);
@@ -312,7 +312,7 @@ impl Interpreter {
             return Ok(None);
         }
         self.sample_due = now + SAMPLE;
-        self.folder().cut_outputs()?;
+        self.folder().thin_streams()?;
         if !self.running.goes_on() {
             self.running.kill_helper();
             return Err(Obstacle::HelperDied);

@@ -57,6 +57,7 @@ pub(super) fn execute(
             Ending::of(TaskState::Lost, 0, cause)
         }
         Obstacle::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+        Obstacle::NoFolder(_) => unreachable!("calls start in a folder of the worker"),
         Obstacle::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
     });
     run.finish(ending)

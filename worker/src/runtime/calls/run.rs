@@ -381,7 +381,13 @@ impl<'a> Run<'a> {
             return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
         }
         let folder = interpreter.folder();
-        let ending = outputs::gather(ending, folder, &[], &self.equipment.client, self.cancel);
+        let ending = outputs::gather(
+            ending,
+            folder,
+            &Default::default(),
+            &self.equipment.client,
+            self.cancel,
+        );
         folder.forget_cuts();
         ending
     }

@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::symlink;
 
-use proto::limits::OUTPUTS_PER_TASK;
 use proto::segment::OutputContent;
 use proto::status::OutputKind;
 
@@ -71,40 +70,32 @@ fn patterns_choose_files_of_the_scratch_folder() {
     let end = bench.execute(&spec, 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None), "it may mean nothing");
     assert_eq!(names(&end), ["", "a.txt", "b.txt", "l.txt", "own.txt", "sub/z.txt"]);
-    assert_eq!(stderr(&end), "remuda: nothing in the scratch folder matches --output no*thing\n");
+    assert_eq!(stderr(&end), "remuda: nothing in the working folder matches --output no*thing\n");
 }
 
 #[test]
-fn outputs_that_cannot_be_kept_fail_the_task_with_a_reason() {
+fn odd_outputs_cost_no_others_and_unreadable_ones_fail_the_task() {
     let bench = Bench::new();
-    let many = format!("cd $REMUDA_OUTPUTS; seq {} | xargs touch", OUTPUTS_PER_TASK + 1);
-    for (script, reason) in [
-        ("mkfifo $REMUDA_OUTPUTS/p", "the output p is a named pipe"),
-        ("cd $REMUDA_OUTPUTS; mkdir d; mknod d/n c 1 3 || mkfifo d/n", "the output d/n is a "),
-        ("touch $REMUDA_OUTPUTS/stdout", "the output stdout has the place"),
-        ("mkdir -p $REMUDA_OUTPUTS/stderr/a", "the output stderr/a has the place"),
-        ("touch x $REMUDA_OUTPUTS/x", "two outputs are called x"),
-        ("mkdir x; touch x/y $REMUDA_OUTPUTS/x", "two outputs are called x/y"),
-        ("rmdir $REMUDA_OUTPUTS; ln -s / $REMUDA_OUTPUTS", "$REMUDA_OUTPUTS cannot be read"),
-        (&*many, "more than 4096 files"),
-        ("mkdir -p $REMUDA_OUTPUTS/$(seq -s / 300)", "more than 256 inside each other"),
-        (
-            "cd $REMUDA_OUTPUTS; d=$(seq -f %0200g -s / 18); mkdir -p $d; cd $d; \
-             seq 300 | xargs touch",
-            "names of its 300 outputs",
-        ),
+    for (script, note, is_done) in [
+        ("mkfifo $REMUDA_OUTPUTS/p", "p is a pipe", true),
+        ("touch $REMUDA_OUTPUTS/stdout", "stdout.1", true),
+        ("mkdir -p $REMUDA_OUTPUTS/stderr/a", "stderr.1", true),
+        ("touch x $REMUDA_OUTPUTS/x", "x.1", true),
+        ("mkdir x; touch x/y $REMUDA_OUTPUTS/x", "x.1", true),
+        ("mkdir -p $REMUDA_OUTPUTS/$(seq -s / 300)", "too deep", false),
     ] {
-        let mut spec = shell(&format!("echo printed; {script}"));
+        let mut spec = shell(&format!("echo printed; echo 1 >$REMUDA_OUTPUTS/good; {script}"));
         spec.description.outputs = vec!["x".into()];
         let end = bench.execute(&spec, 0);
-        assert_eq!(how(&end), (TaskState::Failed, 0, Cause::OutputFailed), "{script}");
-        assert!(stderr(&end).contains(reason), "{reason}: {end:?}");
+        let failed = (TaskState::Failed, 0, Cause::OutputFailed);
+        let wanted = if is_done { (TaskState::Done, 0, Cause::None) } else { failed };
+        assert_eq!(how(&end), wanted, "{script}");
+        assert!(stderr(&end).contains(note), "{note}: {}", stderr(&end));
         assert_eq!(kept(&end)[0].3, "printed\n");
-        assert_eq!(end.outputs.len(), 2, "what it printed and nothing else");
+        assert!(kept(&end).iter().any(|it| it.3 == "1\n"), "{script}");
     }
     let end = bench.execute(&shell("mkfifo $REMUDA_OUTPUTS/p; exit 3"), 0);
-    assert_eq!(how(&end), (TaskState::Failed, 3, Cause::None), "it failed before");
-    assert!(stderr(&end).contains("named pipe"));
+    assert_eq!(how(&end), (TaskState::Failed, 3, Cause::None));
 }
 
 #[test]
@@ -115,15 +106,15 @@ fn no_task_makes_the_worker_read_what_is_not_its_own() {
     symlink("/", bench.file("root")).unwrap();
     let secret = secret.display();
     for (script, reason) in [
-        ("echo printed; rm ../stdout; ln -s SECRET ../stdout", "stdout cannot be read"),
-        ("rm ../stdout; mkfifo ../stdout", "stdout is a named pipe"),
-        ("rm -r ../scratch; ln -s ROOT ../scratch", "cannot be read"),
+        ("echo printed; rm ../stdout; ln -s SECRET ../stdout", "stdout"),
+        ("rm ../stdout; mkfifo ../stdout", "stdout is no longer a file"),
+        ("rm -r ../scratch; ln -s ROOT ../scratch", "cannot read"),
     ] {
         let script = script.replace("SECRET", &secret.to_string());
         let script = script.replace("ROOT", &bench.file("root").display().to_string());
         let end = bench.execute(&shell(&script), 0);
         assert_eq!(how(&end), (TaskState::Failed, 0, Cause::OutputFailed), "{script}");
-        assert!(stderr(&end).contains(reason), "{end:?}");
+        assert!(stderr(&end).contains(reason), "{script}: {}", stderr(&end));
         assert!(kept(&end).iter().all(|(.., text)| !text.contains("not yours")));
     }
     // Where it took away the place of the reason, there is none.
@@ -145,10 +136,9 @@ fn what_is_printed_is_bounded_and_waiting_for_storage_can_be_cancelled() {
     cancel.cancel();
     let end = thread.join().unwrap();
     assert_eq!((end.state, end.cause), (TaskState::Lost, Cause::Cancelled));
-    assert!(end.outputs.is_empty(), "nothing is kept of what is lost");
     let stdout = fs::read(bench.kept(0).join("stdout")).unwrap();
-    let (kept, note) = stdout.split_at(16 << 20);
-    assert!(kept.iter().all(|&byte| byte == 0));
-    assert!(str::from_utf8(note).unwrap().contains("only the first 16 MiB"));
+    assert!(stdout.starts_with(&[0; 4096]) && stdout.ends_with(&[0; 4096]));
+    let room = fs::metadata(bench.kept(0).join("stdout")).unwrap();
+    assert!(std::os::unix::fs::MetadataExt::blocks(&room) * 512 < 18 << 20);
     assert_eq!(fs::read(bench.kept(0).join("stderr")).unwrap(), b"few\n");
 }

@@ -1,0 +1,194 @@
+//! Notes about things in a job that are allowed, and seldom meant.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use client::{CheckedDraft, Client, LinesFrom, Tasks};
+use proto::description::WORKDIR_INPUT;
+use proto::ids::JobId;
+use proto::status::Reason;
+
+use super::draft::Planned;
+use super::layers::start_of;
+use crate::commands::connect::Asked;
+use crate::commands::waiting;
+use crate::failure::Failure;
+use crate::flags::Submit;
+use crate::output;
+use crate::quantity::shown_bytes;
+
+/// A note tells the size of a larger `--workdir`.
+const LARGE_BYTES: u64 = 1 << 30;
+const SHELLS: [&str; 5] = ["sh", "bash", "dash", "zsh", "ksh"];
+
+/// The notes that need no cluster.
+pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<String>, Failure> {
+    let words: Vec<String> =
+        flags.command.iter().map(|it| it.to_string_lossy().into_owned()).collect();
+    let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
+    let mut notes = Vec::new();
+    if let Some(count) = flags
+        .array
+        .as_ref()
+        .and_then(|it| it.parse::<u64>().ok())
+        .filter(|it| *it > 1 && !has_lines)
+    {
+        notes.push(format!(
+            "--array {count} is one task with that number; {count} tasks are --array 1-{count}"
+        ));
+    }
+    if !has_lines && words.iter().any(|it| it.contains("{line}")) {
+        notes.push("{line} is not replaced: that needs --each-line FILE".into());
+    }
+    let code = program_text(&words).filter(|_| flags.script.is_none());
+    if let Some((language, code)) = code {
+        notes.extend(about_code(language, code, flags, draft));
+    }
+    let arguments = words.iter().skip(usize::from(flags.script.is_none())).map(String::as_str);
+    let in_code = code
+        .iter()
+        .filter(|(language, _)| *language == "sh")
+        .flat_map(|(_, code)| read_words(code));
+    let first_line = first_line(draft).filter(|_| words.iter().any(|it| it == "{line}"));
+    let mut paths = arguments.chain(in_code).chain(first_line.as_deref());
+    if !flags.in_place {
+        notes.extend(paths.find_map(|path| about_path(path, flags, draft)));
+    }
+    // A shell reads a script that is its argument as it is.
+    if let [shell, script, ..] = words.as_slice()
+        && SHELLS.contains(&shell.as_str())
+        && let Some(path) =
+            Some(flags.workdir.clone().unwrap_or_default().join(script)).filter(|it| it.is_file())
+        && start_of(&path, 1 << 16).is_ok_and(|it| it.windows(2).any(|it| it == b"\r\n"))
+    {
+        notes.push(format!(
+            r"the lines of {script} end as on Windows (CR LF): sed -i 's/\r$//' {}",
+            node::text::quoted(script)
+        ));
+    }
+    if let Some(at) = draft.draft().inputs.iter().position(|it| it.name == WORKDIR_INPUT)
+        && let Some(size) = draft.survey().asked()?.inputs[at].filter(|it| it.bytes > LARGE_BYTES)
+    {
+        notes.push(format!(
+            "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",
+            shown_bytes(size.bytes)
+        ));
+    }
+    Ok(notes)
+}
+
+/// The language and the code of a command such as `sh -c CODE`.
+fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
+    words.iter().enumerate().find_map(|(at, word)| {
+        let name =
+            word.rsplit('/').next()?.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let (language, letter) = match name {
+            _ if SHELLS.contains(&name) => ("sh", 'c'),
+            "python" | "pypy" => ("python", 'c'),
+            "perl" | "ruby" | "node" | "Rscript" | "julia" => ("other", 'e'),
+            _ => return None,
+        };
+        let rest = &words[at + 1..];
+        let flag = rest.iter().position(|it| {
+            it.starts_with('-') && !it.starts_with("--") && it.to_lowercase().ends_with(letter)
+        })?;
+        Some((language, rest.get(flag + 1)?.as_str()))
+    })
+}
+
+fn about_code(language: &str, code: &str, flags: &Submit, draft: &CheckedDraft) -> Vec<String> {
+    let mut notes = Vec::new();
+    let has_lines = matches!(draft.draft().tasks, Tasks::EachLine(_));
+    if has_lines && code.contains("{line}") {
+        let safe = match language {
+            "sh" => "write \"$REMUDA_LINE\"",
+            "python" => "write os.environ[\"REMUDA_LINE\"]",
+            _ => "read the variable REMUDA_LINE",
+        };
+        notes.push(format!("{{line}} is read as program text here: {safe}"));
+    }
+    let mut columns =
+        draft.options().columns.iter().flatten().map(|(_, name)| format!("{{{name}}}"));
+    if let Some(column) = columns.find(|it| code.contains(it)) {
+        let safe = if language == "sh" {
+            format!("write \"$1\" there, and `sh {column}` after the code")
+        } else {
+            "pass it as an argument after the code".into()
+        };
+        notes.push(format!("{column} is read as program text here: {safe}"));
+    }
+    if !has_lines && flags.array.is_none() && code.contains("{index}") {
+        notes.push(
+            "{index} in the program text is replaced by 0; the text of --script is never changed"
+                .into(),
+        );
+    }
+    notes
+}
+
+/// The words of shell code, but for the targets of `>`.
+fn read_words(code: &str) -> impl Iterator<Item = &str> {
+    let commands = code.split([';', '|', '&', '\n']).filter_map(|it| it.split('>').next());
+    commands.flat_map(|it| it.split([' ', '<', '"', '\'']))
+}
+
+fn about_path(text: &str, flags: &Submit, draft: &CheckedDraft) -> Option<String> {
+    let path =
+        Path::new(text.split_once('=').filter(|_| text.starts_with('-')).map_or(text, |it| it.1));
+    if flags.workdir.is_some() {
+        let is_outside = path.starts_with("..") && flags.workdir.as_ref()?.join(path).is_file();
+        return is_outside.then(|| {
+            format!(
+                "{} is outside the folder of --workdir, tasks do not see it: pass it with --input",
+                path.display()
+            )
+        });
+    }
+    let name = path.strip_prefix(".").unwrap_or(path);
+    if path.is_absolute() || !path.is_file() || flags.outputs.iter().any(|it| Path::new(it) == name)
+    {
+        return None;
+    }
+    Some(match draft.draft().inputs.iter().any(|it| name.starts_with(&it.name)) {
+        true => format!(
+            "tasks start in an empty folder, and find {0} as \"$REMUDA_INPUTS/{0}\"",
+            name.display()
+        ),
+        false => format!(
+            "{} is a file of this machine, tasks do not see it: --workdir . takes this folder along",
+            path.display()
+        ),
+    })
+}
+
+fn first_line(draft: &CheckedDraft) -> Option<String> {
+    let start = match &draft.draft().tasks {
+        Tasks::EachLine(LinesFrom::Local(path)) => start_of(path, 4_096).ok()?,
+        Tasks::EachLine(LinesFrom::Memory(text)) => text.iter().take(4_096).copied().collect(),
+        Tasks::Array { .. } => return None,
+    };
+    let line = start.split(|it| *it == b'\n').next()?;
+    Some(std::ffi::OsStr::from_bytes(line).to_string_lossy().into_owned())
+}
+
+/// Notes that no worker has room for a task, or that an awaited job has failed already.
+pub(super) fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), Failure> {
+    if !planned.flags.wait && !planned.draft.options().after.is_empty() {
+        waiting::note_if_stuck(client, job)?;
+    }
+    let limits = &planned.flags.limits;
+    if limits.cpus.is_none_or(|milli| milli <= 1_000) && limits.mem.is_none() {
+        return Ok(());
+    }
+    let told = client.explained_by_masters(job, None).asked()?.told;
+    if let Some(told) = told.iter().find(|it| it.reason == Reason::TooLarge) {
+        output::note(&format!(
+            "no worker is large enough for these tasks: the largest has {}; they wait \
+                for a larger one (remuda explain {job})",
+            told.text
+        ));
+    } else if told.iter().any(|it| it.reason == Reason::NoWorker) {
+        output::note("the cluster has no worker: the tasks wait for one that is large enough");
+    }
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! Waits for jobs to finish, and says why one did not succeed.
+
+use std::collections::BTreeMap;
+
+use client::logic::answers::JobSummary;
+use client::logic::jobs::JobSelector;
+use client::{Client, Interest};
+use node::clock::Clock;
+use node::stop::Stop;
+use proto::description::{Program, Runtime, Start};
+use proto::ids::JobId;
+use proto::status::{Cause, JobState, TaskState};
+use proto::time::Duration;
+
+use super::connect::Asked;
+use super::jobs::summary;
+use crate::failure::{During, Failure};
+use crate::output;
+use crate::output::progress::Progress;
+
+/// How soon a wait notices Ctrl-C.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// The bar rests this long after it moved: a busy job has news with every log entry.
+const BAR_PAUSE: Duration = Duration::from_millis(50);
+/// The time between two checks of the jobs that a job waits for.
+const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits for each job in turn, with a bar on a terminal. Fails at the first that is not done, or that
+/// waits for a failed job.
+pub(crate) fn wait_for(client: &Client, jobs: &[JobSelector]) -> Result<(), Failure> {
+    // A name may mean another job later.
+    let jobs: Vec<JobSummary> =
+        jobs.iter().map(|job| client.status(job.clone())).collect::<Result<_, _>>().asked()?;
+    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+    jobs.into_iter().try_for_each(|job| verdict(client, &final_state(client, job, &stop)?))
+}
+
+fn final_state(client: &Client, mut shown: JobSummary, stop: &Stop) -> Result<JobSummary, Failure> {
+    let (job, clock) = (shown.job, Clock::start());
+    let mut progress = Progress::tasks(shown.task_count);
+    let interest = if progress.is_seen() { Interest::Counts } else { Interest::End };
+    let mut watch = client.watch(&[job], interest).asked()?;
+    let mut check_due = Some(clock.now() + PROGRESS_INTERVAL);
+    while !shown.state.is_final() {
+        let count = shown.done_count + shown.failed_count;
+        progress.show_tasks(count, shown.failed_count, shown.running_count);
+        if stop.is_requested() {
+            drop(progress);
+            output::note(&format!(
+                "job {job} continues; wait again: remuda wait {job}; cancel it: remuda cancel {job}"
+            ));
+            return Err(Failure::interrupted(stop));
+        }
+        // Without an answer the wait goes on, as it does while the masters are down.
+        if check_due.is_some_and(|due| due <= clock.now())
+            && let Ok(awaited) = client.awaited_deeply(job)
+        {
+            if let Some(stuck) = awaited.iter().find(|it| it.state.is_final()) {
+                let (text, hint) = stuck_text(client, job, stuck.job)?;
+                return Err(Failure::failed(text).hint(hint));
+            }
+            check_due = (!awaited.is_empty()).then(|| clock.now() + AWAITED_INTERVAL);
+        }
+        if let Some(news) = watch.next_news(PROGRESS_INTERVAL).asked()?.pop() {
+            shown = summary(client, &news)?;
+            if !news.is_last && shown.done_count + shown.failed_count > count {
+                std::thread::park_timeout(BAR_PAUSE.to_std());
+            }
+        }
+    }
+    Ok(shown)
+}
+
+/// Notes that a job waits for one that has failed or was cancelled.
+pub(super) fn note_if_stuck(client: &Client, job: JobId) -> Result<(), Failure> {
+    if let Some(stuck) = client.awaited_deeply(job).asked()?.iter().find(|it| it.state.is_final()) {
+        let (text, hint) = stuck_text(client, job, stuck.job)?;
+        output::note(&format!("{text}; {hint}"));
+    }
+    Ok(())
+}
+
+fn stuck_text(client: &Client, job: JobId, awaited: JobId) -> Result<(String, String), Failure> {
+    let [job, awaited] = [job, awaited].map(|it| client.status(JobSelector::Id(it)).asked());
+    let (job, awaited) = (job?, awaited?);
+    let (missing, all) = (awaited.task_count - awaited.done_count, awaited.task_count);
+    let how = if awaited.state == JobState::Failed { "failed" } else { "was cancelled" };
+    let [own, other] = [&job, &awaited].map(|it| label(client, it));
+    Ok((
+        format!("job {own} waits for job {other}, which {how}: {missing} of {all} tasks"),
+        format!(
+            "remuda retry {other} {}: then it goes on by itself; or remuda release {own}, or remuda cancel {own}",
+            retry_flags(&awaited)
+        ),
+    ))
+}
+
+/// The flags of `remuda retry` that take every task that is not done.
+fn retry_flags(job: &JobSummary) -> &'static str {
+    match (job.failed_count, job.task_count - job.done_count - job.failed_count) {
+        (_, 0) => "--failed",
+        (0, _) => "--cancelled",
+        _ => "--failed --cancelled",
+    }
+}
+
+/// The job's name as a shell word if that selects this job, else its UUID.
+fn label(client: &Client, job: &JobSummary) -> String {
+    let is_meant =
+        || client.status(JobSelector::Text(job.name.clone())).is_ok_and(|it| it.job == job.job);
+    let is_usable = !job.name.is_empty() && !job.name.contains('/') && !job.name.starts_with('-');
+    if is_usable && is_meant() { node::text::quoted(&job.name) } else { job.job.to_string() }
+}
+
+/// Says how a task failed: by its cause, its signal or its exit code.
+pub(super) fn reason(exit_code: i32, cause: Cause) -> String {
+    const SIGNALS: [(i32, &str); 9] = [
+        (1, "HUP"),
+        (2, "INT"),
+        (4, "ILL"),
+        (6, "ABRT"),
+        (7, "BUS"),
+        (8, "FPE"),
+        (9, "KILL"),
+        (11, "SEGV"),
+        (15, "TERM"),
+    ];
+    match cause {
+        Cause::None | Cause::Signal if exit_code < 0 => {
+            match SIGNALS.iter().find(|it| -it.0 == exit_code) {
+                Some((number, name)) => format!("signal {number}, SIG{name}"),
+                None => format!("signal {}", exit_code.unsigned_abs()),
+            }
+        }
+        Cause::None | Cause::Signal => format!("exit code {exit_code}"),
+        cause => cause.to_string(),
+    }
+}
+
+fn verdict(client: &Client, job: &JobSummary) -> Result<(), Failure> {
+    let JobSummary { job: id, state, task_count, done_count, failed_count, .. } = *job;
+    match state {
+        JobState::Done => return Ok(()),
+        JobState::Failed => {}
+        _ => {
+            return Err(Failure::failed(format!(
+                "job {id} is {state}: {done_count} of {task_count} tasks are done"
+            )));
+        }
+    }
+    // The details are an extra: the verdict stands without them.
+    let (mut runs, mut next) = (Vec::new(), Some(0));
+    while let Some(Ok(page)) =
+        next.filter(|_| runs.len() < 100).map(|from| client.outcomes(id, from, 1_000))
+    {
+        runs.extend(page.items.into_iter().filter(|run| run.state == TaskState::Failed));
+        next = page.next;
+    }
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    for run in &runs {
+        *counts.entry(reason(run.exit_code, run.cause)).or_default() +=
+            run.tasks.end - run.tasks.start;
+    }
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    let reasons: Vec<&str> = counts
+        .iter()
+        .map(|it| it.0.as_str())
+        .take(3)
+        .chain((counts.len() > 3).then_some("more"))
+        .collect();
+    let has = |cause| runs.iter().any(|run| run.cause == cause);
+    let change = [(Cause::MemoryLimit, " --mem MORE"), (Cause::TimeLimit, " --time-limit LONGER")];
+    let change: String = change.iter().filter(|it| has(it.0)).map(|it| it.1).collect();
+    let (name, first) = (label(client, job), runs.first().map_or(0, |run| run.tasks.start));
+    let mut hint = format!(
+        "see what they printed: remuda logs {name}/{first}\n      see which failed: remuda tasks {name} --failed\n      run them again: remuda retry {name} {}{change}",
+        retry_flags(job)
+    );
+    if done_count == 0 && change.is_empty() && was_sent_alone(client, id) {
+        hint += "\n      the program was sent alone; if it needs the files next to it, submit with --workdir .";
+    }
+    Err(Failure::failed(format!(
+        "job {id} failed: {failed_count} of {task_count} tasks ({})",
+        reasons.join("; ")
+    ))
+    .hint(hint))
+}
+
+fn was_sent_alone(client: &Client, job: JobId) -> bool {
+    client.describe_fully(job).is_ok_and(|(full, _)| {
+        let is_sent = matches!(
+            full.description.runtime,
+            Runtime::Command { program: Program::File(_) | Program::Inline, .. }
+        );
+        is_sent && full.options().start == Start::Scratch
+    })
+}

@@ -1,0 +1,91 @@
+//! Checks that Linux can start a program. A program is never changed: it is refused, with the cause.
+
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use node::text::{self, BYTE_ORDER_MARK, quoted};
+use proto::description::Invalid;
+
+use super::draft::{DraftError, open_file};
+use super::list::not_text;
+
+/// The bytes of a program that are read.
+const START_BYTES: u64 = 1 << 20;
+
+/// Checks a program of this machine, and returns notes about it.
+///
+/// # Errors
+/// [`DraftError`].
+pub fn check_program(path: &Path) -> Result<Vec<String>, DraftError> {
+    let (file, metadata) = open_file("program", path)?;
+    let mut start = Vec::new();
+    let read = file.take(START_BYTES).read_to_end(&mut start);
+    read.map_err(|source| DraftError::Unreadable {
+        what: "program",
+        path: path.to_owned(),
+        source,
+    })?;
+    let is_binary = start.starts_with(b"\x7fELF");
+    let notes =
+        if is_binary { Vec::new() } else { check_script(&start, &path.display().to_string())? };
+    if metadata.permissions().mode() & 0o111 == 0 {
+        return Err(DraftError::NotExecutable(path.to_owned()));
+    }
+    if !is_binary && !start.starts_with(b"#!") {
+        return Err(DraftError::NotAProgram(path.to_owned()));
+    }
+    Ok(notes)
+}
+
+/// Checks the encoding and the line ends of a script, and returns notes about it.
+///
+/// # Errors
+/// [`DraftError`].
+pub fn check_script(script: &[u8], name: &str) -> Result<Vec<String>, DraftError> {
+    text::check_start(script).map_err(|it| not_text(it, name))?;
+    let file = quoted(name);
+    if script.starts_with(BYTE_ORDER_MARK) {
+        let text = format!("{name} begins with a byte order mark, so Linux does not see its #!");
+        return Err(
+            Invalid::new(text, format!(r"sed -i '1s/^\xEF\xBB\xBF//; s/\r$//' {file}")).into()
+        );
+    }
+    let lines = || script.split(|it| *it == b'\n').map(String::from_utf8_lossy);
+    let first = lines().next().unwrap_or_default();
+    let mend = format!(r"sed -i 's/\r$//' {file}");
+    match first.find('\r') {
+        // Perl takes a carriage return after a flag.
+        _ if first.contains("perl -") => {}
+        Some(at) if at + 1 == first.len() => {
+            return Err(
+                Invalid::new(format!("line 1 of {name} ends as on Windows (CR LF)"), mend).into()
+            );
+        }
+        Some(_) => {
+            let text = format!("line 1 of {name} ends as on old Macs (CR)");
+            return Err(Invalid::new(text, format!(r"sed -i 's/\r/\n/g' {file}")).into());
+        }
+        None => {}
+    }
+    if let Some(cause) = text::look_alike(&first).filter(|_| first.starts_with("#!")) {
+        return Err(Invalid::new(
+            format!("line 1 of {name} names no interpreter: {cause}"),
+            "type the line again",
+        )
+        .into());
+    }
+    let mut notes = Vec::new();
+    if first.split(['/', ' ']).any(|word| ["sh", "bash", "dash", "zsh", "ksh"].contains(&word)) {
+        let windows = lines().position(|line| line.ends_with('\r'));
+        notes.extend(
+            windows
+                .map(|at| format!("line {} of {name} ends as on Windows (CR LF): {mend}", at + 1)),
+        );
+        // Inside straight quotes such characters are plain text.
+        let outside = |line: &str| text::look_alike(line.split(['"', '\'', '#']).next()?);
+        let odd = (1..).zip(lines()).find_map(|(number, line)| Some((number, outside(&line)?)));
+        notes.extend(odd.map(|(number, cause)| format!("line {number} of {name}: {cause}")));
+    }
+    Ok(notes)
+}

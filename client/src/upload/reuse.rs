@@ -1,0 +1,88 @@
+//! `--reuse`: a job's UUID comes from its content and a counter, so an equal job is found by its UUID.
+
+use proto::description::{FullDescription, InputSource, JobDescription, Options, UMASK_VARIABLE};
+use proto::digest::Digest;
+use proto::ids::JobId;
+use proto::status::{BlockKind, ErrorCode, JobState};
+
+use super::{TOO_LONG, of_pointer};
+use crate::blocking::Client;
+use crate::error::ClientError;
+use crate::logic::answers::JobSummary;
+use crate::logic::jobs::{JobSelector, Submission};
+
+impl Client {
+    /// Submits a job unless an equal one is done, runs or waits. Returns the UUID, and the state of the
+    /// equal job if there is one. Jobs are equal if their programs, arguments, variables, inputs, tasks,
+    /// outputs and awaited jobs are.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn submit_once(
+        &self,
+        submission: &Submission,
+    ) -> Result<(JobId, Option<JobSummary>), ClientError> {
+        let content = Digest::of(BlockKind::Content, &self.content_of(submission)?).file_id();
+        let mut counter = 0u64;
+        loop {
+            let text = format!("remuda: job {content}, number {counter}");
+            let job = JobId(Digest::of(BlockKind::Content, text.as_bytes()).file_id().0);
+            let error = match self.status(JobSelector::Id(job)) {
+                Ok(known) if matches!(known.state, JobState::Failed | JobState::Cancelled) => None,
+                Ok(known) => return Ok((job, Some(known))),
+                Err(error) if error.code() == Some(ErrorCode::NotFound) => {
+                    match self.submit(Submission { job, ..submission.clone() }) {
+                        Ok(_) => return Ok((job, None)),
+                        // Another client was faster.
+                        Err(error) if error.code() == Some(ErrorCode::JobDiffers) => continue,
+                        Err(error) => Some(error),
+                    }
+                }
+                Err(error) => Some(error),
+            };
+            match error {
+                Some(error) if error.code() != Some(ErrorCode::Forgotten) => return Err(error),
+                _ => counter += 1,
+            }
+        }
+    }
+
+    fn content_of(&self, submission: &Submission) -> Result<Vec<u8>, ClientError> {
+        let full = FullDescription::decode(&submission.description).map_err(|_| TOO_LONG)?;
+        let (given, all) = (full.options(), self.whole_description(full.description)?);
+        let JobDescription {
+            runtime,
+            mut environment,
+            mut inputs,
+            outputs,
+            lines,
+            array,
+            retry,
+            ..
+        } = all;
+        environment.retain(|(name, _)| name != UMASK_VARIABLE);
+        environment.sort();
+        inputs.sort_by(|a, b| a.name.cmp(&b.name));
+        for input in &mut inputs {
+            if let InputSource::Name(name) = &input.source {
+                input.source = of_pointer(self.name(name)?.pointer);
+            }
+        }
+        let description = JobDescription {
+            environment,
+            inputs,
+            outputs,
+            lines,
+            array,
+            retry,
+            ..JobDescription::new(runtime)
+        };
+        let mut options = Options::default();
+        (options.columns, options.start, options.has_stdin) =
+            (given.columns, given.start, given.has_stdin);
+        (options.byte_variables, options.after, options.results) =
+            (given.byte_variables, given.after, given.results);
+        let encoded = FullDescription::new(description, &options).encode().map_err(|_| TOO_LONG)?;
+        Ok([&submission.task_count.to_le_bytes()[..], &encoded, &submission.program].concat())
+    }
+}

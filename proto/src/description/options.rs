@@ -1,0 +1,119 @@
+//! The settings of a description as typed values. See `settings.rs` for their bytes.
+
+use serde::{Deserialize, Serialize};
+
+use super::Settings;
+use crate::ids::JobId;
+use crate::time::Duration;
+
+/// The time between SIGTERM and SIGKILL unless a job sets another, and the most when a worker stops.
+pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+/// The input that `--workdir` makes.
+pub const WORKDIR_INPUT: &str = ".workdir";
+/// The input that `--stdin` makes.
+pub const STDIN_INPUT: &str = ".stdin";
+/// A program path with this prefix is relative to the folder in which the task starts.
+pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
+/// The variable that carries the submitter's umask, in octal. It is not a setting because users do not
+/// ask for it: a node that does not know it must still run the job.
+pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
+/// The umask of tasks without [`UMASK_VARIABLE`].
+pub const DEFAULT_UMASK: u32 = 0o022;
+
+/// Declares the settings. A number is never used again, and its type never changes.
+macro_rules! options {
+    ($($(#[doc = $doc:literal])+ $number:literal $name:ident: $kind:ty,)+) => {
+        /// Everything that a job can ask for in addition to the fields of its description. A field with
+        /// its default value takes no bytes.
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub struct Options {
+            $($(#[doc = $doc])+ pub $name: $kind,)+
+        }
+
+        /// The numbers that this version acts on.
+        pub(super) const KNOWN: &[u16] = &[$($number),+];
+
+        impl From<&Options> for Settings {
+            fn from(options: &Options) -> Settings {
+                let mut settings = Settings::default();
+                $(if options.$name != <$kind>::default() {
+                    let bytes = postcard::to_stdvec(&options.$name);
+                    settings.set($number, bytes.expect("settings have an encoding"));
+                })+
+                settings
+            }
+        }
+
+        impl Settings {
+            /// The known settings; `None` if one of them is damaged.
+            #[must_use]
+            pub fn options(&self) -> Option<Options> {
+                let mut options = Options::default();
+                $(if let Some(bytes) = self.get($number) {
+                    options.$name = postcard::from_bytes(bytes).ok()?;
+                })+
+                Some(options)
+            }
+        }
+    };
+}
+
+options! {
+    /// For `--table`: the position and name of each column that the job uses. NUL bytes separate the
+    /// fields of a line.
+    1 columns: Option<Vec<(u32, String)>>,
+    /// The folder in which tasks start.
+    2 start: Start,
+    /// True if [`STDIN_INPUT`] is the standard input of tasks.
+    3 has_stdin: bool,
+    /// The time between SIGTERM and SIGKILL.
+    4 grace: Option<Duration>,
+    /// Environment variables whose values are not UTF-8.
+    5 byte_variables: Vec<(String, Vec<u8>)>,
+    /// Limits of running tasks: of all jobs with that name, or of this job if the name is empty.
+    6 at_most: Vec<(String, u64)>,
+    /// The jobs that this one waits for.
+    7 after: Vec<After>,
+    /// Inputs that other jobs wrote.
+    8 results: Vec<ResultsInput>,
+    /// For a retry of a retry: the job that it was made from.
+    9 made_from: Option<JobId>,
+    /// A task starts only on a worker with this much time left; the time limit counts without it.
+    10 time_request: Option<Duration>,
+    /// Set in the masters' job that lists the blocks in use, so that only a worker that follows
+    /// [`TREE_OUTPUT`](crate::segment::TREE_OUTPUT) runs it.
+    11 follows_output_trees: bool,
+}
+
+/// The folder in which a task starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    /// An empty folder.
+    #[default]
+    Scratch,
+    /// A copy of [`WORKDIR_INPUT`].
+    Workdir,
+    /// This absolute path of the worker.
+    InPlace(Vec<u8>),
+}
+
+/// A job that another job waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct After {
+    /// The job.
+    pub job: JobId,
+    /// True if any end will do. Otherwise every task must be done, in the job or in its retries.
+    pub is_any_end: bool,
+}
+
+/// The outputs of another job as an input.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResultsInput {
+    /// The path under `$REMUDA_INPUTS`.
+    pub name: String,
+    /// The job.
+    pub job: JobId,
+    /// `TASK[/PATH]`, in which `{task}` and the other placeholders are replaced; empty for all tasks.
+    pub path: String,
+}

@@ -1,0 +1,100 @@
+//! Fetches the outputs of other jobs that a job has as inputs.
+//!
+//! An input that is the same for all tasks is fetched once for each worker. One with a placeholder in its
+//! path is fetched for each task.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use client::logic::session::CallFailure;
+use client::{Client, ClientError, Lineage};
+use proto::description::{ResultsInput, Retry};
+use proto::ids::TaskIndex;
+use proto::status::{Cause, ErrorCode};
+
+use super::Missing;
+use super::fetch::{Fetch, missing};
+use crate::logic::job::JobSpec;
+use crate::runtime::{PATH_BYTES, Places};
+
+/// One such input on this worker.
+#[derive(Debug)]
+pub(crate) struct Results {
+    input: ResultsInput,
+    client: Arc<Client>,
+    lineage: Lineage,
+    /// Where it is, if all tasks share it.
+    shared: Option<PathBuf>,
+    /// The numbers of the reading job, or of its original if it is a retry.
+    chosen: Option<Retry>,
+}
+
+impl Results {
+    /// Looks up every such input of a job, and fetches the shared ones.
+    pub(super) fn prepare(spec: &JobSpec, fetch: &Fetch<'_>) -> Result<Vec<Results>, Missing> {
+        let client = fetch.client;
+        let mut all = Vec::new();
+        for input in &spec.options.results {
+            let failed = |error| refused(input, &error);
+            let chosen = match &spec.description.retry {
+                Some(retry) if !retry.job.is_nil() && input.path.contains("{task}") => {
+                    client.chosen_tasks(retry.job).map_err(failed)?
+                }
+                retry => retry.clone().filter(|it| it.job.is_nil()),
+            };
+            let lineage = client.lineage(input.job).map_err(failed)?;
+            let mut shared = None;
+            if !input.path.contains('{') {
+                let to = fetch.folder.join(format!("results-{}", all.len()));
+                let (at, size) =
+                    client.get_results(&lineage, input.path.as_bytes(), &to).map_err(failed)?;
+                (fetch.reserve)(size.bytes)?;
+                shared = Some(at);
+            }
+            all.push(Results {
+                input: input.clone(),
+                client: client.clone(),
+                lineage,
+                shared,
+                chosen,
+            });
+        }
+        Ok(all)
+    }
+
+    /// The name and the path of the input for one task. It may fetch into the new folder `to`.
+    pub(crate) fn for_task(
+        &self,
+        origin: TaskIndex,
+        places: &Places,
+        to: &Path,
+    ) -> Result<(String, PathBuf), Missing> {
+        let name = self.input.name.clone();
+        if let Some(shared) = &self.shared {
+            return Ok((name, shared.clone()));
+        }
+        let task = self.chosen.as_ref().and_then(|it| it.position(origin)).unwrap_or(origin);
+        let path = self.input.path.replace("{task}", &task.to_string());
+        let path = places.fill(path.as_bytes(), PATH_BYTES).unwrap_or_else(|| path.into_bytes());
+        let fetched = self.client.get_results(&self.lineage, &path, to);
+        Ok((name, fetched.map_err(|error| refused(&self.input, &error))?.0))
+    }
+}
+
+fn refused(input: &ResultsInput, error: &ClientError) -> Missing {
+    let whose = format!("the input {:?} from job {}", input.name, input.job);
+    match error {
+        ClientError::NotEnded { task, state } => {
+            Missing::Job(Cause::InputFailed, format!("{whose} needs task {task}, which is {state}"))
+        }
+        ClientError::NoTask { .. }
+        | ClientError::NoOutput { .. }
+        | ClientError::NoEntry { .. }
+        | ClientError::IsLink { .. }
+        | ClientError::Call(CallFailure::Refused {
+            code: ErrorCode::NotFound | ErrorCode::Forgotten,
+            ..
+        }) => Missing::Job(Cause::InputFailed, format!("{whose} is missing: {error}")),
+        _ => missing(&whose, error),
+    }
+}

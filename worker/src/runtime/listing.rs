@@ -1,0 +1,424 @@
+//! Lists the outputs of a task that has ended: all in `$REMUDA_OUTPUTS`, and the matches of its patterns.
+//!
+//! The worker may be root, so it opens every name from the folder above it and never lets the system
+//! follow a link. It follows a link itself only into the task's own folders. One odd entry never costs the
+//! others: it is left out or renamed, with a note.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, fstat, openat, readlinkat, statat};
+
+use super::folder::TaskFolder;
+use super::pattern::Pattern;
+use super::{Cancel, PATH_BYTES};
+
+/// The most entries of one task's outputs: the limit of an input, which they may become.
+const ENTRIES: usize = 4_000_000;
+/// The most links to folders that are followed. Links can multiply a folder without end.
+const FOLLOWED_FOLDERS: usize = 4_096;
+/// The names of standard output and standard error in `job:JOB/TASK/…`.
+pub(super) const STREAMS: [&[u8]; 2] = [b"stdout", b"stderr"];
+/// The folder of outputs, seen from the scratch folder.
+const OUTPUTS: &[u8] = b"outputs";
+
+/// Where a task's outputs may be, in addition to its scratch folder.
+#[derive(Debug, Default)]
+pub(super) struct Sources<'a> {
+    pub(super) patterns: &'a [String],
+    /// The folder in which the task started, if that is not its scratch folder.
+    pub(super) start: Option<PathBuf>,
+    /// The task's own copy of its inputs.
+    pub(super) written_inputs: Option<PathBuf>,
+    /// The inputs that links may lead to.
+    pub(super) inputs: Vec<PathBuf>,
+}
+
+/// An output that was not read yet.
+#[derive(Debug)]
+pub(super) struct Listed {
+    pub(super) name: Vec<u8>,
+    pub(super) mode: u16,
+    pub(super) kind: Kind,
+}
+
+#[derive(Debug)]
+pub(super) enum Kind {
+    /// The number of a root, and the path below it.
+    File(usize, Vec<u8>),
+    Link(Vec<u8>),
+    Folder,
+}
+
+/// An open folder whose own entry no task can replace.
+#[derive(Debug)]
+pub(super) struct Root {
+    path: PathBuf,
+    pub(super) open: OwnedFd,
+    /// True if its files belong to the worker.
+    pub(super) is_input: bool,
+}
+
+/// A file or folder to look at.
+#[derive(Clone, Debug)]
+struct Visit {
+    root: usize,
+    path: Vec<u8>,
+    name: Vec<u8>,
+    /// The number of folders above it that are kept as a whole; `None` while patterns decide.
+    kept_above: Option<usize>,
+    /// The links that were followed on the way.
+    links: Vec<PathBuf>,
+}
+
+/// The outputs of one task.
+#[derive(Debug)]
+pub(super) struct Listing<'a> {
+    pub(super) listed: Vec<Listed>,
+    pub(super) roots: Vec<Root>,
+    /// Sentences for the task's standard error.
+    pub(super) notes: Vec<String>,
+    /// True if data could not be kept through the task's own fault.
+    pub(super) has_loss: bool,
+    patterns: Vec<(Pattern, bool)>,
+    own: Vec<(PathBuf, bool)>,
+    is_in_scratch: bool,
+    followed_folders: usize,
+    cancel: &'a Cancel,
+}
+
+impl<'a> Listing<'a> {
+    /// Lists everything. An error is the machine's fault, or [`io::ErrorKind::Interrupted`].
+    pub(super) fn of(
+        folder: &TaskFolder,
+        sources: &Sources<'_>,
+        cancel: &'a Cancel,
+    ) -> io::Result<Listing<'a>> {
+        let written = [folder.scratch(), folder.temporary().to_owned()].into_iter();
+        let own = written
+            .chain(sources.start.clone())
+            .chain(sources.written_inputs.clone())
+            .map(|path| (path, false));
+        let mut listing = Listing {
+            listed: Vec::new(),
+            roots: Vec::new(),
+            notes: Vec::new(),
+            has_loss: false,
+            patterns: sources.patterns.iter().map(|text| (Pattern::new(text), false)).collect(),
+            own: own.chain(sources.inputs.iter().map(|path| (path.clone(), true))).collect(),
+            is_in_scratch: sources.start.is_none(),
+            followed_folders: 0,
+            cancel,
+        };
+        listing.add_all(&folder.scratch(), OUTPUTS, Some(0))?;
+        if !listing.patterns.is_empty() {
+            listing.add_all(sources.start.as_ref().unwrap_or(&folder.scratch()), b"", None)?;
+        }
+        listing.separate_names();
+        listing.listed.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(listing)
+    }
+
+    /// The patterns that match nothing.
+    pub(super) fn unmatched(&self) -> impl Iterator<Item = &str> {
+        self.patterns.iter().filter(|(_, is_met)| !is_met).map(|(pattern, _)| pattern.text())
+    }
+
+    /// Notes an output that cannot be read, if the task took a permission away or still changes it.
+    pub(super) fn excuse(&mut self, name: &[u8], error: io::Error) -> io::Result<()> {
+        let own_faults =
+            [libc::EACCES, libc::EPERM, libc::ENOENT, libc::ENOTDIR, libc::ELOOP, libc::ENXIO];
+        if !error.raw_os_error().is_some_and(|code| own_faults.contains(&code)) {
+            return Err(error);
+        }
+        self.lose(format!("cannot read the output {}: {error}", shown(name)));
+        Ok(())
+    }
+
+    pub(super) fn lose(&mut self, note: String) {
+        self.has_loss = true;
+        self.notes.push(note);
+    }
+
+    fn add_all(&mut self, root: &Path, path: &[u8], kept_above: Option<usize>) -> io::Result<()> {
+        let first = self.root(root, false).and_then(|root| {
+            open_inside(self.roots[root].open.as_fd(), path, OFlags::DIRECTORY).map(|_| root)
+        });
+        let root = match first {
+            Ok(root) => root,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => return self.excuse(b"folder", error),
+        };
+        let mut open = vec![Visit {
+            root,
+            path: path.to_vec(),
+            name: Vec::new(),
+            kept_above,
+            links: Vec::new(),
+        }];
+        while let Some(visit) = open.pop() {
+            if self.cancel.is_cancelled() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            if self.listed.len() + open.len() >= ENTRIES {
+                self.lose(format!(
+                    "only the first {ENTRIES} outputs are kept: put them into an archive"
+                ));
+                break;
+            }
+            self.add_folder(&visit, &mut open).or_else(|error| self.excuse(&visit.name, error))?;
+        }
+        Ok(())
+    }
+
+    fn add_folder(&mut self, visit: &Visit, open: &mut Vec<Visit>) -> io::Result<()> {
+        let folder =
+            open_inside(self.roots[visit.root].open.as_fd(), &visit.path, OFlags::DIRECTORY)?;
+        let before = self.listed.len() + open.len();
+        for entry in Dir::read_from(&folder)? {
+            let entry = entry?;
+            let part = entry.file_name().to_bytes();
+            if matches!(part, b"." | b"..") {
+                continue;
+            }
+            let (path, name) = (below(&visit.path, part), below(&visit.name, part));
+            let kept_above = match visit.kept_above {
+                Some(count) => Some(count + 1),
+                None => match self.choose(&name) {
+                    Choice::Nothing => continue,
+                    Choice::Inside => None,
+                    Choice::All => Some(0),
+                },
+            };
+            let inner = Visit {
+                root: visit.root,
+                path,
+                name: name.clone(),
+                kept_above,
+                links: visit.links.clone(),
+            };
+            self.add(folder.as_fd(), part, inner, open)
+                .or_else(|error| self.excuse(&name, error))?;
+        }
+        if before == self.listed.len() + open.len()
+            && visit.kept_above.is_some()
+            && !visit.name.is_empty()
+        {
+            let mode = permissions(fstat(&folder)?.st_mode);
+            self.listed.push(Listed { name: visit.name.clone(), mode, kind: Kind::Folder });
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        above: BorrowedFd<'_>,
+        part: &[u8],
+        visit: Visit,
+        open: &mut Vec<Visit>,
+    ) -> io::Result<()> {
+        let found = statat(above, OsStr::from_bytes(part), AtFlags::SYMLINK_NOFOLLOW)?;
+        let kind = match FileType::from_raw_mode(found.st_mode) {
+            _ if visit.name.len() > PATH_BYTES
+                || visit.name.split(|it| *it == b'/').count() >= TREE_DEPTH =>
+            {
+                let name = shown(&visit.name);
+                self.lose(format!("the path of the output {name:.200} is too long or too deep: put it into an archive"));
+                return Ok(());
+            }
+            FileType::Directory => {
+                open.push(visit);
+                return Ok(());
+            }
+            _ if visit.kept_above.is_none() => return Ok(()),
+            FileType::RegularFile => Kind::File(visit.root, visit.path),
+            FileType::Symlink => {
+                let target = readlinkat(above, OsStr::from_bytes(part), Vec::new())?.into_bytes();
+                if target.len() > LINK_TARGET_BYTES
+                    || (!self.travels(&visit, &target) && self.follow(&visit, open)?)
+                {
+                    return Ok(());
+                }
+                Kind::Link(target)
+            }
+            other => {
+                self.notes.push(format!(
+                    "the output {} is {} and was left out",
+                    shown(&visit.name),
+                    kind_name(other)
+                ));
+                return Ok(());
+            }
+        };
+        self.listed.push(Listed { name: visit.name, mode: permissions(found.st_mode), kind });
+        Ok(())
+    }
+
+    /// True if a link is relative and its target is an output too.
+    fn travels(&self, link: &Visit, target: &[u8]) -> bool {
+        let mut parts: Vec<&[u8]> = link.name.split(|it| *it == b'/').collect();
+        let floor = parts.len().saturating_sub(link.kept_above.unwrap_or(0));
+        parts.pop();
+        let mut lowest = parts.len();
+        for part in target.split(|it| *it == b'/').filter(|it| !matches!(*it, b"" | b".")) {
+            match part {
+                b".." if parts.pop().is_none() => return false,
+                b".." => lowest = lowest.min(parts.len()),
+                part => parts.push(part),
+            }
+        }
+        let is_matched =
+            |end| self.patterns.iter().any(|(it, _)| it.matches(&parts[..end].join(&b'/')));
+        let is_of_patterns = link.path == link.name && link.links.is_empty();
+        !target.starts_with(b"/")
+            && (lowest >= floor || (is_of_patterns && (1..=parts.len()).any(is_matched)))
+    }
+
+    /// Lists the target of a link in its place. Returns false if the link stays.
+    fn follow(&mut self, link: &Visit, open: &mut Vec<Visit>) -> io::Result<bool> {
+        let at = self.roots[link.root].path.join(OsStr::from_bytes(&link.path));
+        let Ok(target) = at.canonicalize() else { return Ok(false) };
+        let links: Vec<PathBuf> = link.links.iter().cloned().chain([at]).collect();
+        let is_circle = links.iter().any(|link| link.starts_with(&target));
+        let own = self.own.iter().find(|(path, _)| target.starts_with(path)).cloned();
+        let (Some((own, is_input)), false, true) =
+            (own, is_circle, self.followed_folders < FOLLOWED_FOLDERS)
+        else {
+            self.notes.push(format!(
+                "the output {} stays a link: its target is not kept",
+                shown(&link.name)
+            ));
+            return Ok(false);
+        };
+        // An input may be a single file.
+        let base = own.parent().filter(|_| is_input).unwrap_or(&own);
+        let root = self.root(base, is_input)?;
+        let path = target.strip_prefix(base).unwrap_or(&target).as_os_str().as_bytes().to_vec();
+        let cut = path.iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1);
+        let (above, part) = (&path[..cut], if cut < path.len() { &path[cut..] } else { b"." });
+        let above = open_inside(self.roots[root].open.as_fd(), above, OFlags::DIRECTORY)?;
+        let visit =
+            Visit { root, path: path.clone(), name: link.name.clone(), kept_above: Some(0), links };
+        let before = open.len();
+        self.add(above.as_fd(), part, visit, open)?;
+        self.followed_folders += open.len() - before;
+        Ok(true)
+    }
+
+    fn root(&mut self, path: &Path, is_input: bool) -> io::Result<usize> {
+        if let Some(at) =
+            self.roots.iter().position(|it| it.path == path && it.is_input == is_input)
+        {
+            return Ok(at);
+        }
+        self.roots.push(Root { path: path.to_owned(), open: open_root(path)?, is_input });
+        Ok(self.roots.len() - 1)
+    }
+
+    /// Applies the patterns to a path, and notes which of them match.
+    fn choose(&mut self, path: &[u8]) -> Choice {
+        // That folder is listed already.
+        let is_outputs = self.is_in_scratch && path == OUTPUTS;
+        let mut choice = Choice::Nothing;
+        for (pattern, is_met) in &mut self.patterns {
+            if is_outputs {
+                *is_met |= pattern.reaches_into(path) && pattern.text().starts_with("outputs/");
+            } else if pattern.matches(path) {
+                *is_met = true;
+                choice = Choice::All;
+            } else if pattern.reaches_into(path) && !matches!(choice, Choice::All) {
+                choice = Choice::Inside;
+            }
+        }
+        choice
+    }
+
+    /// Appends `.1` to a name that a stream or an earlier output has.
+    fn separate_names(&mut self) {
+        let mut files: BTreeSet<Vec<u8>> = STREAMS.map(<[u8]>::to_vec).into();
+        let mut folders = BTreeSet::new();
+        for Listed { name, kind, .. } in &mut self.listed {
+            let mut free = Vec::new();
+            let mut parts = name.split(|it| *it == b'/').peekable();
+            while let Some(part) = parts.next() {
+                let is_last = parts.peek().is_none();
+                let is_taken =
+                    |path: &Vec<u8>| files.contains(path) || (is_last && folders.contains(path));
+                let short = &part[..part.len().min(NAME_BYTES - 12)];
+                let numbered = (1..)
+                    .map(|number| below(&free, &[short, format!(".{number}").as_bytes()].concat()));
+                let mut candidates = std::iter::once(below(&free, part)).chain(numbered);
+                free = candidates.find(|path| !is_taken(path)).unwrap_or_default();
+                let is_folder = !is_last || matches!(kind, Kind::Folder);
+                if is_folder { &mut folders } else { &mut files }.insert(free.clone());
+            }
+            if free != *name {
+                self.notes.push(format!(
+                    "the output {} is kept as {}: its name was taken",
+                    shown(name),
+                    shown(&free)
+                ));
+                *name = free;
+            }
+        }
+    }
+}
+
+/// The part of an entry that the patterns want.
+enum Choice {
+    Nothing,
+    /// Perhaps something inside it.
+    Inside,
+    All,
+}
+
+fn below(folder: &[u8], part: &[u8]) -> Vec<u8> {
+    if folder.is_empty() { part.to_vec() } else { [folder, part].join(&b'/') }
+}
+
+pub(super) fn shown(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+/// Opens a path below a folder without following any link. It does not wait for a pipe's writer.
+pub(super) fn open_inside(root: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> io::Result<OwnedFd> {
+    let mut above: Option<OwnedFd> = None;
+    let mut names = path.split(|&byte| byte == b'/').peekable();
+    let always = OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    loop {
+        let folder = above.as_ref().map_or(root, AsFd::as_fd);
+        let name = match names.next() {
+            None | Some(b"") => &b"."[..],
+            Some(name) => name,
+        };
+        let name = OsStr::from_bytes(name);
+        if names.peek().is_none() {
+            return Ok(openat(folder, name, flags | OFlags::RDONLY | always, Mode::empty())?);
+        }
+        let way = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        above = Some(openat(folder, name, way, Mode::empty())?);
+    }
+}
+
+/// Opens a folder that no task can replace.
+pub(super) fn open_root(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::DIRECTORY | OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(openat(CWD, path, flags, Mode::empty())?)
+}
+
+fn permissions(mode: u32) -> u16 {
+    (mode & 0o777) as u16
+}
+
+fn kind_name(kind: FileType) -> &'static str {
+    match kind {
+        FileType::Fifo => "a pipe",
+        FileType::Socket => "a socket",
+        _ => "a device",
+    }
+}

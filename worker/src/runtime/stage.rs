@@ -1,0 +1,101 @@
+//! Sets up the folders that one task sees: its inputs, and the folder in which it starts.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
+use proto::status::Cause;
+
+use super::Cancel;
+use super::command::Obstacle;
+use super::folder::TaskFolder;
+use super::layer::Layer;
+use super::listing::Sources;
+use super::own_inputs::OwnInputs;
+use crate::inputs::View;
+use crate::logic::job::JobSpec;
+
+/// The folders of one task. They must stay until its outputs are gathered.
+#[derive(Debug)]
+pub(super) struct Stage<'a> {
+    pub(super) sources: Sources<'a>,
+    layer: Option<Layer>,
+}
+
+impl<'a> Stage<'a> {
+    pub(super) fn new(patterns: &'a [String]) -> Stage<'a> {
+        Stage { sources: Sources { patterns, ..Sources::default() }, layer: None }
+    }
+
+    /// Makes the folders, and returns `$REMUDA_INPUTS`.
+    pub(super) fn set(
+        &mut self,
+        spec: &JobSpec,
+        view: Option<&View>,
+        own: &OwnInputs,
+        folder: &TaskFolder,
+        cancel: &Cancel,
+    ) -> Result<PathBuf, Obstacle> {
+        let interrupted = |error: io::Error| match error.kind() {
+            io::ErrorKind::Interrupted => Obstacle::Cancelled,
+            _ => error.into(),
+        };
+        let mut inputs = folder.inputs();
+        match view {
+            Some(view) if spec.description.writable_inputs => {
+                self.layer =
+                    Some(Layer::over(&view.inputs, own, folder, cancel).map_err(interrupted)?);
+            }
+            Some(view) => {
+                inputs = own.beside(view, folder)?;
+                self.sources.inputs.push(view.inputs.clone());
+                self.sources.inputs.extend(own.iter().map(|(_, at)| at.to_owned()));
+            }
+            None => {}
+        }
+        if spec.options.has_stdin && inputs.join(STDIN_INPUT).is_dir() {
+            return Err(Obstacle::Task(
+                Cause::InputFailed,
+                "--stdin names a folder, not a file".into(),
+            ));
+        }
+        self.sources.start = match (&spec.options.start, view) {
+            (Start::Scratch, _) => None,
+            (Start::Workdir, Some(view)) if view.inputs.join(WORKDIR_INPUT).is_dir() => {
+                if self.layer.is_some() {
+                    Some(inputs.join(WORKDIR_INPUT))
+                } else {
+                    let (from, at) = (view.inputs.join(WORKDIR_INPUT), folder.path().join("work"));
+                    fs::create_dir(&at)?;
+                    let layer = Layer::at(&at, &from, &OwnInputs::default(), folder, cancel);
+                    self.layer = Some(layer.map_err(interrupted)?);
+                    Some(at)
+                }
+            }
+            (Start::Workdir, _) => {
+                return Err(Obstacle::Task(Cause::InputFailed, "--workdir names no folder".into()));
+            }
+            (Start::InPlace(path), _) => {
+                let path = PathBuf::from(OsStr::from_bytes(path));
+                let found = path.canonicalize().ok().filter(|it| it.is_dir());
+                let found = found.ok_or(Obstacle::NoFolder(path))?;
+                if let Some(closed) =
+                    folder.user().map(|user| user.closed(&found)).transpose()?.flatten()
+                {
+                    let text = format!(
+                        "tasks run as another user on this worker, who may not enter {}: use --workdir",
+                        closed.display()
+                    );
+                    return Err(Obstacle::Task(Cause::NotStarted, text));
+                }
+                Some(found)
+            }
+        };
+        if spec.description.writable_inputs {
+            self.sources.written_inputs = Some(inputs.clone());
+        }
+        Ok(inputs)
+    }
+}

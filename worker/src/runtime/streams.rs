@@ -1,0 +1,73 @@
+//! Bounds the files that hold a task's standard output and standard error, and keeps both ends.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use proto::limits::STREAM_BYTES;
+use rustix::fs::{FallocateFlags, fallocate};
+
+/// The bytes that are kept of each end.
+pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
+
+/// The state of one stream's file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stream {
+    /// Bytes that were cut off because the file system has no holes.
+    cut_bytes: u64,
+    is_joined: bool,
+}
+
+impl Stream {
+    /// Frees the middle of a long file while the task runs. Without holes, the bytes after the first
+    /// end go, and the task writes a new last end.
+    pub(super) fn thin(&mut self, path: &Path) -> io::Result<()> {
+        let Some((file, length)) = open_if_longer(path, STREAM_BYTES)? else { return Ok(()) };
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        if fallocate(&file, flags, END_BYTES, length - STREAM_BYTES).is_err() {
+            // Bytes that the task writes during these calls are lost, but not its last 8 MiB before.
+            self.cut_bytes += length - STREAM_BYTES;
+            move_end(&file, length, b"")?;
+        }
+        Ok(())
+    }
+
+    /// Puts both ends together once the task has ended, with a line between them. Returns true if
+    /// bytes are missing.
+    pub(super) fn join(&mut self, path: &Path) -> io::Result<bool> {
+        let longest = STREAM_BYTES - u64::from(self.cut_bytes > 0);
+        if !self.is_joined
+            && let Some((file, length)) = open_if_longer(path, longest)?
+        {
+            let missing = self.cut_bytes + length - STREAM_BYTES;
+            move_end(
+                &file,
+                length,
+                format!("\n[remuda: {missing} bytes are missing here]\n").as_bytes(),
+            )?;
+            self.is_joined = true;
+        }
+        Ok(self.is_joined)
+    }
+}
+
+/// Moves the last end of a file to right after its first end and `between`.
+fn move_end(file: &File, length: u64, between: &[u8]) -> io::Result<()> {
+    let mut bytes = [between, &vec![0; END_BYTES as usize]].concat();
+    file.read_exact_at(&mut bytes[between.len()..], length - END_BYTES)?;
+    file.write_all_at(&bytes, END_BYTES)?;
+    file.set_len(END_BYTES + bytes.len() as u64)
+}
+
+fn open_if_longer(path: &Path, longest: u64) -> io::Result<Option<(File, u64)>> {
+    match fs::symlink_metadata(path) {
+        Ok(found) if found.is_file() && found.len() > longest => {
+            let mut options = File::options();
+            options.read(true).write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+            Ok(Some((options.open(path)?, found.len())))
+        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(None),
+    }
+}
