@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install dist check wheel demo test test-python test-install sim bench images test-containers
+.PHONY: help setup setup-tests build install dist check wheel demo test test-python test-install test-snakemake test-slurm sim bench images test-containers
 
 # Where rustup puts cargo, for shells that do not have it on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -68,6 +68,14 @@ test-python: setup-tests ## only the tests of the Python package; TESTS="-k resu
 
 test-install: setup-tests wheel ## install the wheel and the git repository with pip, and run the slow Python tests
 	@timeout 5400 scripts/test-install
+
+test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; needs root
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout 1800 scripts/test-snakemake
+
+test-slurm: setup-tests ## start a worker with sbatch; needs root, slurmctld, slurmd, slurm-client and munge
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@scripts/test-slurm target/debug/remuda
 
 # How the simulator is called: one seed in full, fresh seeds for so many minutes, or a short look.
 SEEDS := 400
