@@ -330,6 +330,8 @@ pub(crate) enum Figure {
     Registers,
     /// Share of the inputs that tasks read from their own machine
     Locality,
+    /// CPU and log usage of the masters for jobs that wait for jobs
+    Dependencies,
     /// CPU and log usage of an idle cluster
     Idle,
     /// Recovery time after killing a process of each tier

@@ -70,7 +70,7 @@ fn wrong_usage_is_2() {
         (&["submit", "--input", "absent", "--", "true"], "the input absent cannot be read"),
         (&["submit", "--each-line", "-", "--", "true"], "there would be no task"),
         (&["submit", "--each-line", "-", "--script", "-"], "standard input"),
-        (&["submit", "--script", "x", "--upload"], "--upload"),
+        (&["submit", "--script", "-", "--upload"], "--upload"),
         (&["get", "job:x/y"], "is not a task index"),
         (&["submit", "--noop", "--name", "a\nb"], "name"),
         (&["dev", "--masters", "2"], "1, 3 or 5 masters"),

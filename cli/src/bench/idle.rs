@@ -22,7 +22,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 const SPAN: Duration = Duration::from_secs(20);
 
 /// What `/proc` counts CPU time in; 100 a second wherever Linux runs.
-const TICKS_PER_S: f64 = 100.0;
+pub(super) const TICKS_PER_S: f64 = 100.0;
 
 const TIERS: [Role; 4] = [Role::Master, Role::Storage, Role::Balancer, Role::Worker];
 
@@ -67,7 +67,7 @@ fn pause(clock: Clock, span: Duration) {
 }
 
 /// CPU time that each process of the cluster used so far, in ticks.
-fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure> {
+pub(super) fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure> {
     let mut used = Vec::new();
     for tier in TIERS {
         for (name, pid) in dev::running(cluster.folder(), tier)? {

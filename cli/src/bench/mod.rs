@@ -6,6 +6,7 @@
 
 mod accounting;
 mod cluster;
+mod dependencies;
 mod disk;
 mod files;
 mod idle;
@@ -171,6 +172,7 @@ fn take(figure: Figure, room: &Room, flags: &Bench, printer: Printer) -> Result<
     let shape = Shape::of(flags);
     match figure {
         Figure::Speedup => speedup::run(room, shape.masters, printer),
+        Figure::Dependencies => dependencies::run(room, shape, printer),
         Figure::Scale => scale::run(room, shape, flags.tasks, printer),
         Figure::Python => python::run(room, shape, flags.tasks, printer),
         Figure::Script => python::run_script(room, shape.masters, printer),
@@ -212,6 +214,7 @@ fn take_on(
         Figure::Idle => idle::run(&cluster, printer)?,
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Speedup
+        | Figure::Dependencies
         | Figure::Scale
         | Figure::Locality
         | Figure::Python

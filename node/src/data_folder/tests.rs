@@ -260,3 +260,12 @@ fn the_start_is_counted_on_disk_before_it_counts() {
     identity::join(&files, &path, &mut identity, ONE).unwrap();
     assert_eq!(operations.lock().unwrap().drain(..).collect::<Vec<_>>(), steps);
 }
+
+#[test]
+fn a_file_system_without_locks_is_named_with_the_ways_out() {
+    use rustix::io::Errno;
+    for error in [Errno::NOLCK, Errno::NOSYS, Errno::OPNOTSUPP] {
+        assert!(lock_error(error).to_string().contains("mount Lustre with -o flock"));
+    }
+    assert_eq!(lock_error(Errno::ACCESS).raw_os_error(), Some(Errno::ACCESS.raw_os_error()));
+}

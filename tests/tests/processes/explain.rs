@@ -51,7 +51,10 @@ fn a_job_says_what_holds_it_up() {
     assert_eq!((&told["told_by"], &told["number"]), (&"balancer".into(), &1.into()));
     let text = cluster.run(&["explain", &job]).ok();
     assert!(text.contains("is running: 0 of 10 tasks are finished\n"), "{text}");
-    assert!(text.contains("\n- 9 tasks, from 1 on: all slots are busy, with 1 task\n"), "{text}");
+    assert!(
+        text.contains("\n- 9 tasks, starting at 1: all slots are busy, with 1 task\n"),
+        "{text}"
+    );
     assert!(text.contains("\n- task 0: runs at worker ipc://"), "{text}");
 
     let urgent = cluster.submit(&[ENDLESS, &["--priority", "5", "--array", "0-2"]].concat());

@@ -331,7 +331,7 @@ fn a_full_disk_fails_who_filled_it_and_delays_the_others() {
     let waiting = submit(&cluster, &["--array", "0-9"], &script);
     until("an explanation", LONG, || {
         let said = cluster.run(&["explain", &waiting]).stdout;
-        (said.contains("0 of 10 tasks") && said.contains("takes no tasks")).then_some(())
+        (said.contains("0 of 10 tasks") && said.contains("accepts no tasks")).then_some(())
     });
     let job = cluster.job(&waiting);
     assert_eq!(

@@ -35,7 +35,7 @@ fn masters_join_by_address_and_an_empty_folder_never_founds_a_cluster() {
     let other = "cluster = '00000000-0000-0000-0000-000000000001'\n";
     write("other", &format!("{master:?}"), other);
     for (name, exit, says) in [
-        ("alone", 2, "nothing says which cluster to join"),
+        ("alone", 2, "the configuration names no cluster to join"),
         ("early", 3, "no master answers at tcp://127.0.0.1:"),
         ("other", 1, "belongs to cluster"),
     ] {

@@ -37,7 +37,7 @@ fn a_task_is_placed_where_its_input_is_and_reads_it_there() {
         let reasons = told["reasons"].as_array().expect("a list");
         let is_near = reasons.iter().any(|it| it["reason"] == "near_inputs");
         if is_near {
-            assert!(text.contains("whose machine has most of what it reads"), "{text}");
+            assert!(text.contains("whose machine has most of its input data"), "{text}");
             assert!(sent < BYTES as u64, "{sent} bytes went through a socket");
         }
         is_near.then_some(())

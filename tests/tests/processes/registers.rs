@@ -80,7 +80,7 @@ fn what_is_wrong_with_a_register_is_said() {
     cluster.run(&["register", "set", "5", "--file", "fits"]).ok();
     let long = cluster.run(&["register", "set", "5", "--file", "long"]);
     assert_eq!(long.exit, 2, "{long:?}");
-    assert!(long.stderr.contains("65536 bytes that a register holds"), "{long:?}");
+    assert!(long.stderr.contains("a register holds at most 65536 bytes"), "{long:?}");
     assert_eq!(cluster.run(&["register", "get", "5"]).ok().len(), 64 << 10);
     for usage in [
         &["register", "set", "5"][..],

@@ -107,6 +107,9 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
     let job =
         run(&old, &["submit", "--array", &array, "--input", "input", "--", "sh", "-c", &script]);
     let job = job.trim();
+    // A job that uses nothing new has the bytes that it had: the masters take it for a repetition.
+    let again = ["--job", job, "--array", &array, "--input", "input", "--", "sh", "-c", &script];
+    assert_eq!(cluster.submit(&again), job);
 
     // The supervisor starts a process that died from the same path again.
     fs::remove_file(&installed).unwrap();

@@ -241,9 +241,9 @@ fn outputs_come_back_as_they_were_written() {
     // A task that printed nothing has empty streams.
     assert_eq!(printed(&cluster, "writes", 3), "");
     for (arguments, exit, said) in [
-        (&["cat", "job:writes/0"][..], 2, "is a folder"),
+        (&["cat", "job:writes/0"][..], 2, "a folder"),
         (&["cat", "job:writes"], 2, "a folder"),
-        (&["cat", "job:writes/0/a"], 2, "is a folder"),
+        (&["cat", "job:writes/0/a"], 2, "a folder"),
         (&["cat", "job:writes/0/a/link"], 1, "is a symbolic link to \"../nowhere\""),
         (&["cat", "job:writes/0/absent"], 1, "task 0 has no output \"absent\""),
         (&["cat", "job:writes/4/stdout"], 1, "no task 4"),

@@ -1,6 +1,9 @@
 //! A task's environment, its end, and the logs and files that it leaves.
 
-use crate::cluster::Cluster;
+use cluster_tests::needs::{Need, has};
+use cluster_tests::wait::until;
+
+use crate::cluster::{Cluster, LONG, runs};
 
 #[test]
 fn the_environment_comes_from_the_job_and_the_task_s_user() {
@@ -76,4 +79,34 @@ fn an_interrupted_wait_ends_the_loop_around_it() {
         until test -e up; do sleep 0.1; done; kill -INT -- -$!; wait $! || true
         remuda cancel last >&2; wc -l <ids"#;
     cluster.prints(&format!("trap : INT; {script}"), "1\n");
+}
+
+#[test]
+fn a_data_folder_that_is_mounted_noexec_is_named_as_the_cause() {
+    if !has(Need::Root) {
+        return;
+    }
+    let cluster = Cluster::home();
+    let script = r#"mkdir x; printf '#!/bin/sh\n' >p; chmod +x p
+        unshare --mount sh -c 'mount -t tmpfs -o noexec none x || exit
+            remuda dev --detach --dir x/c --masters 1 --storage 1 --workers 1
+            remuda submit --cluster x/c --wait -- ./p; remuda logs --cluster x/c; remuda dev stop --dir x/c'"#;
+    cluster.says(script, 0, "it is mounted noexec");
+}
+
+#[test]
+fn the_only_running_cluster_is_named_and_ends_with_its_folder() {
+    let cluster = Cluster::home();
+    let start = "mkdir a b; (cd a; remuda dev --detach --masters 1 --storage 1 --workers 1)";
+    let stop = r#"trap 'remuda dev stop --dir ../a/.remuda || true' EXIT"#;
+    let script = format!(
+        "{start}; cd b; {stop}; remuda jobs;\
+         remuda dev status --dir ../a/.remuda --json >../before; rm -rf ../a/.remuda || true; remuda dev stop --dir ../a/.remuda"
+    );
+    cluster.says(&script, 0, "note: the cluster of ");
+    let before = std::fs::read_to_string(cluster.place().join("before")).unwrap();
+    let before: Vec<serde_json::Value> = serde_json::from_str(&before).unwrap();
+    let pids: Vec<u64> = before.iter().filter_map(|it| it["pid"].as_u64()).collect();
+    assert_eq!(pids.len(), 5);
+    until("no process is left", LONG, || pids.iter().all(|it| !runs(*it as u32)).then_some(()));
 }

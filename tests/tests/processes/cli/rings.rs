@@ -71,10 +71,10 @@ fn the_last_storage_node_stays_and_strangers_are_told_apart() {
     assert_eq!(state(&status(&cluster), &storage), "member");
 
     let same = ring(&cluster, &["add", &storage.address]).ok();
-    assert!(same.contains("nothing is to be changed"), "{same}");
+    assert!(same.contains("nothing to change"), "{same}");
     write(cluster.place(), "file", "some bytes");
     let put = cluster.run(&["put", "file", "--replicas", "3"]);
-    assert!(put.stderr.contains("3 replicas are wanted, and there are nodes for 1"), "{put:?}");
+    assert!(put.stderr.contains("3 replicas were requested, but there are only 1"), "{put:?}");
     let again = cluster.run(&["put", "file"]);
     assert!(again.stderr.contains("1 of 1 blocks (10 B of 10 B) were already stored"), "{again:?}");
     assert_eq!(put.ok(), again.ok());

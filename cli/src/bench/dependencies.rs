@@ -1,0 +1,91 @@
+//! The masters' cost of jobs that wait for jobs, beside the same jobs without dependencies.
+
+use std::path::Path;
+
+use client::logic::jobs::{Change, JobSelector, Submission};
+use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
+use proto::ids::JobId;
+
+use super::cluster::{Room, Shape, TheDead};
+use super::idle::{TICKS_PER_S, used};
+use super::noop::new_job;
+use super::{Line, Printer};
+use crate::commands::connect::Asked;
+use crate::failure::{During, Failure};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Graph {
+    /// Each job waits for the one before it.
+    Chain,
+    /// All jobs wait for the first.
+    Fan,
+    Independent,
+}
+
+/// Takes the figures, each on a new cluster.
+pub(super) fn run(room: &Room, shape: Shape, printer: Printer) -> Result<(), Failure> {
+    for (graph, count, cpu, log) in [
+        (Graph::Chain, 1_000, "chain_cpu_s", "chain_log_bytes"),
+        (Graph::Fan, 10_000, "fan_cpu_s", "fan_log_bytes"),
+    ] {
+        let plain = cost(room, shape, Graph::Independent, count)?;
+        let (seconds, bytes) = cost(room, shape, graph, count)?;
+        let peer = "the same jobs without dependencies";
+        printer.line(&Line::new("dependencies", cpu, seconds, "s").beside(plain.0, peer))?;
+        printer.line(&Line::new("dependencies", log, bytes, "B").beside(plain.1, peer))?;
+    }
+    Ok(())
+}
+
+/// The CPU seconds of all masters, and the log bytes of one. The first job is held until all are submitted.
+fn cost(room: &Room, shape: Shape, graph: Graph, count: usize) -> Result<(f64, f64), Failure> {
+    let cluster = room.start(shape, TheDead::ComeBack)?;
+    let client = cluster.client();
+    let ticks = || -> Result<u64, Failure> {
+        Ok(used(&cluster)?.iter().filter(|it| it.0.starts_with("master")).map(|it| it.1).sum())
+    };
+    let before = ticks()?;
+    let mut jobs: Vec<JobId> = Vec::with_capacity(count);
+    for _ in 0..count {
+        let awaited = match graph {
+            Graph::Chain => jobs.last(),
+            Graph::Fan => jobs.first(),
+            Graph::Independent => None,
+        };
+        let submission = submission(jobs.is_empty(), awaited.copied())?;
+        jobs.push(submission.job);
+        client.submit(submission).asked()?;
+    }
+    for job in jobs.iter().take(1) {
+        client.change(*job, Change::Release).asked()?;
+    }
+    // The last job first: the others have then ended, and each costs one question in every graph.
+    for job in jobs.iter().rev() {
+        client.wait(JobSelector::Id(*job)).asked()?;
+    }
+    let seconds = ticks()?.saturating_sub(before) as f64 / TICKS_PER_S;
+    let log = cluster.folder().join("master-1/consensus/log");
+    let bytes = written(&log).during(|| format!("read {}", log.display()))?;
+    cluster.end().during(|| "end the cluster".into())?;
+    Ok((seconds, bytes as f64))
+}
+
+fn submission(is_held: bool, awaited: Option<JobId>) -> Result<Submission, Failure> {
+    let description =
+        JobDescription { is_held, ..JobDescription::new(Runtime::Noop(Noop::default())) };
+    let plain =
+        Submission::new(new_job()?, &description, 1, Vec::new()).during(|| "make a job".into())?;
+    let mut options = Options::default();
+    options.after.extend(awaited.map(|job| After { job, is_any_end: false }));
+    let description = FullDescription::new(description, &options).encode();
+    Ok(Submission { description: description.during(|| "make a job".into())?, ..plain })
+}
+
+/// The bytes of a new log, whose files begin as zeros and were not used twice.
+fn written(log: &Path) -> std::io::Result<usize> {
+    let mut sum = 0;
+    for file in std::fs::read_dir(log)? {
+        sum += std::fs::read(file?.path())?.iter().rposition(|it| *it != 0).map_or(0, |at| at + 1);
+    }
+    Ok(sum)
+}
