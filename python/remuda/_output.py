@@ -64,12 +64,12 @@ class TaskOutput:
 
     @functools.cached_property
     def stdout(self) -> bytes:
-        """The first 16 MiB of the standard output."""
+        """The first and the last 8 MiB of the standard output."""
         return b"".join(read_pieces(self._connection, self._streams.get("stdout", b"")))
 
     @functools.cached_property
     def stderr(self) -> bytes:
-        """The first 16 MiB of the standard error."""
+        """The first and the last 8 MiB of the standard error."""
         return b"".join(read_pieces(self._connection, self._streams.get("stderr", b"")))
 
     def __repr__(self) -> str:

@@ -123,7 +123,8 @@ def test_binary_and_endless_output(client):
 
     output = client.submit(spill, 1).output()
     assert (output.stdout, output.stderr) == (bytes(range(256)), b"\\udcff\n")
-    assert len(client.submit(spill, 70_000).output().stdout) == 16 << 20
+    first, last = client.submit(spill, 70_000).output().stdout.split(b"\n[remuda: ")
+    assert len(first) == len(last.partition(b"missing here]\n")[2]) == 8 << 20
 
 
 @pytest.mark.parametrize("body", ["pass", "time.sleep(100)"], ids=["waiting", "in the loop"])
