@@ -89,6 +89,8 @@ fn pipelines_keep_every_promise() {
         "stopped by a disk",
         // All that may take a file would have to be full at once; that is a story of its own.
         "files refused",
+        // About one seed in two hundred repairs a block; the story of the rotting disk does.
+        "blocks mended",
     ];
     let missing: Vec<&str> =
         summary.missing().into_iter().filter(|name| !of_the_bank.contains(name)).collect();
@@ -176,6 +178,8 @@ fn rotten_blocks_are_noticed_and_read_elsewhere() {
     assert_eq!(failure, None);
     assert!(report.count(Happening::DamagedBlocks) > 0, "{report}");
     assert!(report.count(Happening::FilesRead) > 10, "{report}");
+    let repairs = |seed| scenarios::a_storage_disk_rots(seed).report.count(Happening::BlocksMended);
+    assert!((1..=5).any(|seed| repairs(seed) > 0), "no block was repaired");
 }
 
 #[test]
