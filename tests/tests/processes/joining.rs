@@ -47,7 +47,7 @@ fn masters_join_by_address_and_an_empty_folder_never_founds_a_cluster() {
     let joined = cluster.run(&["cluster", "join", "--config", "second.toml"]).ok();
     let again = cluster.run(&["cluster", "join", "--config", "second.toml"]);
     assert_eq!(again.exit, 2, "{again:?}");
-    let same = format!("a master of cluster {} already", joined.trim());
+    let same = format!("already belongs to a master of cluster {}", joined.trim());
     assert!(again.stderr.contains(&same), "{again:?}");
 
     // The second and third become voters together. The third joins by being started; both end with
