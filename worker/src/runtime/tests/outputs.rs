@@ -122,7 +122,9 @@ fn no_task_makes_the_worker_read_what_is_not_its_own() {
     assert_eq!(how(&end), (TaskState::Failed, 0, Cause::OutputFailed));
     assert!(end.outputs.is_empty());
     let end = bench.execute(&shell(&format!("ln -sf {secret} $REMUDA_OUTPUTS/a")), 0);
-    assert_eq!(kept(&end)[0].3, secret.to_string());
+    let link = kept(&end).into_iter().find(|(kind, ..)| *kind == OutputKind::Link).unwrap();
+    assert_eq!(link.3, secret.to_string());
+    assert!(stderr(&end).contains("stays a link"));
 }
 
 #[test]
