@@ -33,7 +33,8 @@ struct Status {
     slot_count: u32,
     #[serde(flatten)]
     done: Counters,
-    auxiliary_in_step: bool,
+    #[serde(rename = "auxiliary_in_step")]
+    has_auxiliary: bool,
 }
 
 impl Status {
@@ -56,7 +57,7 @@ impl Status {
             reachable_count: logic.reachable_count(),
             slot_count: logic.slot_count(),
             done: logic.counters(),
-            auxiliary_in_step: logic.has_auxiliary_in_step(),
+            has_auxiliary: logic.has_auxiliary(),
         }
     }
 }
@@ -93,7 +94,7 @@ struct Shown {
     due: Instant,
     epoch: u64,
     is_primary: bool,
-    auxiliary_in_step: bool,
+    has_auxiliary: bool,
 }
 
 struct Service {
@@ -156,12 +157,16 @@ impl Service {
             tracing::info!(group = status.group, epoch = status.epoch, "the balancer {text}");
             self.daemon.publisher.alert(AlertLevel::Change, &text);
         }
-        if status.auxiliary_in_step != self.shown.auxiliary_in_step {
-            let verb = if status.auxiliary_in_step { "is in step" } else { "is not in step" };
-            tracing::info!(group = status.group, epoch = status.epoch, "the auxiliary {verb}");
+        if status.has_auxiliary != self.shown.has_auxiliary {
+            let verb = if status.has_auxiliary { "has an" } else { "has no" };
+            tracing::info!(
+                group = status.group,
+                epoch = status.epoch,
+                "the primary {verb} auxiliary"
+            );
         }
         self.shown = Shown {
-            auxiliary_in_step: status.auxiliary_in_step,
+            has_auxiliary: status.has_auxiliary,
             due: now + STATUS_INTERVAL,
             epoch: status.epoch,
             is_primary: status.is_primary,
@@ -178,7 +183,7 @@ impl Status {
     fn of_change(logic: &Balancer, now: Instant, shown: &Shown) -> Option<Status> {
         let (_, epoch) = logic.group().unwrap_or_default();
         let is_news = (logic.is_primary(now), epoch.0) != (shown.is_primary, shown.epoch)
-            || logic.has_auxiliary_in_step() != shown.auxiliary_in_step;
+            || logic.has_auxiliary() != shown.has_auxiliary;
         (now >= shown.due || is_news).then(|| Status::of(logic, now))
     }
 }

@@ -29,7 +29,7 @@ use proto::messages::node::{
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{TaskRun, WorkerStatus, WorkerStatusReply};
 use proto::record::{Message, Record, Records, encode, set_request_id, stamp};
-use proto::status::{AuxiliaryState, ErrorCode, FeedKind, JobState, ProgramKind, Role, TaskState};
+use proto::status::{ErrorCode, FeedKind, JobState, ProgramKind, Role, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, bytes_of, items_of};
 
@@ -386,44 +386,35 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     Driven::bootstrap(&path);
     let mut driven = Driven::start(&path, 1);
     driven.register([BALANCER, AUXILIARY]);
-    let renewal = |epoch: u64, state: AuxiliaryState| {
-        let renew = LeaseRenew {
-            group: 1,
-            epoch,
-            reachable_count: 1,
-            auxiliary: state.to_wire(),
-            auxiliary_incarnation: 1,
-            ..LeaseRenew::default()
-        };
+    let renewal = |epoch: u64| {
+        let renew = LeaseRenew { group: 1, epoch, reachable_count: 1, ..LeaseRenew::default() };
         encode(&renew, &[b""])
     };
-    let renew = |driven: &mut Driven, link, epoch, state| -> LeaseReply {
-        driven.say(link, renewal(epoch, state));
+    let renew = |driven: &mut Driven, link, epoch| -> LeaseReply {
+        driven.say(link, renewal(epoch));
         driven.run(|driven| driven.names().contains(&"lease_reply"));
         driven.heard(link, |_, reply: LeaseReply| reply)
     };
-    let reply = renew(&mut driven, BALANCER, 1, AuxiliaryState::Unknown);
-    assert_eq!((reply.is_primary, reply.auxiliary), (1, AuxiliaryState::Absent.to_wire()));
+    let reply = renew(&mut driven, BALANCER, 1);
+    assert_eq!(reply.is_primary, 1);
     assert_eq!(NodeId::from(reply.auxiliary_uuid), NodeId(601));
-    renew(&mut driven, BALANCER, 1, AuxiliaryState::InStep);
-    let reply = renew(&mut driven, BALANCER, 1, AuxiliaryState::InStep);
-    assert_eq!(reply.auxiliary, AuxiliaryState::InStep.to_wire());
+    assert_eq!({ reply.auxiliary_address_length }, 0, "a primary of 0.1.0 sends no `deal_mark`");
     // The primary falls silent.
     let mut replies = Vec::new();
     for _ in 0..5 {
-        replies.push(renew(&mut driven, AUXILIARY, 0, AuxiliaryState::Unknown));
+        replies.push(renew(&mut driven, AUXILIARY, 0));
         driven.pass(Duration::from_millis(250));
     }
     let promoted = replies.iter().position(|reply| reply.is_primary == 1).expect("a promotion");
     assert!(promoted >= 3, "the lease lasts for 900 ms");
     assert_eq!({ replies[promoted].epoch }, 2);
-    assert_eq!(replies[promoted].is_all_dealt, 0, "it was in step");
+    assert_eq!(replies[promoted].is_all_dealt, 1, "a successor of 0.1.0 doubts all");
     assert_eq!(NodeId::from(replies[promoted].auxiliary_uuid), NodeId(600));
     // It was only frozen: what it asks for is over, and it is the auxiliary now.
-    let thawed = renew(&mut driven, BALANCER, 1, AuxiliaryState::InStep);
+    let thawed = renew(&mut driven, BALANCER, 1);
     assert_eq!((thawed.is_primary, { thawed.epoch }), (0, 2));
-    let reply = renew(&mut driven, AUXILIARY, 2, AuxiliaryState::Unknown);
-    assert_eq!((reply.is_primary, reply.auxiliary), (1, AuxiliaryState::Absent.to_wire()));
+    let reply = renew(&mut driven, AUXILIARY, 2);
+    assert_eq!(reply.is_primary, 1);
 }
 
 #[test]

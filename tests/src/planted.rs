@@ -74,9 +74,8 @@ mistakes! {
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
     /// An auxiliary takes the group's epoch for its own.
     TwoPrimaries = "two-primaries" Pipeline "invariant 6",
-    /// A primary does not wait until its auxiliary knows how far it deals, and the auxiliary never
-    /// hears of it.
-    MarkNotAwaited = "mark-not-awaited" Pipeline "",
+    /// A new primary dispatches at once, without the workers' task lists.
+    HastyTakeover = "hasty-takeover" Pipeline "",
     /// A group takes a range that was another one's for one that nobody ever dealt.
     ForgottenMove = "forgotten-move" Pipeline "a later attempt is always the higher one",
     /// A balancer takes what the masters say is unfinished for finished.

@@ -1,23 +1,20 @@
 //! What the masters say: the seat, the lease, the feed, the fate of tasks, and refusals.
 
-use node::logic::network::{NetworkEffect, Peer};
-use proto::ids::{JobId, LogIndex, RequestId};
+use node::logic::network::NetworkEffect;
+use proto::ids::{JobId, LogIndex, NodeId, RequestId};
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, RunsUnfinished};
 use proto::messages::session::ErrorReply;
-use proto::messages::task::{TaskRun, WorkerHeartbeatReply};
-use proto::record::{Message, Record, RecordError, encode};
+use proto::messages::task::TaskRun;
+use proto::record::{Message, Record, RecordError};
 use proto::status::{ErrorCode, FeedKind, Order};
 use proto::time::{Duration, Instant};
-use proto::wire::{bytes_of, items_of};
+use proto::wire::items_of;
 
-use super::auxiliary::Auxiliary;
 use super::dealing::Replan;
 use super::feed::Feed;
-use super::followed::Followed;
 use super::lost::{Fate, Lost};
-use super::marks::Doubt;
 use super::seat::{Renewed, Seat};
-use super::tasks::{Granted, Tasks};
+use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
 use super::{Balancer, Registering, feed, range_of};
 
@@ -48,9 +45,8 @@ impl Balancer {
                     let seat = Seat::given(now, &registered, self.seat.as_ref());
                     let is_anew = self.seat.as_ref().is_some_and(|it| it.number != seat.number);
                     if is_anew {
-                        self.begin_anew(effects);
+                        self.begin_anew();
                     } else if !seat.is_primary() {
-                        self.auxiliary.dismiss(&mut self.tasks, effects);
                         self.tasks.drop_doubt();
                     }
                     self.workers.set_group(seat.group, is_anew);
@@ -58,9 +54,8 @@ impl Balancer {
                 }
             }
             LeaseReply::TYPE => {
-                let (reply, [address]) = record.open::<LeaseReply, 1>()?;
-                let address = String::from_utf8_lossy(address);
-                self.on_lease(now, request, &reply, &address, effects);
+                let (reply, [_]) = record.open::<LeaseReply, 1>()?;
+                self.on_lease(now, request, &reply);
             }
             FeedBatch::TYPE => {
                 let (batch, [items, jobs]) = record.open::<FeedBatch, 2>()?;
@@ -84,54 +79,32 @@ impl Balancer {
 
     /// The seat is another one, and perhaps in another group: what was known for the one before is
     /// that group's.
-    fn begin_anew(&mut self, effects: &mut Vec<NetworkEffect>) {
-        self.auxiliary.dismiss(&mut self.tasks, effects);
-        self.auxiliary = Auxiliary::default();
-        self.followed = Followed::default();
+    fn begin_anew(&mut self) {
         self.tasks = Tasks::default();
         self.feed = Feed::default();
         self.lost = Lost::default();
         self.replan = Replan::Everyone;
     }
 
-    fn on_lease(
-        &mut self,
-        now: Instant,
-        request: RequestId,
-        reply: &LeaseReply,
-        auxiliary: &str,
-        effects: &mut Vec<NetworkEffect>,
-    ) {
+    fn on_lease(&mut self, now: Instant, request: RequestId, reply: &LeaseReply) {
         let Some(seat) = &mut self.seat else { return };
         match seat.renewed(request, reply) {
             Renewed::NotAsked => return,
             Renewed::Held => {}
             Renewed::Began(doubt) => {
                 self.counters.promotions += 1;
-                self.tasks.unbind();
-                self.auxiliary.dismiss(&mut self.tasks, effects);
                 match doubt {
-                    Some(doubt) => {
-                        // Without marks of its own there is nothing to tell old from new.
-                        let is_all = doubt.is_all || !self.followed.is_told();
-                        self.tasks.begin_doubt(Doubt { is_all, ..doubt });
-                    }
+                    Some(index) => self.tasks.begin_doubt(index),
                     // What a feed that was read twice put in doubt has no end of its own.
                     None => self.tasks.drop_doubt(),
                 }
                 self.replan = Replan::Everyone;
             }
-            Renewed::Ended => {
-                self.auxiliary.dismiss(&mut self.tasks, effects);
-                self.tasks.drop_doubt();
-            }
+            Renewed::Ended => self.tasks.drop_doubt(),
         }
         self.answered_at = now;
         self.feed.goes_to(now, LogIndex(reply.feed_index));
-        let is_current = |seat: &Seat| seat.is_primary() && seat.epoch.0 == reply.epoch;
-        if self.seat.as_ref().is_some_and(is_current) {
-            self.auxiliary.told(now, (request, reply), auxiliary, &mut self.tasks, effects);
-        }
+        self.has_auxiliary = reply.is_primary == 1 && !NodeId::from(reply.auxiliary_uuid).is_nil();
     }
 
     fn on_feed(
@@ -154,16 +127,15 @@ impl Balancer {
                 let known = self.feed.after().max(seat.held_back());
                 let index = LogIndex(batch.up_to_index).max(known);
                 seat.begin_grace(index);
-                self.tasks.begin_doubt(Doubt { index, is_all: true });
+                self.tasks.begin_doubt(index);
             }
         }
-        let how = if batch.is_complete == 1 { Granted::Piece } else { Granted::Whole };
         for item in items {
             if !self.feed.is_new(batch, item) {
                 continue;
             }
             match FeedKind::from_wire(item.kind) {
-                Some(FeedKind::Grant) => feed::take_grant(item, how, jobs, &mut self.tasks),
+                Some(FeedKind::Grant) => feed::take_grant(item, jobs, &mut self.tasks),
                 Some(FeedKind::JobEnded) => self.end_job(now, item.job_uuid.into(), effects),
                 Some(FeedKind::JobChanged) => {
                     self.tasks.change(item.job_uuid.into(), item.priority, item.is_held == 1);
@@ -173,10 +145,6 @@ impl Balancer {
         }
         self.tasks.date_moved(now + WORKER_TIMEOUT);
         self.feed.advance(batch);
-        let knows_all = |seat: &Seat| seat.is_primary() && self.feed.reaches(seat.known_from());
-        if batch.is_complete == 1 && self.seat.as_ref().is_some_and(knows_all) {
-            self.tasks.forget_early();
-        }
         self.replan = Replan::Everyone;
     }
 
@@ -191,21 +159,13 @@ impl Balancer {
             return;
         };
         for of_worker in busy.chunk_by(|(left, _), (right, _)| left == right) {
-            let Some(worker) = of_worker.first().and_then(|(node, _)| self.workers.get(*node))
-            else {
-                continue;
-            };
+            let Some(&(worker, _)) = of_worker.first() else { continue };
             let kill = |(_, run): &(_, TaskRun)| TaskRun { state: Order::Kill.to_wire(), ..*run };
             let orders: Vec<TaskRun> = of_worker.iter().map(kill).collect();
-            self.counters.kill_orders += orders.len() as u64;
-            let reply = WorkerHeartbeatReply {
-                epoch: seat.epoch.0,
-                last_deal: worker.last_deal,
-                assignment: worker.assignment,
-                ..WorkerHeartbeatReply::default()
-            };
-            let record = encode(&reply, &[bytes_of(&orders)]);
-            effects.push(NetworkEffect::Send { to: Peer::Inbound(worker.peer), record });
+            if let Some(worker) = self.workers.get(worker) {
+                self.counters.kill_orders += orders.len() as u64;
+                effects.push(worker.notice(seat.epoch, &orders));
+            }
         }
     }
 

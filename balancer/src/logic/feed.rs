@@ -14,7 +14,7 @@ use proto::time::{Duration, Instant};
 
 use super::amounts::Amounts;
 use super::plan::Needs;
-use super::tasks::{Granted, GrantedJob, Tasks};
+use super::tasks::{GrantedJob, Tasks};
 
 /// How long a pull may stay unanswered after the leader told that there is something to pull.
 const OVERDUE: Duration = Duration::from_millis(1_000);
@@ -47,11 +47,6 @@ impl Feed {
     /// True once everything that was granted up to `index` is known.
     pub(super) fn reaches(&self, index: LogIndex) -> bool {
         self.is_ready && self.after >= index
-    }
-
-    /// True where no complete feed is being read.
-    pub(super) fn is_ready(&self) -> bool {
-        self.is_ready
     }
 
     /// Everything up to here is known, but for what a complete feed that is being read still brings.
@@ -146,7 +141,7 @@ impl Feed {
 
 /// Takes a granted range into the tasks. One that cannot be read is passed over: the masters
 /// checked the job when they accepted it.
-pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut Tasks) {
+pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     let offset = usize::try_from(item.job_offset).unwrap_or(usize::MAX);
     let Some(records) = jobs.get(offset..) else {
         return;
@@ -187,5 +182,5 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
         at_most: &options.at_most,
     };
     let range = item.first_task..item.first_task.saturating_add(item.task_count);
-    tasks.grant(&granted, &range, LogIndex(item.index), how);
+    tasks.grant(&granted, &range, LogIndex(item.index));
 }

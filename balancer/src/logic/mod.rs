@@ -6,8 +6,7 @@
 //! - [`tasks`]: where each granted task is; `held.rs`: the same by worker
 //! - `feed.rs`, `seat.rs`, `lost.rs`: grants, lease, and questions about tasks that vanished;
 //!   `answers.rs`: what the masters say to them
-//! - [`marks`]: how far tasks may have been dealt; `auxiliary.rs`: what a primary tells its auxiliary
-//!   of it, `followed.rs`: what the auxiliary takes; `moved.rs`: ranges that were another group's
+//! - `moved.rs`: ranges that were another group's
 //! - `workers.rs`, `inventory.rs`: who is there, and what the workers say; `foreign.rs`: what they
 //!   execute of other groups
 //! - [`plan`]: who gets what, a pure function; `dealing.rs`: deals and recalls; [`near`]: on which
@@ -17,17 +16,14 @@
 
 pub mod amounts;
 mod answers;
-mod auxiliary;
 mod dealing;
 pub mod explain;
 mod feed;
-mod followed;
 mod foreign;
 mod held;
 mod inventory;
 mod limits;
 mod lost;
-pub mod marks;
 mod moved;
 pub mod near;
 pub mod plan;
@@ -46,7 +42,7 @@ use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
 use node::logic::rotation::Rotation;
 use proto::ids::{Epoch, Incarnation, NodeId, RequestId};
 use proto::messages::job::ExplainQuery;
-use proto::messages::node::{DealMark, DealMarkReply, LeaseRenew, NodeRegister, WorkersSilent};
+use proto::messages::node::{LeaseRenew, NodeRegister, WorkersSilent};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::TaskRun;
 use proto::record::{Message, Record, RecordError, encode, set_request_id};
@@ -55,10 +51,8 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 use serde::Serialize;
 
-use self::auxiliary::{AUXILIARY_LINK, Auxiliary, Primary};
 use self::dealing::Replan;
 use self::feed::Feed;
-use self::followed::Followed;
 pub use self::held::{Dealt, Stage};
 use self::lost::Lost;
 pub use self::seat::RENEW_INTERVAL;
@@ -129,10 +123,8 @@ pub struct Balancer {
     tasks: Tasks,
     workers: Workers,
     lost: Lost,
-    /// As primary: what it does for its auxiliary.
-    auxiliary: Auxiliary,
-    /// As auxiliary: what its primary told it.
-    followed: Followed,
+    /// True if the last lease reply made this balancer the primary and named an auxiliary.
+    has_auxiliary: bool,
     /// Sequence of the attempts dealt under `attempt_epoch`.
     attempt_sequence: u32,
     attempt_epoch: Epoch,
@@ -190,8 +182,7 @@ impl Balancer {
             tasks: Tasks::default(),
             workers: Workers::default(),
             lost: Lost::default(),
-            auxiliary: Auxiliary::default(),
-            followed: Followed::default(),
+            has_auxiliary: false,
             attempt_sequence: 0,
             attempt_epoch: Epoch(0),
             replan: Replan::Nothing,
@@ -217,7 +208,6 @@ impl Balancer {
         if may_deal {
             self.deal(now, effects);
         }
-        self.tick_auxiliary(now, effects);
     }
 
     /// When to call [`Balancer::handle`] with [`Event::Tick`] if nothing else happens.
@@ -225,9 +215,8 @@ impl Balancer {
     pub fn next_deadline(&self) -> Option<Instant> {
         let silence = self.workers.next_deadline();
         let grace = self.seat.as_ref().and_then(Seat::grace_deadline);
-        let auxiliary = self.auxiliary.next_deadline();
         let moved = self.tasks.moved_deadline();
-        let mut deadlines = vec![self.masters.next_deadline(), silence, grace, auxiliary, moved];
+        let mut deadlines = vec![self.masters.next_deadline(), silence, grace, moved];
         if self.was_dealing {
             deadlines.push(self.wants_recall.then_some(self.recall_from));
             deadlines.push(self.locality_due);
@@ -297,16 +286,15 @@ impl Balancer {
         self.masters.addresses()
     }
 
-    /// True where this primary's auxiliary knows how far it may have dealt.
+    /// True if this balancer is the primary and its group has an auxiliary.
     #[must_use]
-    pub fn has_auxiliary_in_step(&self) -> bool {
-        self.auxiliary.is_in_step()
+    pub fn has_auxiliary(&self) -> bool {
+        self.has_auxiliary
     }
 
     /// Walks the whole state and panics on a broken invariant.
     pub fn check_invariants(&self) {
         self.tasks.check_invariants();
-        self.auxiliary.check_invariants(&self.tasks);
         assert!(!self.was_dealing || self.seat.is_some(), "a balancer without a seat deals");
         assert!(
             !self.was_dealing || self.replan == Replan::Nothing,
@@ -314,27 +302,11 @@ impl Balancer {
         );
     }
 
-    /// True where tasks may be dealt, recalled and killed, and the masters asked for their fate:
-    /// the lease holds, everything is known that an earlier primary can have dealt, and no successor
-    /// would rely on marks that this one does not keep.
+    /// Returns true if this balancer may dispatch, recall and kill tasks and query outcomes. It must
+    /// hold the lease and know every grant that an earlier primary had.
     fn may_deal(&self, now: Instant) -> bool {
         let holder = self.seat.as_ref().filter(|seat| seat.holds_lease(now));
-        let knows_all = holder.is_some_and(|seat| self.feed.reaches(seat.known_from()));
-        knows_all && !self.auxiliary.forbids_dealing()
-    }
-
-    /// As primary: sends the auxiliary what it must know.
-    fn tick_auxiliary(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
-        let Some(seat) = self.seat.as_mut().filter(|seat| seat.is_primary()) else { return };
-        let slot_count = self.workers.slot_count();
-        let feed = self.feed.is_ready().then(|| self.feed.after());
-        let (group, last_request) = (seat.group, self.last_request);
-        let primary = Primary { group, feed, slot_count, last_request };
-        let was_news = self.auxiliary.is_news();
-        self.auxiliary.tick(now, &primary, &mut self.tasks, effects);
-        if self.auxiliary.is_news() && !was_news {
-            seat.hurry(now);
-        }
+        holder.is_some_and(|seat| self.feed.reaches(seat.known_from()))
     }
 
     fn next_request(&mut self) -> RequestId {
@@ -358,12 +330,6 @@ impl Balancer {
                 if let Some(seat) = &mut self.seat {
                     seat.disconnected();
                 }
-            }
-            NetworkEvent::Connected { link: AUXILIARY_LINK, sender, .. } => {
-                self.auxiliary.connected(now, &sender, effects);
-            }
-            NetworkEvent::Refused { link: AUXILIARY_LINK, .. } => {
-                self.auxiliary.refused(now, effects);
             }
             NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
             NetworkEvent::Refused { link: MASTER_LINK, .. } => self.masters.fail(now, effects),
@@ -389,19 +355,7 @@ impl Balancer {
     ) -> Result<(), RecordError> {
         match sender.peer {
             Peer::Link(MASTER_LINK) => self.on_master_record(now, record, effects),
-            Peer::Link(AUXILIARY_LINK) if record.message_type() == DealMarkReply::TYPE => {
-                let reply = record.read::<DealMarkReply>()?;
-                if self.auxiliary.acknowledged(&reply, &mut self.tasks) {
-                    self.replan = Replan::Everyone;
-                }
-                Ok(())
-            }
             Peer::Link(_) => Ok(()),
-            Peer::Inbound(_)
-                if sender.role == Role::Balancer && record.message_type() == DealMark::TYPE =>
-            {
-                self.on_mark(now, sender, record, effects)
-            }
             Peer::Inbound(peer) if sender.role == Role::Worker => {
                 self.on_worker_record(now, sender, peer, record, effects)
             }
@@ -429,6 +383,12 @@ impl Balancer {
         if self.seat.as_mut().is_some_and(|seat| seat.end_grace(now, is_known(seat), known)) {
             self.tasks.end_doubt();
             self.replan = Replan::Everyone;
+        }
+        // A worker answers a new epoch with its task list at once, not with its next heartbeat.
+        if let Some(epoch) = self.seat.as_mut().and_then(Seat::take_announcement) {
+            let ours = self.workers.nodes().into_iter().filter(|&node| self.workers.is_ours(node));
+            effects
+                .extend(ours.filter_map(|node| Some(self.workers.get(node)?.notice(epoch, &[]))));
         }
         let is_primary = self.seat.as_ref().is_some_and(Seat::is_primary);
         if self.tasks.end_moved(now, is_primary) {
@@ -517,7 +477,6 @@ impl Balancer {
             self.tasks.jobs().map(|(_, job)| job.busy_count()).fold(0, u64::saturating_add);
         running.sort_by_key(|run| std::cmp::Reverse(run.task_count));
         running.truncate(RUNNING_JOBS);
-        let (auxiliary, incarnation) = self.auxiliary.state();
         let count = |workers: usize| u32::try_from(workers).unwrap_or(u32::MAX);
         let renew = LeaseRenew {
             group: self.seat.as_ref().map_or(0, |seat| seat.group),
@@ -527,8 +486,6 @@ impl Balancer {
             reachable_count: count(self.workers.reachable_count()),
             slot_count: self.workers.slot_count(),
             dealt_count,
-            auxiliary: auxiliary.to_wire(),
-            auxiliary_incarnation: incarnation.0,
             ..LeaseRenew::default()
         };
         encode(&renew, &[bytes_of(&running)])

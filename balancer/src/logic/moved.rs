@@ -1,8 +1,5 @@
-//! Ranges that were another group's before: under which numbers their attempts go, and until when
-//! workers of that group have their time to list what they execute of them.
-//!
-//! All of such a range may have been dealt, whatever marks that group had. The auxiliary takes it
-//! for dealt as well, so that nothing need be told of it.
+//! Ranges that were moved here from a lost group: their attempt numbers, and the deadline for that
+//! group's workers to list them. The lost group may have dispatched any task of such a range.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -9,7 +9,6 @@ use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::messages::node::{LeaseReply, NodeRegistered};
 use proto::time::{Duration, Instant};
 
-use super::marks::Doubt;
 use super::workers::WORKER_TIMEOUT;
 
 /// How often the lease is renewed.
@@ -37,6 +36,8 @@ pub(super) struct Grace {
     barrier: Option<Epoch>,
     /// Workers that listed what they hold, and had seen that epoch.
     listed: BTreeSet<NodeId>,
+    /// True if the epoch was sent to all workers.
+    is_announced: bool,
 }
 
 /// What the answer to a renewal changes.
@@ -48,7 +49,7 @@ pub(super) enum Renewed {
     Held,
     /// This balancer is the primary under an epoch in which it was not before. An earlier primary
     /// may have dealt what is in doubt, if anything is.
-    Began(Option<Doubt>),
+    Began(Option<LogIndex>),
     /// It is no primary any more.
     Ended,
 }
@@ -209,19 +210,15 @@ impl Seat {
         if let Some(grace) = self.grace.as_mut().filter(|_| is_new) {
             grace.barrier = Some(epoch);
         }
-        Renewed::Began(Some(Doubt { index, is_all: reply.is_all_dealt == 1 }))
-    }
-
-    /// The lease is renewed at once: there is something to tell.
-    pub(super) fn hurry(&mut self, now: Instant) {
-        self.renew_due = now;
+        Renewed::Began(Some(index))
     }
 
     /// What was granted up to `index` may be held by workers that have not listed it yet, also what
     /// this process dealt.
     pub(super) fn begin_grace(&mut self, index: LogIndex) {
         let listed = BTreeSet::new();
-        self.grace = Some(Grace { known_at: None, index, barrier: None, listed });
+        self.grace =
+            Some(Grace { known_at: None, index, barrier: None, listed, is_announced: false });
     }
 
     /// A worker of the group that has seen this epoch listed what it holds.
@@ -257,6 +254,12 @@ impl Seat {
             && grace.listed.len() as u64 >= worker_count
             && known.all(|worker| grace.listed.contains(&worker));
         self.grace.take_if(|_| have_all_listed || now >= until).is_some()
+    }
+
+    /// Returns the epoch once per takeover, as soon as the workers' lists count.
+    pub(super) fn take_announcement(&mut self) -> Option<Epoch> {
+        let grace = self.grace.as_mut().filter(|grace| grace.known_at.is_some())?;
+        grace.barrier.filter(|_| !std::mem::replace(&mut grace.is_announced, true))
     }
 
     /// Jobs granted up to here are held back.

@@ -14,7 +14,6 @@ use proto::time::Instant;
 
 use super::held::{Dealt, HeldIndex, Stage};
 use super::limits::Limits;
-use super::marks::{Doubt, implied};
 use super::moved::{Moves, Recent};
 use super::near::{Locality, Near};
 use super::plan::{Needs, WINDOW};
@@ -68,11 +67,6 @@ pub struct JobTasks {
     pub(super) granted: Ranges,
     /// What waits to be dealt.
     pub(super) waiting: Waiting,
-    /// What the grants by themselves say may have been dealt.
-    pub(super) implied: Ranges,
-    /// What the primary told its auxiliary that may have been dealt: at the primary what the
-    /// auxiliary acknowledged, at the auxiliary what it was told.
-    pub(super) marked: Ranges,
     /// What was another group's before.
     pub(super) moves: Moves,
     /// What is dealt and not settled, by first task.
@@ -109,21 +103,6 @@ pub enum Place {
 }
 
 impl JobTasks {
-    /// Tasks that wait from now on, and did not: where nothing may be dealt without the auxiliary's
-    /// knowledge, only those that it knows of may be dealt at once.
-    fn put(&mut self, range: Range<u64>, is_bound: bool) {
-        if !is_bound {
-            self.waiting.open(range);
-            return;
-        }
-        for piece in self.marked.within(&range) {
-            self.waiting.open(piece);
-        }
-        for piece in self.marked.missing(&range) {
-            self.waiting.put_beyond(piece);
-        }
-    }
-
     fn new(job: &GrantedJob<'_>, index: LogIndex) -> JobTasks {
         JobTasks {
             record: job.record.to_vec(),
@@ -136,8 +115,6 @@ impl JobTasks {
             near: Near::default(),
             granted: Ranges::default(),
             waiting: Waiting::default(),
-            implied: Ranges::default(),
-            marked: Ranges::default(),
             moves: Moves::default(),
             dealt: BTreeMap::new(),
             busy_count: 0,
@@ -184,12 +161,6 @@ impl JobTasks {
     #[must_use]
     pub fn mean_us(&self) -> Option<f64> {
         self.mean_us
-    }
-
-    /// True where a task may have been dealt, as far as grants and marks tell.
-    #[must_use]
-    pub fn may_be_dealt(&self, task: u64) -> bool {
-        self.implied.contains(task) || self.marked.contains(task)
     }
 
     /// Where a task stands.
@@ -314,14 +285,8 @@ pub struct Tasks {
     deal_count: u64,
     /// A task that was dealt waits again, since this was last asked.
     is_requeued: bool,
-    /// Nothing is dealt that the auxiliary does not know of.
-    pub(super) is_bound: bool,
     /// What was granted up to an index may have been dealt by an earlier primary.
-    pub(super) doubt: Option<Doubt>,
-    /// Jobs whose marks may have to be moved, since that was last looked at.
-    pub(super) touched: BTreeSet<JobId>,
-    /// Marks of jobs that are not known here (yet).
-    pub(super) early: BTreeMap<JobId, Ranges>,
+    pub(super) doubt: Option<LogIndex>,
     /// What was moved here lately.
     pub(super) recent: Recent,
     /// The jobs with `--at-most`.
@@ -335,15 +300,6 @@ pub(super) struct Meant {
     pub(super) machine: MachineId,
     /// And no others.
     pub(super) is_only_near: bool,
-}
-
-/// How a granted range came.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Granted {
-    /// As it was granted.
-    Whole,
-    /// What is unfinished of it.
-    Piece,
 }
 
 impl Tasks {
@@ -393,54 +349,30 @@ impl Tasks {
     }
 
     /// Adds a granted range; what was granted before is passed over.
-    pub fn grant(
-        &mut self,
-        granted: &GrantedJob<'_>,
-        range: &Range<u64>,
-        index: LogIndex,
-        how: Granted,
-    ) {
+    pub fn grant(&mut self, granted: &GrantedJob<'_>, range: &Range<u64>, index: LogIndex) {
         let id = granted.job;
         if !granted.at_most.is_empty() {
             self.limits.jobs.insert(id);
         }
-        let early = &mut self.early;
-        let job = self.jobs.entry(id).or_insert_with(|| {
-            let marked = early.remove(&id).unwrap_or_default();
-            JobTasks { marked, ..JobTasks::new(granted, index) }
-        });
+        let job = self.jobs.entry(id).or_insert_with(|| JobTasks::new(granted, index));
         let range = job.clip(range);
         let is_moved = granted.move_number != Epoch(0);
-        let implied = if is_moved { range.clone() } else { implied(&range) };
-        let doubt = self.doubt.filter(|doubt| index <= doubt.index);
-        if self.is_bound && (is_moved || how == Granted::Whole || job.is_all_implied()) {
-            job.marked.insert(implied.clone());
-        }
         for piece in job.granted.missing(&range) {
             job.granted.insert(piece.clone());
-            job.put(piece.clone(), self.is_bound);
+            job.waiting.open(piece.clone());
             if is_moved {
                 job.waiting.doubt_waiting(&piece);
                 job.moves.recent.insert(piece.clone());
                 self.recent.add(id, piece);
             }
         }
-        job.implied.insert(implied);
         if is_moved {
             job.moves.note(granted.move_number, range.clone());
         }
-        if let Some(doubt) = doubt {
-            job.doubt(&range, doubt);
+        if self.doubt.is_some_and(|up_to| index <= up_to) {
+            job.waiting.doubt_waiting(&range);
         }
-        self.touch(id);
         self.note_waiting(id);
-    }
-
-    /// The marks of a job may have to be moved.
-    fn touch(&mut self, id: JobId) {
-        if self.is_bound {
-            self.touched.insert(id);
-        }
     }
 
     /// A job has another priority, or is held, or no longer.
@@ -453,8 +385,6 @@ impl Tasks {
 
     /// Forgets a job that is in a final state. Returns what workers still execute of it.
     pub fn end_job(&mut self, id: JobId) -> Vec<(NodeId, TaskRun)> {
-        self.early.remove(&id);
-        self.touched.remove(&id);
         let Some(job) = self.jobs.remove(&id) else {
             return Vec::new();
         };
@@ -492,7 +422,6 @@ impl Tasks {
         dealing.job.served = served;
         let entry = dealt(&range, locality, number);
         dealing.put(range.start, entry);
-        self.touch(id);
         self.note_waiting(id);
         Some((range, entry))
     }
@@ -537,7 +466,6 @@ impl Tasks {
             waiting.into_iter().chain(foreign).for_each(|taken| settled.remove(taken));
             superseded.extend(settled.iter());
         }
-        self.touch(id);
         self.note_waiting(id);
         superseded
     }
@@ -584,7 +512,6 @@ impl Tasks {
         dealing.job.waiting.remove(&range);
         // Of what was not granted yet it is known as well.
         dealing.job.granted.insert(range);
-        self.touch(id);
         self.note_waiting(id);
     }
 
@@ -607,18 +534,16 @@ impl Tasks {
         range: &Range<u64>,
         is_meant: impl Fn(&Dealt) -> bool,
     ) -> bool {
-        let is_bound = self.is_bound;
         let Some(mut dealing) = self.dealing(id) else { return false };
         let mut is_any = false;
         for (piece, dealt) in dealing.job.overlaps(range) {
             if is_meant(&dealt) {
                 dealing.take_piece(&piece);
-                dealing.job.put(piece, is_bound);
+                dealing.job.waiting.open(piece);
                 is_any = true;
             }
         }
         self.is_requeued |= is_any;
-        self.touch(id);
         self.note_waiting(id);
         is_any
     }
@@ -638,6 +563,39 @@ impl Tasks {
             if is_it && !matches!(dealt.stage, Stage::Asked(_)) {
                 dealing.set_stage(&piece, Stage::Asked(state));
             }
+        }
+    }
+
+    /// Holds back all tasks granted up to `index` until [`Tasks::end_doubt`], because an earlier
+    /// primary may have dispatched them.
+    pub fn begin_doubt(&mut self, index: LogIndex) {
+        self.doubt = Some(index);
+        let ids: Vec<JobId> = self.jobs.keys().copied().collect();
+        for id in ids {
+            let Some(job) = self.jobs.get_mut(&id).filter(|job| job.index <= index) else {
+                continue;
+            };
+            job.waiting.doubt_waiting(&(0..job.task_count));
+            self.note_waiting(id);
+        }
+    }
+
+    /// Clears the doubts of a balancer that is no longer the primary. Ranges that were moved from
+    /// another group stay in doubt until their own deadline.
+    pub fn drop_doubt(&mut self) {
+        for (id, range, _) in self.held_by(NOBODY) {
+            self.requeue(id, &range, |dealt| dealt.worker == NOBODY);
+        }
+        if self.doubt.take().is_none() {
+            return;
+        }
+        let ids: Vec<JobId> = self.jobs.keys().copied().collect();
+        for id in ids {
+            if let Some(job) = self.jobs.get_mut(&id) {
+                let trusted = job.waiting.take_doubtful_but(&job.moves.recent);
+                trusted.into_iter().for_each(|piece| job.waiting.open(piece));
+            }
+            self.note_waiting(id);
         }
     }
 
@@ -713,18 +671,8 @@ impl Tasks {
 
     /// Forgets everything, for a complete feed that follows.
     pub fn clear(&mut self) {
-        let mut early = std::mem::take(&mut self.early);
-        for (&id, job) in &mut self.jobs {
-            early.insert(id, std::mem::take(&mut job.marked));
-        }
         // What was dealt will wait again, until the workers list it.
-        *self = Tasks {
-            is_requeued: true,
-            is_bound: self.is_bound,
-            doubt: self.doubt,
-            early,
-            ..Tasks::default()
-        };
+        *self = Tasks { is_requeued: true, doubt: self.doubt, ..Tasks::default() };
     }
 
     pub(super) fn note_waiting(&mut self, id: JobId) {
@@ -760,7 +708,6 @@ impl Tasks {
                 assert!(job.granted.missing(&range).is_empty(), "waits and was not granted");
             }
             job.waiting.check_invariants();
-            assert!(self.is_bound || !job.waiting.has_beyond(), "waits for no auxiliary");
             assert_eq!(busy, job.busy_count, "the count of busy tasks");
             let key = (std::cmp::Reverse(job.priority), job.index, id);
             let may_be_dealt = job.waiting.open_count() > 0 && !job.is_held;

@@ -1,7 +1,6 @@
-//! The tasks of a job that wait to be dealt, by what they wait for.
+//! The tasks of a job that wait to be dispatched.
 //!
-//! A task is in one of three sets, or in none where it is dealt or has its outcome. What moves them
-//! stands in `tasks.rs`.
+//! A waiting task is either open or in doubt. See `tasks.rs` for the transitions.
 
 use std::ops::Range;
 
@@ -12,8 +11,6 @@ use super::ranges::Ranges;
 pub(super) struct Waiting {
     /// May be dealt.
     open: Ranges,
-    /// May be dealt once the auxiliary knows of it.
-    beyond: Ranges,
     /// An earlier primary may have dealt them.
     doubtful: Ranges,
 }
@@ -26,17 +23,12 @@ impl Waiting {
 
     /// Number of tasks.
     pub(super) fn count(&self) -> u64 {
-        self.open.count() + self.beyond.count() + self.doubtful.count()
+        self.open.count() + self.doubtful.count()
     }
 
     /// Number of tasks that an earlier primary may have dispatched.
     pub(super) fn doubtful_count(&self) -> u64 {
         self.doubtful.count()
-    }
-
-    /// True where a task waits for the auxiliary.
-    pub(super) fn has_beyond(&self) -> bool {
-        !self.beyond.is_empty()
     }
 
     /// True where the task waits because an earlier primary may have dealt it.
@@ -46,12 +38,12 @@ impl Waiting {
 
     /// True where the task waits.
     pub(super) fn contains(&self, task: u64) -> bool {
-        [&self.open, &self.beyond, &self.doubtful].iter().any(|set| set.contains(task))
+        [&self.open, &self.doubtful].iter().any(|set| set.contains(task))
     }
 
     /// The pieces of `range` that wait, in order.
     pub(super) fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
-        let sets = [&self.open, &self.beyond, &self.doubtful];
+        let sets = [&self.open, &self.doubtful];
         let mut pieces: Vec<Range<u64>> = sets.iter().flat_map(|set| set.within(range)).collect();
         pieces.sort_by_key(|piece| piece.start);
         pieces
@@ -59,7 +51,7 @@ impl Waiting {
 
     /// `range` waits no more.
     pub(super) fn remove(&mut self, range: &Range<u64>) {
-        for set in [&mut self.open, &mut self.beyond, &mut self.doubtful] {
+        for set in [&mut self.open, &mut self.doubtful] {
             set.remove(range.clone());
         }
     }
@@ -67,11 +59,6 @@ impl Waiting {
     /// `range`, which did not wait, may be dealt.
     pub(super) fn open(&mut self, range: Range<u64>) {
         self.open.insert(range);
-    }
-
-    /// `range`, which did not wait, may be dealt once the auxiliary knows of it.
-    pub(super) fn put_beyond(&mut self, range: Range<u64>) {
-        self.beyond.insert(range);
     }
 
     /// Takes the first tasks that may be dealt, at most `limit`.
@@ -102,44 +89,15 @@ impl Waiting {
         taken
     }
 
-    /// What of `range` waited for the auxiliary may be dealt.
-    pub(super) fn admit(&mut self, range: &Range<u64>) {
-        for piece in self.beyond.within(range) {
-            self.beyond.remove(piece.clone());
-            self.open.insert(piece);
-        }
-    }
-
-    /// What of `range` may be dealt waits for the auxiliary from now on.
-    pub(super) fn bar(&mut self, range: &Range<u64>) {
-        for piece in self.open.within(range) {
-            self.open.remove(piece.clone());
-            self.beyond.insert(piece);
-        }
-    }
-
-    /// The first of what waits for the auxiliary.
-    pub(super) fn first_beyond(&self) -> Option<Range<u64>> {
-        self.beyond.iter().next()
-    }
-
     /// The first tasks of `range` that may be dealt.
     pub(super) fn first_open_within(&self, range: &Range<u64>) -> Option<Range<u64>> {
         self.open.first_within(range)
     }
 
-    /// What may be dealt, in order.
-    pub(super) fn open_within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
-        self.open.within(range)
-    }
-
     /// Panics where a task is in two sets.
     pub(super) fn check_invariants(&self) {
-        for range in self.beyond.iter().chain(self.doubtful.iter()) {
-            assert!(self.open.within(&range).is_empty(), "a task waits twice");
-        }
         for range in self.doubtful.iter() {
-            assert!(self.beyond.within(&range).is_empty(), "a task waits twice");
+            assert!(self.open.within(&range).is_empty(), "a task waits twice");
         }
     }
 }

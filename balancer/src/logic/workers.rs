@@ -5,12 +5,14 @@ mod gone;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use node::logic::network::{Inbound, Peer};
+use node::logic::network::{Inbound, NetworkEffect, Peer};
 use proto::description::DEFAULT_CPU_MILLI;
 use proto::ids::{Epoch, Incarnation, JobId, MachineId, NodeId};
-use proto::messages::task::{TaskRun, WorkerHeartbeat};
+use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
+use proto::record::encode;
 use proto::status::TaskState;
 use proto::time::{Duration, Instant};
+use proto::wire::bytes_of;
 
 use super::amounts::Amounts;
 use super::foreign::Foreign;
@@ -82,6 +84,20 @@ pub(super) struct Worker {
     running: Vec<JobId>,
     /// Until then its answer to a recall is waited for.
     recall_until: Instant,
+}
+
+impl Worker {
+    /// Builds an unsolicited heartbeat reply, which carries the epoch and kill orders.
+    pub(super) fn notice(&self, epoch: Epoch, orders: &[TaskRun]) -> NetworkEffect {
+        let reply = WorkerHeartbeatReply {
+            epoch: epoch.0,
+            last_deal: self.last_deal,
+            assignment: self.assignment,
+            ..WorkerHeartbeatReply::default()
+        };
+        let record = encode(&reply, &[bytes_of(orders)]);
+        NetworkEffect::Send { to: Peer::Inbound(self.peer), record }
+    }
 }
 
 /// What a heartbeat shows beside its content.

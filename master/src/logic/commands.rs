@@ -201,7 +201,7 @@ pub enum Command {
         /// Its incarnation.
         incarnation: Incarnation,
     },
-    /// A primary says whether its auxiliary knows how far it may have dealt.
+    /// Only in logs of release 0.1.0: a primary reports whether its auxiliary is in sync.
     AuxiliaryNoted {
         /// The group.
         group: u64,

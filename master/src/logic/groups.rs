@@ -24,10 +24,9 @@ pub struct Group {
     pub epoch: Epoch,
     /// Log index of the entry that granted the epoch.
     pub epoch_index: LogIndex,
-    /// True where the primary, when it got the epoch, did not know how far the one before may have
-    /// dealt: it takes all that was granted for dealt.
+    /// Unused. Release 0.1.0 keeps it in snapshots and digests, so `apply` still maintains it.
     pub is_all_dealt: bool,
-    /// The incarnation of the auxiliary that knows how far the primary may have dealt.
+    /// Unused, like `is_all_dealt`.
     in_step: Option<Incarnation>,
     /// Slots of its workers but for those that are silent.
     pub slot_count: u64,
@@ -219,7 +218,7 @@ impl Nodes {
         true
     }
 
-    /// The primary of an epoch says whether its auxiliary knows how far it may have dealt.
+    /// Replays `Command::AuxiliaryNoted`.
     pub fn note_auxiliary(
         &mut self,
         number: u64,
@@ -235,12 +234,11 @@ impl Nodes {
         }
     }
 
-    /// The auxiliary of a group: who, in which incarnation, and whether it is in step.
+    /// The auxiliary of a group: its node and incarnation.
     #[must_use]
-    pub fn auxiliary_of(&self, group: &Group) -> Option<(NodeId, Incarnation, bool)> {
+    pub fn auxiliary_of(&self, group: &Group) -> Option<(NodeId, Incarnation)> {
         let node = group.auxiliary?;
-        let incarnation = self.incarnation_of(node)?;
-        Some((node, incarnation, group.in_step == Some(incarnation)))
+        Some((node, self.incarnation_of(node)?))
     }
 
     /// The newest incarnation of a node that registered.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use consensus::Term;
 use proto::ids::{Epoch, Incarnation, NodeId};
-use proto::status::{AuxiliaryState, Role};
+use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use self::losing::BackOff;
@@ -88,8 +88,6 @@ pub(super) struct Renewal {
     /// The epoch that it holds; 0 from an auxiliary.
     pub(super) epoch: Epoch,
     pub(super) reachable_count: u32,
-    /// How a primary's auxiliary stands, and which incarnation of it that is.
-    pub(super) auxiliary: Option<(AuxiliaryState, Incarnation)>,
 }
 
 /// When and in which incarnation a balancer was heard of last.
@@ -115,8 +113,6 @@ struct Lease {
     auxiliary: Option<(NodeId, Incarnation, Instant)>,
     /// Its end, once it is proposed: that another one is promoted, or that the group is lost.
     ending: Option<Proposed>,
-    /// How the auxiliary stands, where that is proposed.
-    noting: Option<Proposed>,
     /// That the auxiliary's seat is free, where that is proposed.
     vacating: Option<Proposed>,
 }
@@ -131,7 +127,6 @@ impl Lease {
             stranded_since: None,
             auxiliary: None,
             ending: None,
-            noting: None,
             vacating: None,
         }
     }
@@ -221,7 +216,7 @@ impl Leases {
     fn again(&mut self) -> Vec<Proposal> {
         let Leases { leases, moving, last_serial, .. } = self;
         let of_groups = leases.iter_mut().flat_map(|(&number, lease)| {
-            let proposed = [&mut lease.ending, &mut lease.noting, &mut lease.vacating];
+            let proposed = [&mut lease.ending, &mut lease.vacating];
             proposed.into_iter().flatten().map(move |proposed| (number, proposed))
         });
         let of_all = moving.iter_mut().map(|proposed| (ALL_GROUPS, proposed));
@@ -251,9 +246,9 @@ impl Leases {
         nodes: &Nodes,
     ) -> Option<Proposal> {
         let auxiliary = nodes.auxiliary_of(group);
-        let heard = auxiliary.and_then(|(node, incarnation, _)| self.heard_of(node, incarnation));
+        let heard = auxiliary.and_then(|(node, incarnation)| self.heard_of(node, incarnation));
         let lease = self.leases.get_mut(&number)?;
-        let Some((node, incarnation, _)) = auxiliary else {
+        let Some((node, incarnation)) = auxiliary else {
             lease.auxiliary = None;
             return None;
         };
@@ -279,7 +274,7 @@ impl Leases {
         grants: &Grants,
     ) -> Option<Proposal> {
         let is_lately = |heard: &Heard| now < heard.at + LATELY;
-        let auxiliary = nodes.auxiliary_of(group).and_then(|(node, incarnation, _)| {
+        let auxiliary = nodes.auxiliary_of(group).and_then(|(node, incarnation)| {
             let heard = self.heard_of(node, incarnation).filter(is_lately)?;
             Some((node, heard))
         });
@@ -329,45 +324,24 @@ impl Leases {
         self.term.is_none() || !self.leases.get(&number).is_some_and(is_over)
     }
 
-    /// A balancer asks for a renewal. Returns what its word of its auxiliary makes the leader
-    /// propose.
-    pub(super) fn renewed(
-        &mut self,
-        now: Instant,
-        number: u64,
-        renewal: &Renewal,
-        nodes: &Nodes,
-    ) -> Option<(Serial, Command)> {
+    /// Records a balancer's renewal, and extends the lease if that balancer holds it.
+    pub(super) fn renewed(&mut self, now: Instant, number: u64, renewal: &Renewal, nodes: &Nodes) {
         let Renewal { node, incarnation, reachable_count, .. } = *renewal;
         self.heard.insert(node, Heard { incarnation, at: now, reachable_count });
         if reachable_count > 0 {
             self.back_offs.remove(&node);
         }
-        let group = nodes.groups.get(&number)?;
+        let Some(group) = nodes.groups.get(&number) else { return };
         let is_primary = group.primary == Some(node)
             && nodes.incarnation_of(node) == Some(incarnation)
             && (renewal.epoch == group.epoch || renewal.epoch == Epoch(0));
         if !is_primary || !self.may_answer(now, number, group.epoch) {
-            return None;
+            return;
         }
-        let lease = self.leases.get_mut(&number).filter(|lease| lease.epoch == group.epoch)?;
-        lease.until = lease.until.max(now + LEASE);
-        lease.held_since.get_or_insert(now);
-        let (said, of) = renewal.auxiliary.filter(|_| lease.noting.is_none())?;
-        let (_, known, is_in_step) = nodes.auxiliary_of(group)?;
-        let is_said = said == AuxiliaryState::InStep;
-        if said == AuxiliaryState::Unknown || known != of || is_said == is_in_step {
-            return None;
+        if let Some(lease) = self.leases.get_mut(&number).filter(|it| it.epoch == group.epoch) {
+            lease.until = lease.until.max(now + LEASE);
+            lease.held_since.get_or_insert(now);
         }
-        let command = Command::AuxiliaryNoted {
-            group: number,
-            epoch: group.epoch,
-            incarnation: of,
-            is_in_step: is_said,
-        };
-        let serial = self.last_serial.give_next();
-        lease.noting = Some(Proposed::new(command.clone(), serial));
-        Some((serial, command))
     }
 
     /// True where a renewal that came at `asked_at`, in this term, may be granted now: this leader
@@ -391,15 +365,10 @@ impl Leases {
         lease.is_none_or(|lease| lease.may_be_renewed(now))
     }
 
-    /// True where the log may have another word of the auxiliary in a moment.
-    pub(super) fn is_noting(&self, number: u64) -> bool {
-        self.leases.get(&number).is_some_and(|lease| lease.noting.is_some())
-    }
-
     /// What was proposed ended. What may still be carried out goes on to count as proposed.
     pub(super) fn settled(&mut self, number: u64, serial: Serial, fate: Fate) {
         let lease = self.leases.get_mut(&number);
-        let of_group = lease.map(|it| [&mut it.ending, &mut it.noting, &mut it.vacating]);
+        let of_group = lease.map(|it| [&mut it.ending, &mut it.vacating]);
         for proposed in of_group.into_iter().flatten().chain([&mut self.moving]) {
             let is_it = |proposed: &mut Proposed| proposed.under_way == Some(serial);
             if let Some(ended) = proposed.take_if(is_it) {

@@ -14,7 +14,7 @@ use proto::messages::session::ErrorReply;
 use proto::messages::sweep::SweepMarked;
 use proto::messages::task::{TaskRun, WorkerStatusReply};
 use proto::record::{Message, Record, encode, set_request_id};
-use proto::status::{AuxiliaryState, ErrorCode, Role, Verdict};
+use proto::status::{ErrorCode, Role, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
@@ -340,31 +340,20 @@ impl Master {
             // What an earlier term counted is no matter of the leases of this one.
             && self.member.term() == term
             && self.leases.may_grant(self.now, known.group, group.epoch, asked_at);
-        let auxiliary = cluster.nodes.auxiliary_of(&group);
-        let (auxiliary_uuid, auxiliary_incarnation, is_in_step) =
-            auxiliary.unwrap_or((NodeId(0), Incarnation(0), false));
-        let state = match (auxiliary, is_in_step) {
-            (None, _) => AuxiliaryState::Unknown,
-            // What is being logged may say otherwise in a moment.
-            _ if self.leases.is_noting(known.group) => AuxiliaryState::Unknown,
-            (_, true) => AuxiliaryState::InStep,
-            (_, false) => AuxiliaryState::Absent,
-        };
-        let address = cluster.nodes.nodes.get(&auxiliary_uuid);
-        let address = address.map_or("", |node| node.registration.address.as_str());
+        let (auxiliary_uuid, auxiliary_incarnation) =
+            cluster.nodes.auxiliary_of(&group).unwrap_or_default();
         let reply = LeaseReply {
             epoch: group.epoch.0,
             is_primary: u8::from(is_primary),
             lease_ms: u32::try_from(LEASE.as_millis()).unwrap_or(u32::MAX),
             feed_index: cluster.feed_index().0,
-            is_all_dealt: u8::from(group.is_all_dealt),
-            auxiliary: state.to_wire(),
+            is_all_dealt: 1,
             auxiliary_uuid: auxiliary_uuid.to_wire(),
             auxiliary_incarnation: auxiliary_incarnation.0,
             group_worker_count: group.worker_count,
             ..LeaseReply::default()
         };
-        send(peer, request, encode(&reply, &[address.as_bytes()]), effects);
+        send(peer, request, encode(&reply, &[b""]), effects);
     }
 
     /// Tells a node its place.

@@ -17,7 +17,7 @@ use proto::messages::session::ErrorReply;
 use proto::messages::sweep::{RootQuery, SweepMark};
 use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
 use proto::record::{Layout, Message, Record, RecordError, encode};
-use proto::status::{AuxiliaryState, ErrorCode, JobChangeKind, Role};
+use proto::status::{ErrorCode, JobChangeKind, Role};
 use proto::time::Instant;
 use proto::wire::{WireUuid, items_of};
 
@@ -386,17 +386,13 @@ impl Master {
             let counts = RunningCounts { group: number, ..RunningCounts::default() };
             self.members.broadcast(&encode(&counts, &[running]), effects);
         }
-        let auxiliary = AuxiliaryState::from_wire(renew.auxiliary);
         let renewal = Renewal {
             node: sender.node,
             incarnation: sender.incarnation,
             epoch,
             reachable_count: renew.reachable_count,
-            auxiliary: auxiliary.map(|state| (state, Incarnation(renew.auxiliary_incarnation))),
         };
-        if let Some((serial, command)) = self.leases.renewed(now, number, &renewal, nodes) {
-            self.invoke(now, &command, Waiting::Group(number, serial), effects);
-        }
+        self.leases.renewed(now, number, &renewal, nodes);
     }
 
     fn on_lost(

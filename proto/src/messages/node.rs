@@ -84,9 +84,9 @@ message! {
         dealt_count: u64,
         /// Number of `running`.
         running_count: u64,
-        /// What a primary says of its auxiliary; see the list of auxiliary states.
+        /// Ignored; 0. Release 0.1.0 sends one of the auxiliary states.
         auxiliary: u8,
-        /// The auxiliary's incarnation that is meant.
+        /// Ignored; 0.
         auxiliary_incarnation: u64,
     }
     parts {
@@ -108,10 +108,9 @@ message! {
         lease_ms: u32,
         /// Log index of the newest item of the group's feed.
         feed_index: u64,
-        /// 1 where a new primary must take everything that was granted up to `feed_index` for
-        /// dealt, because it was not in step when it was promoted.
+        /// Always 1: a new primary holds back all tasks granted up to `feed_index`.
         is_all_dealt: u8,
-        /// The auxiliary as the log has it; see the list of auxiliary states.
+        /// Always 0. Release 0.1.0 sends one of the auxiliary states.
         auxiliary: u8,
         /// The auxiliary; zero for none.
         auxiliary_uuid: WireUuid,
@@ -123,7 +122,7 @@ message! {
         group_worker_count: u64,
     }
     parts {
-        /// Where the auxiliary is reached.
+        /// Always empty, so that a primary of release 0.1.0 sends no `deal_mark`.
         auxiliary_address: [u8; "UTF-8"] by auxiliary_address_length,
     }
 }
@@ -141,7 +140,7 @@ item! {
 }
 
 message! {
-    /// A primary tells its auxiliary how far it will have dealt, before it deals so far.
+    /// Sent only by release 0.1.0: the dispatch limits of a primary, for its auxiliary.
     DealMark {
         /// The group.
         group: u64,
@@ -166,7 +165,7 @@ message! {
 }
 
 message! {
-    /// The auxiliary knows the marks.
+    /// Sent only by release 0.1.0: acknowledges `deal_mark`.
     DealMarkReply {
         /// The group.
         group: u64,
@@ -176,20 +175,6 @@ message! {
         auxiliary_incarnation: u64,
         /// Every mark up to this number is known.
         mark: u64,
-    }
-}
-
-impl DealMarkReply {
-    /// What the auxiliary answers that a message is meant for, when it knows all in it.
-    #[must_use]
-    pub fn to(known: &DealMark) -> DealMarkReply {
-        DealMarkReply {
-            group: known.group,
-            epoch: known.epoch,
-            auxiliary_incarnation: known.auxiliary_incarnation,
-            mark: known.mark,
-            ..DealMarkReply::default()
-        }
     }
 }
 

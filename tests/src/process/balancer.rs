@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use ::balancer::logic::{Balancer, Event as LogicEvent, MASTER_LINK, Setting};
 use fastrand::Rng;
-use node::logic::network::{Greeting, Identity, NetworkEffect, NetworkEvent, Peer, Sender};
+use node::logic::network::{Greeting, Identity, NetworkEffect, NetworkEvent};
 use proto::ids::{ClusterId, Epoch, Incarnation, JobId, NodeId, TaskIndex};
 use proto::limits;
 use proto::messages::task::WorkerRequest;
@@ -68,19 +68,6 @@ impl BalancerProcess {
         process
     }
 
-    /// Hears what nobody said, where a mistake is planted.
-    fn hear_early(&mut self, now: Instant, peer: Peer, heard: &[u8], requests: &mut Vec<Request>) {
-        let Some(Ok(record)) = Records::of(heard).next() else { return };
-        let (node, role, incarnation) = (record.node(), Role::Balancer, Incarnation(0));
-        let sender = Sender { peer, node, role, incarnation };
-        let mut effects = Vec::new();
-        let event = LogicEvent::Network(NetworkEvent::Record { sender, record });
-        self.logic.handle(now, event, &mut effects);
-        for effect in effects {
-            self.edge.perform(now, effect, requests);
-        }
-    }
-
     /// What a record deals.
     fn deal(&self, record: &[u8]) -> Option<Deal> {
         if record.first() != Some(&WorkerRequest::TYPE) {
@@ -142,16 +129,11 @@ impl Tier for BalancerProcess {
         if let Some(cluster) = joined {
             self.join(cluster);
         }
-        let mut early = Vec::new();
         for effect in effects {
-            if let NetworkEffect::Send { to, record } = &effect {
-                early.extend(self.mistakes.balancer_hears_early(record).map(|it| (*to, it)));
+            if let NetworkEffect::Send { record, .. } = &effect {
                 requests.extend(self.deal(record).map(|deal| Request::Note(Note::Dealt(deal))));
             }
             self.edge.perform(now, effect, requests);
-        }
-        for (peer, heard) in early {
-            self.hear_early(now, peer, &heard, requests);
         }
     }
 

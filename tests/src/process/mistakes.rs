@@ -6,11 +6,9 @@ use node::logic::network::Sender;
 use proto::ids::{LogIndex, NodeId};
 use proto::messages::job::{JobAccepted, JobQuery, JobSubmit, JobWatch, WatchedJob};
 use proto::messages::keyspace::KeyTransaction;
-use proto::messages::node::{
-    DealMark, DealMarkReply, FeedBatch, FeedItem, LeaseReply, RunsUnfinished,
-};
+use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, RunsUnfinished};
 use proto::messages::task::{WorkerStatus, WorkerStatusReply};
-use proto::record::{Message, Record, Records, encode, set_request_id};
+use proto::record::{Message, Record, encode, set_request_id};
 use proto::wire::{bytes_of, items_of};
 
 use crate::planted::Planted;
@@ -83,28 +81,13 @@ impl Mistakes {
         Some(reply)
     }
 
-    /// What a balancer hears at once after it sent a record.
-    pub(super) fn balancer_hears_early(&self, record: &[u8]) -> Option<Vec<u8>> {
-        if self.planted != Some(Planted::MarkNotAwaited) {
-            return None;
-        }
-        let record = Records::of(record).next()?.ok()?;
-        if record.message_type() != DealMark::TYPE {
-            return None;
-        }
-        let (mark, _) = record.open::<DealMark, 1>().ok()?;
-        let mut reply = encode(&DealMarkReply::to(&mark), &[]);
-        set_request_id(&mut reply, record.request_id());
-        Some(reply)
-    }
-
     /// What a balancer hears instead of a record.
     pub(super) fn balancer_hears(&self, record: &Record<'_>) -> Option<Vec<u8>> {
         match self.planted? {
-            Planted::MarkNotAwaited if record.message_type() == DealMark::TYPE => {
-                let (mut mark, _) = record.open::<DealMark, 1>().ok()?;
-                mark.bound_count = 0;
-                Some(encode(&mark, &[&[]]))
+            Planted::HastyTakeover if record.message_type() == LeaseReply::TYPE => {
+                let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;
+                reply.feed_index = 0;
+                Some(encode(&reply, &parts))
             }
             Planted::ForgottenMove if record.message_type() == FeedBatch::TYPE => {
                 let (batch, [items, rest]) = record.open::<FeedBatch, 2>().ok()?;

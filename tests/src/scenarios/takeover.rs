@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use proto::messages::node::{DealMark, LeaseReply};
 use proto::messages::task::WorkerRequest;
 use proto::time::{Duration, Instant};
 
@@ -62,9 +61,9 @@ pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> Told {
     )
 }
 
-/// The primary of a job that needs no marks dies while tasks run. All workers reach the other one.
+/// The primary dies while tasks run. All workers reach the auxiliary.
 #[must_use]
-pub fn a_primary_dies_whose_job_is_small() -> Told {
+pub fn a_primary_dies_while_tasks_run() -> Told {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
     let (mut group, mut died_at) = (Group::default(), None);
     tell(
@@ -136,13 +135,13 @@ fn comes_late(world: &mut World, name: &str) {
     world.enter(Instant(1_000_000), late);
 }
 
-/// The workers that get all tasks. One of them, either one, is dealt more than the grant implies.
+/// The workers that get all tasks.
 fn early_workers() -> [String; 2] {
     ["w1", "w2"].map(str::to_owned)
 }
 
 /// Workers have tasks of the old primary, and the new one does not hear of them: neither what they
-/// hold nor what ends there. The job is so large that marks are needed.
+/// hold nor what ends there.
 #[must_use]
 pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<Planted>) -> Told {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
@@ -167,34 +166,22 @@ pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<Planted>) -> Told {
     )
 }
 
-/// The auxiliary dies between two marks and is back, empty, when the primary dies. The workers with
+/// The auxiliary restarts just before the primary dies. The workers with
 /// tasks of the old primary cannot reach it.
 #[must_use]
-pub fn an_auxiliary_comes_back_empty_between_two_marks() -> Told {
+pub fn an_auxiliary_restarts_just_before_the_primary_dies() -> Told {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
     comes_late(&mut world, "w3");
-    let (mut group, mut watch, mut marks) = (Group::default(), Watch::new(), 0);
+    let (mut group, mut watch) = (Group::default(), Watch::new());
     tell(
         world,
         Box::new(move |scene, turn| {
             watch.sees(scene, turn);
-            group.sees(scene, turn);
-            let Some((primary, _)) = arrives::<DealMark>(scene) else {
-                if let Some((_, reply)) = arrives::<LeaseReply>(scene)
-                    && watch.died_at.is_some()
-                    && (reply.is_primary, reply.is_all_dealt) == (1, 1)
-                    && scene.at != group.primary()
-                {
-                    turn.fact("it was promoted as if all was dealt");
-                }
-                return;
-            };
-            marks += 1;
-            turn.fact("a mark came");
-            if marks == 1 {
-                turn.part(scene, &early_workers(), &[scene.at.to_owned()], Duration::from_secs(12));
-                turn.kill(scene, scene.at, ms(60));
-                let (process, death) = (scene.named(primary), Death::Killed);
+            if group.sees(scene, turn) {
+                let auxiliary = [group.auxiliary(scene)];
+                turn.part(scene, &early_workers(), &auxiliary, Duration::from_secs(12));
+                turn.kill(scene, &auxiliary[0], ms(60));
+                let (process, death) = (scene.named(&group.primary()), Death::Killed);
                 let down = Duration::from_secs(25);
                 turn.begin_after(ms(150), Fault::Crash { process, death, down });
                 watch.died_at = Some(scene.now + ms(150));

@@ -29,11 +29,11 @@ fn pair(cluster: &Cluster) -> (Listed, Listed) {
     (primary, other.expect("a second balancer"))
 }
 
-/// Waits until a primary said that its auxiliary knows how far it may have dealt.
+/// Waits until a primary logs that it has an auxiliary.
 #[track_caller]
-fn until_in_step(cluster: &Cluster, primary: &str) {
-    until("an auxiliary in step", LONG, || {
-        cluster.log(primary).contains("the auxiliary is in step").then_some(())
+fn until_paired(cluster: &Cluster, primary: &str) {
+    until("an auxiliary", LONG, || {
+        cluster.log(primary).contains("the primary has an auxiliary").then_some(())
     });
 }
 
@@ -41,7 +41,7 @@ fn until_in_step(cluster: &Cluster, primary: &str) {
 fn a_job_goes_on_under_a_higher_epoch_when_the_primary_is_killed_and_stays_dead() {
     let cluster = Cluster::start(SHAPE);
     let (primary, other) = pair(&cluster);
-    until_in_step(&cluster, &primary.name);
+    until_paired(&cluster, &primary.name);
     let job = submit(&cluster, 3_000);
     until_it_works(&cluster, &job);
     let before = epochs(&cluster, &primary.name);
@@ -52,7 +52,7 @@ fn a_job_goes_on_under_a_higher_epoch_when_the_primary_is_killed_and_stays_dead(
     assert_eq!(cluster.leader("balancer").name, other.name);
     // The dead one comes back as the auxiliary, and takes over when the other one dies.
     cluster.start_again(&primary.name);
-    until_in_step(&cluster, &other.name);
+    until_paired(&cluster, &other.name);
     let job = submit(&cluster, 3_000);
     until_it_works(&cluster, &job);
     kill(other.pid.expect("it runs"));
@@ -64,7 +64,7 @@ fn a_job_goes_on_under_a_higher_epoch_when_the_primary_is_killed_and_stays_dead(
 fn a_primary_that_was_frozen_follows_the_one_that_took_over() {
     let cluster = Cluster::start(SHAPE);
     let (primary, other) = pair(&cluster);
-    until_in_step(&cluster, &primary.name);
+    until_paired(&cluster, &primary.name);
     let job = submit(&cluster, 3_000);
     until_it_works(&cluster, &job);
     let frozen = Frozen::freeze(primary.pid.expect("it runs"));
@@ -73,7 +73,7 @@ fn a_primary_that_was_frozen_follows_the_one_that_took_over() {
     drop(frozen);
     assert_ends(&cluster, &job, 3_000);
     assert_eq!(cluster.leader("balancer").name, other.name);
-    until_in_step(&cluster, &other.name);
+    until_paired(&cluster, &other.name);
     let of_thawed = epochs(&cluster, &primary.name);
     let of_other = epochs(&cluster, &other.name);
     assert!(of_other.last() > of_thawed.last(), "{of_thawed:?}, {of_other:?}");

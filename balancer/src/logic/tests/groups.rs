@@ -5,7 +5,7 @@ use proto::ids::{JobId, RequestId};
 use proto::messages::node::{FeedItem, FeedPull, LeaseRenew, NodeRegister, RunsLost};
 use proto::messages::task::{TaskRun, WorkerHeartbeat};
 use proto::record::encode;
-use proto::status::{AuxiliaryState, ErrorCode, Order, TaskState, Verdict};
+use proto::status::{ErrorCode, Order, TaskState, Verdict};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
@@ -177,53 +177,15 @@ fn doubts_of_a_take_over_and_of_a_move_end_each_at_its_own_time() {
 #[test]
 fn the_auxiliary_takes_a_moved_range_for_dealt_without_a_word() {
     let mut scene = Scene::auxiliary();
-    let primary = scene.primary_node();
-    let mark = proto::messages::node::DealMark {
-        group: 1,
-        epoch: 1,
-        auxiliary_incarnation: 1,
-        mark: 1,
-        feed_index: 5,
-        is_complete: 1,
-        ..proto::messages::node::DealMark::default()
-    };
-    assert_eq!(scene.told(&primary, mark, &[]), Some(1));
-    let items = [grant(OTHER, 6, 0..1_000), moved(JOB, 7, 0..1_000)];
-    let mut items = items.to_vec();
-    items[1].job_offset = job_record(1_000).len() as u64;
-    scene.feed(10, &items, &[job_record(1_000), job_record(1_000)]);
+    scene.feed(10, &[moved(JOB, 7, 0..1_000)], &[job_record(1_000)]);
     scene.wait_renewing(Duration::from_millis(4_000));
     assert!(scene.to_masters::<RunsLost>().is_none(), "it is not for an auxiliary to ask");
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 4, 0, &[]);
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 5, 10);
     scene.wait_renewing(Duration::from_millis(300));
-    // Above the mark of its grant the other job is dealt at once; of the moved range nothing.
-    let deals = scene.deals();
-    assert!(deals.iter().all(|deal| deal.job == OTHER && deal.tasks.start >= 64), "{deals:?}");
-    assert!(!deals.is_empty());
+    assert!(scene.deals().is_empty());
     assert!(matches!(scene.explain(JOB, 999), Explanation::Waiting(Reason::Grace { .. })));
-}
-
-#[test]
-fn a_primary_in_step_deals_a_moved_range_without_a_mark() {
-    let mut scene = Scene::primary(1);
-    scene.lease_of(3);
-    scene.auxiliary = (AuxiliaryState::Absent, 1);
-    scene.wait_renewing(Duration::from_millis(300));
-    scene.auxiliary_connects();
-    let (mark, _) = scene.mark().expect("everything");
-    scene.knows(&mark);
-    scene.auxiliary = (AuxiliaryState::InStep, 1);
-    scene.wait_renewing(Duration::from_millis(300));
-    let worker = scene.worker(1, 1);
-    scene.heartbeat(&worker, 4, 0, &[]);
-    scene.feed(10, &[moved(JOB, 10, 0..1_000)], &[job_record(1_000)]);
-    scene.wait_beating(3_500, &worker, &[], &[]);
-    let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.fates(request, &runs);
-    assert_eq!(tasks_of(&scene.deals()), [(0, 4)]);
-    assert!(scene.mark().is_none());
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn an_auxiliary_in_step_is_promoted_with_what_it_knows() {
     assert_eq!((group.primary, group.auxiliary), (Some(SECOND), Some(FIRST)));
     assert_eq!((group.epoch, group.epoch_index), (Epoch(2), LogIndex(9)));
     assert!(!group.is_all_dealt);
-    assert_eq!(nodes.auxiliary_of(&group), Some((FIRST, Incarnation(1), false)), "absent");
+    assert_eq!(nodes.auxiliary_of(&group), Some((FIRST, Incarnation(1))));
     // The entry comes a second time, from a leader that did not know of the first.
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(10)));
     assert_eq!(nodes.groups[&1], group);
@@ -55,7 +55,7 @@ fn an_auxiliary_that_was_restarted_is_absent_until_it_is_in_step_again() {
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     register(&mut nodes, SECOND, 2, 7);
     let group = nodes.groups[&1].clone();
-    assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(2), false)));
+    assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(2))));
     // What the primary says of its predecessor is void.
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(8)));
@@ -71,7 +71,7 @@ fn a_primary_that_was_restarted_gets_an_epoch_of_its_own_and_knows_nothing() {
     register(&mut nodes, FIRST, 2, 7);
     let group = nodes.groups[&1].clone();
     assert_eq!((group.primary, group.epoch, group.is_all_dealt), (Some(FIRST), Epoch(2), true));
-    assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1), false)));
+    assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1))));
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_vacated_seat_is_the_next_ones_and_its_owner_gets_another() {
     assert_eq!(seats(&nodes), [(1, 1, 2)]);
     assert_eq!(nodes.nodes[&SECOND].index, LogIndex(9));
     let group = nodes.groups[&1].clone();
-    assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1), false)), "absent");
+    assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1))));
     // Now another one comes first.
     nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(1)));
     register(&mut nodes, NodeId(3), 1, 10);

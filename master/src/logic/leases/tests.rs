@@ -56,27 +56,9 @@ impl Scene {
     }
 
     fn renew(&mut self, node: NodeId, epoch: u64, reachable_count: u32) {
-        self.says(node, epoch, reachable_count, None);
-    }
-
-    fn says(
-        &mut self,
-        node: NodeId,
-        epoch: u64,
-        reachable_count: u32,
-        auxiliary: Option<(AuxiliaryState, Incarnation)>,
-    ) {
-        let renewal = Renewal {
-            node,
-            incarnation: Incarnation(1),
-            epoch: Epoch(epoch),
-            reachable_count,
-            auxiliary,
-        };
-        let command = self.leases.renewed(self.now, 1, &renewal, &self.nodes);
-        let (serials, commands): (Vec<_>, Vec<_>) = command.into_iter().unzip();
-        self.serials.extend(serials);
-        self.proposed.extend(commands);
+        let renewal =
+            Renewal { node, incarnation: Incarnation(1), epoch: Epoch(epoch), reachable_count };
+        self.leases.renewed(self.now, 1, &renewal, &self.nodes);
     }
 
     /// The proposal that was made last ends.
@@ -286,30 +268,4 @@ fn a_new_leader_and_one_that_stood_still_give_every_lease_a_full_term() {
     assert!(scene.leases.tick(scene.now, None, &scene.nodes, &scene.grants).is_empty());
     assert!(scene.leases.tick(scene.now, Some(Term(4)), &scene.nodes, &scene.grants).is_empty());
     assert!(scene.leases.heard.is_empty(), "another term knows nobody");
-}
-
-#[test]
-fn the_word_of_a_primary_about_its_auxiliary_is_proposed_where_it_is_news() {
-    let mut scene = Scene::new();
-    let of = |state| Some((state, Incarnation(1)));
-    scene.says(PRIMARY, 1, 2, of(AuxiliaryState::Unknown));
-    scene.says(PRIMARY, 1, 2, of(AuxiliaryState::Absent));
-    scene.says(AUXILIARY, 0, 2, of(AuxiliaryState::InStep));
-    scene.says(PRIMARY, 1, 2, Some((AuxiliaryState::InStep, Incarnation(7))));
-    assert!(scene.proposed.is_empty());
-    scene.says(PRIMARY, 1, 2, of(AuxiliaryState::InStep));
-    scene.says(PRIMARY, 1, 2, of(AuxiliaryState::InStep));
-    let noted = Command::AuxiliaryNoted {
-        group: 1,
-        epoch: Epoch(1),
-        incarnation: Incarnation(1),
-        is_in_step: true,
-    };
-    assert_eq!(scene.proposed, [noted], "one at a time");
-    assert!(scene.leases.is_noting(1));
-    scene.nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
-    scene.settle(Fate::Applied);
-    assert!(!scene.leases.is_noting(1));
-    scene.says(PRIMARY, 1, 2, of(AuxiliaryState::InStep));
-    assert_eq!(scene.proposed.len(), 1);
 }

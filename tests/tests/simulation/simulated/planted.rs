@@ -28,9 +28,9 @@ fn is_found(mistake: Planted) {
 }
 
 #[test]
-fn a_primary_that_does_not_wait_for_its_marks_is_found_by_its_story() {
+fn a_primary_that_does_not_wait_for_the_task_lists_is_found_by_its_story() {
     let again = "a task began again while its worker was waited for";
-    let told = takeover::the_new_primary_cannot_reach_a_worker(Some(Planted::MarkNotAwaited));
+    let told = takeover::the_new_primary_cannot_reach_a_worker(Some(Planted::HastyTakeover));
     assert!(told.count(again) > 0, "{}", told.notes);
 }
 
@@ -45,7 +45,7 @@ macro_rules! found {
         fn every_mistake_is_looked_for() {
             let mut all = vec![$(Planted::$mistake),+];
             // By its story: the seeds show no difference.
-            all.push(Planted::MarkNotAwaited);
+            all.push(Planted::HastyTakeover);
             assert!(Planted::ALL.iter().all(|mistake| all.contains(mistake)));
         }
     };

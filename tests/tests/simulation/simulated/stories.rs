@@ -153,7 +153,7 @@ fn a_balancer_back_within_its_own_lease_deals_nothing_twice() {
 
 #[test]
 fn a_small_job_waits_for_the_workers_lists_only() {
-    let told = takeover::a_primary_dies_whose_job_is_small();
+    let told = takeover::a_primary_dies_while_tasks_run();
     happened(&told, &["the other balancer dealt before the workers' time was over"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 20], "{}", told.notes);
@@ -177,8 +177,8 @@ fn tasks_at_a_worker_that_the_new_primary_cannot_reach_are_waited_for() {
 
 #[test]
 fn an_auxiliary_that_came_back_empty_takes_everything_for_dealt() {
-    let told = takeover::an_auxiliary_comes_back_empty_between_two_marks();
-    happened(&told, &["a mark came", "it was promoted as if all was dealt"]);
+    let told = takeover::an_auxiliary_restarts_just_before_the_primary_dies();
+    happened(&told, &["the other balancer dealt under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     let again = "a task began again while its worker was waited for";
     assert_eq!(told.count(again), 0, "{}", told.notes);

@@ -30,9 +30,8 @@ impl Scene {
         let (number, incarnation) = (known.group, known.registration.incarnation);
         let Some(group) = self.nodes.groups.get(&number) else { return };
         let epoch = if group.primary == Some(node) { group.epoch } else { Epoch(0) };
-        let renewal = Renewal { node, incarnation, epoch, reachable_count, auxiliary: None };
-        let proposed = self.leases.renewed(self.now, number, &renewal, &self.nodes);
-        assert!(proposed.is_none());
+        let renewal = Renewal { node, incarnation, epoch, reachable_count };
+        self.leases.renewed(self.now, number, &renewal, &self.nodes);
     }
 
     /// Time passes in which these balancers renew, each with the number of workers it reaches.
