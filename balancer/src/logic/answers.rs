@@ -1,6 +1,8 @@
 //! What the masters say: the seat, the lease, the feed, the fate of tasks, and refusals.
 
+use node::logic::masters::Advice;
 use node::logic::network::NetworkEffect;
+use node::logic::refusal::Refusal;
 use proto::ids::{JobId, LogIndex, NodeId, RequestId};
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, NodeRegistered, RunsUnfinished};
 use proto::messages::session::ErrorReply;
@@ -18,15 +20,8 @@ use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
 use super::{Balancer, Registering, feed, range_of};
 
-/// How long a request waits that a master could not serve for now, where it says nothing else.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// How long a master may have nothing but excuses before another one is asked.
-const PATIENCE: Duration = Duration::from_secs(2);
-
-/// How long after following one master's word for who leads the next one's is not taken: two that
-/// each name the other must not keep a balancer running to and fro.
-const FOLLOW_PAUSE: Duration = Duration::from_millis(200);
+/// The wait before a balancer registers again after a later incarnation has replaced it.
+const REPLACED_WAIT: Duration = Duration::from_secs(2);
 
 impl Balancer {
     pub(super) fn on_master_record(
@@ -41,7 +36,7 @@ impl Balancer {
                 let (registered, [_]) = record.open::<NodeRegistered, 1>()?;
                 if matches!(self.registering, Registering::Sent(sent, _) if sent == request) {
                     self.registering = Registering::Done;
-                    self.answered_at = now;
+                    self.masters.answered(now);
                     let seat = Seat::given(now, &registered, self.seat.as_ref());
                     let is_anew = self.seat.as_ref().is_some_and(|it| it.number != seat.number);
                     if is_anew {
@@ -68,9 +63,7 @@ impl Balancer {
                 self.on_fates(request, items_of(runs).unwrap_or_default());
             }
             ErrorReply::TYPE => {
-                let (error, [_, instead]) = record.open::<ErrorReply, 2>()?;
-                let instead = std::str::from_utf8(instead).unwrap_or_default();
-                self.on_refusal(now, request, &error, instead, effects);
+                self.on_refusal(now, request, &Refusal::from_record(record)?, effects);
             }
             _ => {}
         }
@@ -102,7 +95,7 @@ impl Balancer {
             }
             Renewed::Ended => self.tasks.drop_doubt(),
         }
-        self.answered_at = now;
+        self.masters.answered(now);
         self.feed.goes_to(now, LogIndex(reply.feed_index));
         self.has_auxiliary = reply.is_primary == 1 && !NodeId::from(reply.auxiliary_uuid).is_nil();
     }
@@ -200,24 +193,16 @@ impl Balancer {
         &mut self,
         now: Instant,
         request: RequestId,
-        error: &ErrorReply,
-        instead: &str,
+        refusal: &Refusal,
         effects: &mut Vec<NetworkEffect>,
     ) {
-        if !instead.is_empty() {
-            if now < self.follow_from {
-                self.masters.fail(now, effects);
-            } else {
-                self.follow_from = now + FOLLOW_PAUSE;
-                self.masters.follow(now, instead, effects);
-            }
-            return;
-        }
-        match ErrorCode::from_wire(error.code) {
-            Some(ErrorCode::OldEpoch) => {
+        match self.masters.refused(now, refusal, effects) {
+            Advice::Again(at) => self.repeat(request, at),
+            Advice::Elsewhere => {}
+            Advice::Rejected if refusal.code == ErrorCode::OldEpoch => {
                 let again_at = match self.registering {
                     // A later incarnation of this data folder runs: nothing helps but its end.
-                    Registering::Sent(sent, _) if sent == request => now + PATIENCE,
+                    Registering::Sent(sent, _) if sent == request => now + REPLACED_WAIT,
                     _ => now,
                 };
                 self.step_down(now);
@@ -225,11 +210,7 @@ impl Balancer {
                 self.feed.disconnected();
                 self.registering = Registering::Due(again_at);
             }
-            Some(code) if code.is_retryable() && now < self.answered_at + PATIENCE => {
-                let wait = Duration::from_millis(u64::from(error.retry_after_ms)).max(PAUSE);
-                self.repeat(request, now + wait);
-            }
-            _ => self.masters.fail(now, effects),
+            Advice::Rejected => self.masters.fail(now, effects),
         }
     }
 

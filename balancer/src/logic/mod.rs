@@ -38,8 +38,8 @@ mod workers;
 use std::ops::Range;
 
 use fastrand::Rng;
+use node::logic::masters::Masters;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
-use node::logic::rotation::Rotation;
 use proto::ids::{Epoch, Incarnation, NodeId, RequestId};
 use proto::messages::job::ExplainQuery;
 use proto::messages::node::{LeaseRenew, NodeRegister, WorkersSilent};
@@ -111,12 +111,8 @@ enum Registering {
 #[derive(Debug)]
 pub struct Balancer {
     setting: Setting,
-    masters: Rotation,
+    masters: Masters,
     registering: Registering,
-    /// When the masters last answered anything but "not now".
-    answered_at: Instant,
-    /// Before this, a master that names another one is not followed.
-    follow_from: Instant,
     last_request: RequestId,
     seat: Option<Seat>,
     feed: Feed,
@@ -169,13 +165,11 @@ impl Balancer {
     /// A balancer that knows nobody yet. `random` spreads its retries.
     #[must_use]
     pub fn new(setting: Setting, random: Rng) -> Balancer {
-        let masters = Rotation::new(MASTER_LINK, setting.masters.clone(), random);
+        let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
         Balancer {
             setting,
             masters,
             registering: Registering::Due(Instant(0)),
-            answered_at: Instant(0),
-            follow_from: Instant(0),
             last_request: RequestId(0),
             seat: None,
             feed: Feed::default(),
@@ -322,9 +316,8 @@ impl Balancer {
     ) {
         match event {
             NetworkEvent::Connected { link: MASTER_LINK, masters, .. } => {
-                self.masters.connected(&masters);
+                self.masters.connected(now, &masters);
                 self.registering = Registering::Due(now);
-                self.answered_at = now;
                 self.feed.disconnected();
                 self.lost.disconnected();
                 if let Some(seat) = &mut self.seat {

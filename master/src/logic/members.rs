@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use consensus::{MemberChange, MemberId, MemberInfo};
 use fastrand::Rng;
+use node::logic::masters::{Advice, Masters};
 use node::logic::network::{Link, NetworkEffect, Peer};
-use node::logic::rotation::Rotation;
+use node::logic::refusal::Refusal;
 use proto::ids::ClusterId;
 use proto::messages::raft::{MemberJoin, RaftMessage};
 use proto::record::encode;
@@ -73,7 +74,7 @@ pub(super) struct Members {
     inbound: BTreeMap<Peer, String>,
     last_link: u32,
     is_member: bool,
-    join: Rotation,
+    join: Masters,
     join_due: Instant,
     promotion_due: Instant,
     is_promoting: bool,
@@ -93,7 +94,7 @@ impl Members {
             inbound: BTreeMap::new(),
             last_link: FIRST_LINK,
             is_member: setting.join.is_empty(),
-            join: Rotation::new(JOIN_LINK, setting.join.clone(), random),
+            join: Masters::new(JOIN_LINK, setting.join.clone(), random),
             join_due: Instant(0),
             promotion_due: Instant(0),
             is_promoting: false,
@@ -274,10 +275,16 @@ impl Members {
         there.map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn connected(&mut self, link: Link, masters: &str, effects: &mut Vec<Effect>) {
+    pub(super) fn connected(
+        &mut self,
+        now: Instant,
+        link: Link,
+        masters: &str,
+        effects: &mut Vec<Effect>,
+    ) {
         effects.push(send(link, self.raft_message(MemberId(0), &[])));
         if link == JOIN_LINK {
-            self.join.connected(masters);
+            self.join.connected(now, masters);
             self.join_due = Instant(0);
         }
     }
@@ -291,9 +298,7 @@ impl Members {
 
     pub(super) fn refused(&mut self, now: Instant, link: Link, effects: &mut Vec<Effect>) {
         if link == JOIN_LINK {
-            let mut network = Vec::new();
-            self.join.fail(now, &mut network);
-            effects.extend(network.into_iter().map(Effect::Network));
+            self.join.fail(now, effects);
         } else if let Some(other) = self.others.values_mut().find(|other| other.link == link) {
             other.reopen_at = Some(now + REOPEN);
         }
@@ -304,15 +309,17 @@ impl Members {
         self.join_due = Instant(u64::MAX);
     }
 
-    pub(super) fn join_refused(&mut self, now: Instant, instead: &str, effects: &mut Vec<Effect>) {
-        let mut network = Vec::new();
-        if instead.is_empty() {
-            // It may be a newcomer as well, which knows no leader either.
-            self.join.fail(now, &mut network);
-        } else {
-            self.join.follow(now, instead, &mut network);
+    pub(super) fn join_refused(
+        &mut self,
+        now: Instant,
+        refusal: &Refusal,
+        effects: &mut Vec<Effect>,
+    ) {
+        match self.join.refused(now, refusal, effects) {
+            Advice::Again(at) => self.join_due = at,
+            Advice::Elsewhere => {}
+            Advice::Rejected => self.join.fail(now, effects),
         }
-        effects.extend(network.into_iter().map(Effect::Network));
     }
 
     pub(super) fn promotion_ended(&mut self) {

@@ -127,6 +127,12 @@ pub enum Effect {
     Halt(HaltReason),
 }
 
+impl From<NetworkEffect> for Effect {
+    fn from(effect: NetworkEffect) -> Effect {
+        Effect::Network(effect)
+    }
+}
+
 /// A master.
 pub struct Master {
     setting: Setting,
@@ -381,7 +387,7 @@ impl Master {
     fn on_network(&mut self, now: Instant, event: NetworkEvent<'_>, effects: &mut Vec<Effect>) {
         match event {
             NetworkEvent::Connected { link, masters, again, .. } => {
-                self.members.connected(link, &masters, effects);
+                self.members.connected(now, link, &masters, effects);
                 if again {
                     self.unreachable(now, link, effects);
                 }

@@ -4,6 +4,7 @@
 
 use consensus::{MemberChange, MemberId};
 use node::logic::network::{Peer, Sender};
+use node::logic::refusal::Refusal;
 use proto::ids::{ClusterId, Epoch, Incarnation, LogIndex};
 use proto::limits;
 use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
@@ -153,11 +154,10 @@ impl Master {
             MemberJoin::TYPE => self.on_join(now, sender, record, effects)?,
             MemberJoined::TYPE => self.members.joined(),
             ErrorReply::TYPE => {
-                let (error, [_, instead]) = record.open::<ErrorReply, 2>()?;
+                let error = Refusal::from_record(record)?;
                 if error.refused_type == MemberJoin::TYPE {
-                    tracing::debug!(code = { error.code }, "joining is refused for now");
-                    let instead = String::from_utf8_lossy(instead);
-                    self.members.join_refused(now, &instead, effects);
+                    tracing::debug!(code = %error.code, "joining is refused for now");
+                    self.members.join_refused(now, &error, effects);
                 }
             }
             _ if answer.is_some_and(|(rule, _)| rule.is_change()) => {

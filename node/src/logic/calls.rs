@@ -16,6 +16,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::backoff::Backoff;
+use super::masters::Addresses;
 use super::network::{Link, NetworkEffect, NetworkEvent, Peer};
 use super::refusal::Refusal;
 
@@ -112,11 +113,7 @@ pub struct CallCounters {
 /// A link and the addresses that it may lead to.
 #[derive(Debug)]
 struct Line {
-    addresses: Vec<String>,
-    /// Which of them is, or will be next, connected.
-    at: usize,
-    /// Where a node that does not lead sent us; overrides `at` until the line fails.
-    instead: Option<String>,
+    addresses: Addresses,
     state: LineState,
     /// In a row.
     failures: u32,
@@ -136,7 +133,7 @@ enum LineState {
 
 impl Line {
     fn address(&self) -> Option<String> {
-        self.instead.as_ref().or_else(|| self.addresses.get(self.at)).cloned()
+        self.addresses.current().cloned()
     }
 }
 
@@ -241,16 +238,12 @@ impl Calls {
     /// of them, or to the node that one of them named instead, goes on.
     pub fn set_line(&mut self, link: Link, addresses: Vec<String>) {
         let line = self.lines.entry(link).or_insert_with(|| Line {
-            addresses: Vec::new(),
-            at: 0,
-            instead: None,
+            addresses: Addresses::default(),
             state: LineState::Closed,
             failures: 0,
             calls: 0,
         });
-        let current = line.addresses.get(line.at);
-        line.at = addresses.iter().position(|it| Some(it) == current).unwrap_or(0);
-        line.addresses = addresses;
+        line.addresses.replace(addresses);
     }
 
     /// The address that a line leads to, or is going to lead to.
@@ -349,7 +342,7 @@ impl Calls {
             NetworkEvent::Refused { link, code, text } => {
                 let Some(line) = self.lines.get(link) else { return Handled::NotOurs };
                 let refusal = Refusal::new(*code, 0, text.clone());
-                if !code.is_retryable() && line.addresses.len() < 2 {
+                if !code.is_retryable() && line.addresses.all().len() < 2 {
                     effects.push(NetworkEffect::Close { link: *link });
                     self.set_line_state(*link, LineState::Closed);
                     self.fail_line(*link, &CallError::Refused(refusal), failed);
@@ -425,16 +418,13 @@ impl Calls {
         }
         let wait = retry_after.max(self.backoff.wait(refusals, &mut self.random));
         let Some(line) = self.lines.get_mut(&link) else { return };
-        let is_other = line.address().as_ref() != Some(&instead);
-        if elsewhere && !instead.is_empty() && is_other {
-            line.instead = Some(instead);
+        if elsewhere && !instead.is_empty() && line.addresses.redirect(&instead) {
             // The first time there is no reason to wait; two that point at each other are slowed.
             let until = if refusals == 1 { now } else { now + wait };
             self.close_line(link, until, effects);
             self.open_due_lines(now, effects);
-        } else if elsewhere && instead.is_empty() && line.addresses.len() > 1 {
-            line.at = (line.at + 1) % line.addresses.len();
-            line.instead = None;
+        } else if elsewhere && instead.is_empty() && line.addresses.all().len() > 1 {
+            line.addresses.advance();
             self.close_line(link, now + wait, effects);
         } else {
             self.set_state(request, CallState::Waiting { until: now + wait });
@@ -503,9 +493,7 @@ impl Calls {
     fn reset_line(&mut self, now: Instant, link: Link, effects: &mut Vec<NetworkEffect>) {
         let Some(line) = self.lines.get_mut(&link) else { return };
         line.failures = line.failures.saturating_add(1);
-        if line.instead.take().is_none() {
-            line.at = (line.at + 1) % line.addresses.len().max(1);
-        }
+        line.addresses.fail();
         let wait = self.backoff.wait(line.failures, &mut self.random);
         self.close_line(link, now + wait, effects);
     }

@@ -118,7 +118,14 @@ impl Storage {
                 if is_own_read {
                     self.not_read(now, block, error);
                 }
-                let fetched = self.fetches.begin(now, ticket, block, sources, version, effects);
+                let fetched = self.fetches.begin(
+                    now,
+                    ticket,
+                    block,
+                    sources,
+                    (&mut self.peers, version),
+                    effects,
+                );
                 return self.fetched(now, fetched, effects);
             }
         };
@@ -301,7 +308,8 @@ impl Storage {
     ) {
         let version = self.membership.version();
         let is_absent = code == ErrorCode::NotFound;
-        let fetched = self.fetches.refused(now, request_id, is_absent, version, effects);
+        let fetched =
+            self.fetches.refused(now, request_id, is_absent, (&mut self.peers, version), effects);
         self.fetched(now, fetched, effects);
     }
 }

@@ -267,3 +267,9 @@ pub enum Effect {
         cluster: ClusterId,
     },
 }
+
+impl From<NetworkEffect> for Effect {
+    fn from(effect: NetworkEffect) -> Effect {
+        Effect::Network(effect)
+    }
+}

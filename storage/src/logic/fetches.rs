@@ -6,18 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use node::logic::network::{Link, NetworkEffect, Peer};
+use node::logic::peers::Peers;
 use proto::ids::{BlockId, NodeId, RequestId, RingVersion};
 use proto::messages::file::BlockGet;
 use proto::record;
 use proto::time::{Duration, Instant};
 
 use super::{Effect, Ticket};
-
-/// Links to storage nodes are numbered from here on; those below belong to the masters.
-const FIRST_LINK: u32 = 1 << 16;
-
-/// Links that are kept open.
-const LINKS: usize = 32;
 
 /// How long a node may take: reads go on to another replica within half a second.
 const TIMEOUT: Duration = Duration::from_millis(450);
@@ -56,8 +51,8 @@ struct Fetch {
     block: BlockId,
     /// Where else it may be had from.
     rest: Sources,
-    /// The node that is asked.
-    node: NodeId,
+    /// The link on which the request was sent.
+    link: Link,
     deadline: Instant,
 }
 
@@ -72,8 +67,6 @@ pub(super) struct FetchFailed {
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     next_request: u64,
-    next_link: u32,
-    links: BTreeMap<NodeId, Link>,
     in_flight: BTreeMap<RequestId, Fetch>,
 }
 
@@ -85,29 +78,28 @@ impl Fetches {
         ticket: Ticket,
         block: BlockId,
         sources: Sources,
-        version: RingVersion,
+        (peers, version): (&mut Peers, RingVersion),
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
-        let node = NodeId::default();
-        let fetch = Fetch { ticket, block, rest: sources, node, deadline: now };
-        self.ask_next(now, fetch, version, effects)
+        let fetch = Fetch { ticket, block, rest: sources, link: Link(0), deadline: now };
+        self.ask_next(now, fetch, (peers, version), effects)
     }
 
     fn ask_next(
         &mut self,
         now: Instant,
         mut fetch: Fetch,
-        version: RingVersion,
+        (peers, version): (&mut Peers, RingVersion),
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
-        let Some((node, address)) = fetch.rest.next() else {
+        let Some((_, address)) = fetch.rest.next() else {
             let error = match fetch.rest.has_silent {
                 true => FetchError::Unavailable,
                 false => FetchError::NotFound,
             };
             return Some(FetchFailed { ticket: fetch.ticket, error });
         };
-        let link = self.link(node, address, effects);
+        let link = peers.link(now, &address, effects);
         self.next_request += 1;
         let request_id = RequestId(self.next_request);
         let get = BlockGet {
@@ -118,35 +110,16 @@ impl Fetches {
         let mut get = record::encode(&get, &[]);
         record::set_request_id(&mut get, request_id);
         effects.push(Effect::Network(NetworkEffect::Send { to: Peer::Link(link), record: get }));
-        fetch.node = node;
+        fetch.link = link;
         fetch.deadline = now + TIMEOUT;
         self.in_flight.insert(request_id, fetch);
         None
     }
 
-    fn link(&mut self, node: NodeId, address: String, effects: &mut Vec<Effect>) -> Link {
-        if let Some(&link) = self.links.get(&node) {
-            return link;
-        }
-        if self.links.len() >= LINKS {
-            let is_idle = |node: &NodeId| self.in_flight.values().all(|fetch| fetch.node != *node);
-            let idle = self.links.keys().copied().find(is_idle);
-            // Where every link is in use there are more nodes than links for as long as that.
-            if let Some(link) = idle.and_then(|idle| self.links.remove(&idle)) {
-                effects.push(Effect::Network(NetworkEffect::Close { link }));
-            }
-        }
-        let link = Link(FIRST_LINK + self.next_link % FIRST_LINK);
-        self.next_link = self.next_link.wrapping_add(1);
-        self.links.insert(node, link);
-        effects.push(Effect::Network(NetworkEffect::Open { link, address }));
-        link
-    }
-
     /// The block that a request was for, where it is one that this still waits for.
     pub(super) fn wanted(&self, link: Link, request_id: RequestId) -> Option<(Ticket, BlockId)> {
         let fetch = self.in_flight.get(&request_id)?;
-        (self.links.get(&fetch.node) == Some(&link)).then_some((fetch.ticket, fetch.block))
+        (fetch.link == link).then_some((fetch.ticket, fetch.block))
     }
 
     /// The content came; where it turns out to be wrong, [`Fetches::begin`] is called again with
@@ -163,12 +136,12 @@ impl Fetches {
         now: Instant,
         request_id: RequestId,
         is_absent: bool,
-        version: RingVersion,
+        (peers, version): (&mut Peers, RingVersion),
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
         let mut fetch = self.in_flight.remove(&request_id)?;
         fetch.rest.has_silent |= !is_absent;
-        self.ask_next(now, fetch, version, effects)
+        self.ask_next(now, fetch, (peers, version), effects)
     }
 
     /// A link is of no use: what was asked on it is asked elsewhere.
@@ -176,53 +149,32 @@ impl Fetches {
         &mut self,
         now: Instant,
         link: Link,
-        version: RingVersion,
+        (peers, version): (&mut Peers, RingVersion),
         effects: &mut Vec<Effect>,
     ) -> Vec<FetchFailed> {
-        let Some(node) = self.links.iter().find(|it| *it.1 == link).map(|it| *it.0) else {
-            return Vec::new();
-        };
-        self.abandon(now, node, version, effects)
-    }
-
-    fn abandon(
-        &mut self,
-        now: Instant,
-        node: NodeId,
-        version: RingVersion,
-        effects: &mut Vec<Effect>,
-    ) -> Vec<FetchFailed> {
-        if let Some(link) = self.links.remove(&node) {
-            effects.push(Effect::Network(NetworkEffect::Close { link }));
-        }
-        let its = self.in_flight.iter().filter(|(_, fetch)| fetch.node == node);
-        let its: Vec<RequestId> = its.map(|(request_id, _)| *request_id).collect();
-        let refused = its.into_iter();
-        refused.filter_map(|id| self.refused(now, id, false, version, effects)).collect()
+        peers.close(link, effects);
+        let open = self.in_flight.iter().filter(|(_, fetch)| fetch.link == link);
+        let open: Vec<RequestId> = open.map(|(request_id, _)| *request_id).collect();
+        let refused = open.into_iter();
+        refused.filter_map(|id| self.refused(now, id, false, (peers, version), effects)).collect()
     }
 
     /// Gives up on nodes that did not answer in time.
     pub(super) fn tick(
         &mut self,
         now: Instant,
-        version: RingVersion,
+        (peers, version): (&mut Peers, RingVersion),
         effects: &mut Vec<Effect>,
     ) -> Vec<FetchFailed> {
         let late = self.in_flight.values().filter(|fetch| fetch.deadline <= now);
-        let mut late: Vec<NodeId> = late.map(|fetch| fetch.node).collect();
+        let mut late: Vec<Link> = late.map(|fetch| fetch.link).collect();
         late.dedup();
         let late = late.into_iter();
-        late.flat_map(|node| self.abandon(now, node, version, effects)).collect()
+        late.flat_map(|link| self.lost(now, link, (peers, version), effects)).collect()
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.in_flight.values().map(|fetch| fetch.deadline).min()
-    }
-
-    pub(super) fn check_invariants(&self) {
-        for fetch in self.in_flight.values() {
-            assert!(self.links.contains_key(&fetch.node), "a fetch without its link");
-        }
     }
 
     /// Forgets a fetch; true where there was one.

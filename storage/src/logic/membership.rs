@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use node::logic::network::{Link, NetworkEffect};
+use node::logic::masters::{Advice, Masters};
+use node::logic::network::Link;
 use node::logic::refusal::Refusal;
-use node::logic::rotation::Rotation;
 use proto::ids::{
     BlockId, ClusterId, Incarnation, MachineId, NodeId, RequestId, RingVersion, StoreId,
 };
@@ -110,7 +110,7 @@ pub(super) struct Rounds {
 #[derive(Debug)]
 pub(super) struct Membership {
     registration: Registration,
-    rotation: Rotation,
+    masters: Masters,
     is_registered: bool,
     rings: Option<Rings>,
     rounds: Rounds,
@@ -129,10 +129,10 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new(registration: Registration, rng: Rng) -> Membership {
-        let rotation = Rotation::new(LINK, registration.masters.clone(), rng);
+        let masters = Masters::new(LINK, registration.masters.clone(), rng);
         Membership {
             registration,
-            rotation,
+            masters,
             is_registered: false,
             rings: None,
             rounds: Rounds::default(),
@@ -224,7 +224,7 @@ impl Membership {
             self.registration.cluster = cluster;
             effects.push(Effect::Join { cluster });
         }
-        self.rotation.connected(masters);
+        self.masters.connected(now, masters);
         self.asked.clear();
         self.register_due = now;
         self.report_due = now;
@@ -234,7 +234,7 @@ impl Membership {
     /// The master names the masters again.
     pub(super) fn named(&mut self, link: Link, masters: &str) {
         if link == LINK {
-            self.rotation.learn(masters);
+            self.masters.learn(masters);
         }
     }
 
@@ -247,22 +247,13 @@ impl Membership {
 
     fn move_on(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.asked.clear();
-        self.rotate(effects, |rotation, effects| rotation.fail(now, effects));
-    }
-
-    fn rotate(
-        &mut self,
-        effects: &mut Vec<Effect>,
-        turn: impl FnOnce(&mut Rotation, &mut Vec<NetworkEffect>),
-    ) {
-        let mut network = Vec::new();
-        turn(&mut self.rotation, &mut network);
-        effects.extend(network.into_iter().map(Effect::Network));
+        self.masters.fail(now, effects);
     }
 
     /// A master answered what it was asked.
     pub(super) fn answered(&mut self, now: Instant, record: &Record<'_>) {
         let Some(asked) = self.asked.remove(&record.request_id()) else { return };
+        self.masters.answered(now);
         match (asked.question, record.message_type()) {
             (Question::Register, NodeRegistered::TYPE) => {
                 self.is_registered = true;
@@ -327,25 +318,21 @@ impl Membership {
         if !refusal.code.is_retryable() {
             tracing::warn!(code = %refusal.code, text = refusal.text, "a master refuses this node");
         }
-        match refusal.code {
-            ErrorCode::NotLeader if !refusal.instead.is_empty() => {
-                self.asked.clear();
-                self.rotate(effects, |it, effects| it.follow(now, &refusal.instead, effects));
-            }
-            ErrorCode::Busy => {
-                let due = now + refusal.retry_after.max(QUERY_PAUSE);
-                match asked.question {
-                    Question::Register => self.register_due = due,
-                    Question::Report => self.report_due = due,
-                    Question::Ring => self.query_due = due,
-                }
-            }
+        match self.masters.refused(now, refusal, effects) {
+            Advice::Elsewhere => self.asked.clear(),
+            Advice::Again(due) => match asked.question {
+                Question::Register => self.register_due = due,
+                Question::Report => self.report_due = due,
+                Question::Ring => self.query_due = due,
+            },
             // The masters have forgotten this node: it is told to them again.
-            ErrorCode::OldEpoch if asked.question == Question::Report => {
+            Advice::Rejected
+                if refusal.code == ErrorCode::OldEpoch && asked.question == Question::Report =>
+            {
                 self.is_registered = false;
                 self.register_due = now + REPORT_PAUSE;
             }
-            _ => self.move_on(now, effects),
+            Advice::Rejected => self.move_on(now, effects),
         }
     }
 
@@ -354,8 +341,8 @@ impl Membership {
         if self.asked.values().any(|asked| asked.until <= now) {
             self.move_on(now, effects);
         }
-        self.rotate(effects, |rotation, effects| rotation.tick(now, effects));
-        if !self.rotation.is_connected() {
+        self.masters.tick(now, effects);
+        if !self.masters.is_connected() {
             return;
         }
         if !self.is_registered {
@@ -375,7 +362,7 @@ impl Membership {
     }
 
     fn can_report(&self) -> bool {
-        self.rotation.is_connected() && self.is_registered && !self.is_asked(Question::Report)
+        self.masters.is_connected() && self.is_registered && !self.is_asked(Question::Report)
     }
 
     /// Tells the leader how far this node is.
@@ -400,7 +387,7 @@ impl Membership {
     pub(super) fn tell(&mut self, mut record: Vec<u8>, effects: &mut Vec<Effect>) {
         self.next_request += 1;
         record::set_request_id(&mut record, RequestId(self.next_request));
-        self.rotate(effects, |rotation, effects| rotation.send(record, effects));
+        self.masters.send(record, effects);
     }
 
     fn is_asked(&self, question: Question) -> bool {
@@ -419,7 +406,7 @@ impl Membership {
         record::set_request_id(&mut record, request_id);
         let asked = Asked { question, sent: now, until: now + ANSWER_TIMEOUT };
         self.asked.insert(request_id, asked);
-        self.rotate(effects, |rotation, effects| rotation.send(record, effects));
+        self.masters.send(record, effects);
     }
 
     fn register(&self) -> Vec<u8> {
@@ -438,12 +425,12 @@ impl Membership {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        if self.rotation.addresses().is_empty() {
+        if self.masters.addresses().is_empty() {
             return None;
         }
-        let mut due = vec![self.rotation.next_deadline()];
+        let mut due = vec![self.masters.next_deadline()];
         due.extend(self.asked.values().map(|asked| Some(asked.until)));
-        if self.rotation.is_connected() {
+        if self.masters.is_connected() {
             due.push(self.can_report().then_some(self.report_due));
             if !self.is_registered {
                 due.push((!self.is_asked(Question::Register)).then_some(self.register_due));
@@ -456,11 +443,11 @@ impl Membership {
 
     /// Addresses of the masters, as far as they are known here.
     pub(super) fn masters(&self) -> &[String] {
-        self.rotation.addresses()
+        self.masters.addresses()
     }
 
     pub(super) fn explain(&self) -> String {
-        let masters = match (self.rotation.is_connected(), self.is_registered) {
+        let masters = match (self.masters.is_connected(), self.is_registered) {
             (_, true) => "registered with the masters",
             (true, false) => "registering with the masters",
             (false, false) => "looking for a master",

@@ -126,7 +126,8 @@ impl Storage {
     ) {
         let ticket = self.works.begin(Pending::Mend { block });
         let version = self.membership.version();
-        let failed = self.fetches.begin(now, ticket, block, sources, version, effects);
+        let failed =
+            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
         if let Some(failed) = failed {
             self.works.end(ticket);
             self.mend_failed(now, block, failed.error);

@@ -11,7 +11,6 @@ mod assembly;
 mod blocks;
 mod effects;
 mod fetches;
-mod links;
 mod membership;
 mod mend;
 mod offers;
@@ -27,6 +26,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use node::logic::network::{Link, NetworkEvent, Peer, Sender};
+use node::logic::peers::Peers;
 use node::logic::refusal::Refusal;
 use proto::ids::{BlockId, NodeId, RequestId, RingVersion};
 use proto::messages::file::{
@@ -36,7 +36,7 @@ use proto::messages::file::{
 use proto::messages::node::{
     NodeRegistered, RegisterActivated, RingReply, StorageProgress, StorageTold,
 };
-use proto::messages::register::{RegisterCopied, RegisterSealed};
+use proto::messages::register::{RegisterCopied, RegisterCopy, RegisterSeal, RegisterSealed};
 use proto::messages::session::ErrorReply;
 use proto::record::{Envelope, Message, Record};
 use proto::status::{ErrorCode, Role};
@@ -47,13 +47,12 @@ pub use self::admission::{Bounds, StorageLimits, Upkeep};
 use self::assembly::Assembly;
 pub use self::effects::{Effect, Event, FileAnswer, Form, Found, Holds, Space, Ticket};
 use self::fetches::Fetches;
-use self::links::Links;
 use self::membership::Membership;
 pub use self::membership::Registration;
 use self::mend::Mends;
 use self::offers::Expectations;
 use self::reconcile::{Reconcile, Scene};
-use self::registers::{Lines, Registers};
+use self::registers::Registers;
 use self::scrub::Scrub;
 pub use self::sweep::Sifted;
 use self::sweep::Sweep;
@@ -96,8 +95,7 @@ pub struct Storage {
     sweep: Sweep,
     mends: Mends,
     registers: Registers,
-    register_lines: Lines,
-    links: Links,
+    peers: Peers,
     /// What was measured last; `None` before the first time.
     space: Option<Space>,
     get_count: u64,
@@ -127,8 +125,7 @@ impl Storage {
             sweep: Sweep::default(),
             mends: Mends::default(),
             registers: Registers::new(node, store, rng.fork()),
-            register_lines: Lines::default(),
-            links: Links::default(),
+            peers: Peers::default(),
             space: None,
             get_count: 0,
             get_bytes: 0,
@@ -138,7 +135,6 @@ impl Storage {
 
     /// Decides what to do about one event. Never blocks, never fails; refusals are answers.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
-        let begin = effects.len();
         match event {
             Event::Network(event) => self.network(now, event, effects),
             Event::PutDone(done) => self.put_done(now, done, effects),
@@ -175,13 +171,12 @@ impl Storage {
             Event::Tick => {}
         }
         self.tick(now, effects);
-        self.links.share(begin, effects);
     }
 
     /// What is due, after every event.
     fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let version = self.membership.version();
-        let failed = self.fetches.tick(now, version, effects);
+        let failed = self.fetches.tick(now, (&mut self.peers, version), effects);
         self.fetched(now, failed, effects);
         self.membership.tick(now, effects);
         let rounds = self.membership.rounds();
@@ -216,7 +211,15 @@ impl Storage {
         let rings = self.membership.rings()?;
         let own = self.membership.node();
         let (swept_round, _) = self.sweep.progress();
-        let mut scene = Scene { now, own, rings, swept_round, works: &mut self.works, effects };
+        let mut scene = Scene {
+            now,
+            own,
+            rings,
+            swept_round,
+            works: &mut self.works,
+            peers: &mut self.peers,
+            effects,
+        };
         Some(act(&mut self.reconcile, &mut scene))
     }
 
@@ -240,13 +243,11 @@ impl Storage {
         self.puts.check_invariants();
         self.reads.check_invariants();
         self.files.check_invariants();
-        self.fetches.check_invariants();
         self.reconcile.check_invariants();
         self.expectations.check_invariants();
         self.mends.check_invariants();
         self.sweep.check_invariants();
         self.registers.check_invariants();
-        self.links.check_invariants();
         assert_eq!(self.works.put_count(), self.puts.count(), "puts that are admitted and pending");
         assert_eq!(self.works.read_count(), self.reads.count(), "reads");
         assert_eq!(self.assemblies.len(), self.files.count(), "files");
@@ -345,11 +346,11 @@ impl Storage {
     }
 
     fn link_lost(&mut self, now: Instant, link: Link, effects: &mut Vec<Effect>) {
-        for link in self.links.carried(link) {
+        if Peers::owns(link) {
             let version = self.membership.version();
-            let failed = self.fetches.lost(now, link, version, effects);
+            let failed = self.fetches.lost(now, link, (&mut self.peers, version), effects);
             self.fetched(now, failed, effects);
-            self.reconcile.link_lost(now, link, effects);
+            self.with_reconcile(now, effects, |it, scene| it.link_lost(scene, link));
         }
     }
 
@@ -360,10 +361,8 @@ impl Storage {
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
-        let mut sender = sender;
-        if let Peer::Link(link) = &mut sender.peer {
-            let Some(receiver) = self.links.receiver(*link, record) else { return };
-            *link = receiver;
+        if let Peer::Link(link) = sender.peer {
+            self.peers.received(link);
         }
         let asker = Asker {
             peer: sender.peer,
@@ -384,23 +383,19 @@ impl Storage {
             (BlockContent::TYPE, Peer::Link(link)) => {
                 self.content_came(now, link, record, effects);
             }
-            (BlockOffered::TYPE | BlockStored::TYPE, Peer::Link(link))
-                if !self.reconcile.is_from(link, asker.node) =>
+            (BlockOffered::TYPE | BlockStored::TYPE, Peer::Link(_)) => {
+                self.with_reconcile(now, effects, |it, scene| {
+                    it.answered(scene, asker.node, record)
+                });
+            }
+            (NodeRegistered::TYPE | RingReply::TYPE | StorageTold::TYPE, Peer::Link(link))
+                if !Peers::owns(link) =>
             {
-                self.reconcile.link_lost(now, link, effects);
-            }
-            (BlockOffered::TYPE, Peer::Link(link)) => {
-                self.with_reconcile(now, effects, |it, scene| it.offered(scene, link, record));
-            }
-            (BlockStored::TYPE, Peer::Link(link)) => {
-                self.with_reconcile(now, effects, |it, scene| it.handed(scene, link, record));
-            }
-            (NodeRegistered::TYPE | RingReply::TYPE | StorageTold::TYPE, Peer::Link(_)) => {
                 self.master_answered(now, record);
                 self.registers_learn(now, record, effects);
             }
-            (RegisterSealed::TYPE | RegisterCopied::TYPE, Peer::Link(link)) => {
-                if !self.is_register_line_to(link, asker.node) {
+            (RegisterSealed::TYPE | RegisterCopied::TYPE, Peer::Link(_)) => {
+                if !self.registers.was_sent_to(asker.request_id, asker.node) {
                     return;
                 }
                 self.with_registers(now, effects, |it, acts| it.answered(now, record, acts));
@@ -447,24 +442,28 @@ impl Storage {
         refusal: &Refusal,
         effects: &mut Vec<Effect>,
     ) {
-        if self.fetches.wanted(link, request_id).is_some() {
-            return self.refused_elsewhere(now, request_id, refusal.code, effects);
-        }
-        if self.is_register_line(link) {
-            return self.with_registers(now, effects, |it, acts| {
-                it.refused(now, request_id, refusal, acts);
-            });
-        }
-        if self.reconcile.owns(link) {
-            let refused = self.with_reconcile(now, effects, |it, scene| {
-                it.refused(scene, link, request_id, refusal)
-            });
-            if refused == Some(true) {
-                self.membership.saw(now, self.membership.version().next());
+        match refusal.refused_type {
+            _ if !Peers::owns(link) => {
+                self.membership.refused(now, link, request_id, refusal, effects)
             }
-            return;
+            BlockGet::TYPE if self.fetches.wanted(link, request_id).is_some() => {
+                self.refused_elsewhere(now, request_id, refusal.code, effects);
+            }
+            RegisterSeal::TYPE | RegisterCopy::TYPE => {
+                self.with_registers(now, effects, |it, acts| {
+                    it.refused(now, request_id, refusal, acts)
+                });
+            }
+            BlockOffer::TYPE | BlockPut::TYPE => {
+                let is_stale = self.with_reconcile(now, effects, |it, scene| {
+                    it.refused(scene, request_id, refusal)
+                });
+                if is_stale == Some(true) {
+                    self.membership.saw(now, self.membership.version().next());
+                }
+            }
+            _ => {}
         }
-        self.membership.refused(now, link, request_id, refusal, effects);
     }
 
     /// A block that is to be handed over was read.

@@ -265,7 +265,8 @@ impl Storage {
         }
         let sources = self.membership.others_with(block);
         let version = self.membership.version();
-        let failed = self.fetches.begin(now, ticket, block, sources, version, effects);
+        let failed =
+            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
         self.fetched(now, failed, effects);
     }
 

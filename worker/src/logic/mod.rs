@@ -32,8 +32,8 @@ use std::sync::Arc;
 
 use client::logic::rings::read_ring;
 use fastrand::Rng;
+use node::logic::masters::Masters;
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer};
-use node::logic::rotation::Rotation;
 use proto::ids::{ClusterId, Epoch, Incarnation, JobId, MachineId, NodeId, RequestId, TaskIndex};
 use proto::messages::node::{NodeRegistered, RingReply};
 use proto::messages::session::ErrorReply;
@@ -234,7 +234,7 @@ struct Means {
 #[derive(Debug)]
 pub struct Worker {
     setting: Setting,
-    masters: Rotation,
+    masters: Masters,
     /// When the registration is sent again, or given up where it is unanswered.
     register_due: Instant,
     is_register_pending: bool,
@@ -279,7 +279,7 @@ impl Worker {
     /// A worker that knows nobody yet. `random` spreads its retries.
     #[must_use]
     pub fn new(setting: Setting, random: Rng) -> Worker {
-        let masters = Rotation::new(MASTER_LINK, setting.masters.clone(), random);
+        let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
         let Setting { slot_count, cpu_milli, memory_bytes, .. } = setting;
         let capacity = Capacity::new(slot_count, cpu_milli, memory_bytes, setting.offer.clone());
         Worker {
@@ -487,7 +487,7 @@ impl Worker {
         }
         match event {
             NetworkEvent::Connected { link: MASTER_LINK, masters, cluster, .. } => {
-                self.masters.connected(&masters);
+                self.masters.connected(now, &masters);
                 self.storing.master_changed(now);
                 self.is_register_pending = false;
                 self.register_due = now;
@@ -529,6 +529,9 @@ impl Worker {
         record: &Record<'_>,
         network: &mut Vec<NetworkEffect>,
     ) -> Result<(), RecordError> {
+        if record.message_type() != ErrorReply::TYPE {
+            self.masters.answered(now);
+        }
         match record.message_type() {
             NodeRegistered::TYPE => {
                 let (registered, [balancers]) = record.open::<NodeRegistered, 1>()?;

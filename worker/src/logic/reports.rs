@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use node::logic::masters::Advice;
 use node::logic::network::NetworkEffect;
 use node::logic::ranges::without;
 use node::logic::refusal::Refusal;
@@ -9,7 +10,7 @@ use proto::ids::Epoch;
 use proto::messages::node::{NodeRegister, NodeRegistered, RingQuery};
 use proto::messages::task::{TaskRun, TaskSettled, WorkerStatusReply};
 use proto::record::{Envelope, Message, Record, RecordError, encode, set_request_id};
-use proto::status::{ErrorCode, Role, TaskState, Verdict};
+use proto::status::{Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
@@ -37,9 +38,6 @@ const REGISTER_INTERVAL: Duration = Duration::from_secs(10);
 /// The same where its group has one balancer: a second one may come at any time, and the first may
 /// die then.
 const SHORT_INTERVAL: Duration = Duration::from_secs(3);
-
-/// What a busy master may ask for at most.
-const LONGEST_HOLD: Duration = Duration::from_secs(5);
 
 impl Worker {
     pub(super) fn on_registered(
@@ -89,23 +87,22 @@ impl Worker {
         network: &mut Vec<NetworkEffect>,
     ) -> Result<(), RecordError> {
         let refusal = Refusal::from_record(record)?;
-        let hold = refusal.retry_after.max(Duration::from_millis(10)).min(LONGEST_HOLD);
-        let is_register = refusal.refused_type == NodeRegister::TYPE;
-        if refusal.refused_type == RingQuery::TYPE {
-            self.storing.ring_refused(now + hold);
-        } else if refusal.code == ErrorCode::Busy && is_register {
-            self.is_register_pending = false;
-            self.register_due = now + hold;
-        } else if refusal.code == ErrorCode::Busy {
-            if self.results.under_way().is_some() {
-                self.frame_due = None;
-                self.frame_not_before = Some(now + hold);
+        match self.masters.refused(now, &refusal, network) {
+            Advice::Again(at) if refusal.refused_type == RingQuery::TYPE => {
+                self.storing.ring_refused(at);
             }
-        } else {
-            self.frame_due = None;
-            match refusal.instead.as_str() {
-                "" => self.masters.fail(now, network),
-                instead => self.masters.follow(now, instead, network),
+            Advice::Again(at) if refusal.refused_type == NodeRegister::TYPE => {
+                (self.is_register_pending, self.register_due) = (false, at);
+            }
+            Advice::Again(at) => {
+                if self.results.under_way().is_some() {
+                    (self.frame_due, self.frame_not_before) = (None, Some(at));
+                }
+            }
+            Advice::Elsewhere => self.frame_due = None,
+            Advice::Rejected => {
+                self.frame_due = None;
+                self.masters.fail(now, network);
             }
         }
         self.last_refusal = Some(refusal.text);

@@ -4,7 +4,7 @@ use node::logic::network::{Link, NetworkEffect, Peer as NetworkPeer};
 use node::logic::refusal::Refusal;
 use proto::ids::{BlockId, NodeId, RequestId, RingVersion};
 use proto::messages::file::{BlockOffer, BlockOffered, BlockStored, OfferedBlock};
-use proto::record::{self, Record};
+use proto::record::{self, Message, Record};
 use proto::status::{ErrorCode, OfferState};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
@@ -29,7 +29,7 @@ impl Reconcile {
     /// Does what is due. Answers whether a node did not answer.
     pub(in crate::logic) fn tick(&mut self, scene: &mut Scene<'_>, round: u64) -> bool {
         self.begin_pass(scene, round);
-        let has_silent = self.peers.tick(scene.now, scene.effects);
+        let has_silent = self.peers.tick(scene);
         for node in self.peers.nodes() {
             self.drive(scene, node);
         }
@@ -53,9 +53,9 @@ impl Reconcile {
             return;
         }
         let Some(address) = scene.rings.address(node) else {
-            return self.peers.unreachable(scene.now, node, scene.effects);
+            return self.peers.unreachable(scene, node);
         };
-        let Some(link) = self.peers.link(scene.now, node, address, scene.effects) else { return };
+        let Some(link) = self.peers.link(scene, node, address) else { return };
         self.send_wanted(scene, node);
         if self.peers.get(node).takes_offers() {
             self.send_offers(scene, node, link);
@@ -120,7 +120,7 @@ impl Reconcile {
         (node, block): (NodeId, BlockId),
         is_there: bool,
     ) {
-        match self.peers.read(scene.now, node, ticket, is_there) {
+        match self.peers.read(scene, node, ticket, is_there) {
             Some((to, request_id)) => {
                 scene.effects.push(Effect::Answer { to, request_id, ticket });
             }
@@ -134,14 +134,26 @@ impl Reconcile {
         self.finish(block);
     }
 
-    /// A node answered offers.
-    pub(in crate::logic) fn offered(
+    /// Handles the reply to an offer or to a block.
+    pub(in crate::logic) fn answered(
         &mut self,
         scene: &mut Scene<'_>,
-        link: Link,
+        sender: NodeId,
         record: &Record<'_>,
     ) {
-        let Some(node) = self.peers.node_at(link) else { return };
+        match self.peers.recipient(record.request_id()) {
+            // Another node has the address by now. Its reply confirms nothing.
+            Some(node) if node != sender => self.peers.fail(scene, node),
+            Some(node) if record.message_type() == BlockOffered::TYPE => {
+                self.offered(scene, node, record)
+            }
+            Some(node) => self.handed(scene, node, record),
+            None => {}
+        }
+    }
+
+    /// A node answered offers.
+    fn offered(&mut self, scene: &mut Scene<'_>, node: NodeId, record: &Record<'_>) {
         let Some(offers) = self.peers.answered(node, record.request_id()) else { return };
         let opened = record.open::<BlockOffered, 1>().ok();
         let states = opened.filter(|(head, [states])| {
@@ -173,13 +185,7 @@ impl Reconcile {
     }
 
     /// A node stored a block that was sent to it.
-    pub(in crate::logic) fn handed(
-        &mut self,
-        scene: &mut Scene<'_>,
-        link: Link,
-        record: &Record<'_>,
-    ) {
-        let Some(node) = self.peers.node_at(link) else { return };
+    fn handed(&mut self, scene: &mut Scene<'_>, node: NodeId, record: &Record<'_>) {
         let Some(sent) = self.peers.sent(node, record.request_id()) else { return };
         let is_current = record.read::<BlockStored>().is_ok_and(|stored| {
             RingVersion(stored.ring_version) == self.version
@@ -200,11 +206,10 @@ impl Reconcile {
     pub(in crate::logic) fn refused(
         &mut self,
         scene: &mut Scene<'_>,
-        link: Link,
         request_id: RequestId,
         refusal: &Refusal,
     ) -> bool {
-        let Some(node) = self.peers.node_at(link) else { return false };
+        let Some(node) = self.peers.recipient(request_id) else { return false };
         let blocks: Vec<BlockId> = match self.peers.sent(node, request_id) {
             Some(sent) => {
                 if matches!(refusal.code, ErrorCode::DiskFull | ErrorCode::Unavailable) {
@@ -237,14 +242,9 @@ impl Reconcile {
     }
 
     /// A link cannot be used, or the node behind it forgot what it was asked.
-    pub(in crate::logic) fn link_lost(
-        &mut self,
-        now: Instant,
-        link: Link,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Some(node) = self.peers.node_at(link) {
-            self.peers.fail(now, node, effects);
+    pub(in crate::logic) fn link_lost(&mut self, scene: &mut Scene<'_>, link: Link) {
+        for node in self.peers.nodes_at(link) {
+            self.peers.fail(scene, node);
         }
     }
 }

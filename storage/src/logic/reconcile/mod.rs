@@ -15,7 +15,7 @@ mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use node::logic::network::Link;
+use node::logic::peers::Peers as Connections;
 use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::ring::Partition;
 use proto::time::{Duration, Instant};
@@ -52,6 +52,7 @@ pub(super) struct Scene<'a> {
     /// The last sweep round that this node has done.
     pub(super) swept_round: u64,
     pub(super) works: &'a mut Works,
+    pub(super) peers: &'a mut Connections,
     pub(super) effects: &'a mut Vec<Effect>,
 }
 
@@ -518,17 +519,6 @@ impl Reconcile {
     /// Blocks that wait for something, for people.
     pub(super) fn open_count(&self) -> usize {
         self.items.len()
-    }
-
-    /// Whether a link is one of those that blocks are offered on.
-    pub(super) fn owns(&self, link: Link) -> bool {
-        self.peers.node_at(link).is_some()
-    }
-
-    /// Whether it is the node that a link is for which answers there: another one may have its
-    /// address by now, and confirms nothing for it.
-    pub(super) fn is_from(&self, link: Link, node: NodeId) -> bool {
-        self.peers.node_at(link) == Some(node)
     }
 
     pub(super) fn check_invariants(&self) {

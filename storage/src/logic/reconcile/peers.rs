@@ -6,19 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use node::logic::network::{Link, NetworkEffect, Peer as NetworkPeer};
+use node::logic::network::{Link, Peer as NetworkPeer};
 use proto::ids::{BlockId, NodeId, RequestId};
 use proto::time::{Duration, Instant};
 
-use crate::logic::{Effect, Ticket};
+use super::Scene;
+use crate::logic::Ticket;
 
-/// Links to nodes that blocks are offered to are numbered from here on.
-const FIRST_LINK: u32 = 2 << 16;
-
-/// Their numbers come again after as many.
-const LINK_NUMBERS: u32 = 1 << 16;
-
-/// Links that are kept open; with more nodes than this, idle ones are closed.
+/// The largest number of nodes that get blocks at the same time.
 const LINKS: usize = 128;
 
 /// How long a node may take to answer an offer, or to store a block: longer than a disk hesitates.
@@ -66,6 +61,7 @@ pub(super) struct Sending {
 /// One of the other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
+    /// The link that was used last; `None` while it is not this node's turn.
     link: Option<Link>,
     address: String,
     /// Blocks that are to be offered.
@@ -157,7 +153,6 @@ impl Peer {
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     next_request: u64,
-    next_link: u32,
     by_node: BTreeMap<NodeId, Peer>,
     /// Bytes of the blocks that are being read or sent, to all.
     bytes_in_flight: u64,
@@ -235,7 +230,8 @@ impl Peers {
 
     /// Blocks whose time has come are offered again; who did not answer in time is given up.
     /// Answers whether there was one.
-    pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
+    pub(super) fn tick(&mut self, scene: &mut Scene<'_>) -> bool {
+        let now = scene.now;
         let mut late = Vec::new();
         for (&node, peer) in &mut self.by_node {
             while let Some(&(due, block)) = peer.later.first()
@@ -252,70 +248,71 @@ impl Peers {
         }
         let has_late = !late.is_empty();
         for node in late {
-            self.fail(now, node, effects);
+            self.fail(scene, node);
         }
         has_late
     }
 
     /// A node is of no use for now: its link is closed, what it was asked is asked again later.
-    pub(super) fn fail(&mut self, now: Instant, node: NodeId, effects: &mut Vec<Effect>) {
+    pub(super) fn fail(&mut self, scene: &mut Scene<'_>, node: NodeId) {
         let Some(peer) = self.by_node.get_mut(&node) else { return };
         if let Some(link) = peer.link.take() {
-            effects.push(Effect::Network(NetworkEffect::Close { link }));
+            scene.peers.close(link, scene.effects);
         }
         peer.is_silent = true;
-        peer.pause(now);
+        peer.pause(scene.now);
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(peer.requeue());
     }
 
     /// A node that blocks should go to has no address.
-    pub(super) fn unreachable(&mut self, now: Instant, node: NodeId, effects: &mut Vec<Effect>) {
-        self.fail(now, node, effects);
-        self.get(node).not_before = now + LONGEST_PAUSE;
+    pub(super) fn unreachable(&mut self, scene: &mut Scene<'_>, node: NodeId) {
+        self.fail(scene, node);
+        self.get(node).not_before = scene.now + LONGEST_PAUSE;
     }
 
     /// The link to a node at this address, opened where it is not. `None` where as many links are
     /// in use as may be: then its turn comes later.
     pub(super) fn link(
         &mut self,
-        now: Instant,
+        scene: &mut Scene<'_>,
         node: NodeId,
         address: &str,
-        effects: &mut Vec<Effect>,
     ) -> Option<Link> {
-        let peer = self.by_node.get(&node)?;
-        if peer.address == address
-            && let Some(link) = peer.link
+        let peer = self.by_node.get_mut(&node)?;
+        if peer.address != address {
+            address.clone_into(&mut peer.address);
+            if peer.link.take().is_some() {
+                self.bytes_in_flight = self.bytes_in_flight.saturating_sub(peer.requeue());
+            }
+        }
+        if peer.link.is_none()
+            && self.by_node.values().filter(|peer| peer.link.is_some()).count() >= LINKS
         {
-            return Some(link);
-        }
-        if let Some(old) = peer.link {
-            effects.push(Effect::Network(NetworkEffect::Close { link: old }));
-            let peer = self.get(node);
-            peer.link = None;
-            let bytes = peer.requeue();
-            self.bytes_in_flight = self.bytes_in_flight.saturating_sub(bytes);
-        }
-        if self.by_node.values().filter(|peer| peer.link.is_some()).count() >= LINKS {
-            let idle = self.by_node.values_mut().find(|it| it.link.is_some() && it.is_idle());
-            let Some(link) = idle.and_then(|idle| idle.link.take()) else {
-                self.get(node).not_before = now + LINK_PAUSE;
+            let Some(idle) = self.by_node.values_mut().find(|it| it.link.is_some() && it.is_idle())
+            else {
+                self.get(node).not_before = scene.now + LINK_PAUSE;
                 return None;
             };
-            effects.push(Effect::Network(NetworkEffect::Close { link }));
+            idle.link = None;
         }
-        let link = Link(FIRST_LINK + self.next_link % LINK_NUMBERS);
-        self.next_link = self.next_link.wrapping_add(1);
-        let peer = self.get(node);
-        peer.link = Some(link);
-        peer.address = address.to_owned();
-        effects.push(Effect::Network(NetworkEffect::Open { link, address: address.to_owned() }));
+        let link = scene.peers.link(scene.now, address, scene.effects);
+        self.get(node).link = Some(link);
         Some(link)
     }
 
-    /// The node at the other end of a link.
-    pub(super) fn node_at(&self, link: Link) -> Option<NodeId> {
-        self.by_node.iter().find(|(_, peer)| peer.link == Some(link)).map(|(node, _)| *node)
+    /// Returns the nodes that last used this link.
+    pub(super) fn nodes_at(&self, link: Link) -> Vec<NodeId> {
+        let on_link = self.by_node.iter().filter(|(_, peer)| peer.link == Some(link));
+        on_link.map(|(node, _)| *node).collect()
+    }
+
+    /// Returns the node to which an open request went.
+    pub(super) fn recipient(&self, request_id: RequestId) -> Option<NodeId> {
+        let has_it = |peer: &Peer| {
+            peer.sending.contains_key(&request_id)
+                || peer.offered.as_ref().is_some_and(|it| it.request_id == request_id)
+        };
+        self.by_node.iter().find(|(_, peer)| has_it(peer)).map(|(node, _)| *node)
     }
 
     fn request(&mut self) -> RequestId {
@@ -365,20 +362,21 @@ impl Peers {
     /// which number.
     pub(super) fn read(
         &mut self,
-        now: Instant,
+        scene: &mut Scene<'_>,
         node: NodeId,
         ticket: Ticket,
         is_there: bool,
     ) -> Option<(NetworkPeer, RequestId)> {
         let peer = self.by_node.get_mut(&node)?;
         let (offer, length) = peer.reading.remove(&ticket)?;
-        let link = peer.link.filter(|_| is_there);
-        let Some(link) = link else {
+        if peer.link.is_none() || !is_there {
             self.bytes_in_flight = self.bytes_in_flight.saturating_sub(u64::from(length));
             return None;
-        };
+        }
+        // Another part of this node may have closed the link while the block was read.
+        let link = *peer.link.insert(scene.peers.link(scene.now, &peer.address, scene.effects));
         let request_id = self.request();
-        let sending = Sending { offer, length, deadline: now + ANSWER_TIMEOUT };
+        let sending = Sending { offer, length, deadline: scene.now + ANSWER_TIMEOUT };
         self.get(node).sending.insert(request_id, sending);
         Some((NetworkPeer::Link(link), request_id))
     }

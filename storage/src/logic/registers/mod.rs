@@ -31,7 +31,6 @@ use proto::time::Instant;
 use proto::wire::bytes_of;
 
 use self::copies::{Copies, Page};
-pub(super) use self::driving::Lines;
 use self::mover::{Ask, Mover, What};
 use self::parts::Parts;
 use super::admission::{Admission, Bounds};
@@ -192,6 +191,11 @@ impl Registers {
         };
         record::set_request_id(&mut record, request_id);
         acts.push(Act::Ask(node, record));
+    }
+
+    /// Returns true if this request went to this node. Another node may have its address by now.
+    pub(super) fn was_sent_to(&self, request_id: RequestId, node: NodeId) -> bool {
+        self.mover.was_sent_to(request_id, node)
     }
 
     /// Another replica answered what it was asked.

@@ -228,6 +228,10 @@ impl Mover {
     }
 
     /// Asks all that have not answered yet.
+    pub(super) fn was_sent_to(&self, request_id: RequestId, node: NodeId) -> bool {
+        self.asked.get(&request_id).is_some_and(|&(_, asked)| asked == node)
+    }
+
     fn ask(&mut self, now: Instant, part: Part, parts: &Parts) {
         let Some(it) = self.moves.get_mut(&part) else { return };
         it.again = now + AGAIN;
