@@ -1,8 +1,8 @@
-//! Records per second and round trips over loopback TCP, beside what bare ZeroMQ reaches.
+//! Measures records per second and round trips over loopback TCP, compared with bare ZeroMQ.
 //!
-//! Two threads with a ZeroMQ context each, one connection. The bare figures are the limits that
-//! this machine sets: PUSH/PULL for one direction, DEALER/ROUTER for what the sessions use. What
-//! they lack is sequence numbers, sessions, bounded queues and the records' own checks.
+//! Two threads, each with its own ZeroMQ context, share one connection. The bare figures are this
+//! machine's upper limits: PUSH/PULL for one direction, and DEALER/ROUTER, which the sessions use.
+//! Bare sockets have no sequence numbers, sessions, bounded queues or record validation.
 //!
 //! `cargo run --release -p node --example message_rate [MEBIBYTES]`
 
@@ -21,10 +21,10 @@ const LINK: Link = Link(1);
 const ROUND_TRIPS: usize = 10_000;
 const RUNS: usize = 3;
 
-/// Bytes that the sender lets wait in its own queue before it polls.
+/// The number of bytes that the sender may queue before it polls.
 const SENDER_QUEUE: usize = 4 << 20;
 
-/// Records that are queued before the packed sender flushes, as a loop does after its events.
+/// The number of records per flush in batch mode, which imitates an event loop.
 const BATCH: u64 = 256;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -33,7 +33,7 @@ enum Flush {
     EachBatch,
 }
 
-/// A record of this length: a `pong` with fields that a later version appended.
+/// Returns a record of `length` bytes: a `pong` padded as if a later version had appended fields.
 fn record(length: usize) -> Vec<u8> {
     let mut record = encode(&Pong::default(), &[]);
     record.resize(length, 0);
@@ -52,7 +52,7 @@ fn identity(node: u128, role: Role) -> Identity {
     }
 }
 
-/// A server that answers every `answer_each`-th record.
+/// Starts a server that replies to every `answer_each`-th record.
 fn serve(answer_each: u64, length: usize) -> (String, JoinHandle<()>) {
     let clock = Clock::start();
     let mut network =
@@ -116,7 +116,7 @@ impl Client {
         }
     }
 
-    /// Tells the server to end; it is no part of what is measured.
+    /// Stops the server. This step is not measured.
     fn end(mut self, server: JoinHandle<()>) {
         let mut last = record(64);
         proto::record::set_request_id(&mut last, proto::ids::RequestId(u64::MAX));
@@ -126,8 +126,8 @@ impl Client {
     }
 }
 
-/// Records per second, and records per frame: while the socket is full, records pack even where
-/// each is flushed.
+/// Returns records per second and records per frame. While the socket is full, records share frames
+/// even if each one is flushed.
 fn ours(count: u64, length: usize, flush: Flush) -> (f64, f64) {
     let (address, server) = serve(count, length);
     let mut client = Client::connected(&address);
@@ -183,7 +183,8 @@ fn connected(socket_type: zmq::SocketType, address: &str) -> (zmq::Context, zmq:
     (context, socket)
 }
 
-/// Messages per second in one direction; the end is told on a second connection.
+/// Returns messages per second in one direction. The receiver signals completion on a second
+/// connection.
 fn bare(count: u64, length: usize, from: zmq::SocketType, to: zmq::SocketType) -> f64 {
     let (_context, receiver, address) = bound(to);
     let (_ended_context, ended, ended_address) = bound(zmq::PULL);
@@ -231,7 +232,8 @@ fn bare_round_trip(length: usize) -> Duration {
     median
 }
 
-/// The middle of several runs, in thousands per second, and its records per frame.
+/// Returns the median rate of several runs, in thousands per second, and that run's records per
+/// frame.
 fn thousands(measure: impl Fn() -> (f64, f64)) -> (f64, f64) {
     let mut runs: Vec<(f64, f64)> = (0..RUNS).map(|_| measure()).collect();
     runs.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));

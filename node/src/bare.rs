@@ -1,7 +1,7 @@
-//! What bare ZeroMQ sockets reach on this machine: the yardstick that figures are printed beside.
+//! Measures bare ZeroMQ sockets on this machine, as a baseline for benchmarks.
 //!
-//! No sessions, no packing, no records: a context for each end, and Unix sockets, as between the
-//! processes of a local cluster. No daemon uses this.
+//! There are no sessions, packing or records. Each end has its own context, and the ends use Unix
+//! sockets like the processes of a local cluster. No daemon uses this module.
 
 use std::thread;
 
@@ -9,17 +9,19 @@ use proto::time::Duration;
 
 use crate::clock::Clock;
 
-/// Rounds before those that count.
+/// The number of unmeasured rounds at the start.
 const WARM_UP: usize = 100;
 
-/// How long a round may take before the measurement is given up.
+/// The timeout for one round.
 const TIMEOUT_MS: i32 = 5_000;
 
-/// Sends a message of `bytes` bytes to each of `peer_count` ROUTERs in other threads and waits for all
-/// to send it back, `count` times. The times of all rounds, shortest first.
+/// Times `count` rounds and returns their durations, shortest first.
+///
+/// A round sends `bytes` bytes to each of `peer_count` ROUTERs in other threads and waits for all
+/// echoes.
 ///
 /// # Errors
-/// What libzmq says; `EAGAIN` where a round takes longer than five seconds.
+/// Any libzmq error; `EAGAIN` if a round takes longer than five seconds.
 pub fn round_trips(
     clock: Clock,
     count: usize,

@@ -1,37 +1,41 @@
-//! The only place where a clock is read.
+//! The only module that reads a clock.
 //!
-//! Responsible for monotonic time, which every `logic/` gets handed in, and for the time of day,
-//! which is shown to people and stamped into what they read. Deliberately not for waiting: a loop
-//! waits in its poll until its next deadline.
+//! Monotonic time is passed into every `logic/` module. The time of day is for display and
+//! timestamps. Nothing here waits: an event loop polls until its next deadline.
 
 use proto::time::{Duration, Instant};
 
-/// One process's monotonic clock. Copies agree with each other; two clocks that were started
-/// apart do not, so a process starts one and hands copies of it to its threads.
+/// A process's monotonic clock.
+///
+/// Copies agree with each other, but separately started clocks do not. A process therefore starts
+/// one clock and gives copies to its threads.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     origin: std::time::Instant,
 }
 
 impl Clock {
-    /// A clock that reads zero now.
+    /// Starts a clock at zero.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this is the one source of time")]
     pub fn start() -> Clock {
         Clock { origin: std::time::Instant::now() }
     }
 
-    /// Microseconds since the start; never goes back. Stands still while the machine is suspended,
-    /// so that a deadline is not missed merely because a lid was closed.
+    /// Returns the microseconds since the start.
+    ///
+    /// The clock never goes back. It pauses while the machine is suspended, so a suspend does not
+    /// cause missed deadlines.
     #[must_use]
     pub fn now(&self) -> Instant {
         Instant(u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 }
 
-/// Time of day as microseconds since 1970 (UTC): for people and records, never for deciding an
-/// order or a deadline, because it may jump in either direction. Zero where the machine's clock
-/// stands before 1970.
+/// Returns the microseconds since 1970 (UTC), or zero if the system clock is earlier.
+///
+/// Use this for display and timestamps only. It can jump in either direction, so never use it for
+/// ordering or deadlines.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "this is the one source of time")]
 pub fn time_of_day() -> Duration {
@@ -51,7 +55,7 @@ mod tests {
         let first = clock.now();
         let mut then = copy.now();
         assert!(first <= then);
-        // A microsecond passes while this spins.
+        // Spin until a microsecond has passed.
         while then == first {
             then = copy.now();
         }

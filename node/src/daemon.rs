@@ -1,7 +1,7 @@
-//! What every daemon opens at its start: its data folder, its sockets, its telemetry.
+//! Opens a daemon's data folder, sockets and telemetry publisher at startup.
 //!
-//! Two steps, because a tier may recover what its folder holds before anybody can reach it. The
-//! loop that turns all of this is the tier's own.
+//! Opening the folder and listening are separate steps, so a tier can recover its data before peers
+//! can reach it. Each tier has its own event loop.
 
 use std::io;
 
@@ -18,14 +18,14 @@ use crate::network::{Network, NetworkError};
 use crate::pubsub::{PubSubError, Publisher};
 use crate::stop::Stop;
 
-/// Why a daemon cannot run.
+/// An error that prevents a daemon from running.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
     /// The configuration names no master.
     #[error("no master is named: set `masters` in table [node], one address is enough")]
     NoMaster,
-    /// The data folder is another's, in use, or unreadable; or the masters belong to another
-    /// cluster than it does.
+    /// The data folder belongs to another node, is in use or is unreadable, or its cluster differs
+    /// from that of the masters.
     #[error("open the data folder")]
     DataFolder(#[source] DataFolderError),
     /// The address cannot be bound.
@@ -34,22 +34,22 @@ pub enum DaemonError {
     /// The address for telemetry cannot be bound.
     #[error("publish telemetry")]
     Telemetry(#[source] PubSubError),
-    /// The system gives no thread, no randomness, or does not tell what was asked.
+    /// A system call failed, for example to start a thread or to get random bytes.
     #[error("{operation}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The system's refusal of an operation, for `map_err`.
+/// Returns a `map_err` function that wraps an I/O error in [`DaemonError::System`].
 pub fn system(operation: &'static str) -> impl FnOnce(io::Error) -> DaemonError {
     move |source| DaemonError::System { operation, source }
 }
 
-/// A seeded generator of the process's own.
+/// Returns a newly seeded random number generator.
 ///
 /// # Errors
 /// [`DaemonError::System`].
@@ -66,7 +66,8 @@ pub fn open_folder(settings: &NodeConfig, tier: Role) -> Result<DataFolder, Daem
     opened.map_err(DaemonError::DataFolder)
 }
 
-/// The same for a node that finds its cluster through its masters: at least one must be named.
+/// Opens the data folder of a node that finds its cluster through the masters. The settings must
+/// list at least one master.
 ///
 /// # Errors
 /// [`DaemonError::NoMaster`] and [`DaemonError::DataFolder`].
@@ -80,23 +81,23 @@ pub fn open_folder_below_masters(
     open_folder(settings, tier)
 }
 
-/// A node that others can reach.
+/// A listening node.
 #[derive(Debug)]
 pub struct Daemon {
-    /// Who it is; its lock is held until the end.
+    /// The data folder, which holds the node's identity. It stays locked until it is dropped.
     pub folder: DataFolder,
-    /// The process's time.
+    /// The process's clock.
     pub clock: Clock,
-    /// Where it publishes what it says of itself.
+    /// The publisher of the node's telemetry.
     pub publisher: Publisher,
-    /// Its sockets.
+    /// The node's sockets.
     pub network: Network,
     reachable: String,
 }
 
 impl Daemon {
-    /// Begins to listen and to publish as the settings say. The loop's poll ends when `stop` is
-    /// requested.
+    /// Starts listening and publishing on the configured addresses. A request on `stop` wakes the
+    /// event loop's poll.
     ///
     /// # Errors
     /// [`DaemonError::Network`] and [`DaemonError::Telemetry`].
@@ -129,16 +130,16 @@ impl Daemon {
         Ok(Daemon { folder, clock, publisher, network, reachable })
     }
 
-    /// Where other nodes reach it.
+    /// Returns the address at which other nodes reach this node.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.reachable
     }
 
-    /// The node was accepted by a cluster: its folder belongs to it from now on.
+    /// Binds the data folder to the cluster that accepted the node.
     ///
     /// # Errors
-    /// [`DaemonError::DataFolder`] where it belongs to another one.
+    /// [`DaemonError::DataFolder`] if the folder belongs to another cluster.
     pub fn join(&mut self, cluster: ClusterId) -> Result<(), DaemonError> {
         let is_new = self.folder.cluster() != Some(cluster);
         self.folder.join(cluster).map_err(DaemonError::DataFolder)?;
@@ -150,7 +151,7 @@ impl Daemon {
     }
 }
 
-/// What a node with this folder tells its peers of itself.
+/// Returns the identity that a node with this folder presents to its peers.
 #[must_use]
 pub fn identity(folder: &DataFolder, tier: Role, address: String) -> Identity {
     Identity {

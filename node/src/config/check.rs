@@ -1,8 +1,8 @@
-//! Everything that is wrong with a configuration file, not only what a daemon would stumble over
-//! first.
+//! Finds all errors in a configuration file; a daemon stops at the first.
 //!
-//! Reads the file as a daemon would, notes what is wrong, takes it out and reads again. Looks at
-//! the file alone: not at the environment, and not at whether a folder or address can be had.
+//! The check reads the file as a daemon would, records the error, removes the offending value and
+//! reads again. It ignores the environment and does not test whether folders or addresses are
+//! usable.
 
 use std::path::Path;
 
@@ -11,15 +11,15 @@ use serde::de::DeserializeOwned;
 use super::read::{self, Entry, Reader, Setting, Table};
 use super::{ConfigError, Origin};
 
-/// What is wrong with the configuration file of a tier, whose settings are a struct of tables; in
-/// the order of the lines, and behind them what is not set.
+/// Returns all errors in a tier's configuration file; `T` is a struct of tables. The errors are in
+/// line order, with missing keys last.
 #[must_use]
 pub fn check<T: DeserializeOwned>(path: &Path) -> Vec<ConfigError> {
     let tables = read::fields_of::<T>().iter();
     check_into::<T>(path, tables.map(|table| ((*table).to_owned(), Entry::table())).collect())
 }
 
-/// What is wrong with a file whose keys are in no table.
+/// Returns all errors in a file that has only top-level keys.
 #[must_use]
 pub fn check_flat<T: DeserializeOwned>(path: &Path) -> Vec<ConfigError> {
     check_into::<T>(path, Table::new())
@@ -32,7 +32,7 @@ fn check_into<T: DeserializeOwned>(path: &Path, mut settings: Table) -> Vec<Conf
         return found;
     }
     let mut found = Vec::new();
-    // Each turn takes a value out of the tree, or puts in one that was missing: it ends.
+    // The loop terminates because each iteration removes a value or inserts a missing one.
     while let Err(error) = read_once::<T>(&mut settings, path) {
         let goes_on = match &error {
             ConfigError::Value { origin: Origin::File { .. }, key, .. } => {
@@ -47,7 +47,7 @@ fn check_into<T: DeserializeOwned>(path: &Path, mut settings: Table) -> Vec<Conf
                 };
                 read::set(&mut settings, &parts, entry).is_ok()
             }
-            // The value that was put in is none for this key.
+            // The inserted placeholder is not valid for this key.
             _ => break,
         };
         if !follows(&error, &found) {
@@ -70,7 +70,7 @@ fn line_of(error: &ConfigError) -> usize {
     }
 }
 
-/// Reads the tree, and leaves it as it was.
+/// Deserializes the tree and leaves it unchanged.
 fn read_once<T: DeserializeOwned>(settings: &mut Table, path: &Path) -> Result<(), ConfigError> {
     let root = Entry { setting: Setting::Table(std::mem::take(settings)), origin: Origin::Default };
     let read = T::deserialize(Reader::root(&root)).map_err(|wrong| wrong.finish(Some(path)));
@@ -80,7 +80,7 @@ fn read_once<T: DeserializeOwned>(settings: &mut Table, path: &Path) -> Result<(
     read.map(drop)
 }
 
-/// True where a value is missing only because it, or the table that it is in, was taken out.
+/// Returns true if a value is missing only because the check removed it or its table.
 fn follows(error: &ConfigError, found: &[ConfigError]) -> bool {
     let ConfigError::Missing { key: missing, .. } = error else { return false };
     found.iter().any(|before| match before {

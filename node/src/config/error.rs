@@ -1,4 +1,4 @@
-//! What can be wrong with settings, said so that the operator knows what to change and where.
+//! Configuration errors, worded so that the operator knows what to change and where.
 
 use std::fmt;
 use std::io;
@@ -8,51 +8,51 @@ use serde::de::{self, Expected, Unexpected};
 
 use super::{Origin, nearest};
 
-/// Settings that cannot be used.
+/// An error in the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("read configuration {}", path.display())]
     Read {
-        /// The file as it was named.
+        /// The path as given.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file is not TOML.
+    /// The file is not valid TOML.
     #[error("{}:{line}: not TOML: {text}", path.display())]
     Syntax {
-        /// The file as it was named.
+        /// The path as given.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What the parser says.
+        /// The parser's message.
         text: String,
     },
-    /// A key that does not exist, or one with a value that it cannot have.
+    /// A key is unknown or has an invalid value.
     #[error("{origin}: {key}: {text}")]
     Value {
-        /// Who set it.
+        /// The source of the value.
         origin: Origin,
-        /// The key with its tables, `worker.slots`.
+        /// The full key, such as `worker.slots`.
         key: String,
-        /// What is wrong and what is allowed.
+        /// A description of the problem and of the allowed values.
         text: String,
     },
-    /// A key without default that nobody set.
+    /// A required key is not set.
     #[error("{key} is not set: set it in {}, or by {variable}", file_or_any(file.as_deref()))]
     Missing {
         /// The file that was read, if any.
         file: Option<PathBuf>,
-        /// The key with its tables, `node.data`.
+        /// The full key, such as `node.data`.
         key: String,
         /// The environment variable that would set it.
         variable: String,
     },
-    /// A value without TOML form; the settings themselves are good.
+    /// The settings are valid, but a value cannot be written as TOML.
     #[error("show configuration: {text}")]
     NotShown {
-        /// What the writer says.
+        /// The serializer's message.
         text: String,
     },
 }
@@ -61,7 +61,7 @@ fn file_or_any(file: Option<&Path>) -> String {
     file.map_or("a configuration file".into(), |path| path.display().to_string())
 }
 
-/// What is wrong while the settings are being read; the place is added on the way out.
+/// A deserialization error. Its key and origin are added as it propagates.
 #[derive(Debug)]
 pub(super) struct Wrong {
     what: What,
@@ -75,7 +75,7 @@ enum What {
 }
 
 impl Wrong {
-    /// Adds the place, unless one further in is known.
+    /// Adds the key and origin, unless a more deeply nested key is already set.
     pub(super) fn at(mut self, key: &str, origin: &Origin) -> Wrong {
         if self.place.is_none() {
             self.place = Some((key.to_owned(), origin.clone()));

@@ -1,10 +1,13 @@
-//! What an operator sets: defaults < file < environment < flags.
+//! Loads settings from four layers: defaults < file < environment < flags.
 //!
-//! A tier's settings are one struct of tables, `#[serde(deny_unknown_fields)]` on each: `node`
-//! ([`NodeConfig`]) and one that is called as the tier. Key `slots` of table `worker` is
-//! `[worker] slots = 8` in the file, `REMUDA_WORKER_SLOTS=8` in the environment and whatever flag
-//! the tier gives it. Everything wrong is an error that names where it was set, its key and what is
-//! allowed there; nothing is ignored. Deliberately not here: what a setting means.
+//! A tier's settings are a struct with two tables, each `#[serde(deny_unknown_fields)]`: `node`
+//! ([`NodeConfig`]) and one named after the tier. The key `slots` of table `worker` is `[worker]
+//! slots = 8` in the file and `REMUDA_WORKER_SLOTS=8` in the environment; the tier chooses the
+//! flag. Invalid settings are never ignored: the error gives the origin, the key and the allowed
+//! values.
+//!
+//! `read` merges the layers and feeds them to serde, and `quantity` parses times and sizes. `error`
+//! words the messages, with suggestions from `nearest`. `check` lists all errors of a file.
 
 mod check;
 mod error;
@@ -27,29 +30,29 @@ pub use node_config::{NodeConfig, check_address};
 pub use quantity::{bytes, span};
 use read::{Entry, Setting, Table};
 
-/// What every environment variable of ours begins with.
+/// The prefix of all Remuda environment variables.
 const PREFIX: &str = "REMUDA_";
 
-/// Where a value comes from.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set it.
+    /// The default value.
     Default,
     /// A line of the configuration file.
     File {
-        /// The file as it was named.
+        /// The path as given.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// A variable of the environment.
+    /// An environment variable.
     Environment {
-        /// Its name.
+        /// The variable's name.
         variable: String,
     },
-    /// A flag of the command line.
+    /// A command-line flag.
     Flag {
-        /// As it is written, `--listen`.
+        /// The flag as written, such as `--listen`.
         flag: String,
     },
 }
@@ -68,15 +71,15 @@ impl fmt::Display for Origin {
 /// A value given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Override {
-    /// The flag as it is written, for errors: `--slots`.
+    /// The flag as written, such as `--slots`, for error messages.
     pub flag: String,
-    /// The key that it sets, with its tables: `worker.slots`.
+    /// The full key that the flag sets, such as `worker.slots`.
     pub key: String,
-    /// The text that was given; a list is separated by commas.
+    /// The value as text. Commas separate list elements.
     pub value: String,
 }
 
-/// Settings together with where each came from.
+/// Settings and the origin of each value.
 #[derive(Clone, Debug)]
 pub struct Loaded<T> {
     /// The settings.
@@ -84,13 +87,14 @@ pub struct Loaded<T> {
     origins: BTreeMap<String, Origin>,
 }
 
-/// Reads settings of type `T`, a struct whose fields are tables. `environment` is
-/// [`environment()`], or what a test puts in its place; variables that name none of `T`'s tables
-/// (`REMUDA_CLUSTER`, `REMUDA_LOG`) are not meant for it.
+/// Loads settings of type `T`, a struct whose fields are tables.
+///
+/// `environment` is the result of [`environment()`] or a test's substitute. Variables that match
+/// none of `T`'s tables (`REMUDA_CLUSTER`, `REMUDA_LOG`) are ignored.
 ///
 /// # Errors
-/// [`ConfigError`] where the file cannot be read, is not TOML, or any value has an unknown key, the
-/// wrong type, or is missing.
+/// [`ConfigError`] if the file is unreadable or not TOML, a key is unknown, or a value is missing
+/// or has the wrong type.
 pub fn load<T: DeserializeOwned>(
     file: Option<&Path>,
     environment: &[(String, String)],
@@ -101,7 +105,7 @@ pub fn load<T: DeserializeOwned>(
         settings.insert(table.to_owned(), Entry::table());
     }
     if let Some(path) = file {
-        // Whoever starts a process wants to know one reason why it does not; `check` tells all.
+        // One error is enough at startup; `check` reports all of them.
         read::file(path, &mut settings).map_err(|(first, _)| first)?;
     }
     for (variable, value) in environment {
@@ -125,8 +129,8 @@ pub fn load<T: DeserializeOwned>(
     Ok(Loaded { settings, origins })
 }
 
-/// The variables of this process's environment that begin with `REMUDA_`, sorted. One that is not
-/// UTF-8 keeps a replacement sign in its place, which no setting accepts silently.
+/// Returns this process's `REMUDA_` environment variables, sorted. Invalid UTF-8 becomes the
+/// replacement character, which no setting accepts silently.
 #[must_use]
 pub fn environment() -> Vec<(String, String)> {
     let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
@@ -138,7 +142,7 @@ pub fn environment() -> Vec<(String, String)> {
     ours
 }
 
-/// `REMUDA_WORKER_SLOTS` is key `slots` of table `worker`, if there is such a table.
+/// Splits `REMUDA_WORKER_SLOTS` into table `worker` and key `slots`, if that table exists.
 fn table_and_key(variable: &str, settings: &Table) -> Option<(String, String)> {
     let rest = variable.strip_prefix(PREFIX)?;
     let (table, key) = rest.split_once('_')?;
@@ -147,7 +151,7 @@ fn table_and_key(variable: &str, settings: &Table) -> Option<(String, String)> {
 }
 
 impl<T> Loaded<T> {
-    /// Where the value of a key (`worker.slots`) comes from.
+    /// Returns the origin of the value of `key`, such as `worker.slots`.
     #[must_use]
     pub fn origin(&self, key: &str) -> &Origin {
         self.origins.get(key).unwrap_or(&Origin::Default)
@@ -155,12 +159,12 @@ impl<T> Loaded<T> {
 }
 
 impl<T: Serialize> Loaded<T> {
-    /// What `--show-config` prints: a configuration file that sets exactly what holds now, with a
-    /// comment behind each value that says where it comes from. Optional values that nobody set are
-    /// left out.
+    /// Renders the effective settings as a configuration file, for `--show-config`.
+    ///
+    /// A comment after each value gives its origin. Unset optional values are omitted.
     ///
     /// # Errors
-    /// [`ConfigError::NotShown`] where a value has no TOML form, such as a number above 2^63.
+    /// [`ConfigError::NotShown`] if a value has no TOML form, such as a number above 2^63.
     pub fn show(&self) -> Result<String, ConfigError> {
         let table = toml::Table::try_from(&self.settings)
             .map_err(|error| ConfigError::NotShown { text: error.to_string() })?;

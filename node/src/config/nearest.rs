@@ -1,8 +1,9 @@
-//! The name that is most likely meant by one that does not exist.
+//! Suggests the intended name for a misspelled one.
 
-/// The candidate that is at most two changes away from `name`, and fewer than the name has letters;
-/// the first of several that are equally near. A change is a letter that is too many, missing,
-/// another one, or swapped with its neighbour.
+/// Returns the candidate closest to `name`, or the first of several equally close ones.
+///
+/// The candidate must be at most two edits away, and fewer edits than `name` has letters. An edit
+/// inserts, deletes or replaces a letter, or swaps two adjacent letters.
 #[must_use]
 pub fn nearest<'a>(name: &str, candidates: &[&'a str]) -> Option<&'a str> {
     let most = 2.min(name.chars().count().saturating_sub(1));
@@ -11,10 +12,10 @@ pub fn nearest<'a>(name: &str, candidates: &[&'a str]) -> Option<&'a str> {
     near.min_by_key(|(changes, _)| *changes).map(|(_, candidate)| candidate)
 }
 
-/// How many changes make one word of another: the optimal string alignment distance.
+/// Returns the optimal string alignment distance between two words.
 fn changes(from: &str, to: &str) -> usize {
     let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
-    // Row `i` says what the first `i` letters of `from` are away from each beginning of `to`.
+    // Row `i` holds the distances from the first `i` letters of `from` to each prefix of `to`.
     let mut rows: Vec<Vec<usize>> = vec![(0..=to.len()).collect()];
     for (i, letter) in from.iter().enumerate() {
         let mut row = vec![i + 1];
@@ -55,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_near_is_meant() {
+    fn only_close_names_are_suggested() {
         let keys = ["slots", "share", "ports"];
         assert_eq!(nearest("slotz", &keys), Some("slots"));
         assert_eq!(nearest("prots", &keys), Some("ports"));

@@ -1,4 +1,4 @@
-//! Table `[node]`: what every daemon has, whichever its tier.
+//! The `[node]` table, which the daemons of all tiers share.
 
 use std::path::PathBuf;
 
@@ -12,43 +12,43 @@ use crate::network::Exposure;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Folder that holds all that this node keeps; made where it is missing.
+    /// The folder for all of this node's data. It is created if missing.
     pub data: PathBuf,
-    /// Where this node listens, `tcp://HOST:PORT` or `ipc:///PATH`. Port 0 takes a free one.
+    /// The address to listen on, `tcp://HOST:PORT` or `ipc:///PATH`. Port 0 picks a free port.
     #[serde(default = "any_port_of_loopback", deserialize_with = "address")]
     pub listen: String,
-    /// Where other nodes reach this one, where that differs from `listen` (a wildcard or a
+    /// The address that other nodes use for this node, if it differs from `listen` (a wildcard or a
     /// translated address).
     #[serde(default, deserialize_with = "address_or_none")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reachable: Option<String>,
-    /// Where this node publishes its telemetry, `tcp://HOST:PORT`. Port 0 takes a free one.
+    /// The address to publish telemetry on, `tcp://HOST:PORT`. Port 0 picks a free port.
     #[serde(default = "any_port_of_loopback", deserialize_with = "address")]
     pub telemetry: String,
-    /// Addresses of masters. One that works is enough: it knows the others.
+    /// The addresses of masters. One reachable master is enough, because it knows the others.
     #[serde(default, deserialize_with = "addresses")]
     pub masters: Vec<String>,
-    /// The cluster that this node belongs to, if it shall refuse to join another.
+    /// The cluster that this node belongs to. If set, the node refuses to join another.
     #[serde(default, deserialize_with = "cluster_or_none", serialize_with = "id_text")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
-    /// Name of the machine that this node is on: tasks are placed where their inputs are. Where it is
-    /// empty, nodes under the same running kernel are on the same machine.
+    /// The name of this node's machine, used to place tasks near their inputs. If it is empty,
+    /// nodes that share a running kernel count as one machine.
     #[serde(default)]
     pub machine: String,
-    /// Allows to listen without keys on an address that other machines reach.
+    /// True if the node may listen without keys on an address that other machines can reach.
     #[serde(default)]
     pub insecure: bool,
-    /// What is logged, unless `REMUDA_LOG` says otherwise: a level, or levels by module.
+    /// The log filter: one level, or levels by module. `REMUDA_LOG` overrides it.
     #[serde(default = "info")]
     pub log: String,
-    /// File that the log is appended to; standard error where it is not set.
+    /// The file to append the log to. The default is standard error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_file: Option<PathBuf>,
 }
 
 impl NodeConfig {
-    /// The defaults, with the one setting that has none.
+    /// Creates the default settings for the data folder `data`.
     #[must_use]
     pub fn new(data: impl Into<PathBuf>) -> NodeConfig {
         NodeConfig {
@@ -65,7 +65,7 @@ impl NodeConfig {
         }
     }
 
-    /// Where it may listen without keys.
+    /// Returns which addresses the node may listen on without keys.
     #[must_use]
     pub fn exposure(&self) -> Exposure {
         if self.insecure { Exposure::Insecure } else { Exposure::Loopback }
@@ -80,10 +80,10 @@ fn info() -> String {
     "info".into()
 }
 
-/// Checks an address: `tcp://HOST:PORT` or `ipc:///PATH`.
+/// Checks that `text` is `tcp://HOST:PORT` or `ipc:///PATH`.
 ///
 /// # Errors
-/// The form that was expected.
+/// A description of the expected form.
 pub fn check_address(text: &str) -> Result<(), String> {
     if is_address(text) || crate::exposure::is_socket_path(text) {
         return Ok(());

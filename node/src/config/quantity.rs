@@ -1,10 +1,10 @@
-//! Spans of time and numbers of bytes as people write them: `"250 ms"`, `"5 min"`, `"64 MiB"`.
+//! Parses and formats durations and sizes such as `"250 ms"`, `"5 min"` and `"64 MiB"`.
 //!
-//! For fields of settings: `#[serde(with = "node::config::span")]` on a
-//! [`proto::time::Duration`], `#[serde(with = "node::config::bytes")]` on a `u64`. A number
-//! without unit is refused, because nobody can tell what it means.
+//! Use `#[serde(with = "node::config::span")]` on a [`proto::time::Duration`] field and
+//! `#[serde(with = "node::config::bytes")]` on a `u64` field. A number without a unit is ambiguous
+//! and is rejected.
 
-/// What a unit is called and how many of the smallest one it holds, in ascending order.
+/// Unit names with their multiples of the smallest unit, in ascending order.
 type Units = &'static [(&'static str, u64)];
 
 const TIME: Units = &[
@@ -19,7 +19,8 @@ const TIME: Units = &[
 const BYTES: Units =
     &[("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
 
-/// Exact: digits, at most one point, a unit, and a whole number of the smallest unit.
+/// Parses a decimal number and a unit without rounding. The value must be a whole number of the
+/// smallest unit.
 fn parse(text: &str, units: Units) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
@@ -32,7 +33,7 @@ fn parse(text: &str, units: Units) -> Option<u64> {
     (parts % scale == 0).then(|| u64::try_from(parts / scale).ok())?
 }
 
-/// In the largest unit of which it is a whole number.
+/// Formats `value` in the largest unit that divides it.
 fn format(value: u64, units: Units) -> String {
     let fitting =
         units.iter().rev().find(|(_, size)| value >= *size && value.is_multiple_of(*size));
@@ -42,16 +43,16 @@ fn format(value: u64, units: Units) -> String {
     }
 }
 
-/// Spans of time: `us`, `ms`, `s`, `min`, `h`, `d`.
+/// Serde functions for durations in `us`, `ms`, `s`, `min`, `h` or `d`.
 pub mod span {
     use proto::time::Duration;
     use serde::de::{Error, Unexpected};
     use serde::{Deserialize, Deserializer, Serializer};
 
-    /// Reads `"0.9 s"`.
+    /// Parses a duration such as `"0.9 s"`.
     ///
     /// # Errors
-    /// Where the text is no number with a unit of time.
+    /// Fails if the text is not a number with a time unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(deserializer)?;
         let span = super::parse(&text, super::TIME).map(Duration::from_micros);
@@ -59,24 +60,24 @@ pub mod span {
         span.ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }
 
-    /// Writes the same.
+    /// Writes a duration in the form that [`deserialize`] reads.
     ///
     /// # Errors
-    /// As the serializer says.
+    /// Any error of the serializer.
     pub fn serialize<S: Serializer>(span: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&super::format(span.as_micros(), super::TIME))
     }
 }
 
-/// Numbers of bytes: `B`, `KiB`, `MiB`, `GiB`, `TiB`.
+/// Serde functions for sizes in `B`, `KiB`, `MiB`, `GiB` or `TiB`.
 pub mod bytes {
     use serde::de::{Error, Unexpected};
     use serde::{Deserialize, Deserializer, Serializer};
 
-    /// Reads `"64 MiB"`.
+    /// Parses a size such as `"64 MiB"`.
     ///
     /// # Errors
-    /// Where the text is no number with a unit of bytes.
+    /// Fails if the text is not a number with a size unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         let text = String::deserialize(deserializer)?;
         let expected = "a size such as \"64 MiB\" (B, KiB, MiB, GiB, TiB)";
@@ -84,10 +85,10 @@ pub mod bytes {
             .ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }
 
-    /// Writes the same.
+    /// Writes a size in the form that [`deserialize`] reads.
     ///
     /// # Errors
-    /// As the serializer says.
+    /// Any error of the serializer.
     pub fn serialize<S: Serializer>(bytes: &u64, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&super::format(*bytes, super::BYTES))
     }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_write_is_read_exactly() {
+    fn quantities_are_parsed_exactly() {
         let good = [
             ("250 ms", 250_000),
             ("250ms", 250_000),
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn formatted_quantities_round_trip() {
         let mut rng = fastrand::Rng::with_seed(1);
         for _ in 0..1_000 {
             let value = rng.u64(..) >> rng.u32(0..64);

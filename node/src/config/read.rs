@@ -1,8 +1,7 @@
-//! The layers put together as one tree in which every value knows who set it, and that tree read
-//! by serde.
+//! Merges the configuration layers into one tree and deserializes it with serde.
 //!
-//! Text from the environment and from flags becomes whatever type the setting has; values of the
-//! file keep theirs.
+//! Each value records its origin. Text from the environment or a flag is parsed as the type of the
+//! setting. Values from the file keep their TOML type.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +20,7 @@ use super::{ConfigError, Origin};
 
 pub(super) type Table = BTreeMap<String, Entry>;
 
-/// One value and who set it.
+/// A value and its origin.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) setting: Setting,
@@ -32,13 +31,13 @@ pub(super) struct Entry {
 pub(super) enum Setting {
     Table(Table),
     List(Vec<Entry>),
-    /// From the environment or a flag: of no type yet.
+    /// Untyped text from the environment or a flag.
     Text(String),
     String(String),
     Integer(i128),
     Float(f64),
     Bool(bool),
-    /// A value that no setting can have; why.
+    /// A value that is invalid for every setting, with the reason.
     Unusable(String),
 }
 
@@ -48,13 +47,13 @@ impl Entry {
     }
 }
 
-/// Key `key` of table `path`, as it is called in errors.
+/// Returns the dotted name of `key` in table `path`, as errors show it.
 pub(super) fn join(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
-/// Puts the values of a file into the tree; where it cannot be read as TOML, the first reason and
-/// all others.
+/// Adds the values of a TOML file to the tree. On failure, returns the first error and the
+/// remaining ones.
 pub(super) fn file(
     path: &Path,
     settings: &mut Table,
@@ -112,7 +111,7 @@ fn setting_of(value: &DeValue<'_>, origin: &dyn Fn(usize) -> Origin) -> Setting 
     }
 }
 
-/// Puts one value into the tree, in place of what a lower layer had.
+/// Sets one value in the tree, replacing that of a lower layer.
 pub(super) fn set(settings: &mut Table, path: &[&str], entry: Entry) -> Result<(), ConfigError> {
     let Some((key, tables)) = path.split_last() else {
         return Ok(());
@@ -133,7 +132,7 @@ pub(super) fn set(settings: &mut Table, path: &[&str], entry: Entry) -> Result<(
     Ok(())
 }
 
-/// Takes one value out of the tree, where it is there.
+/// Removes one value from the tree, if present.
 pub(super) fn remove(settings: &mut Table, path: &[&str]) -> Option<Entry> {
     let (key, tables) = path.split_first()?;
     if tables.is_empty() {
@@ -145,7 +144,7 @@ pub(super) fn remove(settings: &mut Table, path: &[&str]) -> Option<Entry> {
     }
 }
 
-/// Who set each value, by key.
+/// Collects the origin of each value by key.
 pub(super) fn origins(table: &Table, path: &str, into: &mut BTreeMap<String, Origin>) {
     for (key, entry) in table {
         let key = join(path, key);
@@ -157,7 +156,7 @@ pub(super) fn origins(table: &Table, path: &str, into: &mut BTreeMap<String, Ori
     }
 }
 
-/// The names of the fields of a struct, as serde knows them; none where `T` is no struct.
+/// Returns the serde field names of `T`, or an empty slice if `T` is not a struct.
 pub(super) fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
     struct Asking<'a>(&'a mut &'static [&'static str]);
 
@@ -186,12 +185,12 @@ pub(super) fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
     }
 
     let mut fields: &[&str] = &[];
-    // It always fails: asking for the fields is all that it does.
+    // This always fails; it only captures the field names.
     let _ = T::deserialize(Asking(&mut fields));
     fields
 }
 
-/// Hands one entry to serde.
+/// A serde deserializer for one entry.
 #[derive(Clone)]
 pub(super) struct Reader<'a> {
     entry: &'a Entry,
@@ -224,7 +223,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The text of an entry of no type yet.
+    /// Returns the text of an untyped entry.
     fn text(&self) -> Option<&'a str> {
         match &self.entry.setting {
             Setting::Text(text) => Some(text.trim()),

@@ -1,4 +1,4 @@
-//! The layers of settings, and what is said of each way to get them wrong.
+//! Tests the configuration layers and their error messages.
 
 use std::fs;
 
@@ -87,7 +87,7 @@ impl Given {
         text.to_string().replace(&format!("{}/", self.folder.path().display()), "")
     }
 
-    /// The error, which must be this one.
+    /// Asserts that loading fails with the message `wanted`.
     #[track_caller]
     fn refused(&self, wanted: &str) {
         assert_eq!(self.load().map(|_| ()).unwrap_err(), wanted);
@@ -97,7 +97,7 @@ impl Given {
 const SMALL: &str = "[node]\ndata = 'here'\n";
 
 #[test]
-fn each_layer_covers_the_one_below() {
+fn each_layer_overrides_the_one_below() {
     let file = "[node]\ndata = 'here'\n[worker]\nslots = 3\nshare = 0.25\nports = [1, 2]\n";
     let loaded = given(file)
         .environment("REMUDA_WORKER_SLOTS", "4")
@@ -140,7 +140,7 @@ fn without_file_the_environment_is_enough() {
 }
 
 #[test]
-fn what_is_shown_can_be_loaded_again() {
+fn shown_settings_can_be_loaded_again() {
     let cluster = "6ba7b810-9dad-41d1-80b4-00c04fd430c8";
     let given = given(SMALL)
         .environment("REMUDA_WORKER_SHARE", "0.75")
@@ -179,7 +179,7 @@ timeout = "1500 ms"  # flag --timeout
 }
 
 #[test]
-fn unknown_keys_are_named_with_their_place_and_what_is_allowed() {
+fn unknown_key_errors_give_the_origin_and_allowed_keys() {
     let keys = "slots, share, runtimes, ports, offset, limits";
     given("[node]\ndata = 'here'\n\n[worker]\nslots = 1\nslotz = 3\n").refused(&format!(
         "worker.toml:6: worker.slotz: unknown key (is slots meant?); allowed are {keys}"
@@ -196,7 +196,7 @@ fn unknown_keys_are_named_with_their_place_and_what_is_allowed() {
 }
 
 #[test]
-fn wrong_values_are_named_with_their_place_and_what_is_allowed() {
+fn invalid_value_errors_give_the_origin_and_allowed_values() {
     let worker = |line: &str| given(&format!("{SMALL}[worker]\n{line}\n"));
     worker("slots = 'many'")
         .refused("worker.toml:4: worker.slots: is string \"many\", but must be u16");
@@ -232,7 +232,7 @@ fn wrong_values_are_named_with_their_place_and_what_is_allowed() {
 }
 
 #[test]
-fn addresses_and_ids_are_checked_where_they_are_set() {
+fn addresses_and_ids_are_validated_on_load() {
     let bad = [
         "127.0.0.1:1",
         "tcp://127.0.0.1",
@@ -267,7 +267,7 @@ fn addresses_and_ids_are_checked_where_they_are_set() {
 }
 
 #[test]
-fn what_is_missing_is_named_with_how_to_set_it() {
+fn missing_key_errors_explain_how_to_set_the_key() {
     given("").refused("node.data is not set: set it in worker.toml, or by REMUDA_NODE_DATA");
     let error = load::<Whole>(None, &[], &[]).unwrap_err();
     assert_eq!(
@@ -277,7 +277,7 @@ fn what_is_missing_is_named_with_how_to_set_it() {
 }
 
 #[test]
-fn files_that_are_none() {
+fn unreadable_and_malformed_files_are_rejected() {
     given("[node]\ndata = \n")
         .refused("worker.toml:2: not TOML: string values must be quoted, expected literal string");
     given("[node]\ndata = 'a'\ndata = 'b'\n").refused("worker.toml:3: not TOML: duplicate key");
@@ -286,7 +286,7 @@ fn files_that_are_none() {
     assert!(std::error::Error::source(&error).is_some());
 }
 
-/// Everything that is wrong with a file, a line each.
+/// Returns the messages of all errors in `file`.
 fn all_wrong(file: &str) -> Vec<String> {
     let given = given(file);
     let path = given.folder.path().join("worker.toml");
@@ -295,7 +295,7 @@ fn all_wrong(file: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_check_tells_all_that_is_wrong_in_the_order_of_the_lines() {
+fn a_check_reports_all_errors_in_line_order() {
     assert_eq!(all_wrong(SMALL), [""; 0]);
     let file = "[worker]\nslotz = 1\nshare = 'much'\nports = [1, 2, 'x', 'y']\nslots = 1979-05-27\n\
                 limits.cash = 1\n[node]\nlisten = 'here'\n[wroker]\nslots = 1\n";
@@ -318,7 +318,7 @@ fn a_check_tells_all_that_is_wrong_in_the_order_of_the_lines() {
 }
 
 #[test]
-fn a_check_tells_nothing_twice() {
+fn a_check_reports_each_error_once() {
     assert_eq!(
         all_wrong("node = 5\n"),
         ["worker.toml:1: node: is integer `5`, but must be struct NodeConfig"]

@@ -1,7 +1,8 @@
-//! The identity file: who a data folder belongs to and how often it was started.
+//! Reads and writes the identity file, which holds a data folder's owner and incarnation.
 //!
-//! Text, so that an operator can read it, with a checksum in its last line: it is replaced as a
-//! whole, so one that does not match was torn by something other than a crash and is refused.
+//! The file is text so that an operator can read it, and its last line is a checksum. It is
+//! replaced atomically, so a crash cannot cause a checksum mismatch. A file with a mismatch is
+//! rejected.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use super::DataFolderError;
 use crate::files::{self, Files};
 
-/// Name of the file in the folder.
+/// The name of the identity file.
 pub(super) const NAME: &str = "identity";
 
-/// Version of what the file says.
+/// The version of the file format.
 const FORMAT: u32 = 1;
 
 const CHECKSUM: &str = "checksum = ";
 
-/// Incarnations are the upper half of connection generations.
+/// The highest incarnation: an incarnation must fit the upper half of a connection generation.
 const LAST_INCARNATION: u64 = u32::MAX as u64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +46,8 @@ struct Text {
     incarnation: u64,
 }
 
-/// Checks the folder's identity, or draws one for an empty folder, and counts the start. When it
-/// returns, the new incarnation is durable.
+/// Checks the folder's identity, or generates one for an empty folder, and increments the
+/// incarnation. The new incarnation is durable on return.
 pub(super) fn start(
     files: &dyn Files,
     folder: &Path,
@@ -91,7 +92,7 @@ pub(super) fn start(
     Ok(identity)
 }
 
-/// Binds an identity without cluster to one, durably.
+/// Durably binds an identity that has no cluster yet to `cluster`.
 pub(super) fn join(
     files: &dyn Files,
     folder: &Path,
@@ -121,8 +122,8 @@ fn bind(folder: &Path, identity: &mut Identity, wanted: ClusterId) -> Result<(),
     }
 }
 
-/// What may lie in a folder that has no identity yet: the lock, what a crash left of the first
-/// identity, and what whoever starts a daemon puts there for it.
+/// Returns true for files allowed in a folder that has no identity yet: the lock, a first identity
+/// left unfinished by a crash, and configuration or log files.
 fn may_precede(name: &Path) -> bool {
     let unfinished = PathBuf::from(NAME).with_extension("new");
     let by_others = name.extension().is_some_and(|kind| kind == "toml" || kind == "log");

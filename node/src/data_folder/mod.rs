@@ -1,8 +1,8 @@
-//! The folder that holds all that a daemon keeps, and who it therefore is.
+//! A daemon's data folder, which holds its identity and all its data.
 //!
-//! Opening it takes its lock (one daemon per folder), checks that it belongs to this tier and
-//! cluster, and counts the start durably before anything can be sent under the new incarnation.
-//! What the tiers keep beside the identity is their own business.
+//! Opening the folder locks it (one daemon per folder) and checks its tier and cluster. It also
+//! makes the new incarnation durable before the node can send anything under it. See `identity` for
+//! the identity file. The tiers manage all other files.
 
 mod identity;
 
@@ -17,10 +17,10 @@ use rustix::fs::FlockOperation;
 use crate::files::{Files, RealFiles};
 use identity::Identity;
 
-/// A data folder that this process may not use, or cannot.
+/// An error in opening or using a data folder.
 #[derive(Debug, thiserror::Error)]
 pub enum DataFolderError {
-    /// Another process has it open.
+    /// Another process has the folder open.
     #[error(
         "data folder {} is in use by {}: each daemon needs one of its own",
         path.display(),
@@ -29,10 +29,10 @@ pub enum DataFolderError {
     InUse {
         /// The folder.
         path: PathBuf,
-        /// The process, where its number could be read.
+        /// The ID of that process, if it could be read.
         pid: Option<u32>,
     },
-    /// It belongs to a node of another tier.
+    /// The folder belongs to a node of another tier.
     #[error(
         "data folder {} belongs to a {found}, this is a {wanted}: name another folder",
         path.display()
@@ -40,12 +40,12 @@ pub enum DataFolderError {
     OtherTier {
         /// The folder.
         path: PathBuf,
-        /// The tier that it belongs to.
+        /// The folder's tier.
         found: Role,
         /// This process's tier.
         wanted: Role,
     },
-    /// It belongs to a node of another cluster.
+    /// The folder belongs to a node of another cluster.
     #[error(
         "data folder {} belongs to cluster {found}, this node is to be part of {wanted}: \
          name another folder or correct the cluster",
@@ -54,12 +54,13 @@ pub enum DataFolderError {
     OtherCluster {
         /// The folder.
         path: PathBuf,
-        /// The cluster that it belongs to.
+        /// The folder's cluster.
         found: ClusterId,
-        /// The cluster that was asked for.
+        /// The requested cluster.
         wanted: ClusterId,
     },
-    /// It holds files, but no identity: another program's, or an identity was lost.
+    /// The folder has files but no identity. It belongs to another program, or its identity was
+    /// lost.
     #[error(
         "{} is not empty (it has {}) and not a data folder of Remuda: name another folder",
         path.display(),
@@ -71,7 +72,7 @@ pub enum DataFolderError {
         /// One of the files.
         found: PathBuf,
     },
-    /// The identity is torn, was edited, or is of a later version.
+    /// The identity file is corrupt, was edited, or comes from a later version.
     #[error(
         "{}: {text}; put it back from a backup, or remove the whole folder, and the node joins as \
          a new one",
@@ -80,21 +81,20 @@ pub enum DataFolderError {
     Identity {
         /// The identity file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         text: String,
     },
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error("open data folder {}", path.display())]
     Io {
         /// The folder.
         path: PathBuf,
-        /// Operation, file and reason.
+        /// The error, including the operation and the file.
         source: io::Error,
     },
 }
 
-/// An open data folder. The lock is given back when it is dropped or the process ends, however
-/// that happens.
+/// An open data folder. Its lock is released on drop, or when the process ends for any reason.
 #[derive(Debug)]
 pub struct DataFolder {
     path: PathBuf,
@@ -103,11 +103,14 @@ pub struct DataFolder {
 }
 
 impl DataFolder {
-    /// Opens a folder, which is made where it is missing, for a node of this tier. With `cluster`,
-    /// a folder of another cluster is refused and one that belongs to none yet is bound to it.
+    /// Opens the folder for a node of `tier`, creating it if needed.
+    ///
+    /// If `cluster` is given, a folder of another cluster is rejected, and a folder without a
+    /// cluster is bound to it.
     ///
     /// # Errors
-    /// [`DataFolderError`]; nothing was changed then, except that the folder may have been made.
+    /// [`DataFolderError`]. On error nothing has changed, except that the folder may have been
+    /// created.
     pub fn open(
         path: &Path,
         tier: Role,
@@ -120,47 +123,47 @@ impl DataFolder {
         Ok(DataFolder { path: path.to_owned(), identity, _lock: lock })
     }
 
-    /// Binds a folder that belongs to no cluster yet to one, durably. Does nothing where it belongs
-    /// to this one already.
+    /// Durably binds the folder to `cluster`. Does nothing if it already belongs to that cluster.
     ///
     /// # Errors
-    /// [`DataFolderError::OtherCluster`], or that the identity could not be written.
+    /// [`DataFolderError::OtherCluster`], or an error in writing the identity.
     pub fn join(&mut self, cluster: ClusterId) -> Result<(), DataFolderError> {
         identity::join(&RealFiles, &self.path, &mut self.identity, cluster)
     }
 
-    /// Where it is.
+    /// Returns the folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Who this node is; the same at every start.
+    /// Returns the node's ID, which is the same at every start.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.identity.node
     }
 
-    /// Whose blocks these are; another one where the folder was emptied in between.
+    /// Returns the ID of the block store. It changes if the folder is emptied.
     #[must_use]
     pub fn store(&self) -> StoreId {
         self.identity.store
     }
 
-    /// The cluster that it belongs to; `None` before the node has joined one.
+    /// Returns the folder's cluster, or `None` until the node has joined one.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.identity.cluster
     }
 
-    /// How often it has been opened, this time included: from 1, never twice the same.
+    /// Returns how many times the folder was opened, including this time. The number starts at 1
+    /// and never repeats.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.identity.incarnation
     }
 }
 
-/// Makes the folder and those above it, durably.
+/// Durably creates the folder and its missing parents.
 fn make(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path
         .ancestors()
@@ -174,7 +177,7 @@ fn make(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Name of the file that is locked and holds the number of the process that did.
+/// The name of the lock file, which holds the ID of the locking process.
 const LOCK: &str = "lock";
 
 /// The locked file.
@@ -183,13 +186,14 @@ struct Lock(fs::File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing would not do: a child that another thread is just starting holds a copy of the
-        // descriptor until it executes its program. Nothing can be done about a failure.
+        // Closing is not enough: a child that another thread is spawning holds a copy of the
+        // descriptor until it calls exec. A failure cannot be handled here.
         let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
     }
 }
 
-/// Explains why a lock failed. Network file systems refuse locks unless they are set up for them.
+/// Converts a lock failure to an error, with advice if the file system lacks locks. Network file
+/// systems support locks only if configured to.
 #[must_use]
 pub fn lock_error(error: rustix::io::Errno) -> io::Error {
     use rustix::io::Errno;
@@ -211,7 +215,7 @@ fn lock(path: &Path) -> Result<Lock, DataFolderError> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut text = String::new();
-            // Another process writes it just now, or wrote something else: then there is no pid.
+            // There is no PID if the other process is still writing it or wrote something else.
             let read = file.take(32).read_to_string(&mut text);
             let pid = read.ok().and_then(|_| text.trim().parse().ok());
             return Err(DataFolderError::InUse { path: path.to_owned(), pid });
