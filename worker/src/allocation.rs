@@ -5,21 +5,21 @@ use std::path::Path;
 use node::clock::time_of_day;
 use proto::time::Duration;
 
-/// A worker stops this long before its allocation ends: the grace time of tasks, the time to deliver their
-/// outcomes, and some spare.
+/// How long before the end of its allocation a worker stops. Covers the grace period of tasks, the
+/// delivery of their outcomes and some slack.
 const MARGIN: Duration = Duration::from_secs(20);
 
-/// The limits that were found.
+/// The limits of this worker's allocation, as far as they are known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Allocation {
-    /// The time from now to its end.
+    /// The time until the allocation ends.
     pub(crate) left: Option<Duration>,
     pub(crate) cpu_count: Option<u32>,
     pub(crate) memory_bytes: Option<u64>,
 }
 
 impl Allocation {
-    /// Reads the variables of Slurm and PBS, and the cgroup of this process.
+    /// Reads the environment variables of Slurm and PBS, and the cgroup of this process.
     pub(crate) fn find() -> Allocation {
         let found = Allocation::of(&|name| std::env::var(name).ok(), time_of_day(), ask_slurm);
         let memory_bytes = found.memory_bytes.into_iter().chain(cgroup_memory()).min();
@@ -40,7 +40,7 @@ impl Allocation {
         let per_cpu = || Some(number("SLURM_MEM_PER_CPU")?.saturating_mul(cpus?));
         let end =
             number("SLURM_JOB_END_TIME").map(|end| Duration(seconds(end).0.saturating_sub(now.0)));
-        // Slurm sets that variable since version 23.02.
+        // Slurm sets `SLURM_JOB_END_TIME` only since version 23.02.
         let asked = || slurm_seconds(&ask_slurm(&variable("SLURM_JOB_ID")?)?).map(seconds);
         Allocation {
             left: end.or_else(asked).or_else(|| number("PBS_WALLTIME").map(seconds)),
@@ -52,7 +52,7 @@ impl Allocation {
     }
 }
 
-/// The time after which a worker stops, if it must be gone after `left`.
+/// Returns how long a worker may work if it must have exited after `left`.
 pub(crate) fn working_time(left: Duration) -> Duration {
     left - MARGIN.min(Duration(left.0 / 2))
 }
@@ -61,12 +61,12 @@ fn ask_slurm(job: &str) -> Option<String> {
     let mut command = std::process::Command::new("timeout");
     command.args(["20", "squeue", "--noheader", "--format=%A %L", "--jobs", job]);
     let output = command.stdin(std::process::Stdio::null()).output().ok()?;
-    // The number of a job array's first job lists the whole array.
+    // For the ID of the first job of a job array, `squeue` lists the whole array.
     let text = String::from_utf8(output.stdout).ok()?;
     text.lines().find_map(|line| line.strip_prefix(job)?.strip_prefix(' ').map(str::to_owned))
 }
 
-/// Reads `[DAYS-][HOURS:]MINUTES:SECONDS`; `None` for `UNLIMITED`.
+/// Parses `[DAYS-][HOURS:]MINUTES:SECONDS`. Returns `None` for `UNLIMITED`.
 fn slurm_seconds(text: &str) -> Option<u64> {
     let (days, clock) = text.trim().split_once('-').unwrap_or(("0", text.trim()));
     let add = |sum: u64, part: &str| Some(sum * 60 + u64::from(part.parse::<u16>().ok()?));
@@ -76,7 +76,7 @@ fn slurm_seconds(text: &str) -> Option<u64> {
     )
 }
 
-/// The lowest memory limit of this process's cgroup and those above it.
+/// Returns the lowest memory limit among this process's cgroup and its ancestors.
 fn cgroup_memory() -> Option<u64> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     let limit = |line: &str| {

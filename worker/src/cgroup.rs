@@ -1,12 +1,12 @@
-//! Cgroups, by which the kernel enforces what a task may use of memory, and how many processes it
-//! may have, where the worker may make some.
+//! Enforces the memory and process limits of tasks with cgroups (version 1 or 2).
 //!
-//! A task with a memory limit gets one of its own below the worker's own cgroup, of version 1 or 2,
-//! and it is removed with whatever still runs in it. What a predecessor left is removed at the start.
-//! Where none may be made, which is usual without root and in containers, there are none, and whoever
-//! watches a task measures its memory instead. `crowd.rs` bounds processes, by a cgroup for each
-//! helper; `locate.rs` finds where. Deliberately not here: how a process gets into one (`spawn/`), and
-//! what becomes of a task that reached its limit.
+//! A task with a memory limit gets its own cgroup below the worker's. Removing a cgroup kills all
+//! processes still in it. Cgroups left by an earlier incarnation are removed at startup. If the
+//! worker may not create cgroups, which is usual without root and in containers, the runtime
+//! measures the memory of tasks instead.
+//!
+//! `crowd.rs` limits the number of processes with one cgroup per helper, and `locate.rs` finds the
+//! parent cgroup. See `spawn/` for how a process enters a cgroup.
 
 mod crowd;
 mod locate;
@@ -28,31 +28,32 @@ pub use crowd::ProcessLimit;
 pub(crate) use crowd::{Crowd, Crowds};
 use locate::{Version, folder_of};
 
-/// What is written to see whether a limit can be set at all.
+/// The trial limit that is written to find out whether limits can be set.
 const PROBE_BYTES: u64 = 64 << 20;
 
-/// How often removing is tried, each time waiting up to [`PATIENCE`] for one that was killed.
+/// The number of attempts to remove a cgroup. Each waits up to [`PATIENCE`] for a killed process to
+/// exit.
 const ROUNDS: usize = 50;
 
 const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
-/// More than the kernel asks for at a time where it has no choice but to kill (eyeballed).
+/// An upper bound on the size of an allocation whose failure triggers an OOM kill (estimated).
 const NEAR_BYTES: u64 = 256 << 10;
 
-/// How long a cgroup without processes may stay busy before it is tried again (eyeballed: the last
-/// one has just left it).
+/// The delay before retrying to remove a cgroup that is empty but still busy because its last
+/// process has just left (estimated).
 const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 
-/// Processes that are killed at a time: each takes a descriptor meanwhile.
+/// The number of processes killed per batch. Each needs a file descriptor.
 const CHUNK: usize = 128;
 
 impl Version {
-    /// The files that set a limit, with their values; whether it does not hold without them.
+    /// Returns the files that set a memory limit, each with its value and whether it is required.
     fn settings(self, limit_bytes: u64) -> [(&'static str, String, bool); 3] {
         let limit = limit_bytes.to_string();
         match self {
-            // In this order: memory and swap together may not be less than memory. Without the
-            // last, a task at its limit waits for ever.
+            // The order matters: the limit of memory plus swap must not be below that of memory.
+            // Without the last setting, a task at its limit hangs forever.
             Version::V1 => [
                 ("memory.limit_in_bytes", limit.clone(), true),
                 ("memory.memsw.limit_in_bytes", limit, false),
@@ -67,7 +68,7 @@ impl Version {
     }
 }
 
-/// Where tasks get cgroups of their own, if they do. Copies share it.
+/// Creates cgroups for tasks, if the worker is allowed to. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Cgroups {
     place: Option<Arc<Place>>,
@@ -77,16 +78,16 @@ pub struct Cgroups {
 #[derive(Debug)]
 struct Place {
     version: Version,
-    /// The cgroup below which those of tasks are made.
+    /// The parent of the tasks' cgroups.
     folder: PathBuf,
-    /// How their names begin: with the worker's node and process.
+    /// The prefix of their names, made from the worker's node ID and process ID.
     name: String,
     made_count: AtomicU64,
 }
 
 impl Cgroups {
-    /// Below this process's own cgroup, where that works; says in the log whether it does. Removes
-    /// what a predecessor of this node left there, with what runs in it.
+    /// Sets up cgroups below this process's own if possible, and logs whether that worked. Removes
+    /// cgroups left by an earlier incarnation of this node and kills their processes.
     #[must_use]
     pub fn open(node: NodeId) -> Cgroups {
         match Place::find(&of_node(node)) {
@@ -102,19 +103,21 @@ impl Cgroups {
         }
     }
 
-    /// The same, and helpers get cgroups with a limit of processes where that works, else the user of
-    /// tasks a limit where they have one of their own. To be called before a helper is started.
+    /// Adds a process limit. Call this before starting any helper.
+    ///
+    /// Each helper gets a cgroup with that limit if possible. Otherwise, if tasks run as a separate
+    /// user, that user gets a limit.
     #[must_use]
     pub fn with_process_limit(self, node: NodeId, limit: ProcessLimit) -> Cgroups {
         Cgroups { crowds: Crowds::open(&of_node(node), limit), ..self }
     }
 
-    /// What bounds the processes of tasks.
+    /// Returns the cgroups that limit the processes of tasks.
     pub(crate) fn crowds(&self) -> &Crowds {
         &self.crowds
     }
 
-    /// How memory limits are enforced, for people.
+    /// Returns a human-readable name for how memory limits are enforced.
     #[must_use]
     pub fn way(&self) -> &'static str {
         match self.place.as_ref().map(|place| place.version) {
@@ -124,7 +127,7 @@ impl Cgroups {
         }
     }
 
-    /// Those of tasks that are there.
+    /// Returns the paths of the existing task cgroups.
     #[cfg(test)]
     pub(crate) fn made(&self) -> Vec<PathBuf> {
         let Some(place) = &self.place else { return Vec::new() };
@@ -133,24 +136,25 @@ impl Cgroups {
         own.map(|entry| entry.path()).collect()
     }
 
-    /// A cgroup for one task; `None` where there are none.
+    /// Creates a cgroup for one task. Returns `None` if cgroups are unavailable.
     ///
     /// # Errors
-    /// Where it cannot be made although that worked at the start.
+    /// Fails if the cgroup cannot be created although the trial at startup succeeded.
     pub(crate) fn make(&self, limit_bytes: u64) -> io::Result<Option<Cgroup>> {
-        // With version 2 its processes leave the cgroup of their helper for it.
+        // With version 2, the task's processes leave their helper's cgroup, so this cgroup needs
+        // the process limit too.
         let processes = self.crowds.limit();
         self.place.as_ref().map(|place| place.make(limit_bytes, processes)).transpose()
     }
 }
 
-/// How the names of a node's cgroups begin.
+/// Returns the name prefix of a node's cgroups.
 fn of_node(node: NodeId) -> String {
     let node = node.to_string();
     format!("remuda-{}-", node.get(..8).unwrap_or(&node))
 }
 
-/// Removes what a predecessor left in a folder, with what runs in it.
+/// Removes the cgroups that an earlier incarnation left in `folder`, and kills their processes.
 fn clear(folder: &Path, of_node: &str) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -162,7 +166,8 @@ fn clear(folder: &Path, of_node: &str) -> io::Result<()> {
 }
 
 impl Place {
-    /// Finds it and tries it; the error is a sentence for the log.
+    /// Finds the parent cgroup and creates a trial cgroup in it. The error is a message for the
+    /// log.
     fn find(of_node: &str) -> Result<Place, String> {
         let (version, folder) = folder_of("memory")?;
         clear(&folder, of_node).map_err(|it| format!("{}: {it}", folder.display()))?;
@@ -173,20 +178,21 @@ impl Place {
     }
 
     fn make(&self, limit_bytes: u64, processes: Option<u32>) -> io::Result<Cgroup> {
-        // Relaxed: only that no number comes twice matters.
+        // Relaxed: the numbers only have to be unique.
         let number = self.made_count.fetch_add(1, Ordering::Relaxed);
         let path = self.folder.join(format!("{}-{number}", self.name));
         fs::create_dir(&path)?;
         let opened = || {
             for (file, value, is_needed) in self.version.settings(limit_bytes) {
-                // Swap is not counted everywhere, and older kernels lack some.
+                // Not every system accounts for swap, and older kernels lack some of the files.
                 match set(&path.join(file), &value) {
                     Err(error) if is_needed => return Err(error),
                     _ => {}
                 }
             }
             if let (Version::V2, Some(processes)) = (self.version, processes) {
-                // Where that controller was not handed on, there is no such limit.
+                // This fails if the `pids` controller is not enabled here. The task then has no
+                // process limit.
                 let _ = set(&path.join("pids.max"), &processes.to_string());
             }
             OpenOptions::new().write(true).open(path.join("cgroup.procs"))
@@ -207,10 +213,10 @@ impl Place {
     }
 }
 
-/// The cgroup of one task. With it ends whatever runs in it.
+/// The cgroup of one task. Dropping it kills all processes in it.
 #[derive(Debug)]
 pub(crate) struct Cgroup {
-    /// Its limit of processes, where it has one.
+    /// The process limit, if any.
     processes: Option<u32>,
     version: Version,
     limit_bytes: u64,
@@ -218,18 +224,20 @@ pub(crate) struct Cgroup {
     entrance: OwnedFd,
 }
 
-/// What the kernel counted.
+/// The kernel's memory counters for a cgroup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Charge {
-    /// Most memory that was charged at a time, cached pages of files included; with old kernels of
-    /// version 2 what is charged now. 0 for as long as no process ever was in it.
+    /// The peak memory use, including the page cache. Old kernels with version 2 only give the
+    /// current use. 0 until a process has entered the cgroup.
     pub(crate) peak_bytes: u64,
-    /// Whether the kernel killed because of this very limit, not because the machine had no more.
+    /// True if the kernel killed a process because of this limit, and not because the machine ran
+    /// out of memory.
     pub(crate) is_exceeded: bool,
 }
 
 impl Cgroup {
-    /// Whoever writes `0` to this gets into it, also a user who could not have opened it.
+    /// Returns the open `cgroup.procs`. A process joins the cgroup by writing `0` to it, even if
+    /// its user could not have opened the file.
     pub(crate) fn entrance(&self) -> BorrowedFd<'_> {
         self.entrance.as_fd()
     }
@@ -240,8 +248,8 @@ impl Cgroup {
         match self.version {
             Version::V1 => {
                 let peak_bytes = number("memory.max_usage_in_bytes");
-                // Its counts of refusals stay 0 with new kernels. What was refused is at most a
-                // few pages, so one that was killed for its limit came close to it.
+                // The failure counters stay 0 on new kernels. A refused allocation is at most a few
+                // pages, so a task killed for its limit must have peaked close to the limit.
                 let near = (self.limit_bytes / 16).max(NEAR_BYTES);
                 let is_at_limit = peak_bytes.saturating_add(near) >= self.limit_bytes;
                 let kills = entry(&read("memory.oom_control"), "oom_kill");
@@ -257,7 +265,7 @@ impl Cgroup {
         }
     }
 
-    /// Whether a process in it could not be started for the limit of processes.
+    /// Returns true if the process limit of this cgroup prevented the start of a process.
     pub(crate) fn is_crowded(&self) -> bool {
         let events = || fs::read_to_string(self.path.join("pids.events")).unwrap_or_default();
         self.version == Version::V2
@@ -265,10 +273,10 @@ impl Cgroup {
             && self.processes.is_some_and(|limit| crowd::is_own_limit(&self.path, limit))
     }
 
-    /// Kills every process in it.
+    /// Kills every process in the cgroup.
     pub(crate) fn kill(&self) {
         if self.version == Version::V2 {
-            // What is killed is not replaced meanwhile.
+            // Prevents new processes from replacing the killed ones.
             let _ = set(&self.path.join("pids.max"), "0");
         }
         kill_all(&self.path);
@@ -285,35 +293,36 @@ impl Drop for Cgroup {
 }
 
 fn set(file: &Path, value: &str) -> io::Result<()> {
-    // One that is missing cannot be created.
+    // No `create`: a missing control file cannot be created.
     OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
 }
 
-/// The processes in a cgroup. Those that this process cannot see count as none.
+/// Returns the processes in a cgroup, except those that this process cannot see.
 fn processes(cgroup: &Path) -> Vec<Pid> {
     let text = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
     text.lines().filter_map(|line| line.parse().ok()).filter_map(Pid::from_raw).collect()
 }
 
-/// Kills what is in a cgroup, and tells when one of them ended; `None` where nothing was there.
+/// Kills all processes in a cgroup. Returns a pidfd to wait for one of them, or `None` if the
+/// cgroup was empty.
 fn kill_all(cgroup: &Path) -> Option<OwnedFd> {
-    // All at once, with version 2 since Linux 5.14; whoever is left is killed below.
+    // Kills all at once with version 2 since Linux 5.14. The next line kills any that remain.
     let _ = set(&cgroup.join("cgroup.kill"), "1");
     kill_but(cgroup, None)
 }
 
-/// The same for all but one.
+/// Like `kill_all`, but spares one process.
 fn kill_but(cgroup: &Path, spared: Option<Pid>) -> Option<OwnedFd> {
     let mut first = None;
     for pids in processes(cgroup).chunks(CHUNK) {
         let open = |&pid: &Pid| Some((pid, pidfd_open(pid, PidfdFlags::empty()).ok()?));
         let opened: Vec<(Pid, OwnedFd)> = pids.iter().filter_map(open).collect();
-        // The numbers may have been given to others since they were read.
+        // The process IDs may have been reused since they were read, so read them again.
         let number = |pid: Pid| pid.as_raw_nonzero().get();
         let there: BTreeSet<i32> = processes(cgroup).into_iter().map(number).collect();
         for (pid, process) in opened {
             if there.contains(&number(pid)) && Some(pid) != spared {
-                // It may have ended in between.
+                // The process may have exited in the meantime.
                 let _ = pidfd_send_signal(&process, Signal::KILL);
                 first.get_or_insert(process);
             }
@@ -322,7 +331,7 @@ fn kill_but(cgroup: &Path, spared: Option<Pid>) -> Option<OwnedFd> {
     first
 }
 
-/// Removes a cgroup with what runs in it.
+/// Kills the processes in a cgroup and removes it.
 fn remove(cgroup: &Path) -> io::Result<()> {
     for _ in 0..ROUNDS {
         match fs::remove_dir(cgroup) {
@@ -330,7 +339,7 @@ fn remove(cgroup: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             removed => return removed,
         }
-        // Waiting may be cut short, and goes on in the next round.
+        // If the wait is interrupted, the next round continues it.
         let _ = match kill_all(cgroup) {
             Some(ending) => poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&PATIENCE)),
             None => poll(&mut [], Some(&PAUSE)),
@@ -339,7 +348,7 @@ fn remove(cgroup: &Path) -> io::Result<()> {
     fs::remove_dir(cgroup)
 }
 
-/// The value of a key in a file of lines `key value`; 0 where it is missing.
+/// Returns the value of `key` in a text of `key value` lines, or 0 if the key is missing.
 fn entry(text: &str, key: &str) -> u64 {
     let mut pairs = text.lines().filter_map(|line| line.split_once(' '));
     let value = pairs.find_map(|(name, value)| (name == key).then_some(value));
@@ -351,14 +360,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_predecessor_left_is_removed_with_what_runs_in_it() {
+    fn leftover_cgroups_are_removed_and_their_processes_killed() {
         let node = NodeId::from_random(fastrand::u128(..));
         let cgroups = Cgroups::open(node);
         let Some(left) = cgroups.make(PROBE_BYTES).unwrap() else {
             eprintln!("skipped: this process may not make cgroups with a memory limit");
             return;
         };
-        // Its worker died.
+        // Simulate the death of the worker.
         let left = std::mem::ManuallyDrop::new(left);
         let mut child = std::process::Command::new("sleep").arg("3600").spawn().unwrap();
         set(&left.path.join("cgroup.procs"), &child.id().to_string()).unwrap();

@@ -1,4 +1,4 @@
-//! Settings of a worker: what every daemon has, and the table `[worker]`.
+//! The settings of a worker: those common to all daemons, and the table `[worker]`.
 
 use std::collections::BTreeMap;
 
@@ -24,49 +24,52 @@ pub struct Config {
     pub worker: WorkerConfig,
 }
 
-/// Processes and threads that a task may have at a time unless told otherwise: more than a program
-/// for one machine starts, and few enough for the machine to go on: with 4,096 that never rest, one of
-/// two CPUs was not able to end them for minutes.
+/// The default limit on the processes and threads of one task.
+///
+/// It is more than a single-machine program starts, and low enough to keep the machine responsive.
+/// A machine with two CPUs needed minutes to kill 4,096 busy processes.
 pub const TASK_PROCESSES: u32 = 1_024;
 
 /// Table `[worker]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerConfig {
-    /// Tasks that it executes at a time; 0 for as many as the machine has CPUs.
+    /// The number of tasks that run at a time; 0 means the number of CPUs.
     pub slots: u32,
-    /// Thousandths of a CPU that tasks may use together; 0 for 1,000 for each slot.
+    /// The thousandths of a CPU that all tasks together may use; 0 means 1,000 per slot.
     pub cpu_milli: u64,
-    /// Bytes of memory that tasks may use together; 0 for what the machine has.
+    /// The bytes of memory that all tasks together may use; 0 means all of the machine's memory.
     pub memory_bytes: u64,
-    /// Processes and threads that a task may have at a time; 0 for [`TASK_PROCESSES`].
+    /// The limit on the processes and threads of one task; 0 means [`TASK_PROCESSES`].
     pub task_processes: u32,
-    /// Who tasks run as where the worker is root: a name or number; empty for `nobody`. A worker that
-    /// is not root runs them as itself.
+    /// The name or ID of the user that runs tasks if the worker is root; empty means `nobody`. A
+    /// worker that is not root runs tasks as its own user.
     pub user: String,
-    /// How tasks see their inputs.
+    /// How inputs are provided to tasks.
     pub inputs: InputsWay,
-    /// How the mount shows them, where there is one.
+    /// The kind of mount, if inputs are mounted.
     pub mount_way: MountWay,
-    /// Bytes that inputs of tasks may take below the data folder, or the mount's cache of them; 0 for
-    /// 80 % of what is free at the start.
+    /// The bytes that inputs, or the mount's cache, may occupy in the data folder; 0 means 80 % of
+    /// the space that is free at startup.
     pub inputs_bytes: u64,
-    /// Its failure zone (a rack, a building); empty where there is only one.
+    /// The worker's failure zone, such as a rack or a building; empty if there is only one zone.
     pub zone: String,
-    /// When the worker must be gone: a duration from its start such as `4h`, or a time in UTC such as
-    /// `2027-01-31T18:00:00Z`. Empty for the end of its allocation in Slurm or PBS.
+    /// The time by which the worker must have exited: a duration from its start such as `4h`, or a
+    /// time in UTC such as `2027-01-31T18:00:00Z`. Empty means the end of its Slurm or PBS
+    /// allocation.
     #[serde(deserialize_with = "until")]
     pub until: String,
-    /// The worker leaves after this long without a task, such as `10m`. Empty for never.
+    /// How long the worker stays without a task before it leaves, such as `10m`. Empty means
+    /// forever.
     #[serde(deserialize_with = "idle_timeout")]
     pub idle_timeout: String,
-    /// Table `[worker.resources]`: devices, amounts and labels that tasks may ask for.
+    /// Table `[worker.resources]`: the devices, amounts and labels that tasks can request.
     #[serde(deserialize_with = "resources")]
     pub resources: BTreeMap<String, Resource>,
 }
 
 impl WorkerConfig {
-    /// The time from now to `until`.
+    /// Returns the time left until `until`.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let end = humantime::parse_rfc3339_weak(&self.until).ok();
         let end = end.and_then(|end| end.duration_since(std::time::UNIX_EPOCH).ok());
@@ -113,29 +116,29 @@ fn resources<'a, D: Deserializer<'a>>(table: D) -> Result<BTreeMap<String, Resou
     Ok(resources)
 }
 
-/// How tasks see their inputs.
+/// How inputs are provided to tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum InputsWay {
-    /// Through a mount where one can be had, else materialised.
+    /// Mounted if possible, otherwise materialised.
     #[default]
     Auto,
-    /// Through a mount, of which only what is read is fetched; without one, the worker does not
-    /// start.
+    /// Mounted, so that only the data that tasks read is fetched. The worker does not start if it
+    /// cannot mount.
     Mount,
-    /// As files that are fetched as a whole before a job's first task starts.
+    /// Fetched in full to local files before the job's first task starts.
     Materialise,
 }
 
-/// How a mount shows the inputs of a job.
+/// The kind of mount that provides the inputs of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MountWay {
-    /// As EROFS where the kernel and the worker's rights allow it, else by the plain way.
+    /// EROFS if the kernel and the worker's privileges allow it, otherwise a plain mount.
     #[default]
     Auto,
-    /// As EROFS; where that is not possible, the worker does not start.
+    /// EROFS. The worker does not start if that is not possible.
     Erofs,
-    /// By the connection that answers every question itself.
+    /// A plain FUSE mount, which serves every request itself.
     Plain,
 }

@@ -1,7 +1,7 @@
-//! Which tasks ran when earlier incarnations of this worker died, on disk until the masters
-//! acknowledged it: a worker that dies once more before that tells it the next time.
+//! Records on disk which tasks were running when earlier incarnations of this worker died.
 //!
-//! Deliberately not here: how it is known that a task ran, and what its death counts.
+//! The record stays until the masters acknowledge it. If the worker dies again before that, its
+//! next incarnation reports the tasks.
 
 use std::fmt::Write;
 use std::io::{self, ErrorKind};
@@ -12,14 +12,15 @@ use node::files::{RealFiles, read_all, replace};
 use crate::logic::CrashedTask;
 use crate::runtime::{name_of, task_of};
 
-/// Name of the file in the data folder.
+/// The name of the file in the data folder.
 const FILE: &str = "crashed";
 
-/// Most tasks that are kept, the latest: several deaths of the largest worker. Who dies more often
-/// without ever reaching a master has other troubles than what its tasks are counted.
+/// The maximum number of tasks kept; the latest stay. This covers several crashes of the largest
+/// worker. If a worker crashes more often without reaching a master, the crash counts of its tasks
+/// are the least of its problems.
 const TASKS: usize = 16_384;
 
-/// What is not acknowledged.
+/// The crashed tasks that the masters have not acknowledged yet.
 #[derive(Debug)]
 pub(crate) struct Evidence {
     path: PathBuf,
@@ -27,10 +28,11 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// What a data folder keeps, and these tasks beside it: they are durable when this returns.
+    /// Loads the tasks recorded in the data folder and adds `left`. All are durable when this
+    /// returns.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Fails if the file cannot be read or written.
     pub(crate) fn keep(data: &Path, left: Vec<CrashedTask>) -> io::Result<Evidence> {
         let path = data.join(FILE);
         let known = match read_all(&RealFiles, &path) {
@@ -49,22 +51,23 @@ impl Evidence {
         tasks.drain(..tasks.len().saturating_sub(TASKS));
         let mut text = String::new();
         for task in &tasks {
-            // Writing into a text never fails.
+            // Writing to a `String` never fails.
             let _ = writeln!(text, "{}", name_of(task));
         }
         replace(&RealFiles, &path, text.as_bytes())?;
         Ok(Evidence { path, tasks })
     }
 
-    /// The tasks, those that ran last at the end.
+    /// Returns the tasks, oldest first.
     pub(crate) fn tasks(&self) -> &[CrashedTask] {
         &self.tasks
     }
 
-    /// All of it was acknowledged. Where this fails it is told again, which changes nothing.
+    /// Deletes the record after the masters have acknowledged it. If this fails, the tasks are
+    /// reported again, which is harmless.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Fails if the file cannot be removed.
     pub(crate) fn forget(self) -> io::Result<()> {
         match std::fs::remove_file(self.path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -90,7 +93,7 @@ mod tests {
         assert!(keep(&[]).tasks().is_empty());
         assert!(!data.path().join(FILE).exists(), "nothing is written for nothing");
         assert_eq!(keep(&[task(1, 9), task(2, 9)]).tasks(), [task(1, 9), task(2, 9)]);
-        // The next incarnation died as well, with another task and one that was left lying.
+        // The next incarnation died too, with one new task and one leftover task.
         assert_eq!(keep(&[task(2, 9), task(1, 10)]).tasks(), [task(1, 9), task(2, 9), task(1, 10)]);
         let kept = keep(&[]);
         assert_eq!(kept.tasks(), [task(1, 9), task(2, 9), task(1, 10)]);
@@ -101,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_is_bounded_and_the_latest_stays() {
+    fn evidence_is_bounded_and_keeps_the_latest_tasks() {
         let data = tempfile::tempdir().unwrap();
         let many: Vec<CrashedTask> = (0..TASKS as u64).map(|index| task(index, 1)).collect();
         Evidence::keep(data.path(), many).unwrap();
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_tells_no_task_is_no_evidence() {
+    fn malformed_lines_are_ignored() {
         let data = tempfile::tempdir().unwrap();
         std::fs::write(data.path().join(FILE), b"\xff\n\nabc-1-2\n").unwrap();
         assert!(Evidence::keep(data.path(), Vec::new()).unwrap().tasks().is_empty());

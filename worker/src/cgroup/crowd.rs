@@ -1,10 +1,10 @@
-//! How many processes and threads a task may have at a time: no task that starts others without end
-//! takes the machine from the other tasks, or from the worker.
+//! Limits the processes and threads of a task, so that a fork bomb cannot starve other tasks or the
+//! worker.
 //!
-//! Each helper is in a cgroup of the controller `pids` with whatever it starts. A task so costs nothing
-//! more than a look at a counter, and what leaves its group or session is still in there. Where none
-//! may be made and tasks have a user of their own, that user gets a limit for all tasks together.
-//! Deliberately not here: what becomes of a task that reached it.
+//! Each helper and all its descendants are in one cgroup of the `pids` controller. The only cost
+//! per task is reading a counter, and a process that leaves its process group or session stays in
+//! the cgroup. If cgroups are unavailable and tasks run as a separate user, that user gets one
+//! limit for all tasks together.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,22 +17,22 @@ use rustix::process::{Pid, getpriority_process, setpriority_process};
 use super::locate::folder_of;
 use super::{clear, entry, kill_but, remove, set};
 
-/// More than such a file has.
+/// An upper bound on the size of `pids.events`.
 const EVENTS_BYTES: usize = 256;
 
-/// The nice value of a thread that ends a crowd; the system's smallest.
+/// The nice value of a thread while it kills the processes of a cgroup: the highest priority.
 const PREFERRED: i32 = -20;
 
-/// How many processes and threads there may be.
+/// Limits on the number of processes and threads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessLimit {
-    /// Of one task.
+    /// The limit for one task.
     pub each: u32,
-    /// Of all tasks together, where only that can be had.
+    /// The limit for all tasks together, used if a limit per task is not possible.
     pub together: u64,
 }
 
-/// Where helpers get cgroups that bound them, if they do. Copies share it.
+/// Creates `pids` cgroups for helpers, if the worker is allowed to. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Crowds {
     limit: Option<ProcessLimit>,
@@ -42,14 +42,14 @@ pub(crate) struct Crowds {
 #[derive(Debug)]
 struct Place {
     folder: PathBuf,
-    /// How their names begin: with the worker's node and process.
+    /// The prefix of the cgroups' names, made from the worker's node ID and process ID.
     name: String,
     made_count: AtomicU64,
 }
 
 impl Crowds {
-    /// Below this process's own cgroup, where that works; says in the log whether it does. Removes
-    /// what a predecessor left there, with what runs in it.
+    /// Sets up cgroups below this process's own if possible, and logs whether that worked. Removes
+    /// cgroups left by an earlier incarnation and kills their processes.
     pub(super) fn open(of_node: &str, limit: ProcessLimit) -> Crowds {
         let none = Crowds { limit: Some(limit), place: None };
         match Place::find(of_node, limit.each) {
@@ -65,18 +65,19 @@ impl Crowds {
         }
     }
 
-    /// The most of one task, where that is bounded.
+    /// Returns the limit per task, if cgroups enforce it.
     pub(crate) fn limit(&self) -> Option<u32> {
         self.place.as_ref().and(self.limit).map(|limit| limit.each)
     }
 
-    /// The most of all tasks together, where none of them is bounded.
+    /// Returns the limit for all tasks together, if cgroups are unavailable.
     pub(crate) fn together(&self) -> Option<u64> {
         let limit = self.limit.filter(|_| self.place.is_none());
         limit.map(|limit| limit.together)
     }
 
-    /// Bounds a helper that has not started anything yet. `None` where it gets no cgroup.
+    /// Moves a helper that has no children yet into a new cgroup. Returns `None` if that is not
+    /// possible.
     pub(crate) fn admit(&self, helper: Pid) -> Option<Crowd> {
         let limit = self.limit()?;
         let made = self.place.as_ref().map(|place| place.make(limit, helper))?;
@@ -89,24 +90,25 @@ impl Crowds {
 }
 
 impl Place {
-    /// Finds it and tries it; the error is a sentence for the log.
+    /// Finds the parent cgroup and creates a trial cgroup in it. The error is a message for the
+    /// log.
     fn find(of_node: &str, limit: u32) -> Result<Place, String> {
         let (_, folder) = folder_of("pids")?;
         let at_folder = |it: io::Error| format!("{}: {it}", folder.display());
         clear(&folder, of_node).map_err(at_folder)?;
         let name = format!("{of_node}{}-helper", std::process::id());
         let place = Place { folder: folder.clone(), name, made_count: AtomicU64::new(0) };
-        // Nobody is admitted to it.
+        // No process enters the trial cgroup.
         place.make(limit, rustix::process::getpid()).map_err(at_folder)?;
         Ok(place)
     }
 
     fn make(&self, limit: u32, helper: Pid) -> io::Result<Crowd> {
-        // Relaxed: only that no number comes twice matters.
+        // Relaxed: the numbers only have to be unique.
         let number = self.made_count.fetch_add(1, Ordering::Relaxed);
         let path = self.folder.join(format!("{}-{number}", self.name));
         fs::create_dir(&path)?;
-        // The helper is one of them.
+        // The helper counts as a process too.
         let limit = limit.saturating_add(1);
         let opened = || {
             set(&path.join("pids.max"), &limit.to_string())?;
@@ -125,13 +127,13 @@ impl Place {
     }
 }
 
-/// The cgroup of a helper and of what it starts. With it ends whatever is in it.
+/// The cgroup of a helper and its descendants. Dropping it kills all processes in it.
 #[derive(Debug)]
 pub(crate) struct Crowd {
     path: PathBuf,
     limit: u32,
     events: File,
-    /// Starts that the kernel refused, as far as somebody looked.
+    /// The number of process starts that the kernel had refused at the last check.
     known: AtomicU64,
     is_closed: AtomicBool,
     helper: Pid,
@@ -142,41 +144,42 @@ impl Crowd {
         set(&self.path.join("cgroup.procs"), &self.helper.to_string())
     }
 
-    /// Whether the kernel refused a process or thread for this limit since this was last asked.
+    /// Returns true if this limit prevented the start of a process or thread since the last call.
     pub(crate) fn was_reached(&self) -> bool {
         let mut text = [0; EVENTS_BYTES];
         let read = rustix::io::pread(&self.events, &mut text, 0).unwrap_or(0);
         let text = str::from_utf8(text.get(..read).unwrap_or_default()).unwrap_or_default();
         let count = entry(text, "max");
-        // Relaxed: a helper has one task, and one who asks.
+        // Relaxed: a helper runs one task at a time, and only one thread calls this.
         self.known.swap(count, Ordering::Relaxed) < count && is_own_limit(&self.path, self.limit)
     }
 
-    /// Whether it was ever full. The kernel never lowers that mark, so it could not tell of a later
-    /// task which limit stopped it.
+    /// Returns true if the cgroup ever reached its limit. The kernel never resets `pids.peak`, so
+    /// the cgroup cannot show which limit stopped a later task.
     pub(crate) fn is_spent(&self) -> bool {
         self.known.load(Ordering::Relaxed) > 0
             && number(&self.path, "pids.peak").is_some_and(|peak| peak >= self.limit.into())
     }
 
-    /// Kills all but the helper. Nothing more is started in it from now on, so that what is killed is
-    /// not replaced.
+    /// Kills all processes but the helper. Blocks new processes from now on, so that none replace
+    /// the killed ones.
     pub(crate) fn kill(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         self.set_max("0");
-        // Thousands that never rest would let this thread have its turn seldom. Where it may not be
-        // preferred to them, it takes longer.
+        // Thousands of busy processes would starve this thread. If it may not raise its priority,
+        // killing just takes longer.
         let usual = getpriority_process(None);
         let _ = setpriority_process(None, PREFERRED);
         kill_but(&self.path, Some(self.helper));
         let _ = usual.and_then(|usual| setpriority_process(None, usual));
     }
 
-    /// The next task may start processes again.
+    /// Allows new processes again, for the next task.
     pub(crate) fn reopen(&self) {
         if self.is_closed.swap(false, Ordering::Relaxed) {
             self.set_max(&self.limit.to_string());
-            // What was refused meanwhile was nobody's fault.
+            // Reset the counter: starts refused while the cgroup was closed must not count against
+            // the next task.
             self.was_reached();
         }
     }
@@ -189,14 +192,15 @@ impl Crowd {
     }
 }
 
-/// Whether a start that the kernel refused in a cgroup hit that cgroup's own limit. `pids.events` also
-/// counts starts that a limit above it refused, such as `TasksMax` of the whole service.
+/// Returns true if a refused process start hit this cgroup's own limit. `pids.events` also counts
+/// starts refused by the limit of an ancestor, such as `TasksMax` of the whole service.
 pub(super) fn is_own_limit(cgroup: &Path, limit: u32) -> bool {
     let limit = u64::from(limit);
     if let Some(peak) = number(cgroup, "pids.peak") {
         return peak >= limit;
     }
-    // Kernels before 6.1 keep no peak. There the limit with the least room left counts as hit.
+    // Kernels before 6.1 have no `pids.peak`. Assume that the limit with the least headroom was
+    // hit.
     let room =
         |cgroup: &Path, max: u64| max.saturating_sub(number(cgroup, "pids.current").unwrap_or(0));
     let above = cgroup.ancestors().skip(1);
@@ -204,7 +208,7 @@ pub(super) fn is_own_limit(cgroup: &Path, limit: u32) -> bool {
     least.is_none_or(|least| room(cgroup, limit) <= least)
 }
 
-/// The number in a file of a cgroup; `None` for `max`, and where there is no such file.
+/// Reads a number from a cgroup file. Returns `None` for `max` or if the file is missing.
 fn number(cgroup: &Path, file: &str) -> Option<u64> {
     fs::read_to_string(cgroup.join(file)).ok()?.trim().parse().ok()
 }
@@ -227,8 +231,8 @@ mod tests {
 
     use super::*;
 
-    /// Once it is told to, has a shell start processes until the kernel refuses one, which ends that
-    /// shell, and stays.
+    /// A script that waits for a line of input and then runs a shell that starts processes until
+    /// the kernel refuses one. That ends the inner shell; the script keeps running.
     const GREEDY: &str = "read go; sh -c 'while setsid sleep 3600 & do :; done'; exec sleep 3600";
 
     fn greedy() -> Child {
@@ -237,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_helper_starts_is_bounded_and_ends_with_its_cgroup() {
+    fn children_of_a_helper_are_limited_and_die_with_its_cgroup() {
         let name = format!("remuda-test{}-", fastrand::u64(..));
         let crowds = Crowds::open(&name, ProcessLimit { each: 20, together: 20 });
         if crowds.limit().is_none() {
@@ -269,7 +273,7 @@ mod tests {
         };
         let mut child = greedy();
         let service = place.make(5, Pid::from_child(&child)).unwrap();
-        // Version 2 hands a controller on only when it is told to.
+        // Version 2 needs the controller to be enabled for child cgroups.
         let _ = set(&service.path.join("cgroup.subtree_control"), "+pids");
         let inside = Place { folder: service.path.clone(), ..place };
         let crowd = inside.make(50, Pid::from_child(&child)).unwrap();
@@ -285,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_killed_is_not_replaced_and_the_helper_goes_on() {
+    fn killed_processes_are_not_replaced_and_the_helper_survives() {
         let name = format!("remuda-test{}-", fastrand::u64(..));
         let crowds = Crowds::open(&name, ProcessLimit { each: 20, together: 20 });
         let mut child = greedy();

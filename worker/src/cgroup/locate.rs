@@ -1,6 +1,5 @@
-//! Where cgroups can be made below the worker's own, of whichever version a controller has.
-//!
-//! Deliberately not here: what they limit.
+//! Finds the cgroup under which the worker can create cgroups for a controller, with version 1 or
+//! 2.
 
 use std::fs;
 use std::io;
@@ -8,17 +7,17 @@ use std::path::{Path, PathBuf};
 
 use super::set;
 
-/// Which of the kernel's two interfaces a controller has.
+/// The version of the cgroup interface that a controller uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
     V1,
     V2,
 }
 
-/// The folder below which cgroups with limits of a controller can be made.
+/// Returns the folder in which cgroups for `controller` can be created.
 ///
 /// # Errors
-/// A sentence for the log.
+/// The error is a message for the log.
 pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> {
     let read = |path: &str| fs::read_to_string(path).map_err(|it| format!("{path}: {it}"));
     let (own, mounts) = (read("/proc/self/cgroup")?, read("/proc/self/mountinfo")?);
@@ -32,10 +31,11 @@ pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> 
     Ok((version, folder))
 }
 
-/// The cgroup of version 2 whose children can have limits of a controller: the worker's own, or the
-/// one around it where that was handed to the worker and the worker put into a child of it (systemd's
-/// `Delegate` with `DelegateSubgroup`). One that has processes itself, but is not the root of all,
-/// cannot hand any on.
+/// Returns a version 2 cgroup whose children can use `controller`.
+///
+/// This is the worker's own cgroup, or its parent if systemd delegated the parent and put the
+/// worker into a child (`Delegate` with `DelegateSubgroup`). A cgroup that contains processes
+/// cannot enable controllers for its children, unless it is the root.
 fn handed_on(own: PathBuf, controller: &str) -> io::Result<PathBuf> {
     match hand_on(&own, controller) {
         Ok(()) => Ok(own),
@@ -48,15 +48,16 @@ fn handed_on(own: PathBuf, controller: &str) -> io::Result<PathBuf> {
     }
 }
 
-/// Lets the children of a cgroup of version 2 have limits of a controller, and processes.
+/// Enables `controller` for the children of a version 2 cgroup, and checks that they can contain
+/// processes.
 fn hand_on(cgroup: &Path, controller: &str) -> io::Result<()> {
     let file = cgroup.join("cgroup.subtree_control");
     let is_there = fs::read_to_string(&file)?.split_whitespace().any(|it| it == controller);
     if !is_there {
         set(&file, &format!("+{controller}"))?;
     }
-    // Controllers of threads, such as `pids`, can be handed on by a cgroup that has processes; but
-    // then its children can have threads of these only, and no process gets into them.
+    // A cgroup that contains processes can enable threaded controllers such as `pids`. But its
+    // children can then only hold threads of those processes, and no other process can enter them.
     let kind = match fs::read_to_string(cgroup.join("cgroup.type")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()), // The root.
         kind => kind?,
@@ -70,7 +71,7 @@ fn hand_on(cgroup: &Path, controller: &str) -> io::Result<()> {
     Err(io::Error::other(format!("no process could get into a child of {}", cgroup.display())))
 }
 
-/// Whether systemd leaves what is below a cgroup to those who run in it.
+/// Returns true if systemd has delegated the cgroup's subtree to the processes in it.
 fn is_delegated(cgroup: &Path) -> bool {
     ["user.delegate", "trusted.delegate"].iter().any(|name| {
         let mut value = [0; 1];
@@ -79,8 +80,8 @@ fn is_delegated(cgroup: &Path) -> bool {
     })
 }
 
-/// The folder of a process's own cgroup that a controller looks at, from what `/proc/self/cgroup` and
-/// `/proc/self/mountinfo` say.
+/// Returns the folder of this process's cgroup for `controller`, given the contents of
+/// `/proc/self/cgroup` and `/proc/self/mountinfo`.
 fn locate(controller: &str, own: &str, mounts: &str) -> Result<(Version, PathBuf), String> {
     let lines = own.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':');
@@ -90,7 +91,7 @@ fn locate(controller: &str, own: &str, mounts: &str) -> Result<(Version, PathBuf
     let mut found = None;
     for (number, controllers, path) in lines {
         if is_among(controllers) {
-            // Where both versions are there, the controller is with one of them only.
+            // If both versions are mounted, the controller belongs to only one of them.
             found = Some((Version::V1, path));
         } else if number == "0" && found.is_none() {
             found = Some((Version::V2, path));
@@ -109,7 +110,7 @@ fn locate(controller: &str, own: &str, mounts: &str) -> Result<(Version, PathBuf
             Version::V1 => *kind == "cgroup" && is_among(options),
             Version::V2 => *kind == "cgroup2",
         };
-        // What was mounted may begin further down, and not contain this process.
+        // The mount may cover only a subtree that does not contain this process.
         let Ok(below) = Path::new(path).strip_prefix(unescape(root)) else { continue };
         if is_it && !path.split('/').any(|part| part == "..") {
             return Ok((version, unescape(point).join(below)));
@@ -118,7 +119,8 @@ fn locate(controller: &str, own: &str, mounts: &str) -> Result<(Version, PathBuf
     Err(format!("the cgroup {path} is not mounted here"))
 }
 
-/// A path of `mountinfo`, in which spaces and the like are backslashes with three octal digits.
+/// Decodes a path from `mountinfo`, which escapes spaces and similar characters as a backslash and
+/// three octal digits.
 fn unescape(text: &str) -> PathBuf {
     let mut parts = text.split('\\');
     let mut path = parts.next().unwrap_or_default().to_owned();
@@ -150,7 +152,7 @@ mod tests {
         41 31 0:38 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n";
 
     #[test]
-    fn the_own_cgroup_is_found() {
+    fn the_cgroup_of_the_process_is_found() {
         let v2 = "30 22 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw,nsdelegate\n";
         let inner = "50 40 0:32 /docker/1f /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
         let spaced = "30 22 0:26 / /a\\040b\\134 rw - cgroup2 none rw\n";
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_reached_is_told() {
+    fn an_unreachable_cgroup_is_reported_with_the_reason() {
         let v2 = "30 22 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
         for (own, mounts, reason) in [
             ("", V1_MOUNTS, "in no cgroup"),
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cgroup_whose_children_can_have_no_processes_hands_nothing_on() {
+    fn a_cgroup_whose_children_cannot_hold_processes_is_rejected() {
         let folder = std::env::temp_dir().join(format!("remuda-locate-{}", fastrand::u64(..)));
         fs::create_dir(&folder).unwrap();
         let control = folder.join("cgroup.subtree_control");
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn each_controller_has_its_own() {
+    fn each_controller_has_its_own_cgroup() {
         let own = "8:pids:/tasks\n4:memory:/a\n0::/x\n";
         let mounts = "33 31 0:30 / /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n".to_owned();
         let found = locate("pids", own, &(mounts + V1_MOUNTS)).unwrap();

@@ -1,7 +1,7 @@
-//! Fetches from storage what the tasks of one job need, into one folder.
+//! Fetches everything that the tasks of one job need from storage into one folder.
 //!
-//! The folder is shown to nobody before all is there. Deliberately not here: for whom, when, and
-//! how long it stays.
+//! No task sees the folder before it is complete. See the parent module for when a fetch starts and
+//! how long the folder stays.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions, Permissions};
@@ -27,37 +27,37 @@ use super::trees::Trees;
 use super::{Missing, PASSABLE, View};
 use crate::logic::job::JobSpec;
 
-/// Permissions of what everybody may read and nobody write.
+/// The mode of files: readable by all, writable by none.
 const READABLE: u32 = 0o444;
 
-/// As above for programs and folders.
+/// The mode of programs and folders: also executable by all.
 const EXECUTABLE: u32 = 0o555;
 
-/// Most entries of a tree with all that is in it: a tree may name the same one in it again and
-/// again, and all of it would be made here (eyeballed, ten large source trees).
+/// The maximum number of entries in a tree, including subtrees (estimated: ten large source trees).
+/// A tree can refer to the same subtree many times, and each copy would be created on disk.
 const ENTRIES: u64 = 4_000_000;
 
-/// Where a mount shows what all tasks of a job see, if each sees an entry of some tree besides.
+/// The mount's folder for inputs common to all tasks, if the job also has per-task inputs.
 const COMMON: &str = "common";
 
-/// Where it shows these trees then.
+/// The mount's folder for the trees that per-task inputs come from.
 const TREES: &str = "trees";
 
-/// One fetch.
+/// The context of one fetch.
 pub(super) struct Fetch<'a> {
     pub(super) client: &'a Arc<Client>,
-    /// Where to; absent at the beginning.
+    /// The destination, which does not exist at the start.
     pub(super) folder: PathBuf,
-    /// Asks for room on the disk.
+    /// Reserves disk space.
     pub(super) reserve: &'a dyn Fn(u64) -> Result<(), Missing>,
-    /// Whether anybody still waits for it.
+    /// Returns true while a task still waits for the fetch.
     pub(super) is_wanted: &'a dyn Fn() -> bool,
-    /// Shows inputs through a mount, and says where; `None` where they are to be materialised.
+    /// Mounts inputs and returns their path. `None` if inputs are materialised.
     pub(super) show: Option<&'a dyn Fn(Shown) -> Result<PathBuf, String>>,
 }
 
 impl Fetch<'_> {
-    /// Fetches all that there is. Whoever calls it removes the folder where it fails.
+    /// Fetches everything that the job needs. On failure, the caller must remove the folder.
     pub(super) fn whole(&self, spec: &JobSpec) -> Result<View, Missing> {
         let spec = match &spec.description.runtime {
             Runtime::Stored { file, length } => self.stored(spec, *file, *length)?,
@@ -81,8 +81,8 @@ impl Fetch<'_> {
         Ok(View { spec, inputs, trees, program, lines, results })
     }
 
-    /// Has the inputs shown by a mount, after a look whether they exist: whoever reads what does
-    /// not would get an error that says less.
+    /// Checks that the inputs exist and mounts them. Without the check, a task would get a less
+    /// helpful error when it reads a missing input.
     fn shown(
         &self,
         spec: &JobSpec,
@@ -137,15 +137,14 @@ impl Fetch<'_> {
         Ok((empty, trees))
     }
 
-    /// Bytes of a file.
+    /// Returns the length of a stored file.
     fn length(&self, file: FileId, whose: &str) -> Result<u64, Missing> {
         let mut pieces = self.client.stream(file, 0..0);
         while pieces.next_piece().map_err(|error| missing(whose, &error))?.is_some() {}
         Ok(pieces.length().unwrap_or(0))
     }
 
-    /// Makes the inputs as files, but for those of which each task sees another entry: that is fetched
-    /// for the task.
+    /// Writes the inputs to local files. Skips per-task inputs, which are fetched for each task.
     fn materialised(&self, spec: &JobSpec) -> Result<PathBuf, Missing> {
         let inputs = self.folder.join("inputs");
         fs::create_dir_all(&inputs).map_err(|error| self.trouble(&error))?;
@@ -157,7 +156,7 @@ impl Fetch<'_> {
         for input in common() {
             self.input(&inputs, &input.name, &input.source)?;
         }
-        // All that is in them was made with its own mode; these stand around it.
+        // The inputs already have their modes. Set those of their parent folders.
         let names = common().map(|input| Path::new(&input.name));
         let around = names.flat_map(|name| name.ancestors().skip(1)).chain([Path::new("")]);
         for folder in around {
@@ -218,8 +217,10 @@ impl Fetch<'_> {
         Ok(Some(path))
     }
 
-    /// Writes a file of storage. The descriptor is closed when this returns, and is not passed on
-    /// to what is started meanwhile: a program that somebody could write to cannot be executed.
+    /// Writes a stored file to `path`.
+    ///
+    /// The descriptor is closed on return and is not inherited by processes started in the
+    /// meantime, because a program that is open for writing cannot be executed.
     fn file(
         &self,
         file: FileId,
@@ -259,7 +260,7 @@ impl Fetch<'_> {
         self.made(&folder, path, whose)
     }
 
-    /// Fetches what a task sees of a tree, to the folder of this fetch, which may become a file.
+    /// Fetches one task's entry of a tree to `self.folder`, which may become a file.
     pub(super) fn entry(&self, input: &Input, path: &[u8]) -> Result<(), Missing> {
         let whose = format!("the input {:?}", input.name);
         let found = match &input.source {
@@ -283,7 +284,7 @@ impl Fetch<'_> {
         }
     }
 
-    /// Makes a folder with all that is in it.
+    /// Creates a folder and all its contents at `path`.
     fn made(&self, folder: &Folder, path: &Path, whose: &str) -> Result<(), Missing> {
         let mut size = Size::default();
         let folder = self.whole_tree(folder, 1, &mut size, whose)?;
@@ -294,7 +295,7 @@ impl Fetch<'_> {
         set_mode(path, EXECUTABLE).map_err(|error| self.trouble(&error))
     }
 
-    /// A tree with all trees in it as its own folders, with the modes that inputs have.
+    /// Returns `folder` with all subtrees inlined and with the modes that inputs have.
     fn whole_tree(
         &self,
         folder: &Folder,
@@ -335,19 +336,19 @@ impl Fetch<'_> {
         Folder::new(entries).map_err(bad)
     }
 
-    /// Ends a fetch that nobody waits for any more.
+    /// Fails with `Missing::Cancelled` if no task waits for the fetch any longer.
     fn go_on(&self) -> Result<(), Missing> {
         if (self.is_wanted)() { Ok(()) } else { Err(Missing::Cancelled) }
     }
 
-    /// Trouble with this machine's disk.
+    /// Wraps an error of the local disk.
     fn trouble(&self, error: &io::Error) -> Missing {
         Missing::Trouble(format!("inputs cannot be kept in {}: {error}", self.folder.display()))
     }
 }
 
-/// The input files that a deal lists and the description does not name: it lists all of them, for
-/// whoever places tasks near them.
+/// Returns the input files that a dispatch lists but the description does not name. A dispatch
+/// lists all input files, for locality.
 pub(super) fn unnamed(spec: &JobSpec) -> BTreeSet<FileId> {
     let inputs = spec.description.inputs.iter();
     let named: BTreeSet<FileId> = inputs
@@ -367,13 +368,13 @@ struct Size {
     bytes: u64,
 }
 
-/// Whoever owns a file may execute it or not; everybody here may as its owner does, and nobody
-/// may write.
+/// Returns the mode of an entry as an input: readable by all, writable by none, and executable by
+/// all if its owner may execute it.
 fn shown_mode(entry: &Entry) -> u16 {
     let is_executable = match entry.node {
         Node::File { .. } => entry.mode & 0o100 != 0,
         Node::Folder(_) | Node::Tree { .. } => true,
-        // The mode of a link means nothing and is always the same.
+        // The mode of a link has no effect and is always the same.
         Node::Link { .. } => return entry.mode,
     };
     // Both are at most 0o777.
@@ -384,7 +385,7 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
-/// The job with what stands in the file of its description.
+/// Returns `spec` merged with the stored description in `bytes`.
 fn with_stored(spec: &JobSpec, bytes: &[u8]) -> Result<JobSpec, String> {
     let stored = FullDescription::decode_file(bytes).map_err(|error| error.to_string())?;
     stored.validate().map_err(|error| error.to_string())?;
@@ -405,14 +406,14 @@ fn not_resolved(whose: &str, pointer: &str) -> Missing {
     Missing::Job(Cause::InputFailed, text)
 }
 
-/// What a task was to see of a tree is not there.
+/// Returns the error for a per-task entry that does not exist in its tree.
 pub(super) fn no_entry(name: &str, path: &[u8]) -> Missing {
     let path = String::from_utf8_lossy(path);
     let text = format!("there is no {path:?} in the folder that is the input {name:?}");
     Missing::Job(Cause::InputFailed, text)
 }
 
-/// What a task was to see of a tree is a link, or lies behind one.
+/// Returns the error for a per-task entry whose path is or crosses a symbolic link.
 pub(super) fn is_link(name: &str, path: &[u8]) -> Missing {
     let path = String::from_utf8_lossy(path);
     let text = format!(
@@ -427,7 +428,7 @@ fn other_length(whose: &str, wanted: u64, found: u64) -> Missing {
     Missing::Job(Cause::InputFailed, text)
 }
 
-/// A task without its program is not one with a bad input.
+/// Changes the cause to `Cause::NotStarted`: a missing program is not a bad input.
 fn not_started(missing: Missing) -> Missing {
     match missing {
         Missing::Job(_, text) => Missing::Job(Cause::NotStarted, text),
@@ -435,13 +436,13 @@ fn not_started(missing: Missing) -> Missing {
     }
 }
 
-/// What an error means for the tasks that need it.
+/// Converts a client error into the error for the tasks that need the data.
 pub(super) fn missing(whose: &str, error: &ClientError) -> Missing {
     let text = format!("{whose} cannot be fetched: {}", node::log::chain(error));
     if is_final(error) { Missing::Job(Cause::InputFailed, text) } else { Missing::Trouble(text) }
 }
 
-/// Whether it would be the same at every attempt.
+/// Returns true if every attempt would fail with the same error.
 fn is_final(error: &ClientError) -> bool {
     match error {
         ClientError::At { source, .. } => is_final(source),
@@ -478,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_description_holds_where_it_says_something() {
+    fn a_stored_description_overrides_only_its_own_fields() {
         let runtime = Runtime::Command { program: Program::Inline, arguments: vec![b"1".to_vec()] };
         let mut stored = JobDescription::new(runtime);
         stored.outputs = vec!["*.txt".to_owned()];
@@ -494,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_description_is_believed_only_where_it_makes_sense() {
+    fn an_invalid_stored_description_is_rejected() {
         let mut climbing = JobDescription::new(Runtime::Command {
             program: Program::Inline,
             arguments: Vec::new(),
@@ -511,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_is_not_shown_again() {
+    fn named_input_files_are_not_listed_as_unnamed() {
         let mut spec = spec();
         let input = |name: &str, source| Input::whole(name, source);
         spec.description.inputs = vec![
@@ -523,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_would_be_the_same_elsewhere_is_the_jobs_fault() {
+    fn only_permanent_errors_are_the_jobs_fault() {
         let block = BlockId(3);
         let not_found = ClientError::Transfer(TransferError::NotFound { block });
         let why = "nobody answers".to_owned();
@@ -537,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_may_write_to_what_is_shown() {
+    fn inputs_are_read_only() {
         let file = Node::File { file: FileId(1), length: 1 };
         let modified = Some(ModificationTime { seconds: 1, nanoseconds: 2 });
         for (node, mode, shown) in [

@@ -1,7 +1,7 @@
-//! The lines of `--each-line` and the items of calls, by ranged reads.
+//! Reads the lines of `--each-line` and the items of calls from storage with ranged reads.
 //!
-//! A block brings many lines and their offsets, so the last block of each file is kept, and slots
-//! that need the same one wait for one fetch. Deliberately not here: where a line is put.
+//! One block holds many lines or offsets, so the last block of each file is cached. Slots that need
+//! the same block share one fetch.
 
 use std::future::Future;
 use std::ops::Range;
@@ -20,7 +20,7 @@ use super::fetch::missing;
 use super::{LOOK, Missing};
 use crate::runtime::Cancel;
 
-/// Longest line: the longest argument and a line feed.
+/// The maximum length of a line: the longest argument plus a line feed.
 const LINE_BYTES: u64 = proto::limits::ARGUMENT_BYTES as u64 + 1;
 
 /// Reads the lines of one job.
@@ -32,7 +32,7 @@ pub(crate) struct LineReader {
     fetched: Condvar,
 }
 
-/// Which of the two files of a job's lines.
+/// One of the two files that hold a job's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Which {
     Offsets,
@@ -66,7 +66,7 @@ impl LineReader {
         LineReader { client, lines, cache: Mutex::default(), fetched: Condvar::new() }
     }
 
-    /// The line of a task, without its line feed.
+    /// Returns the line of a task, without its line feed.
     pub(super) fn line(&self, task: TaskIndex, cancel: &Cancel) -> Result<Vec<u8>, Missing> {
         let bytes = self.read(Which::Offsets, place_of_offsets(task)?, cancel)?;
         let range = range_of(task, &bytes, self.lines.text_length)?;
@@ -84,7 +84,8 @@ impl LineReader {
         Ok(line)
     }
 
-    /// The offsets and bytes of the first of these items: as many as fit into `room`, and one at least.
+    /// Returns the offsets and bytes of the first items in `tasks`: as many as fit into `room`
+    /// bytes, but at least one.
     pub(crate) fn items(
         &self,
         tasks: Range<u64>,
@@ -109,7 +110,7 @@ impl LineReader {
         if text.len() as u64 == end - range.start { Ok((offsets, text)) } else { Err(damaged()) }
     }
 
-    /// Bytes of a file; fewer where it ends.
+    /// Reads a range of a file. Returns fewer bytes if the file ends first.
     fn read(&self, which: Which, range: Range<u64>, cancel: &Cancel) -> Result<Vec<u8>, Missing> {
         let mut bytes = Vec::new();
         for (number, inside) in blocks_of(range) {
@@ -164,7 +165,7 @@ impl LineReader {
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
-        // Nothing is half done where a holder panics, so the cache is good.
+        // A panic under the lock cannot leave the cache inconsistent.
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -180,14 +181,14 @@ fn bad(task: TaskIndex, what: &str) -> Missing {
     )
 }
 
-/// Where in the file of offsets a task's line and the next one stand.
+/// Returns the range of the offsets file that holds the offsets of a task's line and the next line.
 fn place_of_offsets(task: TaskIndex) -> Result<Range<u64>, Missing> {
     let begin = task.0.checked_mul(8);
     let range = begin.and_then(|begin| Some(begin..begin.checked_add(16)?));
     range.ok_or_else(|| bad(task, "does not exist"))
 }
 
-/// Where in the text a task's line stands, with its line feed.
+/// Returns the range of a task's line in the text, including the line feed.
 fn range_of(task: TaskIndex, offsets: &[u8], text_length: u64) -> Result<Range<u64>, Missing> {
     let Some((begin, rest)) = offsets.split_first_chunk::<8>() else {
         return Err(bad(task, "does not exist"));
@@ -202,7 +203,7 @@ fn range_of(task: TaskIndex, offsets: &[u8], text_length: u64) -> Result<Range<u
     Ok(begin..end)
 }
 
-/// The blocks that a range touches, each with the part of it.
+/// Returns the blocks that `range` overlaps, each with the range within the block.
 fn blocks_of(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
     let size = BLOCK_BYTES as u64;
     let numbers =
@@ -224,7 +225,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Waits on the slot's thread for what was begun; `None` where the task was cancelled before.
+/// Blocks the slot's thread until `begun` finishes. Returns `None` if the task is cancelled first.
 fn wait<T>(mut begun: Begun<T>, cancel: &Cancel) -> Option<Result<T, ClientError>> {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut context = Context::from_waker(&waker);
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_believed_only_where_they_make_sense() {
+    fn invalid_offsets_are_rejected() {
         let range = |offsets: &[u64], text_length| {
             let bytes: Vec<u8> = offsets.iter().flat_map(|it| it.to_le_bytes()).collect();
             range_of(TaskIndex(3), &bytes, text_length)
