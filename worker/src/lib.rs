@@ -1,18 +1,17 @@
-//! A worker: executes tasks in slots and reports what became of them, straight to the masters.
+//! The worker: executes tasks in slots and reports their outcomes directly to the masters.
 //!
-//! - [`logic`]: which deals are taken, which slot executes what, what is reported to whom; pure
-//! - [`slots`]: the threads that execute, and how their work comes back
-//! - [`runtime`]: what executing means, one implementation for each runtime
-//! - [`inputs`]: what tasks need from storage before they start
-//! - [`running`]: which tasks run at present; [`progress`] and `live.rs`: what they say and print
-//!   meanwhile, for whoever asks
-//! - [`spawn`]: the helper process that starts processes of tasks
-//! - `evidence.rs`: what ran when earlier incarnations died, until the masters know it
-//! - [`cgroup`]: what the kernel enforces limits of memory and processes with, where it may be used
-//! - `resources.rs`: which GPUs and other named resources the machine has
-//! - `allocation.rs`: the time, CPUs and memory that a batch system gives it
-//! - `room.rs`: whether there is room on the disk
-//! - [`config`] and `service.rs`: settings, and the one event loop that [`run`] runs
+//! [`run`] starts the event loop (`service.rs`) with a [`config`]. The loop feeds events to
+//! [`logic`], which does no I/O and decides which dispatches to accept, which slot runs what, and
+//! what to report. The threads in [`slots`] get the data of their tasks from [`inputs`] and execute
+//! them with a [`runtime`], which starts processes through the helper process in [`spawn`].
+//!
+//! - [`cgroup`] enforces memory and process limits, if cgroups are available.
+//! - [`running`] lists the running tasks. [`progress`] and `live.rs` serve their progress and
+//!   output on request.
+//! - `evidence.rs` records the tasks that were running at a crash until the masters know of them.
+//! - `resources.rs` finds the GPUs and other named resources of the machine.
+//! - `allocation.rs` finds the time, CPUs and memory that a batch system grants.
+//! - `room.rs` checks for free disk space.
 
 mod allocation;
 pub mod cgroup;

@@ -1,11 +1,11 @@
-//! What a worker tells of tasks while they run: which there are, how far they say they are, and
-//! what they printed so far.
+//! Answers queries about running tasks: which tasks run, their progress, and their output so far.
 //!
-//! Everything is read when somebody asks and nothing is kept. It is read on the thread of the loop:
-//! at most 64 KiB of a file that was written moments ago, or a file of one line for each slot,
-//! which the system has in memory. The files are their task's to replace, so whatever is not a
-//! plain file there counts as absent: a link would lead the worker to what the task may not read,
-//! a pipe would make it wait.
+//! Files are read on request, on the thread of the event loop, and nothing is cached. A request
+//! reads at most 64 KiB of a recently written file, or a one-line file per slot, so the data is in
+//! the page cache.
+//!
+//! A task can replace these files, so only regular files are read. A link could expose data that
+//! the task may not read, and a pipe could block the worker.
 
 use std::fs::File;
 use std::io;
@@ -24,10 +24,10 @@ use crate::progress::{self, Progress};
 use crate::running::{Running, RunningTask};
 use crate::runtime::END_BYTES;
 
-/// Progress of a task that says nothing of it.
+/// The progress value of a task that reports no progress.
 const NOTHING_SAID: u16 = u16::MAX;
 
-/// The answer to a question about running tasks; `None` where the record is none.
+/// Returns the reply to a query about running tasks, or `None` if the record has another type.
 pub(crate) fn answer(record: &Record<'_>, running: &Running) -> Option<Vec<u8>> {
     let answer = match record.message_type() {
         ActivityQuery::TYPE => activities(record, running),
@@ -63,7 +63,8 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
             attempt: task.attempt,
             start_unix_us: task.start_unix_us,
             progress: told.as_ref().map_or(NOTHING_SAID, |told| told.thousandths),
-            // Texts are far shorter; one that were not would be cut with all behind it.
+            // Progress texts are far shorter than `u16::MAX`. A longer one would garble itself and
+            // all later texts.
             text_length: u16::try_from(text.len()).unwrap_or(0),
         });
         texts.push_str(text);
@@ -72,7 +73,7 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
     Ok(encode(&list, &[bytes_of(&activities), texts.as_bytes()]))
 }
 
-/// What a task says of its progress; `None` where it says nothing, or nothing that can be read.
+/// Reads a task's progress. Returns `None` if it is missing or malformed.
 fn told(path: &Path) -> Option<Progress> {
     let bytes = read(path, 0, progress::FILE_BYTES).ok()?;
     String::from_utf8_lossy(&bytes).parse().ok()
@@ -94,7 +95,8 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
         let text = format!("this worker does not execute task {task} of job {job}");
         return Err(refused(ErrorCode::NotFound, text));
     };
-    // The bytes after the first end may turn out to be the middle, which is not kept.
+    // Serve only the first `END_BYTES`: later bytes may end up in the middle part, which is
+    // discarded.
     let left = END_BYTES.saturating_sub(pull.offset).min(OUTPUT_CHUNK_BYTES as u64);
     let content = read(path(&found), pull.offset, usize::try_from(left).unwrap_or(0));
     let content = content.map_err(|error| {
@@ -113,9 +115,9 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
     Ok(encode(&chunk, &[&content]))
 }
 
-/// Up to `longest` bytes of a plain file from `offset` on; none of one that is absent.
+/// Reads up to `longest` bytes of a regular file from `offset`. A missing file reads as empty.
 fn read(path: &Path, offset: u64, longest: usize) -> io::Result<Vec<u8>> {
-    // Opening a pipe does not wait with the second flag.
+    // `NONBLOCK` keeps the open from blocking on a pipe.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path);
     let file = match file {
@@ -124,7 +126,7 @@ fn read(path: &Path, offset: u64, longest: usize) -> io::Result<Vec<u8>> {
         Err(error) => return Err(error),
     };
     let metadata = file.metadata()?;
-    // A second name of a plain file may be that of a file of somebody else.
+    // A hard link may point to another user's file.
     if !metadata.is_file() || metadata.nlink() > 1 {
         return Err(io::Error::other("it is not a plain file"));
     }
@@ -169,7 +171,7 @@ mod tests {
             Bench { folder, running: Running::default(), listed: Vec::new() }
         }
 
-        /// Lists a task whose files are `stdout-N` and so on.
+        /// Registers a running task whose files are `stdout-N`, `stderr-N` and `progress-N`.
         fn begin(&mut self, job: JobId, task: u64, attempt: u64) {
             let file = |what: &str| self.folder.path().join(format!("{what}-{task}"));
             let task = RunningTask {
@@ -188,7 +190,7 @@ mod tests {
             fs::write(self.folder.path().join(name), content).unwrap();
         }
 
-        /// Asks, and hands the answer to `look`.
+        /// Sends a query and passes the reply to `look`.
         fn ask<T>(&self, mut question: Vec<u8>, look: impl FnOnce(&Record<'_>) -> T) -> T {
             set_request_id(&mut question, RequestId(7));
             let question = Records::of(&question).next().unwrap().unwrap();
@@ -236,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn running_tasks_are_listed_with_what_they_say() {
+    fn running_tasks_are_listed_with_their_progress() {
         let mut bench = Bench::new();
         assert_eq!(bench.activities(WireUuid::default()), []);
         bench.begin(JOB, 3, 1);
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn output_comes_in_bounded_pieces_from_any_byte_on() {
+    fn output_is_served_in_bounded_chunks_from_any_offset() {
         let mut bench = Bench::new();
         bench.begin(JOB, 3, 1);
         assert_eq!(bench.pull(3, OutputKind::Stdout, 0), Ok(Vec::new()), "nothing is there yet");
@@ -277,7 +279,7 @@ mod tests {
         assert_eq!(bench.pull(3, OutputKind::Stdout, u64::MAX), Ok(Vec::new()));
         assert_eq!(bench.pull(4, OutputKind::Stdout, 0), Err(ErrorCode::NotFound));
         assert_eq!(bench.pull(3, OutputKind::File, 0), Err(ErrorCode::Invalid));
-        // What is cut off at the end is not shown before.
+        // Output that may be truncated later is not served while the task runs.
         let stdout = File::options().write(true).open(bench.folder.path().join("stdout-3"));
         stdout.unwrap().set_len(END_BYTES + 10).unwrap();
         assert_eq!(bench.pull(3, OutputKind::Stdout, END_BYTES - 3).unwrap().len(), 3);
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_task_puts_in_place_of_its_files_is_not_read() {
+    fn links_pipes_and_folders_in_place_of_task_files_are_not_read() {
         let mut bench = Bench::new();
         let path = |name: &str| bench.folder.path().join(name);
         fs::write(path("secret"), b"40% secret").unwrap();
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn other_questions_are_left_to_others() {
+    fn other_message_types_are_ignored() {
         let running = Running::default();
         let record = encode(&ActivityList::default(), &[b"", b""]);
         let record = Records::of(&record).next().unwrap().unwrap();

@@ -1,10 +1,11 @@
-//! On which machines most of the bytes of tasks' inputs are, for the balancer that asks.
+//! Answers a balancer's locality queries: which machines store most of the input bytes of each
+//! task.
 //!
-//! The ring tells which storage nodes have a block, and they told where they are. Each question is
-//! answered by a thread of its own, since trees, lines and manifests are read for it; not by a pool,
-//! which a worker that stops would wait for, as long as storage does not answer. Deliberately not here:
-//! what follows from it; and what workers have in their caches, which changes faster than anybody could
-//! be told.
+//! The ring gives the storage nodes of each block and the machine of each node. Worker caches are
+//! ignored, because they change too fast to report.
+//!
+//! A query reads trees, lines and manifests, so each runs on its own thread. With a pool, a
+//! stopping worker would have to wait for as long as storage is unresponsive.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,32 +31,33 @@ use proto::wire::bytes_of;
 use super::lines::LineReader;
 use crate::runtime::{Cancel, PATH_BYTES, Places, origin};
 
-/// Questions that are answered at a time; others are passed over, and tasks then dealt anywhere.
+/// The maximum number of concurrent queries. Further queries are dropped, and their tasks are
+/// dispatched to any worker.
 const AT_ONCE: usize = 4;
 
-/// Bytes of inputs from which on it matters where a task is (eyeballed: 8 ms of a gigabit link, some
-/// times what it costs to deal and start one).
+/// The input size from which locality matters (estimated: 8 ms on a gigabit link, several times the
+/// cost of dispatching and starting a task).
 const MATTERS: u64 = 1 << 20;
 
-/// Bytes of inputs that a register counts as: who names one uses it again and again, and each read
-/// asks a majority of its nodes (eyeballed).
+/// The number of input bytes that a register counts as (estimated). A job that names a register
+/// uses it repeatedly, and each read contacts a majority of its nodes.
 const REGISTER_WEIGHT: u64 = MATTERS;
 
-/// Files and folders of one input that are looked at: those of a larger tree are spread evenly anyway,
-/// and a tree may name the same one in it again and again.
+/// The maximum number of entries examined per input. A larger tree is spread evenly anyway, and a
+/// tree can refer to the same subtree many times.
 const ENTRIES: usize = 1_000;
 
-/// Manifests that are fetched at a time.
+/// The number of manifests fetched concurrently.
 const MANIFESTS: usize = 256;
 
-/// A question of a balancer.
+/// A locality query from a balancer.
 struct Question {
     from: Peer,
     query: LocalityQuery,
     description: Vec<u8>,
 }
 
-/// Answers where inputs are.
+/// Answers locality queries on background threads.
 #[derive(Debug)]
 pub(crate) struct Locator {
     client: Arc<Client>,
@@ -66,19 +68,19 @@ pub(crate) struct Locator {
 }
 
 impl Locator {
-    /// Wakes the loop when there is an answer to send.
+    /// Creates a locator that wakes the event loop when a reply is ready.
     pub(crate) fn new(client: Arc<Client>, waker: Waker) -> Locator {
         let (done, answers) = sync_channel(AT_ONCE);
         Locator { client, waker, under_way: Arc::default(), done, answers }
     }
 
-    /// True where the event is a question, which will be answered if it can.
+    /// Returns true if the event is a locality query, and starts to answer it if possible.
     pub(crate) fn take(&self, event: &NetworkEvent<'_>) -> bool {
         let NetworkEvent::Record { sender, record } = event else { return false };
         if sender.role != Role::Balancer || record.message_type() != LocalityQuery::TYPE {
             return false;
         }
-        // Only the loop counts up. What cannot be read is treated as if it had been lost on the way.
+        // Only the event loop increments the counter. A malformed query is treated as lost.
         if self.under_way.load(Ordering::Relaxed) < AT_ONCE
             && let Ok((query, [description])) = record.open::<LocalityQuery, 1>()
         {
@@ -93,12 +95,12 @@ impl Locator {
         self.under_way.fetch_add(1, Ordering::Relaxed);
         let end = End(self.under_way.clone());
         let thread = std::thread::Builder::new().name("locality".to_owned());
-        // Where there is no thread, nobody answers.
+        // If the thread cannot be spawned, the query gets no reply.
         let _ = thread.spawn(move || {
             let _end = end;
             match answer(&client, &question) {
                 Ok(record) => {
-                    // Nobody listens any more where the worker has ended.
+                    // The receiver is gone if the worker has stopped.
                     let _ = done.send(NetworkEffect::Send { to: question.from, record });
                     waker.wake();
                 }
@@ -110,13 +112,13 @@ impl Locator {
         });
     }
 
-    /// The next answer that is to be sent.
+    /// Returns the next reply to send.
     pub(crate) fn next_answer(&self) -> Option<NetworkEffect> {
         self.answers.try_recv().ok()
     }
 }
 
-/// Counts a question as answered, however it ended.
+/// Decrements the number of running queries when dropped.
 struct End(Arc<AtomicUsize>);
 
 impl Drop for End {
@@ -125,10 +127,10 @@ impl Drop for End {
     }
 }
 
-/// Files with their bytes.
+/// Files with their lengths.
 type Files = Vec<(FileId, u64)>;
 
-/// Bytes by machine.
+/// The number of bytes on each machine.
 type Spread = BTreeMap<MachineId, u64>;
 
 fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientError> {
@@ -176,7 +178,7 @@ fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientEr
     Ok(encode(&reply, &[bytes_of(&runs)]))
 }
 
-/// Adds the machines that have copies of registers.
+/// Adds the machines that hold replicas of the registers.
 fn add_registers(ring: &RingAnswer, addresses: &[u64], spread: &mut Spread) {
     let part_count = u32::try_from(ring.register_versions.len()).unwrap_or(u32::MAX);
     for address in addresses {
@@ -186,7 +188,7 @@ fn add_registers(ring: &RingAnswer, addresses: &[u64], spread: &mut Spread) {
     }
 }
 
-/// Adds bytes to each machine that has one of these nodes.
+/// Adds `bytes` to each machine that runs one of `nodes`.
 fn add_machines(ring: &RingAnswer, nodes: &[NodeId], bytes: u64, spread: &mut Spread) {
     let mut machines: Vec<_> = nodes.iter().filter_map(|it| ring.machines.get(it)).collect();
     machines.sort_unstable();
@@ -194,8 +196,8 @@ fn add_machines(ring: &RingAnswer, nodes: &[NodeId], bytes: u64, spread: &mut Sp
     machines.into_iter().for_each(|machine| *spread.entry(*machine).or_default() += bytes);
 }
 
-/// The machines with the most bytes, up to a sixteenth less than the best; none where it does not
-/// matter.
+/// Returns the machines whose bytes are within a sixteenth of the maximum. Returns none if the
+/// maximum is below `MATTERS`.
 fn best(common: &Spread, own: &Spread) -> Vec<MachineId> {
     let mut sum = common.clone();
     own.iter().for_each(|(machine, bytes)| *sum.entry(*machine).or_default() += bytes);
@@ -205,7 +207,8 @@ fn best(common: &Spread, own: &Spread) -> Vec<MachineId> {
     sum.into_keys().collect()
 }
 
-/// The tasks by machine; `near` tells the machines of each task, or of all of them at once.
+/// Groups the tasks into runs per machine. `near` yields the machines of each task if `is_each`,
+/// and otherwise one list for all tasks.
 fn runs(
     near: impl Iterator<Item = Vec<MachineId>>,
     tasks: &Range<u64>,
@@ -230,7 +233,7 @@ fn runs(
     runs
 }
 
-/// How many bytes of each file are on which machine.
+/// Returns how many bytes of each file are on each machine.
 fn spreads(
     client: &Client,
     ring: &RingAnswer,
@@ -261,7 +264,7 @@ fn spreads(
     Ok(spreads)
 }
 
-/// Trees that were read for one question.
+/// A cache of the trees read for one query.
 struct Listings<'a> {
     client: &'a Arc<Client>,
     read: BTreeMap<FileId, Arc<Folder>>,
@@ -277,7 +280,7 @@ impl Listings<'_> {
         Ok(folder)
     }
 
-    /// Adds the files that a node of a tree is or holds, as far as `left` entries go.
+    /// Adds the files at or below `node`, visiting at most `left` entries.
     fn add(&mut self, node: &Node, left: &mut usize, files: &mut Files) -> Result<(), ClientError> {
         match node {
             Node::File { file, length } => files.push((*file, *length)),
@@ -305,8 +308,8 @@ impl Listings<'_> {
         Ok(())
     }
 
-    /// For each task what it sees that others do not. What is not there is the task's matter, which
-    /// will say so.
+    /// Returns the files of each task's per-task inputs. Skips missing entries, which the task
+    /// itself reports.
     fn own(
         &mut self,
         description: &JobDescription,
@@ -335,7 +338,7 @@ impl Listings<'_> {
         Ok(all)
     }
 
-    /// Adds the files at a path below a folder.
+    /// Adds the files at `path` in `folder`.
     fn find(&mut self, folder: &Folder, path: &[u8], files: &mut Files) -> Result<(), ClientError> {
         let mut parts = path.splitn(2, |byte| *byte == b'/');
         let entry = parts.next().and_then(|part| folder.entry(part));
@@ -360,7 +363,7 @@ mod tests {
     const C: MachineId = MachineId(3);
 
     #[test]
-    fn the_machines_with_most_bytes_are_the_best_where_it_matters() {
+    fn the_machines_with_most_bytes_are_chosen_if_inputs_are_large() {
         let mib = |spread: &[(MachineId, u64)]| {
             spread.iter().map(|(machine, mib)| (*machine, mib << 20)).collect::<Spread>()
         };
@@ -371,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_of_one_machine_are_one_run() {
+    fn consecutive_tasks_on_one_machine_form_one_run() {
         let shown = |runs: Vec<NearRun>| -> Vec<(u128, u64, u64)> {
             let shown =
                 |it: &NearRun| (MachineId::from(it.machine_uuid).0, it.first_task, it.task_count);

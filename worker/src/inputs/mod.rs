@@ -1,13 +1,15 @@
-//! What the tasks of a job need from storage before they start: inputs, the program, the lines of
-//! `--each-line`, a description that was too long to travel.
+//! Prepares the data that a job's tasks need from storage: inputs, the program, the lines of
+//! `--each-line`, and a description too long to send inline.
 //!
-//! It is prepared once for each job, by a thread of its own, while the slots that need it wait; it is
-//! shared by all tasks of the job, bounded on disk, and removed when the job had no task here for a
-//! while. What a predecessor left is removed at the start. Inputs are shown through a mount, of which
-//! only what is read is fetched, or, where that is not to be had, materialised: fetched as a whole.
-//! Materialised files and folders lose their write permission, because other tasks read them too; a
-//! task that runs as root could write all the same. Deliberately not here: what a task is started
-//! with.
+//! One thread per job fetches the data (`fetch.rs`) while the slots that need it wait. All tasks of
+//! the job share the result. Disk use is bounded, and the data is removed after the job has had no
+//! task here for a while. Leftovers of earlier incarnations are removed at startup. `lines.rs` and
+//! `trees.rs` provide per-task data, `results.rs` fetches the outputs of other jobs, and
+//! `locality.rs` finds the machines that store a task's inputs.
+//!
+//! Inputs are mounted if possible (`mounted.rs`), so that only the data that tasks read is fetched.
+//! Otherwise they are materialised: fetched in full. Materialised files and folders are read-only
+//! because tasks share them, but a task that runs as root can still write to them.
 
 mod fetch;
 mod lines;
@@ -44,68 +46,69 @@ use mounted::Mounted;
 pub use mounted::clean;
 use trees::Trees;
 
-/// How long what a job needs stays after its last task here (eyeballed: longer than the pause
-/// between two deals of a job, shorter than anybody waits for room on a disk).
+/// How long a job's inputs stay after its last task here (estimated: longer than the gap between
+/// two dispatches of a job, shorter than an acceptable wait for disk space).
 const KEPT: Duration = Duration::from_secs(60);
 
-/// How long a job whose inputs do not exist is not looked for again.
+/// How long a failure that is the job's fault, such as a missing input, is cached.
 const MISSING_KNOWN: Duration = Duration::from_secs(10);
 
-/// As above where storage or this machine had the trouble.
+/// How long a failure of storage or of this machine is cached.
 const TROUBLE_KNOWN: Duration = Duration::from_secs(1);
 
-/// Jobs that are fetched at a time. More than slots only where jobs were cancelled meanwhile.
+/// The maximum number of concurrent fetches. Fetches outnumber slots only if jobs were cancelled
+/// during their fetch.
 const FETCHES: usize = 64;
 
-/// How often a waiting slot looks whether its task was cancelled.
+/// The interval at which a waiting slot checks whether its task was cancelled.
 const LOOK: StdDuration = StdDuration::from_millis(100);
 
-/// How often it is looked for what may be removed.
+/// The interval between two checks for inputs to remove.
 const SWEEP: StdDuration = StdDuration::from_secs(5);
 
-/// Permissions of folders that tasks pass through, whoever they run as.
+/// The mode of folders that tasks of any user must be able to traverse.
 const PASSABLE: u32 = 0o711;
 
-/// Of what is free at the start, the part that inputs may take unless told otherwise, in percent.
+/// The default limit for inputs, in percent of the space that is free at startup.
 const FREE_PERCENT: u64 = 80;
 
-/// Why a task does not have what it needs.
+/// The reason why the inputs of a task are unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Missing {
-    /// The job's fault: it would be the same everywhere. A sentence for its author.
+    /// The job is at fault and would fail on any worker. Carries a message for the user.
     Job(Cause, String),
-    /// The trouble is storage's or this machine's, and another attempt may succeed.
+    /// Storage or this machine failed. Another attempt may succeed.
     Trouble(String),
-    /// The task was cancelled meanwhile.
+    /// The task was cancelled.
     Cancelled,
 }
 
-/// What the tasks of a job share.
+/// The prepared data that all tasks of a job share.
 #[derive(Debug)]
 pub(crate) struct View {
-    /// The job; where its description is a file, with what stands in that.
+    /// The job, merged with its stored description if it has one.
     pub(crate) spec: JobSpec,
-    /// What all its tasks see as `$REMUDA_INPUTS`.
+    /// The folder that all tasks see as `$REMUDA_INPUTS`.
     pub(crate) inputs: PathBuf,
-    /// What each of them sees another entry of.
+    /// The trees that per-task inputs come from.
     trees: Trees,
-    /// The program that the job brought.
+    /// The path of the program, if the job supplies it.
     pub(crate) program: Option<PathBuf>,
     lines: Option<LineReader>,
-    /// The inputs that other jobs wrote.
+    /// The inputs that are outputs of other jobs.
     pub(crate) results: Vec<results::Results>,
 }
 
 impl View {
-    /// The names of what stands in `inputs`.
+    /// Returns the names of the inputs in the folder `inputs`.
     pub(crate) fn common_names(&self) -> Vec<String> {
         let named = self.spec.description.inputs.iter().filter(|input| input.entry.is_empty());
         let unnamed = fetch::unnamed(&self.spec).into_iter().map(|file| file.to_string());
         named.map(|input| input.name.clone()).chain(unnamed).collect()
     }
 
-    /// Where the entry stands that a task sees as one of its inputs. It is fetched to `at`, where
-    /// nothing is yet, unless a mount shows it.
+    /// Returns the path of a task's entry of a per-task input. Unless the tree is mounted, fetches
+    /// the entry to `at`, which must not exist yet.
     pub(crate) fn entry(
         &self,
         input: &Input,
@@ -117,20 +120,21 @@ impl View {
     }
 }
 
-/// How much there is, for the telemetry.
+/// Statistics about inputs, for telemetry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InputsStatus {
-    /// How tasks see them: `erofs`, `mounted` or `materialised`.
+    /// How inputs are provided: `erofs`, `mounted` or `materialised`.
     pub(crate) way: &'static str,
-    /// Jobs whose inputs are here or on their way.
+    /// The number of jobs whose inputs are present or being fetched.
     pub(crate) jobs: usize,
-    /// Bytes of them on disk.
+    /// The bytes that inputs occupy on disk.
     pub(crate) bytes: u64,
-    /// The most that they may be.
+    /// The limit on `bytes`.
     pub(crate) limit: u64,
 }
 
-/// The inputs of all jobs of a worker. Copies share them; with the last one the work on them ends.
+/// The inputs of all jobs on a worker. Clones share them, and dropping the last clone stops the
+/// background work.
 #[derive(Clone, Debug)]
 pub struct Inputs {
     owner: Arc<Owner>,
@@ -141,7 +145,7 @@ struct Owner(Arc<Shared>);
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        // Threads that are fetching or removing end at their next look, or with the process.
+        // Threads that fetch or remove inputs stop at their next check, or with the process.
         self.0.state().is_closed = true;
         self.0.changed.notify_all();
         self.0.mounted.iter().for_each(Mounted::end);
@@ -152,7 +156,7 @@ impl Drop for Owner {
 struct Shared {
     clock: Clock,
     client: Arc<Client>,
-    /// Shows the inputs; `None` where they are materialised.
+    /// The mounts; `None` if inputs are materialised.
     mounted: Option<Mounted>,
     /// The folder of this incarnation.
     folder: PathBuf,
@@ -164,11 +168,11 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     jobs: BTreeMap<JobId, Job>,
-    /// Jobs by their number whose inputs broke while tasks used them. Their place in the list is free
-    /// for the same job, prepared anew.
+    /// Jobs whose inputs broke while in use, by `Job::number`. They are moved out of `jobs` so that
+    /// the same job can be prepared again.
     aside: BTreeMap<u64, (JobId, Job)>,
     fetch_count: usize,
-    /// Bytes on disk, those that are being fetched or removed included.
+    /// The bytes on disk, including those being fetched or removed.
     used: u64,
     last_number: u64,
     is_closed: bool,
@@ -176,12 +180,13 @@ struct State {
 
 #[derive(Debug)]
 struct Job {
-    /// Names its folder: a job that comes back while it is being removed gets another one.
+    /// A unique part of the folder name, so that a job that returns during its removal gets a new
+    /// folder.
     number: u64,
     bytes: u64,
-    /// Slots that wait for it or use it.
+    /// The number of slots that wait for these inputs or use them.
     user_count: usize,
-    /// When the last of them went.
+    /// The time when the last slot released them.
     idle_since: Instant,
     phase: Phase,
 }
@@ -194,12 +199,13 @@ enum Phase {
 }
 
 impl Inputs {
-    /// Keeps inputs below the folder `inputs` of a worker's data folder, and mounts them at `mount`
-    /// in it, with its cache in `cache`, in the way and within the limit that the settings say.
+    /// Opens the inputs in a worker's data folder, with the method and limit given in `settings`.
+    ///
+    /// Inputs are kept in the subfolder `inputs`, or mounted at `mount` with a cache in `cache`.
     ///
     /// # Errors
-    /// Where a folder cannot be made, a thread not started, or nothing mounted although the settings
-    /// demand it.
+    /// Fails if a folder cannot be created, a thread cannot be spawned, or the settings require a
+    /// mount that is not possible.
     pub fn open(
         data: &Path,
         incarnation: Incarnation,
@@ -211,7 +217,7 @@ impl Inputs {
         fs::create_dir_all(&all)?;
         let all = all.canonicalize()?;
         let folder = all.join(incarnation.0.to_string());
-        // An incarnation is never used twice: nothing is there.
+        // Incarnations are never reused, so the folder is new.
         fs::create_dir_all(&folder)?;
         for folder in [&all, &folder] {
             fs::set_permissions(folder, Permissions::from_mode(PASSABLE))?;
@@ -251,7 +257,7 @@ impl Inputs {
         Ok(Inputs { owner: Arc::new(Owner(shared)) })
     }
 
-    /// Waits until what the tasks of a job need is here.
+    /// Blocks until the data that the job's tasks need is available.
     pub(crate) fn prepare(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Prepared, Missing> {
         if !needs_anything(spec) {
             return Ok(Prepared { used: None, view: None });
@@ -259,7 +265,8 @@ impl Inputs {
         self.owner.0.prepare(spec, cancel)
     }
 
-    /// Shows one stored file or tree, and returns its path. All jobs that ask for it share one copy.
+    /// Makes one stored file or tree available and returns its path. All jobs that request it share
+    /// one copy.
     pub(crate) fn show(
         &self,
         pointer: Pointer,
@@ -270,7 +277,7 @@ impl Inputs {
             true => InputSource::Tree { tree: file, length },
             false => InputSource::File { file, length, is_executable: false },
         };
-        // It is listed as a job of its own with this one input.
+        // Track it as a synthetic job with this single input.
         let job = JobId(file.0 ^ u128::from(length) << 1 ^ u128::from(is_tree));
         let inputs = vec![Input::whole("stored", source)];
         let description =
@@ -288,7 +295,7 @@ impl Inputs {
         Ok((prepared, path))
     }
 
-    /// Mends a broken mount, which counts as a failure of all jobs then.
+    /// Remounts a broken mount. The breakage counts as a failure for every job.
     pub(crate) fn mend(&self) {
         self.owner.0.mounted.iter().for_each(Mounted::mend);
     }
@@ -301,29 +308,29 @@ impl Inputs {
     }
 }
 
-/// What was prepared for a task; it stays at least as long as this lives.
+/// A task's handle to the prepared data, which is not removed while the handle exists.
 #[derive(Debug)]
 pub(crate) struct Prepared {
-    /// `None` where the job needs nothing.
+    /// `None` if the job needs nothing.
     view: Option<Arc<View>>,
-    /// Dropped behind the view.
+    /// Must be dropped after `view`.
     used: Option<Use>,
 }
 
 impl Prepared {
-    /// What was fetched; `None` where the job needs nothing.
+    /// Returns the prepared data, or `None` if the job needs nothing.
     pub(crate) fn view(&self) -> Option<&View> {
         self.view.as_deref()
     }
 
-    /// How often a task of the job got an error from the mount that was not its fault, since the
-    /// job's inputs were brought here.
+    /// Returns how often the mount has failed a task of this job, through no fault of the task,
+    /// since the inputs were prepared.
     pub(crate) fn failure_count(&self) -> u64 {
         let Some(used) = &self.used else { return 0 };
         used.shared.mounted.as_ref().map_or(0, |mounted| mounted.failure_count(used.job))
     }
 
-    /// What `{line}` stands for; `None` where the job has no lines.
+    /// Returns the value of `{line}` for a task, or `None` if the job has no lines.
     pub(crate) fn line(
         &self,
         task: TaskIndex,
@@ -334,7 +341,7 @@ impl Prepared {
     }
 }
 
-/// A slot that waits for a job's inputs or uses them.
+/// A guard that counts a slot as waiting for a job's inputs or using them.
 #[derive(Debug)]
 struct Use {
     shared: Arc<Shared>,
@@ -372,7 +379,7 @@ fn free_bytes(folder: &Path) -> io::Result<u64> {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing is half done where a holder panics, so the state is good.
+        // A panic under the lock cannot leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -396,7 +403,7 @@ impl Shared {
                     }
                     job.user_count += 1;
                     let (shared, job, number) = (self.clone(), spec.job, job.number);
-                    // The one before, if any, looks at the state when it is dropped.
+                    // Dropping the previous guard, if any, locks the state.
                     drop(state);
                     used = Some(Use { shared, job, number });
                     state = self.state();
@@ -424,7 +431,7 @@ impl Shared {
                     used = Some(ended.used());
                     let thread = std::thread::Builder::new().name("inputs fetch".to_owned());
                     let spec = spec.clone();
-                    // Where there is no thread, what it was to do is dropped and says so.
+                    // If the spawn fails, dropping `ended` reports the failure.
                     let _ = thread.spawn(move || ended.fetch(&spec));
                     state = self.state();
                     continue;
@@ -436,7 +443,7 @@ impl Shared {
         }
     }
 
-    /// Lists a job that is about to be fetched, and whoever begins it as its first user.
+    /// Registers a job that is about to be fetched, with the caller as its first user.
     fn begin(self: &Arc<Shared>, state: &mut State, job: JobId) -> Ended {
         state.last_number += 1;
         let number = state.last_number;
@@ -452,15 +459,14 @@ impl Shared {
         self.folder.join(format!("{job}-{number}"))
     }
 
-    /// Whether anybody waits for a job that is being fetched.
+    /// Returns true if a slot still waits for this fetch.
     fn is_wanted(&self, job: JobId, number: u64) -> bool {
         let state = self.state();
         let job = state.jobs.get(&job).filter(|job| job.number == number);
         !state.is_closed && job.is_some_and(|job| job.user_count > 0)
     }
 
-    /// Takes room for bytes that are about to be fetched, where need be that of jobs that are not
-    /// used at present.
+    /// Reserves disk space for a fetch, evicting the inputs of idle jobs if necessary.
     fn reserve(&self, job: JobId, number: u64, bytes: u64) -> Result<(), Missing> {
         loop {
             let mut state = self.state();
@@ -483,7 +489,7 @@ impl Shared {
         }
     }
 
-    /// Removes what the job has that was not used for the longest time; false where all are used.
+    /// Evicts the inputs of the job that has been idle longest. Returns false if no job is idle.
     fn make_room(&self) -> bool {
         let idle = self.state().take_idle();
         idle.is_some_and(|(id, job)| {
@@ -492,7 +498,7 @@ impl Shared {
         })
     }
 
-    /// Removes the folder of a job that is not listed any more.
+    /// Removes the inputs of a job that was already taken out of the state.
     fn remove(&self, id: JobId, job: &Job) {
         self.mounted.iter().for_each(|mounted| mounted.hide(id, job.number));
         let folder = self.folder_of(id, job.number);
@@ -502,7 +508,7 @@ impl Shared {
         self.state().used -= job.bytes;
     }
 
-    /// Removes what predecessors left, and from then on what was not used for a while.
+    /// Removes the leftovers of earlier incarnations, then periodically removes idle inputs.
     fn sweep(&self, all: &Path) {
         if let Err(error) = remove_others(all, &self.folder) {
             tracing::warn!(folder = %all.display(), %error,
@@ -525,13 +531,14 @@ impl Shared {
 }
 
 impl State {
-    /// A job under the number that its user knows.
+    /// Finds the entry of `job` with this number, even if it was set aside.
     fn find(&mut self, job: JobId, number: u64) -> Option<&mut Job> {
         let listed = self.jobs.get_mut(&job).filter(|job| job.number == number);
         listed.or_else(|| self.aside.get_mut(&number).map(|(_, job)| job))
     }
 
-    /// Frees the place of a job that has to be prepared anew; it goes when nobody uses it.
+    /// Moves a job to `aside` so that it can be prepared again. The old entry is removed once it is
+    /// unused.
     fn set_aside(&mut self, id: JobId, number: u64) {
         let is_it = self.jobs.get(&id).is_some_and(|job| job.number == number);
         if is_it && let Some(job) = self.jobs.remove(&id) {
@@ -539,7 +546,7 @@ impl State {
         }
     }
 
-    /// Takes the job out of the list that was not used for the longest time.
+    /// Removes and returns the job that has been idle longest.
     fn take_idle(&mut self) -> Option<(JobId, Job)> {
         let idle = self.jobs.iter().filter(|(_, it)| it.user_count == 0 && it.is_here());
         let (&oldest, _) = idle.min_by_key(|(_, it)| it.idle_since)?;
@@ -561,7 +568,7 @@ impl Job {
     }
 }
 
-/// A fetch; dropped, it has ended and the slots that wait learn how.
+/// A running fetch. Dropping it publishes the result to the waiting slots.
 struct Ended {
     shared: Arc<Shared>,
     job: JobId,
@@ -611,7 +618,7 @@ impl Drop for Ended {
         let mut is_known = true;
         if let Phase::Missing { why, .. } = &phase {
             self.shared.mounted.iter().for_each(|mounted| mounted.hide(self.job, self.number));
-            // Whoever joined after it was given up begins again.
+            // Do not cache a cancellation: a slot that joined after it starts a new fetch.
             is_known = *why != Missing::Cancelled;
             let folder = self.shared.folder_of(self.job, self.number);
             if let Err(error) = remove_if_there(&folder) {
@@ -636,7 +643,7 @@ impl Drop for Ended {
     }
 }
 
-/// Removes every folder in `all` but one.
+/// Removes every folder in `all` except `own`.
 fn remove_others(all: &Path, own: &Path) -> io::Result<()> {
     for entry in fs::read_dir(all)? {
         let path = entry?.path();

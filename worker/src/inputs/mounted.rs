@@ -1,9 +1,9 @@
-//! The inputs of all jobs as mounted file systems, of which only what is read is fetched.
+//! Mounts the inputs of jobs, so that only the data that tasks read is fetched.
 //!
-//! There is one plain mount with all jobs in it, and where the kernel allows it each set of inputs
-//! is mounted as an image beside that. A mount whose connection broke is made again, with the same
-//! jobs at the same places; what a dead predecessor left there is cleaned away by whoever mounts.
-//! Deliberately not here: what a file system is (the package `mount`), and when a job is shown.
+//! One plain FUSE mount contains all jobs. If the kernel allows it, each job's inputs are also
+//! mounted as an EROFS image. If a FUSE connection breaks, its mount is recreated with the same
+//! jobs at the same paths. Mounts left by a dead incarnation are cleaned up before mounting. See
+//! the crate `mount` for the file systems.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,19 +21,20 @@ use crate::config::MountWay;
 /// The inputs of a job, each with its name.
 pub(super) type Shown = Vec<(String, InputShown)>;
 
-/// Name of the folder below a worker's data folder at which it mounts inputs.
+/// The mount point of the plain mount, in the worker's data folder.
 const MOUNT: &str = "mount";
 
-/// As above for inputs that are mounted as images.
+/// The folder under which images are mounted.
 const TREES: &str = "trees";
 
-/// Name of the folder in which the images themselves are.
+/// The folder that contains the image files.
 const IMAGES: &str = "images";
 
-/// Takes away what a worker that died left mounted below its data folder, however it showed inputs.
-/// Returns why something stays.
+/// Unmounts everything that a dead worker left in its data folder, for any kind of mount. Returns
+/// an error for each mount that remains.
 pub fn clean(data: &Path) -> Vec<MountingError> {
-    // Layers of tasks lie over the trees, and these lead into the connections.
+    // The order matters: the overlays of tasks use the trees, and the trees use the FUSE
+    // connections.
     if let Ok(data) = data.canonicalize() {
         mount::clean_overlays(&data);
     }
@@ -42,16 +43,16 @@ pub fn clean(data: &Path) -> Vec<MountingError> {
     connections.iter().filter_map(|at| mount::clean(at).err()).collect()
 }
 
-/// Mounts that last as long as their worker.
+/// The mounts of a worker, which last as long as the worker.
 #[derive(Debug)]
 pub(super) struct Mounted {
     /// The worker's data folder.
     data: PathBuf,
     cache_bytes: u64,
     client: Arc<Client>,
-    /// User and group of the tasks where these are another user's, to whom images belong.
+    /// The user and group that own the files in images, if tasks run as a separate user.
     readers: Option<(u32, u32)>,
-    /// Whether inputs are shown as images.
+    /// True if inputs are mounted as images.
     has_images: bool,
     state: Mutex<State>,
     _watchdog: Watchdog,
@@ -59,32 +60,32 @@ pub(super) struct Mounted {
 
 #[derive(Debug)]
 struct State {
-    /// Dropped first, as it uses the other. `None` where inputs are not shown so, where it could not
-    /// be made again, and at the end.
+    /// Must be dropped before `mount`, which it uses. `None` if images are not used, if remounting
+    /// failed, or after shutdown.
     images: Option<Arc<Images>>,
-    /// `None` where it could not be made again, and at the end.
+    /// `None` if remounting failed, or after shutdown.
     mount: Option<Mount>,
-    /// The jobs in it.
+    /// The mounted jobs.
     jobs: BTreeMap<JobId, ShownJob>,
     has_ended: bool,
 }
 
-/// A job in the mount.
+/// A mounted job.
 #[derive(Debug)]
 struct ShownJob {
-    /// The number under which it was shown last.
+    /// The number under which the job was last mounted.
     number: u64,
     inputs: Shown,
-    /// How often the connection broke, and what mounts before this one could not give of it.
+    /// The number of broken connections plus the job's read failures on earlier mounts.
     failed_before: u64,
-    /// Whether its tasks see an image.
+    /// True if the job's tasks read from an image.
     is_image: bool,
-    /// Whether it could not be shown again where it was.
+    /// True if the job could not be remounted at its old path.
     is_away: bool,
 }
 
 impl Mounted {
-    /// Mounts below a worker's data folder, with a cache of at most so many bytes in it.
+    /// Creates the mounts in a worker's data folder, with a cache of at most `cache_bytes`.
     pub(super) fn start(
         data: &Path,
         cache_bytes: u64,
@@ -93,7 +94,8 @@ impl Mounted {
         readers: Option<(u32, u32)>,
     ) -> io::Result<Mounted> {
         let data = data.canonicalize()?;
-        // A dead mount that a predecessor left there is no folder, and cannot be made one.
+        // A dead mount of an earlier incarnation exists but does not look like a folder, so accept
+        // anything that exists.
         match std::fs::create_dir(data.join(MOUNT)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
@@ -129,7 +131,7 @@ impl Mounted {
         Ok(mounted)
     }
 
-    /// How tasks see inputs.
+    /// Returns the name of the kind of mount.
     pub(super) fn way(&self) -> &'static str {
         if self.has_images { "erofs" } else { "mounted" }
     }
@@ -145,8 +147,8 @@ impl Mounted {
         Images::start(mount, &hidden, &folder, self.readers).map(Arc::new)
     }
 
-    /// Shows a job under a number; where its inputs stand then. `make_room` ends what some job has
-    /// that is not used, or returns false.
+    /// Mounts a job's inputs under `number` and returns their path. `make_room` evicts an idle job,
+    /// or returns false if none is idle.
     pub(super) fn show(
         &self,
         job: JobId,
@@ -156,7 +158,7 @@ impl Mounted {
     ) -> Result<PathBuf, String> {
         self.mend();
         let images = self.state().images.clone();
-        // Storage may be asked for trees meanwhile, and others need the state.
+        // Do not hold the lock here: this may fetch trees from storage.
         let image = images.as_ref().and_then(|images| {
             let shown = show_image(images, number, &inputs, make_room);
             let told = |error| {
@@ -174,11 +176,11 @@ impl Mounted {
             (Some(images), Some(current)) => Arc::ptr_eq(images, current),
             _ => false,
         };
-        // Where the connection broke just now, the place is shown no more.
+        // If the connection broke in the meantime, the image is no longer mounted.
         let image = image.filter(|_| is_current());
         let is_image = image.is_some();
         let path = image.unwrap_or_else(|| mount.path_of_inputs(job));
-        // Who still runs with what was shown before compares with what he was told then.
+        // Keep the old count: running tasks compare it with the value that they read earlier.
         let before = state.jobs.get(&job);
         let failed_before = before.map_or(0, |it| it.failed_before + state.image_failures(it));
         let shown = ShownJob { number, inputs, failed_before, is_image, is_away: false };
@@ -186,15 +188,16 @@ impl Mounted {
         Ok(path)
     }
 
-    /// Whether a job still stands where it was shown under a number. Where it does not, it has to be
-    /// shown anew, perhaps elsewhere.
+    /// Returns true if the job is still mounted under `number`. Otherwise it must be mounted again,
+    /// possibly at another path.
     pub(super) fn is_shown(&self, job: JobId, number: u64) -> bool {
         let state = self.state();
         let stands = |shown: &ShownJob| shown.number == number && !shown.is_away;
         state.mount.is_some() && state.jobs.get(&job).is_some_and(stands)
     }
 
-    /// Ends that. The job stays where it was shown under another number since.
+    /// Unmounts the inputs mounted under `number`. A later mount of the job under another number
+    /// stays.
     pub(super) fn hide(&self, job: JobId, number: u64) {
         let mut state = self.state();
         if state.jobs.get(&job).is_some_and(|shown| shown.number == number) {
@@ -208,8 +211,8 @@ impl Mounted {
         }
     }
 
-    /// Mounts again where a connection broke. Tasks that were reading got errors; those that come
-    /// find it as it was.
+    /// Remounts if a connection broke. Tasks that were reading got errors; later tasks find the
+    /// same paths as before.
     pub(super) fn mend(&self) {
         let mut state = self.state();
         if state.has_ended {
@@ -240,7 +243,7 @@ impl Mounted {
         self.mend_images(&mut state);
     }
 
-    /// The same for images, on a mount that stands.
+    /// Remounts the images if their connection broke. Needs a working plain mount.
     fn mend_images(&self, state: &mut State) {
         let is_whole = state.images.as_ref().is_some_and(|images| images.is_alive());
         if is_whole || !self.has_images {
@@ -270,8 +273,8 @@ impl Mounted {
         state.images = Some(images);
     }
 
-    /// How often a reader of a job's inputs got an error that was no fault of his, since it was
-    /// shown. A connection that broke counts for all jobs, once it was mended.
+    /// Returns how often the mount has failed a reader of the job's inputs since they were mounted.
+    /// A broken connection counts for every job once it is repaired.
     pub(super) fn failure_count(&self, job: JobId) -> u64 {
         let state = self.state();
         state
@@ -280,7 +283,7 @@ impl Mounted {
             .map_or(0, |shown| shown.failed_before + state.failure_count(job, shown))
     }
 
-    /// Unmounts.
+    /// Unmounts everything for good.
     pub(super) fn end(&self) {
         let mut state = self.state();
         state.has_ended = true;
@@ -288,7 +291,7 @@ impl Mounted {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing is half done where a holder panics, so the state is good.
+        // A panic under the lock cannot leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -300,15 +303,15 @@ impl State {
         self.mount = None;
     }
 
-    /// Unmounts images. Whoever is about to show something there has them at hand as well, so that
-    /// dropping them is not enough.
+    /// Unmounts the images. Dropping them is not enough, because a concurrent `show` may hold
+    /// another reference.
     fn end_images(&mut self) {
         if let Some(images) = self.images.take() {
             images.end();
         }
     }
 
-    /// As [`Mounted::failure_count`], of the mounts that stand.
+    /// Like [`Mounted::failure_count`], but only for the current mounts.
     fn failure_count(&self, job: JobId, shown: &ShownJob) -> u64 {
         let plain = self.mount.as_ref().map_or(0, |mount| mount.failure_count(job));
         plain + self.image_failures(shown)
@@ -319,7 +322,7 @@ impl State {
         images.map_or(0, |images| images.failure_count(shown.number))
     }
 
-    /// Counts a connection that broke for the jobs that are concerned.
+    /// Counts a broken connection as a failure for each affected job.
     fn break_off(&mut self, is_concerned: impl Fn(&ShownJob) -> bool) {
         let mut jobs = std::mem::take(&mut self.jobs);
         for (job, shown) in &mut jobs {
@@ -331,7 +334,7 @@ impl State {
     }
 }
 
-/// Shows inputs as an image, where need be in the place of others that nobody uses.
+/// Mounts inputs as an image, evicting unused images if necessary.
 fn show_image(
     images: &Images,
     number: u64,

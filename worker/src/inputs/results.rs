@@ -1,7 +1,7 @@
-//! Fetches the outputs of other jobs that a job has as inputs.
+//! Fetches the outputs of other jobs that a job uses as inputs.
 //!
-//! An input that is the same for all tasks is fetched once for each worker. One with a placeholder in its
-//! path is fetched for each task.
+//! An input that is the same for all tasks is fetched once per worker. An input with a placeholder
+//! in its path is fetched for each task.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use super::fetch::{Fetch, missing};
 use crate::logic::job::JobSpec;
 use crate::runtime::{PATH_BYTES, Places};
 
-/// One such input on this worker.
+/// An input that consists of the outputs of another job.
 #[derive(Debug)]
 pub(crate) struct Results {
     input: ResultsInput,
     client: Arc<Client>,
     lineage: Lineage,
-    /// Where it is, if all tasks share it.
+    /// The local path, if all tasks share the input.
     shared: Option<PathBuf>,
-    /// The numbers of the reading job, or of its original if it is a retry.
+    /// The task indices selected for the reading job, or for its original if it is a retry.
     chosen: Option<Retry>,
 }
 
 impl Results {
-    /// Looks up every such input of a job, and fetches the shared ones.
+    /// Resolves all such inputs of a job and fetches the shared ones.
     pub(super) fn prepare(spec: &JobSpec, fetch: &Fetch<'_>) -> Result<Vec<Results>, Missing> {
         let client = fetch.client;
         let mut all = Vec::new();
@@ -62,7 +62,8 @@ impl Results {
         Ok(all)
     }
 
-    /// The name and the path of the input for one task. It may fetch into the new folder `to`.
+    /// Returns the name and path of the input for one task. Unless the input is shared, fetches it
+    /// into the new folder `to`.
     pub(crate) fn for_task(
         &self,
         origin: TaskIndex,

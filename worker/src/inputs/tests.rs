@@ -1,5 +1,5 @@
-//! What can be said of inputs where no storage node answers: who waits, who is told what, what is
-//! left. That they are what was stored is tested with a real cluster.
+//! Tests of inputs that need no storage node: waiting, errors and cleanup. The contents of inputs
+//! are tested against a real cluster.
 
 use proto::description::{Input, InputSource, JobDescription};
 use proto::ids::FileId;
@@ -54,7 +54,7 @@ fn open(data: &Path, incarnation: u64, limit: u64) -> Inputs {
 }
 
 #[test]
-fn a_way_that_cannot_be_is_refused_at_the_start() {
+fn contradictory_settings_are_refused_at_startup() {
     let data = tempfile::tempdir().unwrap();
     let client = Arc::new(Client::connect(Vec::new()).unwrap());
     let settings = WorkerConfig {
@@ -68,7 +68,7 @@ fn a_way_that_cannot_be_is_refused_at_the_start() {
 }
 
 #[test]
-fn who_needs_nothing_waits_for_nothing() {
+fn a_job_that_needs_nothing_does_not_wait() {
     let bench = Bench::new(0);
     let prepared = bench.prepare(&spec(1, command(Program::Path("sh".into())))).unwrap();
     assert!(prepared.view().is_none() && bench.folders() == 0);
@@ -77,7 +77,7 @@ fn who_needs_nothing_waits_for_nothing() {
 }
 
 #[test]
-fn a_program_that_travelled_is_written_once_for_all_tasks() {
+fn an_inline_program_is_written_once_for_all_tasks() {
     let bench = Bench::new(0);
     let mut spec = spec(1, command(Program::Inline));
     spec.program = b"#!/bin/sh\n".to_vec();
@@ -93,7 +93,7 @@ fn a_program_that_travelled_is_written_once_for_all_tasks() {
 }
 
 #[test]
-fn a_cancelled_task_does_not_wait_and_a_fetch_that_nobody_wants_ends() {
+fn a_cancelled_task_stops_waiting_for_its_inputs() {
     let bench = Bench::new(0);
     let spec = spec(1, command(Program::File(FileId(7))));
     let (inputs, cancel) = (bench.inputs.clone(), bench.cancel.clone());
@@ -106,7 +106,7 @@ fn a_cancelled_task_does_not_wait_and_a_fetch_that_nobody_wants_ends() {
 }
 
 #[test]
-fn what_is_the_jobs_fault_is_told_to_all_its_tasks() {
+fn an_error_of_the_job_is_reported_to_all_its_tasks() {
     let bench = Bench::new(0);
     let mut spec = spec(1, command(Program::Path("sh".into())));
     let source = InputSource::Name("data".to_owned());
@@ -129,7 +129,7 @@ fn an_empty_program_does_not_start() {
 }
 
 #[test]
-fn what_is_used_keeps_its_room_and_what_is_idle_gives_it() {
+fn only_idle_inputs_are_evicted() {
     let bench = Bench::new(100);
     let mut spec = spec(1, command(Program::Inline));
     spec.program = b"#!/bin/sh\n".to_vec();
@@ -147,7 +147,7 @@ fn what_is_used_keeps_its_room_and_what_is_idle_gives_it() {
 }
 
 #[test]
-fn another_start_removes_what_was_left() {
+fn a_new_incarnation_removes_leftover_inputs() {
     let data = tempfile::tempdir().unwrap();
     let left = data.path().join("inputs/1/left/inputs/folder");
     fs::create_dir_all(&left).unwrap();

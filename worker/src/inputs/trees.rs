@@ -1,8 +1,9 @@
-//! The trees of which each task of a job sees another entry, such as the file that its line names.
+//! Provides per-task inputs: each task sees a different entry of a tree, such as the file named by
+//! its line.
 //!
-//! Where a mount shows them, an entry is there already, and nothing is fetched before it is read.
-//! Elsewhere it is fetched for the task, because a whole tree may be far larger than what the tasks
-//! of one worker need. Deliberately not here: which entry a task sees, and under which name.
+//! If the tree is mounted, the entry already has a path and is fetched only when read. Otherwise
+//! the entry is fetched for the task, because the whole tree may be far larger than what one
+//! worker's tasks need.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -18,17 +19,18 @@ use super::Missing;
 use super::fetch::{Fetch, is_link, no_entry};
 use crate::runtime::Cancel;
 
-/// Where they are.
+/// The location of a job's trees.
 #[derive(Debug)]
 pub(super) enum Trees {
-    /// Below this folder, each under the name of its input.
+    /// Mounted in this folder, each under the name of its input.
     Shown(PathBuf),
-    /// On storage only.
+    /// Only in storage.
     Stored(Arc<Client>),
 }
 
 impl Trees {
-    /// Where an entry of a tree stands. It is fetched to `at` unless it is shown.
+    /// Returns the local path of an entry of a tree. Unless the tree is mounted, fetches the entry
+    /// to `at`.
     pub(super) fn entry(
         &self,
         input: &Input,
@@ -36,7 +38,7 @@ impl Trees {
         at: PathBuf,
         cancel: &Cancel,
     ) -> Result<PathBuf, Missing> {
-        // What was put into the path may be anything, and must not lead out of the tree.
+        // The path contains arbitrary substituted text and must not escape the tree.
         let is_inside = |part: &[u8]| !matches!(part, b"" | b"." | b"..") && !part.contains(&0);
         if !path.split(|byte| *byte == b'/').all(is_inside) {
             return Err(no_entry(&input.name, path));
@@ -47,7 +49,8 @@ impl Trees {
                 let fetch = Fetch {
                     client,
                     folder: at,
-                    // As all that a task has for itself, it is bounded by the disk only.
+                    // Like all of a task's own files, the entry is limited only by the size of the
+                    // disk.
                     reserve: &|_| Ok(()),
                     is_wanted: &|| !cancel.is_cancelled(),
                     show: None,
@@ -59,20 +62,20 @@ impl Trees {
     }
 }
 
-/// Where an entry of a tree stands that is shown, if it is there.
+/// Returns the path of an entry of a mounted tree, after checking that the entry exists.
 fn shown(tree: &Path, name: &str, path: &[u8]) -> Result<PathBuf, Missing> {
     let trouble = |error: Errno| {
         let path = String::from_utf8_lossy(path);
         Missing::Trouble(format!("{path:?} of the input {name:?} cannot be looked at: {error}"))
     };
-    // Held open, because a mount that breaks and is made again is an empty folder in between.
+    // Keep the root open: while a broken mount is recreated, its path is an empty folder.
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = openat(CWD, tree, flags, Mode::empty()).map_err(trouble)?;
     let ends = path.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(at, _)| at);
     for end in ends.chain([path.len()]) {
         let above = OsStr::from_bytes(path.get(..end).unwrap_or(path));
         match statat(&root, above, AtFlags::SYMLINK_NOFOLLOW) {
-            // The worker must not follow what a user stored: it may see more than the task.
+            // Never follow a user's link: the worker may have more privileges than the task.
             Ok(found) if FileType::from_raw_mode(found.st_mode) == FileType::Symlink => {
                 return Err(is_link(name, path));
             }
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_lies_in_its_tree() {
+    fn an_entry_must_exist_inside_its_tree() {
         let place = tempfile::tempdir().unwrap();
         let tree = place.path().join("part");
         std::fs::create_dir_all(tree.join("folder")).unwrap();
@@ -129,7 +132,7 @@ mod tests {
                 "{found:?}"
             );
         }
-        // A tree that is not there at all is no fault of a line.
+        // A missing tree is not the fault of the task's line.
         assert!(matches!(find("gone", b"x"), Err(Missing::Trouble(_))));
     }
 }

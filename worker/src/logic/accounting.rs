@@ -1,9 +1,8 @@
-//! What finished tasks used that wrote nothing, on its way into segments.
+//! Packs the accounting of tasks without outputs into segments.
 //!
-//! Entries arrive here once the masters recorded the outcome of their task, so that only a task's
-//! winner is kept. A segment is made within two seconds or at 64 KiB, and of all there is behind one
-//! that is being stored. Deliberately not here: storing it, and tasks that wrote something
-//! (`packing.rs`).
+//! An entry arrives only after the masters have recorded the task's outcome, so only the winning
+//! attempt is kept. A segment is built after two seconds or at 64 KiB. While one segment is being
+//! stored, entries accumulate for the next. See `packing.rs` for tasks with outputs.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,28 +16,28 @@ use proto::time::{Duration, Instant};
 use super::results::StoredSegment;
 use super::storing::NewSegment;
 
-/// How long an entry waits for others.
+/// The longest time that an entry waits for more entries.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// Entries that make a segment at once: 64 KiB.
+/// The number of entries that triggers a segment immediately: 64 KiB.
 const ENOUGH: usize = (64 << 10) / ENTRY_BYTES;
 
-/// Most entries of one segment: 3 MiB. Larger ones cost the storage nodes less and there are fewer of
-/// them; making and hashing this much takes the loop a few milliseconds.
+/// The maximum number of entries per segment: 3 MiB. Fewer, larger segments cost the storage nodes
+/// less. Building and hashing this much blocks the event loop for a few milliseconds.
 const MOST: usize = (3 << 20) / ENTRY_BYTES;
 
-/// Most runs of one segment, so that its report fits a status frame.
+/// The maximum number of runs per segment, so that its report fits in a status frame.
 const MOST_RUNS: usize = 1_000;
 
-/// Entries that wait, and the segment that is being stored.
+/// The waiting entries and the segment that is being stored.
 #[derive(Clone, Debug, Default)]
 pub struct Accounting {
-    /// In the order in which they came. There may be a million of them: nothing looks at all.
+    /// The entries of each job in arrival order. There may be a million, so never scan them all.
     waiting: BTreeMap<JobId, VecDeque<AccountingEntry>>,
     waiting_count: usize,
-    /// When the oldest of them must go.
+    /// The time by which the oldest entry must be packed.
     due: Option<Instant>,
-    /// What the masters are told of the segment that is being stored.
+    /// The report to the masters for the segment that is being stored.
     storing: Option<StoredSegment>,
     is_urgent: bool,
 }
@@ -54,24 +53,25 @@ impl Accounting {
         self.waiting.entry(job).or_default().extend(entries);
     }
 
-    /// From now on nothing waits for more: the worker stops.
+    /// Stops waiting for more entries from now on, because the worker is shutting down.
     pub fn hurry(&mut self) {
         self.is_urgent = true;
     }
 
-    /// Bytes of what waits.
+    /// Returns the size of the waiting entries in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.waiting_count * ENTRY_BYTES
     }
 
-    /// True where everything is stored.
+    /// Returns true if all entries are stored.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting_count == 0 && self.storing.is_none()
     }
 
-    /// The segment to store now, if it is time for one; answered by [`Accounting::stored`].
+    /// Returns the next segment to store, if one is due. Call [`Accounting::stored`] when it is
+    /// durable.
     pub fn next_segment(&mut self, now: Instant) -> Option<NewSegment> {
         let is_time = self.waiting_count >= ENOUGH
             || self.is_urgent
@@ -121,20 +121,19 @@ impl Accounting {
         (StoredSegment { file, runs, stored_round: 0 }, NewSegment { file, content })
     }
 
-    /// The segment is durable, stamped with this sweep round. Returns what the masters are to be
-    /// told.
+    /// Records that the segment is durable with this stamp. Returns the report for the masters.
     pub fn stored(&mut self, stamp: u64) -> Option<StoredSegment> {
         let segment = self.storing.take()?;
         Some(StoredSegment { stored_round: stamp, ..segment })
     }
 
-    /// When [`Accounting::next_segment`] has something.
+    /// Returns the time at which [`Accounting::next_segment`] will have a segment.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.due.filter(|_| self.storing.is_none())
     }
 
-    /// Walks everything and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         let waiting: usize = self.waiting.values().map(VecDeque::len).sum();
         assert_eq!(waiting, self.waiting_count, "the count of entries");
@@ -143,7 +142,8 @@ impl Accounting {
     }
 }
 
-/// Adds a task behind the last run, or to it. False where there is no room for another run.
+/// Adds a task to the last run, or starts a new run. Returns false if that would exceed
+/// `MOST_RUNS`.
 fn extend(runs: &mut Vec<TaskRun>, job: JobId, task: u64) -> bool {
     let job_uuid = job.to_wire();
     if let Some(run) = runs.last_mut()
@@ -187,7 +187,7 @@ mod tests {
         let segment = accounting.next_segment(due).unwrap();
         assert_eq!(Segment::open(&segment.content).unwrap().sections().len(), 1);
 
-        // Behind one that is being stored everything is collected, however much.
+        // While a segment is being stored, entries accumulate regardless of their number.
         accounting.add(due, JobId(2), entries(100..1_500));
         accounting.add(due, JobId(1), entries(7..8));
         assert_eq!(accounting.next_segment(due + LONGEST_WAIT), None);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_bounded_in_entries_and_runs_and_nothing_is_left_out() {
+    fn segments_are_bounded_in_entries_and_runs_and_lose_no_entry() {
         let mut accounting = Accounting::default();
         let now = Instant(5);
         for job in 0..3 {
