@@ -1,8 +1,10 @@
-//! How fast blocks become durable: 10,000 blocks of 4 KiB through the disk of a storage node, with
-//! the syncs that it took, beside the bare system calls on the same disk.
+//! Measures how fast blocks become durable.
 //!
-//! `cargo run --release -p storage --example put_rate -- FOLDER` makes its files in a folder of
-//! its own inside FOLDER, which must be on a real disk, and removes them.
+//! Writes 10,000 blocks of 4 KiB through a storage node's disk code and counts the syncs. For
+//! comparison, it also times the bare system calls on the same disk.
+//!
+//! `cargo run --release -p storage --example put_rate -- FOLDER` works in a temporary subfolder of
+//! FOLDER, which must be on a real disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +23,7 @@ use storage::logic::Ticket;
 const COUNT: usize = 10_000;
 const BYTES: usize = 4096;
 
-/// The real disk with its syncs counted.
+/// A wrapper of the real file system that counts syncs.
 struct Counted {
     syncs: Arc<AtomicU64>,
 }

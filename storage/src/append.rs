@@ -1,4 +1,4 @@
-//! Writing to the last volume: records become durable, then the index learns them.
+//! Appends records to the last volume, and applies them to the index once they are durable.
 
 use std::io;
 use std::sync::{Arc, PoisonError};
@@ -10,29 +10,28 @@ use crate::index::Place;
 use crate::recovery::{Tail, write_table};
 use crate::volume::Batch;
 
-/// The buffer of a write is kept for the next one up to this size.
+/// The largest write buffer that is kept for reuse.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
 
-/// A write above this is not slowed down by allocating as it goes (eyeballed).
+/// The largest write that benefits from preallocated space (an estimate).
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
-/// Damaged blocks that one write forgets at most.
+/// The maximum number of delete records for damaged blocks in one write.
 const FORGOTTEN_PER_WRITE: usize = 4096;
 
-/// What is written for.
+/// The purpose of a write, which determines how much of the reserve it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// It needs room that nobody gives back soon.
+    /// Takes space for a long time, and may not use the reserve.
     Put,
-    /// It gives room back by and by, and may use half of the reserve.
+    /// Frees space eventually, and may use half of the reserve.
     Delete,
-    /// It gives back at once what it takes, and may use all of the reserve.
+    /// Immediately frees as much space as it takes, and may use all of the reserve.
     Compact,
 }
 
 impl Disk {
-    /// Sees to it that the next write has a volume to go to, and that what may not use the reserve
-    /// finds it whole.
+    /// Starts a new volume if the last one is full. Before a put, also refills the reserve.
     pub(crate) fn make_room(&mut self, purpose: Purpose) -> Result<(), PutError> {
         if self.has_failed {
             return Err(PutError::Failed);
@@ -65,8 +64,8 @@ impl Disk {
             || self.tail.file_count >= self.limits.volume_files
     }
 
-    /// An empty write to the last volume, but for damaged blocks that it forgets: in front of all
-    /// else, so that nothing is put anew before.
+    /// Starts a batch for the last volume. Pending deletes of damaged blocks come first, so that
+    /// they precede any new put of the same block.
     pub(crate) fn batch(&mut self) -> Batch {
         let buffer = std::mem::take(&mut self.buffer);
         let mut batch = Batch::new(self.tail.volume, self.tail.end, buffer);
@@ -83,7 +82,7 @@ impl Disk {
         batch
     }
 
-    /// Makes records durable, then visible. Nothing is visible where it fails.
+    /// Makes the records durable, then visible to readers. On failure, none becomes visible.
     pub(crate) fn append(&mut self, batch: Batch, purpose: Purpose) -> Result<(), PutError> {
         let Batch { bytes, records, forgotten, .. } = batch;
         let mut written = Ok(());
@@ -97,7 +96,7 @@ impl Disk {
             self.shared.apply(self.tail.volume, &records, &mut self.space);
             self.tail.records.extend_from_slice(&records);
             for (block, entry) in forgotten {
-                // The same write may have stored it anew, under the same name.
+                // The same write may have stored the block again under the same file name.
                 let is_gone = self.shared.get(block).is_none_or(|new| new.place != entry.place);
                 if let Place::OwnFile { folder } = entry.place
                     && is_gone
@@ -109,7 +108,7 @@ impl Disk {
             let mut index = self.shared.index.write().unwrap_or_else(PoisonError::into_inner);
             index.return_forgotten(forgotten);
         }
-        // A buffer that one large group needed is not kept for ever.
+        // Do not keep an oversized buffer after one large group.
         if bytes.capacity() <= KEPT_BUFFER_BYTES {
             self.buffer = bytes;
         }
@@ -129,7 +128,7 @@ impl Disk {
         if end > self.tail.prepared {
             self.tail.prepared = end;
             if buffer.len() <= SMALL_WRITE_BYTES {
-                // Where this fails, the next write finds out for itself.
+                // Ignore a failure here: the next write will run into it again.
                 if self.tail.file.write_all_at(&vec![0; self.limits.prepared_bytes], end).is_ok() {
                     self.tail.prepared = end + self.limits.prepared_bytes as u64;
                 }
@@ -137,7 +136,7 @@ impl Disk {
         }
         match self.tail.file.sync_data() {
             Ok(()) => {}
-            // Some file systems look for room only now.
+            // Some file systems allocate space only during the sync.
             Err(error) if is_full(&error) => return Err(self.take_back(start, &error)),
             Err(error) => return Err(self.sync_failed(&error)),
         }
@@ -145,8 +144,8 @@ impl Disk {
         Ok(())
     }
 
-    /// A write that was not taken: what there is of it must not stay in front of what is written
-    /// next, nor name files of large blocks that are about to be removed.
+    /// Truncates a failed write. Its remains must not precede the next write, nor refer to files of
+    /// large blocks that are about to be removed.
     fn take_back(&mut self, start: u64, error: &io::Error) -> PutError {
         let cut = self.tail.file.set_len(start).and_then(|()| self.tail.file.sync_data());
         if let Err(error) = cut {
@@ -156,15 +155,16 @@ impl Disk {
         self.put_error(error, "write to a volume")
     }
 
-    /// Seals the volume and begins the next one.
+    /// Seals the last volume and starts the next one.
     pub(crate) fn roll(&mut self) -> Result<(), PutError> {
         let volume = self.tail.volume;
-        // First: once there is a next volume, this one counts as cut to its end and synced.
+        // This must come first: recovery assumes that a volume with a successor is truncated and
+        // synced.
         let cut = self.tail.file.set_len(self.tail.end);
         cut.map_err(|error| self.put_error(&error, "cut a volume"))?;
         self.tail.prepared = self.tail.end;
         self.tail.file.sync_data().map_err(|error| self.sync_failed(&error))?;
-        // A start looks for files whose delete came to nothing in the last volume only.
+        // Recovery retries lost file removals only for deletes in the last volume.
         for unlinked in std::mem::take(&mut self.unlinked) {
             let synced = self.shared.files.sync_dir(&self.shared.own_files(unlinked));
             synced.map_err(|error| self.sync_failed(&error))?;

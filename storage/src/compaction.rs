@@ -1,11 +1,12 @@
-//! Giving room back: what is live in a volume that is mostly dead goes to the last volume.
+//! Reclaims disk space by moving the live records of mostly dead volumes to the last volume.
 //!
-//! A volume is emptied from its end: the last live records are written to the last volume and
-//! synced, then the file is cut in front of where they were. So each step gives back at least what
-//! it takes, a crash between the two leaves a block twice and never not at all, and a full disk can
-//! be compacted with the reserve. What is left at last is an empty file: it says that the volume
-//! was removed and is not missing. Files of large blocks stay where they are. Why it is right:
-//! `docs/decisions/storage-disk.md`.
+//! A volume is emptied from its end. Each step appends the last live records to the last volume,
+//! syncs them, and truncates the old volume where they began. As a result:
+//! - each step frees at least as much space as it takes, so the reserve suffices on a full disk;
+//! - a crash within a step can duplicate a block, but cannot lose one.
+//!
+//! An empty file remains, which shows that the volume was removed and is not missing. Files of
+//! large blocks do not move. See `docs/decisions/storage-disk.md` for why this is correct.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -21,31 +22,31 @@ use crate::recovery::remove_unrecorded;
 use crate::table::decode_table;
 use crate::volume::{Batch, Bytes, Check, Draft, Extent, Record, What, scan};
 
-/// The last volume is sealed, so that it can be compacted, when it has this part of a volume's
-/// bytes and less than half of that is live.
+/// The last volume is sealed early for compaction if it has reached 1/N of the volume size and less
+/// than half of it is live.
 const WORTH_SEALING: u64 = 64;
 
-/// A full disk compacts volumes of which this part is not live: it writes at most 16 bytes for one
-/// that it gets (eyeballed).
+/// On a full disk, a volume is compacted if at least 1/N of it is dead. That writes at most 16
+/// bytes per byte freed (an estimate).
 const DEAD_PART_OF_NEED: u64 = 16;
 
 /// A volume that is being emptied.
 #[derive(Debug)]
 pub(crate) struct Compaction {
     volume: u32,
-    /// Its records, without those that were cut off.
+    /// The records that have not been truncated yet.
     records: Vec<Record>,
 }
 
-/// What a step writes.
+/// The records that one compaction step moves.
 #[derive(Default)]
 struct Moved {
     blocks: Vec<(BlockId, Entry, Vec<u8>)>,
     touches: BTreeSet<BlockId>,
     deletes: Vec<(BlockId, u32)>,
-    /// Where the volume is cut.
+    /// The offset at which the volume is truncated.
     cut: u64,
-    /// Records that stay.
+    /// The number of records that stay in the volume.
     kept: usize,
 }
 
@@ -53,9 +54,9 @@ struct Moved {
 enum Stop {
     /// There is nothing to do.
     Done,
-    /// The disk does not do it now.
+    /// The disk is full or has failed.
     Disk,
-    /// That volume cannot be read.
+    /// This volume cannot be read.
     Volume(u32),
 }
 
@@ -66,8 +67,8 @@ impl From<PutError> for Stop {
 }
 
 impl Disk {
-    /// Does one bounded step of what may wait until nothing else is to do: forgets on the disk
-    /// what reads found damaged, or compacts. True where there may be more.
+    /// Does one bounded step of background work: writes deletes for damaged blocks, or compacts.
+    /// Returns true if there may be more work.
     pub fn upkeep(&mut self) -> bool {
         if !self.has_upkeep() {
             return false;
@@ -89,13 +90,13 @@ impl Disk {
         self.has_upkeep()
     }
 
-    /// Has `alarm` called when a read finds a damaged block: [`Disk::upkeep`] has something to do
-    /// then. The first one counts.
+    /// Registers `alarm`, which is called when a read finds a damaged block and so creates work for
+    /// [`Disk::upkeep`]. Only the first registration takes effect.
     pub fn on_damage(&self, alarm: impl Fn() + Send + Sync + 'static) {
         let _ = self.shared.alarm.set(Box::new(alarm));
     }
 
-    /// Whether [`Disk::upkeep`] has something to do.
+    /// Returns true if [`Disk::upkeep`] has work to do.
     #[must_use]
     pub fn has_upkeep(&self) -> bool {
         let is_due = self.has_damaged()
@@ -133,7 +134,7 @@ impl Disk {
             self.compaction = Some(work);
         }
         if !self.reserve.is_whole() {
-            // Where there is no room yet the next step tries again.
+            // If there is not enough space yet, the next step tries again.
             let _ = self.reserve.fill();
         }
         Ok(())
@@ -145,10 +146,10 @@ impl Disk {
         self.cut(work, &moved)
     }
 
-    /// Chooses a volume and learns what is in it.
+    /// Chooses a volume to compact and reads its list of records.
     fn begin_compaction(&mut self) -> Result<Compaction, Stop> {
         if !self.reserve.is_whole() {
-            // There may be room by now.
+            // Space may have become available.
             let _ = self.reserve.fill();
         }
         if self.space.victim().is_none() && self.is_worth_sealing() {
@@ -159,7 +160,7 @@ impl Disk {
         }
         let volume = self.space.victim().or_else(|| self.victim_of_need()).ok_or(Stop::Done)?;
         let records = self.records_of(volume).map_err(|_| Stop::Volume(volume))?;
-        // A table would not fit the volume any more; and an empty volume that has one is damaged.
+        // The table is about to become stale, and an empty volume with a table counts as damaged.
         match self.shared.files.remove(&self.shared.table_path(volume)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(self.put_error(&error, "remove a table").into());
@@ -171,8 +172,8 @@ impl Disk {
         Ok(Compaction { volume, records })
     }
 
-    /// What a full disk compacts: whatever gives room where deletes lack it, where puts lack it what
-    /// does not take too long for it.
+    /// Chooses a volume to compact on a full disk. If the reserve is depleted, any dead space is
+    /// worth reclaiming. If only puts lack space, [`DEAD_PART_OF_NEED`] limits the cost.
     fn victim_of_need(&self) -> Option<u32> {
         if !self.reserve.is_whole() {
             self.space.fullest_of_dead(u64::MAX)
@@ -193,12 +194,13 @@ impl Disk {
         }
     }
 
-    /// Reads the last live records of a volume, as many as one step moves.
+    /// Reads the last live records of a volume, up to the size of one step.
     fn next_part(&self, work: &Compaction) -> Result<Moved, Stop> {
         let volume = work.volume;
         let mut moved = Moved { kept: work.records.len(), ..Moved::default() };
         if self.space.live_bytes(volume) == 0 {
-            // Nothing of it is needed, and its deletes go with what they are about.
+            // No record is live. The volume's deletes disappear together with the records that they
+            // cancel.
             moved.kept = 0;
             return Ok(moved);
         }
@@ -217,7 +219,7 @@ impl Disk {
         Ok(moved)
     }
 
-    /// Adds a record where it is live; returns the bytes that it takes.
+    /// Adds a record to `moved` if it is live. Returns the bytes added.
     fn move_record(&self, volume: u32, record: &Record, moved: &mut Moved) -> Result<usize, Stop> {
         let block = record.block;
         match record.what {
@@ -240,7 +242,7 @@ impl Disk {
                     }
                 }
                 let bytes = entry.record_bytes() as usize;
-                // The record says what the touch said.
+                // The moved record includes the stamp and replica count of the touch.
                 moved.touches.remove(&block);
                 moved.blocks.push((block, entry, content));
                 Ok(bytes)
@@ -259,8 +261,8 @@ impl Disk {
         }
     }
 
-    /// Makes what is moved durable at its new place. Blocks come first: a write that is torn must
-    /// not have forgotten one in the volume that is not here yet.
+    /// Appends and syncs the moved records. Blocks come first, so that a torn write cannot delete a
+    /// block's old record before the new one exists.
     fn write_moved(&mut self, work: &Compaction, moved: &Moved) -> Result<(), PutError> {
         if moved.blocks.is_empty() && moved.touches.is_empty() && moved.deletes.is_empty() {
             return Ok(());
@@ -313,7 +315,7 @@ impl Disk {
         Ok(())
     }
 
-    /// A volume is empty.
+    /// Removes a volume that has been emptied.
     fn finish(&mut self, volume: u32) {
         tracing::debug!(volume, "a volume was compacted and removed");
         self.space.remove(volume);

@@ -1,4 +1,4 @@
-//! Settings of a storage node: what every daemon has, and the table `[storage]`.
+//! The settings of a storage node: the common `[node]` table and the `[storage]` table.
 
 use node::config::NodeConfig;
 use proto::time::Duration;
@@ -10,36 +10,36 @@ use crate::logic::Upkeep;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Table `[node]`.
+    /// The `[node]` table.
     pub node: NodeConfig,
-    /// Table `[storage]`.
+    /// The `[storage]` table.
     #[serde(default)]
     pub storage: StorageConfig,
 }
 
-/// Table `[storage]`.
+/// The `[storage]` table.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StorageConfig {
-    /// This node's share of the ring relative to the others'; 0 for one that owns nothing.
+    /// The node's share of the ring, relative to other nodes. A node with weight 0 owns nothing.
     pub weight: u32,
-    /// Its failure zone (a rack, a building); empty where there is only one.
+    /// The node's failure zone, such as a rack or a building. Empty if there is only one zone.
     pub zone: String,
-    /// Bytes of disk that it may use; 0 for the whole file system.
+    /// The disk space that the node may use, in bytes; 0 means the whole file system.
     pub capacity_bytes: u64,
-    /// Threads that read and verify blocks.
+    /// The number of threads that read and verify blocks.
     pub read_threads: usize,
-    /// MiB of blocks that it sends to other nodes in a second when the ring changes or a node has
-    /// died; 0 for as fast as it goes.
+    /// The rate limit, in MiB/s, for sending blocks to other nodes after a ring change or a node
+    /// failure; 0 means unlimited.
     pub move_mib_per_s: u64,
-    /// Seconds after which it looks again whether all that it holds lies where it belongs.
+    /// The interval between replica checks, in seconds.
     pub pass_period_s: u64,
-    /// Seconds in which it checks the digest of every block once.
+    /// The period, in seconds, in which the node verifies the digest of every block once.
     pub scrub_period_s: u64,
 }
 
 impl StorageConfig {
-    /// The pace that these settings ask for; a period of 0 counts as a second.
+    /// Returns the pace of background work for these settings. A period of 0 counts as one second.
     #[must_use]
     pub fn upkeep(&self) -> Upkeep {
         Upkeep {

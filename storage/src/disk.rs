@@ -1,11 +1,12 @@
-//! What is durable on this node: stores blocks in volumes and files of their own, finds them again
-//! after a crash, and reads them back verified.
+//! Stores blocks durably in volumes and separate files, and recovers them after a crash.
 //!
-//! Synchronous and without threads: the disk thread calls [`Disk::store`] and its like, pool threads
-//! call [`Reader::read`], the simulator calls both. Every access goes through [`Files`]. The order
-//! of writes and syncs is explained in `docs/decisions/storage-disk.md`. Further parts of [`Disk`]
-//! are in `own_files.rs`, `append.rs`, `forget.rs` and `compaction.rs`. Deliberately not here: who
-//! may store what, and what to answer (`logic/`).
+//! This code is synchronous. The disk thread calls [`Disk::store`] and the other writing methods,
+//! pool threads call [`Reader::read`], and the simulator calls both. All I/O goes through
+//! [`Files`].
+//!
+//! More methods of [`Disk`] are in `own_files.rs`, `append.rs`, `forget.rs` and `compaction.rs`.
+//! See `docs/decisions/storage-disk.md` for the order of writes and syncs, and `logic/` for request
+//! handling.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,58 +32,60 @@ use crate::reserve::Reserve;
 use crate::space::Space;
 use crate::volume::{Bytes, Draft};
 
-/// Bytes that are written to a volume with one sync at most: what a crash may leave to be cut.
+/// The maximum bytes written to a volume per sync, which limits the torn tail that a crash can
+/// leave.
 const GROUP_BYTES: usize = 8 << 20;
 
-/// Blocks that one node keeps: what bounds the memory of its index (2.4 GB).
+/// The maximum number of blocks per node, which limits the index to 2.4 GB of memory.
 const BLOCKS_PER_NODE: usize = 32 << 20;
 
-/// What lies in a volume, and when it is sealed and the next one begun.
+/// Size limits for volumes, the reserve and compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskLimits {
-    /// Longest block that lies in a volume; a longer one has a file of its own.
+    /// The largest block that is stored inside a volume. A larger block gets its own file.
     pub inline_bytes: usize,
-    /// Zeros are written ahead of small writes by this much.
+    /// The number of zero bytes preallocated after a small write.
     pub prepared_bytes: usize,
-    /// Threads that write the files of large blocks; with 1 the caller's, so that the order of
-    /// operations is always the same.
+    /// The number of threads that write the files of large blocks. With 1, the caller's thread
+    /// writes them, so the order of operations is deterministic.
     pub file_threads: usize,
-    /// Bytes of a volume; at most 128 GiB, so that offsets fit. A write of deletes or of what is
-    /// compacted may exceed it.
+    /// The maximum size of a volume; at most 128 GiB, so that offsets fit. Deletes and compaction
+    /// may exceed it.
     pub volume_bytes: u64,
-    /// Records of a volume, which bounds its table; exceeded likewise.
+    /// The maximum number of records in a volume, which bounds its table. Deletes and compaction
+    /// may exceed it.
     pub volume_records: usize,
-    /// Blocks with files of their own in a volume's folder, which bounds what has to be listed.
+    /// The maximum number of block files in a volume's folder, which bounds the cost of listing it.
     pub volume_files: usize,
-    /// Room that is kept for deleting and compacting when the disk is full; at most a 16th of what
-    /// is free when it is made.
+    /// The space reserved for deletes and compaction on a full disk. Capped at 1/16 of the free
+    /// space when the reserve is created.
     pub reserve_bytes: u64,
-    /// Bytes that one step of compaction moves.
+    /// The bytes that one compaction step moves.
     pub step_bytes: usize,
 }
 
 impl Default for DiskLimits {
     fn default() -> DiskLimits {
         DiskLimits {
-            // Above this the two more syncs weigh little beside the bytes (eyeballed).
+            // Above this size, two extra syncs cost little compared to the data (an estimate).
             inline_bytes: 256 << 10,
-            // A sync that has no room to allocate takes 152 µs instead of 238 µs (measured, ext4,
-            // 4 KiB). The step is eyeballed.
+            // A sync that need not allocate space takes 152 µs instead of 238 µs (measured, ext4, 4
+            // KiB). The step size is an estimate.
             prepared_bytes: 1 << 20,
             file_threads: 4,
             volume_bytes: 256 << 20,
             volume_records: 1 << 18,
             volume_files: 4096,
-            // Half for deletes of 65,536 blocks, half for a step of compaction.
+            // Half for deleting 65,536 blocks, half for one compaction step.
             reserve_bytes: 8 << 20,
-            // With its last block well below half of the reserve. A put waits for a step (5 to
-            // 10 ms, eyeballed).
+            // Well below half of the reserve, even with the step's last block. A put may have to
+            // wait for one step (an estimated 5 to 10 ms).
             step_bytes: 2 << 20,
         }
     }
 }
 
-/// Why the disk's content cannot be used at all.
+/// An error that makes the whole data folder unusable.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation} in {}", folder.display())]
 pub struct DiskError {
@@ -94,91 +97,93 @@ pub struct DiskError {
 /// A block to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
-    /// Returned with the outcome.
+    /// The ticket that identifies the result.
     pub ticket: Ticket,
-    /// Its name.
+    /// The block's UUID.
     pub block: BlockId,
-    /// The context of its digest.
+    /// The block's kind, which is the context of its digest.
     pub kind: BlockKind,
-    /// Round that it is stamped with; where the block is here already the higher one counts.
+    /// The block's stamp. If the block already exists, the higher stamp wins.
     pub stamp: u64,
-    /// Replicas that it wants, 0 for the cluster's default; the higher one counts likewise.
+    /// The required number of replicas, or 0 for the cluster's default. If the block already
+    /// exists, the higher number wins.
     pub replica_count: u8,
-    /// Its bytes.
+    /// The block's content.
     pub content: Vec<u8>,
 }
 
 impl Put {
-    /// What it raises a block to that is here.
+    /// Returns the touch to apply if the block already exists.
     fn touch(&self) -> Touch {
         Touch { block: self.block, stamp: self.stamp, replica_count: self.replica_count }
     }
 }
 
-/// What a block that is here is raised to.
+/// A request to raise the stamp and replica count of an existing block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Touch {
-    /// Which.
+    /// The block's UUID.
     pub block: BlockId,
-    /// Round that it is stamped with at least.
+    /// The minimum stamp.
     pub stamp: u64,
-    /// Replicas that it wants at least.
+    /// The minimum number of required replicas.
     pub replica_count: u8,
 }
 
-/// A block that is durable.
+/// The result of a successful put: the block is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// True where it was durable before.
+    /// True if the block was already stored.
     pub was_present: bool,
 }
 
 /// Why a block was not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
-    /// Its bytes are those of another block.
+    /// The content does not match the block's UUID.
     #[error("the bytes do not have the digest that the block's UUID says")]
     WrongDigest,
-    /// More bytes than a block of its kind may have.
+    /// The content exceeds the size limit for its kind of block.
     #[error("the block is larger than blocks of its kind may be")]
     TooLarge,
-    /// No room.
+    /// The disk or the index is full.
     #[error("the disk is full")]
     DiskFull,
-    /// The disk failed. After a failed sync nothing more is stored until the node starts again.
+    /// The disk failed. After a failed sync, the node stores nothing until it restarts.
     #[error("the disk failed; see the node's log")]
     Failed,
 }
 
-/// The outcome of a [`Put`].
+/// The result of a [`Put`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PutDone {
-    /// Which.
+    /// The ticket of the put.
     pub ticket: Ticket,
-    /// What became of it. `Ok` means durable.
+    /// `Ok` if the block is durable.
     pub result: Result<Stored, PutError>,
 }
 
-/// The writing side. There is one for a data folder.
+/// The writing side of the block store. Each data folder has exactly one.
 pub struct Disk {
     pub(crate) shared: Arc<Shared>,
     pub(crate) limits: DiskLimits,
     pub(crate) tail: Tail,
-    /// What is live in which volume.
+    /// The live and dead bytes of each volume.
     pub(crate) space: Space,
     pub(crate) removed: Removed,
     pub(crate) reserve: Reserve,
     /// The volume that is being compacted.
     pub(crate) compaction: Option<Compaction>,
-    /// Volumes from whose folders files were removed since the last volume was begun.
+    /// The volumes from whose folders files were removed since the last volume was started.
     pub(crate) unlinked: BTreeSet<u32>,
     recovery: Recovery,
-    /// A sync failed: what it covered may or may not be on the disk, and trying again proves
-    /// nothing.
+    /// True if a sync failed. Its data may or may not be on disk, and a successful retry would
+    /// prove nothing.
     pub(crate) has_failed: bool,
-    /// A put found no room, and none did since.
+    /// True if the most recent puts of new blocks found the disk full.
     pub(crate) is_short: bool,
-    /// The last step of compaction did not succeed; there is none before something else is done.
+    /// True if the last compaction step failed. Compaction pauses until the next put, touch or
+    /// delete.
     pub(crate) is_stalled: bool,
     pub(crate) buffer: Vec<u8>,
 }
@@ -194,15 +199,16 @@ impl std::fmt::Debug for Disk {
 }
 
 impl Disk {
-    /// Opens the folder, which must exist, and recovers what it holds: afterwards every block that
-    /// was ever acknowledged, was not deleted and is not damaged is there, and everything there is
-    /// durable.
+    /// Opens an existing folder and recovers its content.
+    ///
+    /// Afterwards, every acknowledged block is present unless it was deleted or is damaged, and
+    /// every present block is durable.
     ///
     /// # Errors
-    /// Where the folder cannot be read or written.
+    /// Fails if the folder cannot be read or written.
     ///
     /// # Panics
-    /// Where the limits make no sense.
+    /// Panics if the limits are invalid.
     pub fn open(
         files: Arc<dyn Files>,
         folder: &Path,
@@ -256,22 +262,23 @@ impl Disk {
         })
     }
 
-    /// The reading side.
+    /// Returns a handle for reading blocks.
     #[must_use]
     pub fn reader(&self) -> Reader {
         Reader { shared: Arc::clone(&self.shared) }
     }
 
-    /// What [`Disk::open`] found.
+    /// Returns the findings of the recovery in [`Disk::open`].
     #[must_use]
     pub fn recovery(&self) -> Recovery {
         self.recovery
     }
 
-    /// Stores blocks and returns when they are durable: all small ones with one sync of the
-    /// volume (of each 8 MiB), large ones with one of each file and one of their folder before
-    /// it. Blocks are visible to readers only then. Those that were here before are raised to the
-    /// put's stamp and number of replicas, with one further sync where any rises.
+    /// Stores blocks and returns when they are durable. Readers see a block only after that.
+    ///
+    /// Small blocks share one sync of the volume per 8 MiB. Before that sync, each large block's
+    /// file is synced, and then their folder. Existing blocks are raised to the put's stamp and
+    /// replica count, which costs one more sync if any value rises.
     pub fn store(&mut self, puts: Vec<Put>) -> Vec<PutDone> {
         self.is_stalled = false;
         let mut done = Vec::with_capacity(puts.len());
@@ -344,12 +351,13 @@ impl Disk {
             done.push(PutDone { ticket: put.ticket, result });
         }
         if !gone.is_empty() {
-            // A read found them damaged just now. Each time fewer are here.
+            // A read has just found these blocks damaged. The recursion ends because fewer blocks
+            // are present each time.
             done.extend(self.store(gone));
         }
     }
 
-    /// True where the block is there already.
+    /// Validates a put. Returns true if the block is already stored.
     fn check(&self, put: &Put) -> Result<bool, PutError> {
         let largest = match put.kind {
             BlockKind::Content => limits::BLOCK_BYTES,
@@ -374,12 +382,12 @@ impl Disk {
         Ok(false)
     }
 
-    /// Whether a block gets a file of its own.
+    /// Returns true if the block is large enough to get its own file.
     pub(crate) fn is_own(&self, put: &Put) -> bool {
         put.content.len() > self.limits.inline_bytes
     }
 
-    /// How many of `puts`, at least one, go into the volume with the next sync.
+    /// Returns how many of `puts` share the next sync of the volume; at least one.
     fn group_size(&self, puts: &[Put]) -> usize {
         let room = usize::try_from(self.limits.volume_bytes.saturating_sub(self.tail.end))
             .unwrap_or(usize::MAX);
@@ -433,8 +441,8 @@ impl Disk {
             Err(error) => {
                 for (put, result) in puts.iter().zip(&mut results) {
                     if result.is_ok() && self.is_own(put) && !self.has_failed {
-                        // Without its record the file does not count; only its room matters.
-                        // After a failed sync nobody knows whether the record is there.
+                        // Without its record the file only wastes space. After a failed sync the
+                        // record may exist, so the file must stay.
                         let path = self.shared.own_path(self.tail.volume, put.block);
                         let _ = self.shared.files.remove(&path);
                     }
@@ -448,7 +456,7 @@ impl Disk {
         }));
     }
 
-    /// What a failed operation means for a put.
+    /// Logs an I/O error and converts it to a [`PutError`].
     pub(crate) fn put_error(&self, error: &io::Error, operation: &'static str) -> PutError {
         if node::files::is_full(error) {
             tracing::warn!(%error, operation, "the disk is full");

@@ -1,9 +1,9 @@
-//! The thread that stores: takes every job that waits, performs them together, tells the loop.
+//! The thread that writes blocks: it performs all queued jobs together and wakes the event loop.
 //!
-//! Group commit without a timer: what arrives while one sync is under way waits for the next, so
-//! an idle node answers after one sync and a busy one shares each sync among many. While nothing
-//! waits, volumes are compacted, one bounded step after the other. What is stored and how is
-//! [`crate::disk`]'s matter.
+//! This is group commit without a timer. Jobs that arrive during one sync wait for the next, so an
+//! idle node replies after one sync and a busy node shares each sync among many jobs. While the
+//! queue is empty, the thread compacts volumes in bounded steps. See [`crate::disk`] for how blocks
+//! are stored.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,62 +16,63 @@ use proto::ids::BlockId;
 use crate::disk::{Disk, Put, PutDone, PutError, Touch};
 use crate::logic::Ticket;
 
-/// Jobs that are performed with one call at most; those behind wait for the next.
+/// The maximum number of jobs in one group. The rest wait for the next group.
 const GROUP_COUNT: usize = 4096;
 
-/// Groups between two steps of upkeep while something waits all the time (eyeballed): a step takes as
-/// long as a few of them.
+/// The number of groups between two upkeep steps under constant load (an estimate). A step takes as
+/// long as a few groups.
 const GROUPS_PER_UPKEEP: u32 = 16;
 
-/// Blocks above this wait for those below it, so that small ones do not wait for megabytes.
+/// Blocks above this size are stored after the smaller ones, so that small blocks do not wait for
+/// megabytes.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// What the disk is asked to do.
+/// A write operation for the disk thread.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// [`Disk::store`].
+    /// A call of [`Disk::store`].
     Put(Put),
-    /// [`Disk::touch`].
+    /// A call of [`Disk::touch`].
     Touch {
-        /// Returned with the outcome.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// What is raised.
+        /// The blocks and their new minimum values.
         items: Vec<Touch>,
     },
-    /// [`Disk::delete_stamped`].
+    /// A call of [`Disk::delete_stamped`].
     Delete {
-        /// Returned with the outcome.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// What is forgotten.
+        /// The blocks to delete.
         blocks: Vec<BlockId>,
-        /// Only blocks whose stamp is lower.
+        /// Only blocks with a stamp below this are deleted.
         below: u64,
     },
 }
 
-/// The outcome of a [`Job`].
+/// The result of a [`Job`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskDone {
-    /// Of a put.
+    /// The result of a put.
     Put(PutDone),
-    /// Of a touch.
+    /// The result of a touch.
     Touched {
-        /// Which.
+        /// The ticket of the job.
         ticket: Ticket,
-        /// For each item in order whether the block is here, durably raised.
+        /// For each item, true if the block is present and its raised values are durable.
         present: Vec<bool>,
     },
-    /// Of a delete.
+    /// The result of a delete.
     Deleted {
-        /// Which.
+        /// The ticket of the job.
         ticket: Ticket,
-        /// How many of the blocks were here, as soon as all are durably forgotten.
+        /// The number of blocks deleted. `Ok` means that all deletes are durable.
         result: Result<u64, PutError>,
     },
 }
 
-/// Jobs that may be performed kind after kind: no block is named by jobs whose order that would
-/// change.
+/// Jobs that can be performed kind by kind without changing the order of the jobs for any one
+/// block.
 #[derive(Default)]
 struct Group {
     small: Vec<Put>,
@@ -83,7 +84,7 @@ struct Group {
 }
 
 impl Group {
-    /// Whether `job` may be performed with what the group holds.
+    /// Returns true if `job` can join the group.
     fn fits(&self, job: &Job) -> bool {
         match job {
             Job::Put(put) => {
@@ -109,7 +110,7 @@ impl Group {
         }
     }
 
-    /// Performs all and calls `told` after each kind, since the next one may take long.
+    /// Performs all jobs. Calls `told` after each kind, because the next kind may take long.
     fn perform(self, disk: &mut Disk, told: &mut dyn FnMut(Vec<DiskDone>)) {
         for puts in [self.small, self.large] {
             if !puts.is_empty() {
@@ -125,7 +126,7 @@ impl Group {
             });
             told(touched.collect());
         }
-        // Each for itself, so that each can tell how many were here.
+        // Deletes run separately, so that each reports its own count.
         let deletes = self.deletes.into_iter();
         let deleted = deletes.map(|(ticket, blocks, below)| {
             let result = disk.delete_stamped(&blocks, below);
@@ -138,8 +139,8 @@ impl Group {
     }
 }
 
-/// Performs jobs in an order that is theirs for every single block. `told` is called several times
-/// with outcomes, not in the order of the jobs.
+/// Performs jobs, preserving their order for each block. Calls `told` several times with results,
+/// which may be in a different order than the jobs.
 pub fn perform(disk: &mut Disk, jobs: Vec<Job>, told: &mut dyn FnMut(Vec<DiskDone>)) {
     let mut group = Group::default();
     for job in jobs {
@@ -151,7 +152,7 @@ pub fn perform(disk: &mut Disk, jobs: Vec<Job>, told: &mut dyn FnMut(Vec<DiskDon
     group.perform(disk, told);
 }
 
-/// What the thread is told.
+/// A message to the disk thread.
 enum Told {
     Job(Job),
     /// A read found a damaged block.
@@ -159,7 +160,7 @@ enum Told {
     Stop,
 }
 
-/// A disk and its thread, owned by the loop. Dropping it waits for what is being stored.
+/// The event loop's handle to the disk thread. Dropping it waits for the writes in progress.
 #[derive(Debug)]
 pub struct DiskThread {
     jobs: Sender<Told>,
@@ -168,11 +169,11 @@ pub struct DiskThread {
 }
 
 impl DiskThread {
-    /// Starts the thread. `wake` is called from it after each group: it gets the loop out of its
-    /// poll, and the loop then calls [`DiskThread::take`].
+    /// Starts the thread. The thread calls `wake` after each group to interrupt the event loop's
+    /// poll; the loop then calls [`DiskThread::take`].
     ///
     /// # Errors
-    /// Where the operating system refuses a thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(disk: Disk, wake: impl Fn() + Send + 'static) -> io::Result<DiskThread> {
         let (jobs, waiting) = channel();
         let (report, done) = channel();
@@ -187,15 +188,15 @@ impl DiskThread {
         Ok(DiskThread { jobs, done, thread: Some(thread) })
     }
 
-    /// Hands over a job. The logic's admission bounds how many wait.
+    /// Queues a job. Admission control in the logic bounds the queue.
     ///
     /// # Panics
-    /// Where the thread panicked: a bug there is as loud as one on the loop.
+    /// Panics if the disk thread has panicked, so that a bug there does not go unnoticed.
     pub fn submit(&self, job: Job) {
         self.jobs.send(Told::Job(job)).expect("the disk thread runs until it is dropped");
     }
 
-    /// The next outcome.
+    /// Returns the next result, if one is ready.
     #[must_use]
     pub fn take(&self) -> Option<DiskDone> {
         self.done.try_recv().ok()
@@ -204,7 +205,7 @@ impl DiskThread {
 
 impl Drop for DiskThread {
     fn drop(&mut self) {
-        // Where it panicked it does not listen, and its message is printed.
+        // Sending fails only if the thread panicked, and then its message was already printed.
         let _ = self.jobs.send(Told::Stop);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -237,7 +238,7 @@ fn run(mut disk: Disk, waiting: &Receiver<Told>, report: &Sender<DiskDone>, wake
         if !jobs.is_empty() {
             perform(&mut disk, jobs, &mut |outcomes| {
                 for done in outcomes {
-                    // Nobody listens while the node stops.
+                    // The receiver may be gone during shutdown.
                     let _ = report.send(done);
                 }
                 wake();

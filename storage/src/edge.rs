@@ -1,8 +1,8 @@
-//! Performs the effects of the logic, without threads and sockets: what needs the disk becomes
-//! [`Work`] for any thread, what was read waits in [`Kept`] until it is answered.
+//! Performs the logic's effects, independently of threads and sockets.
 //!
-//! The service and the simulator drive the same types; the service on a pool of threads, the
-//! simulator one after the other. Deliberately not here: storing, which is [`crate::disk::Disk`]'s.
+//! An effect that reads the disk becomes [`Work`], which any thread can perform. The data that was
+//! read waits in [`Kept`] until the reply is sent. The service performs work on a thread pool; the
+//! simulator performs the same work sequentially. See [`crate::disk::Disk`] for writes.
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
@@ -23,134 +23,134 @@ use crate::disk_thread::{DiskDone, Job};
 use crate::logic::{Effect, Event, FileAnswer, Form, Found, Holds, Sifted, Space, Ticket};
 use crate::registers;
 
-/// Blocks that are taken from the index at once while a mark is compared with it.
+/// The number of blocks taken from the index at once when comparing it with a live set.
 const SIFTED_AT_ONCE: usize = 4096;
 
-/// Says how many bytes the file system has in all and free.
+/// A function that returns the total and free bytes of the file system.
 pub type Room = Arc<dyn Fn() -> (u64, u64) + Send + Sync>;
 
-/// What takes time: reading, hashing, copying.
+/// A slow operation: reading, hashing or copying.
 #[derive(Debug)]
 pub enum Work {
-    /// [`Effect::Read`].
+    /// The work for [`Effect::Read`].
     Read {
-        /// Its ticket.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// The block.
+        /// The block to read.
         block: BlockId,
-        /// In which form it is kept.
+        /// The form in which the data is kept.
         form: Form,
     },
-    /// [`Effect::Keep`].
+    /// The work for [`Effect::Keep`].
     Keep {
-        /// Its ticket.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// The block that it should be.
+        /// The UUID that the content must match.
         block: BlockId,
-        /// Of which kind.
+        /// The block's kind.
         kind: BlockKind,
-        /// Its bytes.
+        /// The content to verify.
         content: Vec<u8>,
     },
-    /// [`Effect::List`].
+    /// The work for [`Effect::List`].
     List {
-        /// Its ticket.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// Those behind this one.
+        /// The block after which the listing starts.
         after: Option<BlockId>,
-        /// How many at most.
+        /// The maximum number of blocks to list.
         limit: usize,
     },
-    /// [`Effect::Verify`].
+    /// The work for [`Effect::Verify`].
     Verify {
-        /// Its ticket.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// The block.
+        /// The block to verify.
         block: BlockId,
     },
-    /// [`Effect::Sift`].
+    /// The work for [`Effect::Sift`].
     Sift {
-        /// Its ticket.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// Where the page is kept.
+        /// The ticket under which the live set page is kept.
         page: Ticket,
-        /// The page.
+        /// The content of the page.
         content: Vec<u8>,
-        /// Only behind this one.
+        /// The block after which the search starts.
         after: Option<BlockId>,
-        /// Only those whose stamp is lower.
+        /// Only blocks with a stamp below this are returned.
         below: u64,
-        /// How many at most.
+        /// The maximum number of blocks to return.
         limit: usize,
     },
-    /// [`Effect::Measure`].
+    /// The work for [`Effect::Measure`].
     Measure {
-        /// Its ticket.
+        /// The ticket that identifies the result.
         ticket: Ticket,
     },
-    /// [`Effect::AnswerFile`] with what was kept for it.
+    /// The work for [`Effect::AnswerFile`].
     Compose {
-        /// What is answered.
+        /// The recipient and header fields of the reply.
         answer: FileAnswer,
-        /// The file's blocks.
+        /// The contents of the file's blocks.
         pieces: Vec<Vec<u8>>,
     },
 }
 
-/// Work that was performed.
+/// The result of [`Work`].
 #[derive(Debug)]
 pub enum Done {
-    /// A block was read or kept, with its bytes or the record made of them.
+    /// The result of [`Work::Read`] or [`Work::Keep`].
     Read {
-        /// Its ticket.
+        /// The ticket of the work.
         ticket: Ticket,
-        /// What was found.
+        /// A summary of the block, and its content or the record encoded from it.
         result: Result<(Found, Vec<u8>), ReadError>,
     },
-    /// Which blocks are held.
+    /// The result of [`Work::List`].
     Listed {
-        /// Its ticket.
+        /// The ticket of the work.
         ticket: Ticket,
-        /// What is held.
+        /// The listed blocks.
         held: Vec<Held>,
-        /// Number of all.
+        /// The total number of blocks on this node.
         total: u64,
     },
-    /// A digest was checked.
+    /// The result of [`Work::Verify`].
     Verified {
-        /// Its ticket.
+        /// The ticket of the work.
         ticket: Ticket,
-        /// Whether it is right.
+        /// `Ok` if the block matches its digest.
         result: Result<(), ReadError>,
     },
-    /// A page was searched, which is kept on.
+    /// The result of [`Work::Sift`]. The page goes back into [`Kept`].
     Sifted {
-        /// Its ticket.
+        /// The ticket of the work.
         ticket: Ticket,
-        /// Where the page is kept.
+        /// The ticket under which the live set page is kept.
         page: Ticket,
-        /// The page.
+        /// The content of the page.
         content: Vec<u8>,
-        /// What was found.
+        /// The unused blocks, or `None` if the page cannot be parsed.
         found: Option<Sifted>,
     },
-    /// Room and counters.
+    /// The result of [`Work::Measure`].
     Measured {
-        /// Its ticket.
+        /// The ticket of the work.
         ticket: Ticket,
-        /// What was measured.
+        /// The disk space and counters.
         space: Space,
     },
-    /// A `file_response` record.
+    /// The result of [`Work::Compose`].
     Composed {
-        /// Whom to.
+        /// The recipient.
         to: Peer,
-        /// The record.
+        /// The encoded `file_response` record.
         record: Vec<u8>,
     },
 }
 
-/// Performs [`Work`]. Clones may do so at the same time.
+/// Performs [`Work`]. Clones may run concurrently.
 #[derive(Clone)]
 pub struct Performer {
     reader: Reader,
@@ -164,13 +164,13 @@ impl std::fmt::Debug for Performer {
 }
 
 impl Performer {
-    /// Reads with `reader` and asks `room` for the file system's bytes.
+    /// Creates a performer that reads blocks with `reader` and measures disk space with `room`.
     #[must_use]
     pub fn new(reader: Reader, room: Room) -> Performer {
         Performer { reader, room }
     }
 
-    /// Does one piece of work; blocks for as long as the disk takes.
+    /// Performs one piece of work, blocking on disk I/O.
     #[must_use]
     pub fn perform(&self, work: Work) -> Done {
         match work {
@@ -216,7 +216,7 @@ impl Performer {
 }
 
 impl Performer {
-    /// Blocks that a page of a mark speaks of and does not mark.
+    /// Finds the blocks that are in the range of a live set page but not listed in it.
     fn sift(
         &self,
         page: &[u8],
@@ -248,7 +248,7 @@ impl Performer {
         }
     }
 
-    /// The record that answers with a whole block.
+    /// Reads a whole block into a reply record.
     fn read_record(&self, block: BlockId, proof: Proof) -> Result<(Found, Vec<u8>), ReadError> {
         let mut block_length = 0;
         let (_, record) = self.reader.read_behind(block, proof, |kind, length| {
@@ -259,7 +259,8 @@ impl Performer {
         Ok((found, record))
     }
 
-    /// The record that says where a block's own file lies; the block itself where it has none.
+    /// Encodes a reply with the path of the block's own file, or with its content if it has no such
+    /// file.
     fn place_record(&self, block: BlockId) -> Result<(Found, Vec<u8>), ReadError> {
         let Some((path, length)) = self.reader.own_file(block) else {
             return self.read_record(block, Proof::Receiver);
@@ -270,7 +271,7 @@ impl Performer {
         Ok((found, record::encode(&place, &[path.as_os_str().as_bytes()])))
     }
 
-    /// The record that hands a whole block over to another storage node.
+    /// Reads a whole block into a `block_put` record for another storage node.
     fn read_to_hand(
         &self,
         block: BlockId,
@@ -296,7 +297,7 @@ impl Performer {
     }
 }
 
-/// What the logic hears of the disk thread's work.
+/// Converts a result of the disk thread into an event for the logic.
 #[must_use]
 pub fn disk_event(done: DiskDone) -> Event<'static> {
     match done {
@@ -328,7 +329,7 @@ fn prepare(block: BlockId, read: Block, form: Form) -> Result<(Found, Vec<u8>), 
     };
     let left = block_length.checked_sub(offset).ok_or(ReadError::Range)?;
     let answer_length = if length == 0 { left } else { length.min(left) };
-    // Both are at most the length of the content, which is in memory.
+    // The casts are safe: both values are at most the length of the content in memory.
     let piece = &read.content[offset as usize..(offset + answer_length) as usize];
     let head = head_of(block, read.kind, block_length, offset);
     let found = Found { holds: Holds::Content, block_length, answer_length };
@@ -367,43 +368,43 @@ fn compose(answer: &FileAnswer, pieces: &[Vec<u8>]) -> Vec<u8> {
     }
 }
 
-/// What an effect needs to be performed.
+/// The next step in performing an effect.
 #[derive(Debug)]
 pub enum Begun {
-    /// The network does it.
+    /// An effect for the network.
     Network(NetworkEffect),
-    /// The disk thread does it.
+    /// A job for the disk thread.
     Disk(Job),
-    /// [`crate::registers::store::Store::store`] does it.
+    /// A job for [`crate::registers::store::Store::store`].
     Registers(registers::Job),
-    /// [`Performer::perform`] does it.
+    /// Work for [`Performer::perform`].
     Work(Work),
-    /// [`node::data_folder::DataFolder`] and the network do it.
+    /// A cluster to join, for [`node::data_folder::DataFolder`] and the network.
     Join(ClusterId),
-    /// It is done.
+    /// The effect is complete.
     Nothing,
 }
 
-/// What performed work leads to.
+/// The next step after work is done.
 #[derive(Debug)]
 pub enum Finished {
-    /// The logic hears of it.
+    /// An event for the logic.
     Event(Event<'static>),
-    /// The network sends it.
+    /// A record for the network to send.
     Network(NetworkEffect),
 }
 
-/// Bytes and records that were read and are not answered yet. The logic's admission bounds them.
+/// Data that was read and is waiting to be sent. Admission control in the logic bounds its size.
 #[derive(Debug, Default)]
 pub struct Kept {
     contents: BTreeMap<Ticket, Vec<u8>>,
 }
 
 impl Kept {
-    /// Begins an effect.
+    /// Starts an effect and returns the next step.
     ///
     /// # Panics
-    /// Where the logic answers with what is not kept: a bug of ours.
+    /// Panics if the effect refers to data that is not kept, which is a bug in the logic.
     pub fn begin(&mut self, effect: Effect) -> Begun {
         match effect {
             Effect::Network(effect) => Begun::Network(effect),
@@ -443,7 +444,7 @@ impl Kept {
         }
     }
 
-    /// Ends what a [`Performer`] did.
+    /// Takes a result of a [`Performer`], keeps any data in it, and returns the next step.
     pub fn finish(&mut self, done: Done) -> Finished {
         Finished::Event(match done {
             Done::Read { ticket, result } => {
@@ -466,7 +467,7 @@ impl Kept {
         })
     }
 
-    /// How many there are; 0 on an idle node.
+    /// Returns the number of kept items, which is 0 on an idle node.
     #[must_use]
     pub fn count(&self) -> usize {
         self.contents.len()

@@ -1,4 +1,4 @@
-//! Raising and deleting blocks.
+//! Deletes blocks, and raises their stamps and replica counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -9,20 +9,22 @@ use crate::append::Purpose;
 use crate::disk::{Disk, PutError, Touch};
 use crate::index::{Entry, Place};
 
-/// Records that are written at once: 4 MiB of them.
+/// The maximum number of records per write (4 MiB).
 const RECORDS_PER_WRITE: usize = 65_536;
 
 impl Disk {
-    /// Raises stamps and numbers of replicas, durably, with one sync for all; nothing is written
-    /// where nothing rises. For each item in order false where the block is not here or could not
-    /// be raised.
+    /// Durably raises stamps and replica counts, with one sync for all items. Writes nothing if no
+    /// value rises.
+    ///
+    /// Returns a flag per item, which is false if the block is missing or could not be raised.
     #[expect(clippy::needless_pass_by_value, reason = "handed over, as what is stored")]
     pub fn touch(&mut self, items: Vec<Touch>) -> Vec<bool> {
         self.is_stalled = false;
         self.raise(&items).into_iter().map(|raised| raised == Ok(true)).collect()
     }
 
-    /// For each item whether the block is here, or why it could not be raised.
+    /// Raises the items. Returns for each whether the block is present, or why it could not be
+    /// raised.
     pub(crate) fn raise(&mut self, items: &[Touch]) -> Vec<Result<bool, PutError>> {
         let rising = self.rising(items);
         let mut failed: BTreeMap<BlockId, PutError> = BTreeMap::new();
@@ -39,7 +41,7 @@ impl Disk {
         raised.collect()
     }
 
-    /// What is here and rises, each block once.
+    /// Returns one touch for each present block whose stamp or replica count would rise.
     fn rising(&self, items: &[Touch]) -> Vec<Touch> {
         let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
         let mut rising: BTreeMap<BlockId, Touch> = BTreeMap::new();
@@ -66,22 +68,25 @@ impl Disk {
         self.append(batch, Purpose::Put)
     }
 
-    /// Forgets blocks durably and gives their room back: that of own files at once, that in volumes
-    /// by and by. Returns how many of them were here. A full disk can still do it.
+    /// Durably deletes blocks and returns how many of them were present. Works on a full disk.
+    ///
+    /// The space of a block with its own file is freed at once, and space in volumes by later
+    /// compaction.
     ///
     /// # Errors
-    /// Where it is not certain that all are forgotten; those that are not are still served.
+    /// Fails if some blocks may not have been deleted. Those that remain are still served.
     pub fn delete(&mut self, blocks: &[BlockId]) -> Result<u64, PutError> {
         self.delete_stamped(blocks, u64::MAX)
     }
 
-    /// As [`Disk::delete`], of the blocks whose stamp is lower than `below`.
+    /// Like [`Disk::delete`], but deletes only blocks with a stamp lower than `below`.
     ///
     /// # Errors
-    /// As [`Disk::delete`].
+    /// See [`Disk::delete`].
     pub fn delete_stamped(&mut self, blocks: &[BlockId], below: u64) -> Result<u64, PutError> {
         if self.has_failed {
-            // One that is not here may have been in a write whose sync failed.
+            // A block that is missing from the index may have been part of the write whose sync
+            // failed.
             return Err(PutError::Failed);
         }
         self.is_stalled = false;
@@ -117,7 +122,7 @@ impl Disk {
         Ok(here.len() as u64)
     }
 
-    /// Forgets on the disk what reads found damaged.
+    /// Writes delete records for the blocks that reads found damaged.
     pub(crate) fn forget_damaged(&mut self) -> Result<(), PutError> {
         while self.has_damaged() {
             self.make_room(Purpose::Delete)?;
@@ -131,7 +136,7 @@ impl Disk {
         self.shared.index.read().unwrap_or_else(PoisonError::into_inner).has_forgotten()
     }
 
-    /// The record of a large block is forgotten: so goes its file.
+    /// Removes the file of a large block whose record has been deleted.
     pub(crate) fn remove_own_file(&mut self, block: BlockId, folder: u32) {
         self.unlinked.insert(folder);
         if let Err(error) = self.shared.files.remove(&self.shared.own_path(folder, block))

@@ -1,8 +1,8 @@
-//! Where each block lies: an ordered map in memory.
+//! The in-memory index: an ordered map from block UUIDs to their locations on disk.
 //!
-//! It is what the records of all volumes, applied in order, leave: at the start those of the tables
-//! and of the last volume, later those that were just made durable. Nothing here is on the path of
-//! a put. Deliberately without any file access; see `disk.rs`.
+//! The index is the result of applying the records of all volumes in order. At startup they come
+//! from the tables and the last volume; later, each record is applied once it is durable. This
+//! module does no I/O; see `disk.rs` for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -13,68 +13,68 @@ use proto::status::BlockKind;
 use crate::space::Space;
 use crate::volume::{HEAD_BYTES, Record, What, content_bytes};
 
-/// Where a block's bytes are.
+/// The location of a block's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// In the volume, behind its head.
+    /// In the volume, after the record's header.
     Inline {
-        /// Where the head lies, in units of [`crate::volume::ALIGNMENT`].
+        /// The offset of the header, in units of [`crate::volume::ALIGNMENT`].
         offset: u32,
     },
     /// In a file of its own.
     OwnFile {
-        /// The volume in whose folder it is: the one that the block was first recorded in.
+        /// The volume whose folder holds the file. The block was first recorded in this volume.
         folder: u32,
     },
 }
 
-/// What is known of a block that is durable here.
+/// The metadata of a durable block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) kind: BlockKind,
-    /// Replicas that it wants; 0 for the cluster's default.
+    /// The required number of replicas, or 0 for the cluster's default.
     pub(crate) replica_count: u8,
-    /// Where its record is.
+    /// The volume that holds the block's record.
     pub(crate) volume: u32,
     pub(crate) place: Place,
-    /// Bytes of the block.
+    /// The block's length in bytes.
     pub(crate) length: u32,
-    /// Round of the put, or the one that it was raised to: what sweeps go by.
+    /// The last garbage collection round in which the block was stored or requested.
     pub(crate) stamp: u64,
-    /// The volume of the touch that raised it to what it is; [`NO_TOUCH`] where its own record
-    /// says it.
+    /// The volume that holds the block's latest touch, or [`NO_TOUCH`] if the block's own record is
+    /// up to date.
     pub(crate) touched: u32,
 }
 
-/// No volume.
+/// The value of [`Entry::touched`] for a block without a touch record.
 pub(crate) const NO_TOUCH: u32 = u32::MAX;
 
-// With its id 48 bytes, in an ordered map about 75 (544 bytes for each node of it that holds at
-// most 11 and 7.6 on average, and an inner node for every eighth).
+// An entry and its key take 48 bytes, or about 75 in the B-tree: a 544-byte node holds at most 11
+// entries and 7.6 on average, and there is one inner node per eight nodes.
 const _: () = assert!(size_of::<Entry>() == 32);
 
 impl Entry {
-    /// Bytes of its record in the volume, padding included.
+    /// Returns the size of the block's record in the volume, including padding.
     pub(crate) fn record_bytes(&self) -> u64 {
         HEAD_BYTES + content_bytes(self)
     }
 
-    /// Whether the other one says the same of where the block is.
+    /// Returns true if both entries have the same location.
     pub(crate) fn lies_as(&self, other: &Entry) -> bool {
         self.volume == other.volume && self.place == other.place
     }
 }
 
-/// The durable blocks, about 75 bytes of memory each.
+/// The durable blocks. Each takes about 75 bytes of memory.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     entries: BTreeMap<BlockId, Entry>,
     bytes: u64,
-    /// Blocks that turned out to be damaged and that no record on the disk forgets yet. Each was an
-    /// entry before, which bounds them.
+    /// Damaged blocks that have no delete record on disk yet. Each was an entry before, which
+    /// bounds this list.
     forgotten: Vec<(BlockId, Entry)>,
-    /// Blocks that the disk did not give when they were read last. They count for nothing, and stay
-    /// where they are: the disk may give them another time.
+    /// Blocks whose last read failed with an I/O error. They count as absent but stay on disk,
+    /// because a later read may succeed.
     unreadable: BTreeSet<BlockId>,
 }
 
@@ -83,28 +83,28 @@ impl Index {
         self.entries.get(&block).copied()
     }
 
-    /// Whether a block is here and can be read, as far as that is known.
+    /// Returns true if the block is present and not known to be unreadable.
     pub(crate) fn contains(&self, block: BlockId) -> bool {
         self.entries.contains_key(&block) && !self.unreadable.contains(&block)
     }
 
-    /// Whether the disk did not give a block when it was read last.
+    /// Returns true if the last read of the block failed with an I/O error.
     pub(crate) fn is_unreadable(&self, block: BlockId) -> bool {
         self.unreadable.contains(&block)
     }
 
-    /// The disk did not give a block that lies where `entry` says; true where that is news.
+    /// Marks a block as unreadable if it is still at `entry`. Returns true if it was newly marked.
     pub(crate) fn note_unreadable(&mut self, block: BlockId, entry: &Entry) -> bool {
         let is_there = self.entries.get(&block).is_some_and(|it| it.lies_as(entry));
         is_there && self.unreadable.insert(block)
     }
 
-    /// The disk gave a block after all.
+    /// Clears the unreadable mark after a successful read.
     pub(crate) fn note_readable(&mut self, block: BlockId) {
         self.unreadable.remove(&block);
     }
 
-    /// Applies a record of `volume` and keeps account of what is live in which volume.
+    /// Applies a record of `volume` and updates the live bytes in `space`.
     pub(crate) fn apply(&mut self, volume: u32, record: &Record, space: &mut Space) {
         match record.what {
             What::Block(entry) => {
@@ -141,14 +141,15 @@ impl Index {
         }
     }
 
-    /// An entry is no longer in the map: its records are dead.
+    /// Accounts the records of a removed or replaced entry as dead.
     fn left(&mut self, old: &Entry, space: &mut Space) {
         self.bytes -= u64::from(old.length);
         space.dead(old.volume, old.record_bytes());
         space.dead(old.touched, HEAD_BYTES);
     }
 
-    /// Forgets a damaged block, in memory only; true if it still lay where `entry` says.
+    /// Removes a damaged block from memory and queues its delete record. Returns false if the block
+    /// is no longer at `entry`.
     pub(crate) fn forget(&mut self, block: BlockId, entry: &Entry) -> bool {
         let is_there = self.entries.get(&block).is_some_and(|it| it.lies_as(entry));
         if is_there {
@@ -160,23 +161,23 @@ impl Index {
         is_there
     }
 
-    /// Whether damaged blocks wait to be forgotten on the disk too.
+    /// Returns true if damaged blocks are waiting for their delete records.
     pub(crate) fn has_forgotten(&self) -> bool {
         !self.forgotten.is_empty()
     }
 
-    /// Takes up to `limit` of them.
+    /// Takes up to `limit` damaged blocks that are waiting for their delete records.
     pub(crate) fn take_forgotten(&mut self, limit: usize) -> Vec<(BlockId, Entry)> {
         let count = self.forgotten.len().min(limit);
         self.forgotten.drain(..count).collect()
     }
 
-    /// They could not be written.
+    /// Puts back damaged blocks whose delete records could not be written.
     pub(crate) fn return_forgotten(&mut self, forgotten: Vec<(BlockId, Entry)>) {
         self.forgotten.splice(..0, forgotten);
     }
 
-    /// The blocks behind `after` (from the first one without it), ascending.
+    /// Returns the blocks after `after` in ascending order, or all blocks if it is `None`.
     pub(crate) fn behind(
         &self,
         after: Option<BlockId>,
@@ -189,7 +190,7 @@ impl Index {
         self.entries.len()
     }
 
-    /// Bytes of the blocks.
+    /// Returns the total length of all blocks.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }

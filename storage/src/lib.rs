@@ -1,15 +1,15 @@
-//! A storage node: keeps write-once blocks, durable before they are acknowledged, verified whenever
-//! they are read.
+//! A storage node keeps write-once blocks. It makes a block durable before acknowledging it, and
+//! verifies it on every read.
 //!
-//! - [`logic`]: which requests are taken on and what is answered; pure
-//! - [`edge`]: effects become work, what was read waits until it is answered
-//! - [`disk`]: how blocks become durable and are found again (`volume.rs`: the records,
-//!   `index.rs`: where each block lies, `reader.rs`, `recovery.rs`) and how their room is given
-//!   back (`forget.rs`, `compaction.rs`); [`disk_thread`]: many puts share a sync
-//! - [`registers`]: the same for copies of registers, with a log and a thread of their own
-//! - [`config`] and `service.rs`: settings, and the one event loop that [`run`] runs
+//! - [`logic`] decides which requests to accept and how to reply. It does no I/O.
+//! - [`edge`] turns the logic's effects into work, and holds read data until it is sent.
+//! - [`disk`] stores and recovers blocks (`volume.rs`, `index.rs`, `reader.rs`, `recovery.rs`) and
+//!   reclaims their space (`forget.rs`, `compaction.rs`).
+//! - [`disk_thread`] lets many puts share one sync.
+//! - [`registers`] stores replicas of registers, with a separate log and thread.
+//! - [`config`] holds the settings, and `service.rs` the event loop that [`run`] starts.
 //!
-//! The order of writes and syncs, with reasons: `docs/decisions/storage-disk.md`.
+//! See `docs/decisions/storage-disk.md` for the order of writes and syncs.
 
 mod append;
 mod compaction;

@@ -1,7 +1,7 @@
-//! How much work is taken on: bounded in number and bytes, for each peer and in all.
+//! Admission control: limits the number and bytes of requests in progress, per peer and in total.
 //!
-//! What exceeds a bound is refused with a delay, and nothing is queued for it, so that a flood of
-//! requests costs its sender time and this node no memory.
+//! A request over a limit is not queued but refused with a retry delay. A flood of requests
+//! therefore costs the sender time, and costs this node no memory.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +9,29 @@ use node::logic::network::Peer;
 use proto::limits;
 use proto::time::Duration;
 
-/// Bounds of one kind of work.
+/// The limits for one kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Requests of one peer.
+    /// The maximum number of requests of one peer.
     pub peer_count: usize,
-    /// Bytes of one peer's requests.
+    /// The maximum bytes of one peer's requests.
     pub peer_bytes: usize,
-    /// Requests of all peers.
+    /// The maximum number of requests of all peers.
     pub count: usize,
-    /// Bytes of all requests.
+    /// The maximum bytes of all requests.
     pub bytes: usize,
 }
 
-/// Bounds of a storage node's work.
+/// The limits on a storage node's work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageLimits {
-    /// Blocks that are being stored.
+    /// The limits for storing blocks.
     pub puts: Bounds,
-    /// Blocks that are being read, and questions which of them are there.
+    /// The limits for reading blocks and for queries about their presence.
     pub reads: Bounds,
-    /// Whole files that are being gathered, each counted as 32 MiB.
+    /// The limits for assembling whole files. Each file counts as 32 MiB.
     pub files: Bounds,
-    /// How fast it looks after what it holds.
+    /// The pace of background work.
     pub upkeep: Upkeep,
 }
 
@@ -39,14 +39,14 @@ impl Default for StorageLimits {
     fn default() -> StorageLimits {
         const BLOCK: usize = limits::BLOCK_BYTES;
         StorageLimits {
-            // A peer fills the disk's pipe alone; four of them wait for it together.
+            // One peer alone can saturate the disk; four such peers can be queued at once.
             puts: Bounds {
                 peer_count: 1024,
                 peer_bytes: 8 * BLOCK,
                 count: 4096,
                 bytes: 32 * BLOCK,
             },
-            // The bytes of a read are known only when it is done: its count bounds it.
+            // The size of a read is known only afterwards, so only the count is limited.
             reads: Bounds { peer_count: 64, peer_bytes: 0, count: 256, bytes: 0 },
             files: Bounds {
                 peer_count: 2,
@@ -59,16 +59,16 @@ impl Default for StorageLimits {
     }
 }
 
-/// How fast a node looks after what it holds.
+/// The pace of a node's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Upkeep {
-    /// Bytes of blocks that it sends to other nodes in a second; 0 for as fast as it goes.
+    /// The rate limit for sending blocks to other nodes, in bytes per second; 0 means unlimited.
     pub move_bytes_per_s: u64,
-    /// Time from the end of a pass to the next where nothing asks for one.
+    /// The time from the end of one replica check to the next, unless an event starts one earlier.
     pub pass_period: Duration,
-    /// Time in which the digest of every block is checked once.
+    /// The period in which the digest of every block is verified once.
     pub scrub_period: Duration,
-    /// Blocks that a pass waits for at the same time; at least 2048.
+    /// The maximum number of blocks that a replica check has in progress; at least 2048.
     pub pass_blocks: usize,
 }
 
@@ -78,7 +78,7 @@ impl Default for Upkeep {
             move_bytes_per_s: 200 << 20,
             pass_period: Duration::from_secs(600),
             scrub_period: Duration::from_secs(7 * 24 * 3600),
-            // Below 10 MB.
+            // This takes less than 10 MB.
             pass_blocks: 1 << 16,
         }
     }
@@ -90,7 +90,7 @@ struct Load {
     bytes: usize,
 }
 
-/// The work of one kind that is going on.
+/// The requests of one kind that are in progress.
 #[derive(Debug)]
 pub(super) struct Admission {
     bounds: Bounds,
@@ -103,8 +103,8 @@ impl Admission {
         Admission { bounds, all: Load::default(), peers: BTreeMap::new() }
     }
 
-    /// Takes on a request of `bytes`, or says no. A peer with nothing in flight is refused only
-    /// where the whole node is full, however large its request.
+    /// Admits a request of `bytes`, or returns false. The per-peer limits do not apply to a peer
+    /// with no request in flight, however large its request is.
     pub(super) fn admit(&mut self, peer: Peer, bytes: usize) -> bool {
         let own = self.peers.get(&peer).copied().unwrap_or_default();
         let is_own_full = own.count > 0
@@ -124,7 +124,7 @@ impl Admission {
         true
     }
 
-    /// The request is done.
+    /// Releases the capacity of a finished request.
     pub(super) fn release(&mut self, peer: Peer, bytes: usize) {
         let own = self.peers.get_mut(&peer).expect("what is released was admitted");
         own.count -= 1;
@@ -136,7 +136,7 @@ impl Admission {
         self.all.bytes -= bytes;
     }
 
-    /// Requests that are going on.
+    /// Returns the number of requests in progress.
     pub(super) fn count(&self) -> usize {
         self.all.count
     }
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn each_bound_refuses_and_releasing_makes_room() {
+    fn each_limit_refuses_requests_until_one_is_released() {
         let bounds = Bounds { peer_count: 2, peer_bytes: 100, count: 3, bytes: 150 };
         let mut admission = Admission::new(bounds);
         assert!(admission.admit(peer(1), 60));

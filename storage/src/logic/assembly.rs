@@ -1,8 +1,9 @@
-//! Whole files for `file_request`: finds the file's block or manifest, gathers the blocks that the
-//! manifest names, here or from other storage nodes, and answers with all of them.
+//! Assembles whole files for `file_request`.
 //!
-//! Only the names and lengths of blocks pass through here; their bytes wait at the edge under
-//! their tickets. Files above 32 MiB are refused: their readers fetch blocks.
+//! The node finds the file's single block or its manifest, gathers the blocks locally or from other
+//! storage nodes, and replies with all of them. This module sees only the UUIDs and lengths of
+//! blocks; the edge keeps their content under tickets. Files above 32 MiB are refused, and clients
+//! must fetch their blocks instead.
 
 use node::logic::network::Link;
 use node::logic::refusal::Refusal;
@@ -18,30 +19,30 @@ use super::fetches::{FetchError, FetchFailed, Sources};
 use super::{Asker, Effect, FileAnswer, Form, Found, Holds, Pending, Storage, Ticket};
 use crate::disk::ReadError;
 
-/// Blocks of one file that are gathered at the same time: enough to use several nodes, few enough
-/// that other requests are not held up (eyeballed).
+/// The number of a file's blocks that are gathered concurrently: enough to use several nodes, but
+/// not so many that other requests are delayed (an estimate).
 const PIECES_AT_ONCE: usize = 4;
 
-/// A block of the file that is asked for.
+/// One block of the requested file.
 #[derive(Debug)]
 struct Piece {
     ticket: Ticket,
     block: BlockId,
-    /// Other nodes that may be asked; `None` before this node's own disk was.
+    /// The other nodes still to try, or `None` until the local read has failed.
     rest: Option<Sources>,
-    /// All said that they do not hold it, and are asked once more: it may have moved from one that
-    /// had not been asked to one that had.
+    /// True if the search was repeated after all nodes denied having the block. During the first
+    /// search, the block may have moved to a node that had already replied.
     has_looked_again: bool,
-    /// Its bytes, once it is there.
+    /// The block's length, once it has arrived.
     length: Option<u64>,
 }
 
-/// One `file_request` that is being answered.
+/// A `file_request` in progress.
 #[derive(Debug)]
 pub(super) struct Assembly {
     asker: Asker,
     file: FileId,
-    /// What the manifest says; `None` while it is being fetched.
+    /// The file's manifest, or `None` if none has been read yet.
     manifest: Option<Manifest>,
     pieces: Vec<Piece>,
 }
@@ -86,7 +87,7 @@ impl Storage {
         }
     }
 
-    /// A block of a file was read here, or came from elsewhere and was verified, or neither.
+    /// Handles the result of reading a file's block locally, or of verifying a fetched one.
     pub(super) fn piece_done(
         &mut self,
         now: Instant,
@@ -152,7 +153,7 @@ impl Storage {
         }
     }
 
-    /// Begins what may begin, or answers where everything is there.
+    /// Starts gathering the next blocks, or replies if all have arrived.
     fn continue_assembly(&mut self, id: u64, effects: &mut Vec<Effect>) {
         let Some(assembly) = self.assemblies.get(&id) else { return };
         let mut open = assembly.pieces.iter().filter(|piece| piece.length.is_none()).count();
@@ -203,12 +204,12 @@ impl Storage {
             } else if self.fetches.cancel(piece.ticket) {
                 self.works.end(piece.ticket);
             }
-            // What is being read is discarded when it comes.
+            // A block that is still being read is discarded when the read completes.
         }
         self.refuse(assembly.asker, Refusal::new(code, FileRequest::TYPE, text), effects);
     }
 
-    /// What fetches ended with.
+    /// Handles failed fetches.
     pub(super) fn fetched(
         &mut self,
         now: Instant,
@@ -243,7 +244,8 @@ impl Storage {
         }
     }
 
-    /// Asks this node and all others once more; false where that was done.
+    /// Repeats the search for a block on this node and all others. Returns false if it was already
+    /// repeated.
     fn look_again(&mut self, ticket: Ticket, id: u64, effects: &mut Vec<Effect>) -> bool {
         let assembly = self.assemblies.get_mut(&id);
         let piece = assembly.and_then(|assembly| assembly.piece(ticket));
@@ -254,7 +256,7 @@ impl Storage {
         true
     }
 
-    /// A block came from another storage node: its bytes go to the edge, which verifies them.
+    /// Handles a block from another storage node by passing it on for verification.
     pub(super) fn content_came(
         &mut self,
         now: Instant,
@@ -291,7 +293,7 @@ impl Storage {
         }
     }
 
-    /// Another storage node cannot give a block.
+    /// Handles another storage node's refusal to send a block.
     pub(super) fn refused_elsewhere(
         &mut self,
         now: Instant,
