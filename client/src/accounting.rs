@@ -1,8 +1,8 @@
-//! What the tasks of a job used: time, CPU, memory, and where they ran.
+//! Reads the accounting of a job: the run time, CPU time, memory and worker of each task.
 //!
-//! It stands in the segments that the masters list, beside what tasks wrote. An entry may follow
-//! its outcome by two seconds, and a worker that dies takes those with it, so that a task may have
-//! an outcome and no entry for ever. Deliberately not here: what became of the tasks.
+//! The entries are stored with the task outputs, in the segments that the masters list. An entry
+//! can lag its outcome by two seconds and is lost if the worker dies in that time. A task can
+//! therefore have an outcome and never get an entry. See [`Client::outcomes`] for outcomes.
 
 use std::ops::Range;
 
@@ -13,25 +13,25 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::listed::{Listed, Segments};
 
-/// What the tasks of a job used.
+/// A reader of the accounting entries of a job.
 #[derive(Debug)]
 pub struct Accounting<'a> {
     client: &'a Client,
     listed: Listed,
-    /// Runs of tasks with the segment that counts for them, in the order of the tasks.
+    /// Runs of tasks, each with the segment that is recorded for it, in task order.
     runs: Vec<(Range<u64>, FileId)>,
-    /// Entries by task; of several attempts of one, in their order.
+    /// The cached entries, sorted by task and attempt.
     segments: Segments<Vec<AccountingEntry>>,
-    /// The run that is read, and the task in it from which on.
+    /// The index in `runs` of the run that is being read.
     at: usize,
     next_task: u64,
 }
 
 impl Client {
-    /// What the tasks of a job used, as far as it is recorded.
+    /// Returns a reader of the accounting that is recorded for a job so far.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters do not answer.
+    /// [`ClientError`] if the masters do not answer.
     pub fn accounting(&self, job: JobId) -> Result<Accounting<'_>, ClientError> {
         let mut accounting = Accounting {
             client: self,
@@ -47,11 +47,11 @@ impl Client {
 }
 
 impl Accounting<'_> {
-    /// Reads what was recorded meanwhile. What was handed out before a task that is new now is not
-    /// handed out again, nor is the new one.
+    /// Loads the segments that were recorded since the last call. The reader keeps its position: it
+    /// does not repeat entries, and it skips new entries of tasks that it has already passed.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters do not answer.
+    /// [`ClientError`] if the masters do not answer.
     pub fn look_again(&mut self) -> Result<(), ClientError> {
         self.listed.look_again();
         self.runs.extend(self.listed.read(self.client)?);
@@ -60,13 +60,13 @@ impl Accounting<'_> {
         Ok(())
     }
 
-    /// Number of tasks that a segment counts for: a few of them may have no entry all the same.
+    /// Returns the number of tasks that have a segment. A few of them may still lack an entry.
     #[must_use]
     pub fn listed_count(&self) -> u64 {
         self.runs.iter().map(|(tasks, _)| tasks.end - tasks.start).sum()
     }
 
-    /// The segment that counts for a task; `None` where none is recorded.
+    /// Returns the segment that is recorded for a task, if any.
     #[must_use]
     pub fn segment_of(&self, task: TaskIndex) -> Option<FileId> {
         let before = self.runs.partition_point(|(tasks, _)| tasks.start <= task.0);
@@ -74,22 +74,22 @@ impl Accounting<'_> {
         tasks.contains(&task.0).then_some(*segment)
     }
 
-    /// All entries of a task in the segment that counts for it, in the order of its attempts: the
-    /// last one is that of its outcome.
+    /// Returns all entries of a task from its segment, ordered by attempt. The last entry belongs
+    /// to the outcome.
     ///
     /// # Errors
-    /// [`ClientError`] where storage does not answer, or has no segment there.
+    /// [`ClientError`] if storage does not answer or the file is not a segment.
     pub fn entries_of(&mut self, task: TaskIndex) -> Result<Vec<AccountingEntry>, ClientError> {
         let Some(segment) = self.segment_of(task) else { return Ok(Vec::new()) };
         let (entries, _) = self.segments.load(self.client, segment, task.0, entries)?;
         Ok(of_tasks(entries, task.0..task.0.saturating_add(1)).to_vec())
     }
 
-    /// The entry of the next task that has one, in the order of the tasks; `None` behind the last.
-    /// Memory is bounded, whatever the size of the job.
+    /// Returns the last entry of the next task that has entries, or `None` after the last task.
+    /// Memory use is bounded for jobs of any size.
     ///
     /// # Errors
-    /// As [`Accounting::entries_of`].
+    /// See [`Accounting::entries_of`].
     pub fn next_entry(&mut self) -> Result<Option<AccountingEntry>, ClientError> {
         while let Some((tasks, segment)) = self.runs.get(self.at) {
             let wanted = tasks.start.max(self.next_task)..tasks.end;
@@ -111,14 +111,14 @@ impl Accounting<'_> {
     }
 }
 
-/// The entries of these tasks.
+/// Returns the entries of the given tasks.
 fn of_tasks(entries: &[AccountingEntry], tasks: Range<u64>) -> &[AccountingEntry] {
     let first = entries.partition_point(|entry| entry.task_index < tasks.start);
     let end = entries.partition_point(|entry| entry.task_index < tasks.end);
     entries.get(first..end).unwrap_or_default()
 }
 
-/// What sections of one job have, in the order of tasks and attempts.
+/// Collects the entries of one job's sections, sorted by task and attempt.
 fn entries(sections: &[Section<'_>]) -> Vec<AccountingEntry> {
     let mut entries: Vec<AccountingEntry> =
         sections.iter().flat_map(|section| section.entries).copied().collect();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_tells_what_the_tasks_of_one_job_used() {
+    fn a_segment_yields_the_accounting_of_one_job() {
         let of_job = [entry(1, 5), entry(3, 4), entry(3, 6)];
         let section = |job, entries| NewSection { job, entries, outputs: &[] };
         let other = [entry(2, 1)];

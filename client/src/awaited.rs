@@ -1,4 +1,4 @@
-//! Asks the masters which jobs wait for which.
+//! Queries the masters for the dependencies between jobs.
 
 use proto::ids::JobId;
 use proto::messages::job::{AwaitedJob, AwaitedQuery};
@@ -8,7 +8,8 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 use crate::blocking::Client;
 use crate::error::ClientError;
 
-/// Jobs in one request. Each may wait for 128 others, and a reply has about 20,000 items.
+/// The number of jobs per request. Each job may wait for 128 others, and a reply holds about 20,000
+/// items.
 const JOBS: usize = 150;
 
 /// A job that another job waits for.
@@ -24,7 +25,7 @@ pub struct Awaited {
 }
 
 impl Client {
-    /// The jobs that these jobs wait for.
+    /// Returns the jobs that the given jobs wait for.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -34,7 +35,7 @@ impl Client {
         Ok(pages?.concat())
     }
 
-    /// The jobs that one job waits for, those that they wait for, and so on.
+    /// Returns the jobs that one job waits for, directly or indirectly.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -47,7 +48,7 @@ impl Client {
         let reply = match self
             .ask(&AwaitedQuery { is_deep, ..AwaitedQuery::default() }, &[bytes_of(&jobs)])
         {
-            // No job waits on a master of version 0.1.0.
+            // Masters of version 0.1.0 do not support dependencies, so no job is waiting.
             Err(error) if error.code() == Some(ErrorCode::UnknownType) => return Ok(Vec::new()),
             reply => reply?,
         };

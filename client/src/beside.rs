@@ -1,5 +1,6 @@
-//! Reads blocks from the files of storage nodes on this machine, by a thread of its own: the client's
-//! loop must not wait for a disk.
+//! Reads blocks directly from the files of storage nodes on this machine.
+//!
+//! A separate thread does the reading, because the client's event loop must not wait for a disk.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -16,27 +17,27 @@ use rustix::fs::OFlags;
 
 use crate::logic::transfer::BlockFile;
 
-/// Blocks in memory that were read, or are being read, and wait for the loop.
+/// The maximum number of blocks that are being read or wait in memory for the event loop.
 const READ_AHEAD: usize = 4;
 
-/// A file, and what is in it where it could be read.
+/// A file and its content, or `None` if the read failed.
 type FileRead = (BlockFile, Option<Vec<u8>>);
 
-/// The files that are to be read, by a thread that begins with the first of them.
+/// A queue of block files to read. The reader thread starts with the first file.
 pub(crate) struct BlockFiles {
     waker: Arc<Mutex<Waker>>,
     pool: Option<Pool<FileRead>>,
-    /// As many as there are fetches, which are bounded.
+    /// At most one file per fetch, and the number of fetches is bounded.
     waiting: VecDeque<BlockFile>,
 }
 
 impl BlockFiles {
-    /// Wakes the loop when there is something to take.
+    /// Creates an empty queue. `waker` wakes the event loop when a read finishes.
     pub(crate) fn new(waker: Arc<Mutex<Waker>>) -> BlockFiles {
         BlockFiles { waker, pool: None, waiting: VecDeque::new() }
     }
 
-    /// Has a file read; gives it back where there is no thread for it.
+    /// Queues a file for reading. Returns it as the error if the thread cannot be started.
     pub(crate) fn read(&mut self, file: BlockFile) -> Result<(), BlockFile> {
         if self.pool.is_none() {
             let waker = Arc::clone(&self.waker);
@@ -49,7 +50,7 @@ impl BlockFiles {
         Ok(())
     }
 
-    /// The next file that was read.
+    /// Returns the next finished read, if any.
     pub(crate) fn take(&mut self) -> Option<FileRead> {
         let pool = self.pool.as_mut()?;
         let read = pool.take()?;
@@ -67,8 +68,8 @@ fn read_block(file: BlockFile) -> FileRead {
     (file, content)
 }
 
-/// All of a file, which must be an ordinary one of this length: a node may say anything, and a pipe
-/// would wait for its writer.
+/// Reads a whole file, which must be a regular file of the given length. The path comes from a node
+/// and is not trusted: reading a pipe would block until it has a writer.
 fn read(path: &Path, length: u64) -> io::Result<Vec<u8>> {
     let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW).bits();
     let file = OpenOptions::new().read(true).custom_flags(flags.cast_signed()).open(path)?;
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_ordinary_file_of_the_right_length_is_read() {
+    fn only_a_regular_file_of_the_right_length_is_read() {
         let folder = tempfile::tempdir().unwrap();
         let [file, link, pipe] = ["file", "link", "pipe"].map(|name| folder.path().join(name));
         std::fs::write(&file, "block").unwrap();

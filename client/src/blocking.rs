@@ -1,7 +1,7 @@
-//! The blocking face: what a program asks of a cluster, one call each.
+//! The blocking API of the client, with one method per cluster operation.
 //!
-//! Every method may be used from any thread, by as many as there are. The `begin_…` methods return
-//! a [`Pending`], which is also a future: a program that awaits uses these, under any executor.
+//! Any number of threads may call the methods concurrently. The `begin_…` methods return a
+//! [`Pending`], which is also a future and works under any executor.
 
 use std::ops::Range;
 use std::path::Path;
@@ -29,13 +29,13 @@ use crate::service::{Caller, Command, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
 use crate::tree::get::Modes;
 
-/// How long the masters are asked before they count as unreachable, unless told otherwise.
+/// The default timeout after which the masters count as unreachable.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Largest file that is fetched into memory, unless told otherwise.
+/// The default size limit for a file that is fetched into memory.
 pub const MEMORY_LIMIT: u64 = 1 << 30;
 
-/// Something that was begun: wait for it, or await it.
+/// The result of an operation in progress. Block on it or await it.
 pub type Begun<T> = Pending<Result<T, ClientError>>;
 
 /// A page of a listing.
@@ -43,16 +43,16 @@ pub type Begun<T> = Pending<Result<T, ClientError>>;
 pub struct Page<T, N> {
     /// The items.
     pub items: Vec<T>,
-    /// Where the next page begins; `None` where this was the last.
+    /// The start of the next page, or `None` if this page is the last.
     pub next: Option<N>,
 }
 
-/// A client of one cluster. Dropping it ends what is under way.
+/// A client of one cluster. Dropping it aborts the operations in progress.
 #[derive(Debug)]
 pub struct Client {
     service: ServiceHandle,
     patience: Duration,
-    /// Who writes registers: another one at each start, because its writes are counted.
+    /// The writer ID for registers. It is new at each start, because a writer numbers its writes.
     writer: u128,
     terms: PutTerms,
     /// The permissions of downloads.
@@ -60,21 +60,21 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the cluster that has nodes, of any tier, at these addresses
-    /// (`tcp://HOST:PORT`); see [`crate::find`]. It connects at the first request.
+    /// Creates a client of the cluster that has nodes of any tier at these addresses
+    /// (`tcp://HOST:PORT`); see [`crate::find`]. The first request opens the connection.
     ///
     /// # Errors
-    /// [`ClientError::Network`] and [`ClientError::Start`] where the process gets no socket, no
-    /// thread or no randomness.
+    /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket, a
+    /// thread or random numbers.
     pub fn connect(addresses: Vec<String>) -> Result<Client, ClientError> {
         Client::connect_from(addresses, node::machine::id(""))
     }
 
-    /// As [`Client::connect`], on a machine that the operator gave a name: blocks of storage nodes on the
-    /// same machine are read from their files.
+    /// Works like [`Client::connect`], on a machine that the operator has named. The client reads
+    /// blocks of storage nodes on the same machine directly from their files.
     ///
     /// # Errors
-    /// As [`Client::connect`].
+    /// See [`Client::connect`].
     pub fn connect_from(addresses: Vec<String>, machine: MachineId) -> Result<Client, ClientError> {
         let writer = node::random::bits().map_err(ClientError::Start)?;
         let service = ServiceHandle::start(addresses, machine)?;
@@ -87,25 +87,27 @@ impl Client {
         })
     }
 
-    /// How long the masters are asked before they count as unreachable, and the replicas of a
-    /// register before they count as that.
+    /// Sets the timeout after which the masters, or the replicas of a register, count as
+    /// unreachable.
     pub fn set_patience(&mut self, patience: Duration) {
         self.patience = patience;
     }
 
-    /// How many replicas what is stored from now on gets: 1 to [`proto::limits::REPLICAS`], or one
-    /// on each node where there are fewer nodes; 0 for the cluster's default. What is on storage
-    /// already gets them, too, and never fewer than it has been given before.
+    /// Sets the number of replicas for files that are stored from now on: 1 to
+    /// [`proto::limits::REPLICAS`], or 0 for the cluster's default.
+    ///
+    /// A cluster with fewer nodes keeps one replica per node. Storing an existing block again can
+    /// raise its replica count but never lowers it.
     pub fn set_replicas(&mut self, replica_count: u8) {
         self.terms.replica_count = replica_count;
     }
 
-    /// Takes the bits of this process's umask out of the permissions of downloads, as `tar` does.
+    /// Applies the umask of this process to the permissions of downloads, as `tar` does.
     pub fn obey_umask(&mut self) {
         self.modes = Modes::Masked(crate::owner::umask() as u16);
     }
 
-    /// Begins a request to the masters.
+    /// Starts a request to the masters.
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn begin(&self, request: Request) -> Begun<Answer> {
         let (reply, pending) = completion();
@@ -117,7 +119,7 @@ impl Client {
     }
 
     pub(crate) fn call(&self, exchange: Exchange, reply: Caller) {
-        // Where the thread has ended, the reply is dropped and says so.
+        // If the thread has ended, `reply` is dropped and the caller gets `Closed`.
         let _ = self.service.tell(Command::Call { exchange, patience: self.patience, reply });
     }
 
@@ -125,11 +127,11 @@ impl Client {
         self.begin(request).wait()?
     }
 
-    /// Submits a job. When this returns, it survives whatever a majority of the masters survives.
-    /// Returns the log index of its entry.
+    /// Submits a job and returns the index of its log entry. After this returns, the job survives
+    /// as long as a majority of the masters does.
     ///
     /// # Errors
-    /// [`ClientError`]; submitting the same job again is harmless.
+    /// [`ClientError`]. Submitting the same job again is harmless.
     pub fn submit(&self, submission: Submission) -> Result<LogIndex, ClientError> {
         match self.request(Request::Submit(submission))? {
             Answer::Accepted { index, .. } => Ok(index),
@@ -144,7 +146,7 @@ impl Client {
         }
     }
 
-    /// A job's state.
+    /// Returns the state of a job.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -152,8 +154,8 @@ impl Client {
         self.job(Request::Job { job, until: Until::Now })
     }
 
-    /// Waits until a job's state is final, however long that takes and whichever masters die
-    /// meanwhile.
+    /// Waits without a time limit until the state of a job is final. The wait survives the failure
+    /// of masters.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -161,8 +163,8 @@ impl Client {
         self.job(Request::Job { job, until: Until::Final })
     }
 
-    /// What a job is: its program, inputs and settings, without names: what they pointed to when
-    /// it was submitted. A description that is a file is not fetched.
+    /// Returns the program, inputs and settings of a job. Names are replaced by their targets at
+    /// the time of submission. A description that is stored as a file is not fetched.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -173,7 +175,7 @@ impl Client {
         }
     }
 
-    /// Cancels a job and returns its state then.
+    /// Cancels a job and returns its new state.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -181,16 +183,17 @@ impl Client {
         self.job(Request::Cancel(job))
     }
 
-    /// Changes how a job is treated from now on, and returns its state then; for
-    /// [`Change::Forget`] its last one.
+    /// Applies a change to a job and returns its new state, or its last state for
+    /// [`Change::Forget`].
     ///
     /// # Errors
-    /// [`ClientError`]; among them that the job's state does not allow it.
+    /// [`ClientError`], for example if the state of the job does not allow the change.
     pub fn change(&self, job: JobId, change: Change) -> Result<JobSummary, ClientError> {
         self.job(Request::Change { job, change })
     }
 
-    /// Jobs, newest first, submitted before a log index (0 for the newest).
+    /// Lists the jobs that were submitted before a log index, newest first. Index 0 starts at the
+    /// newest job.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -205,7 +208,7 @@ impl Client {
         }
     }
 
-    /// Outcomes of a job's tasks from one on, as runs.
+    /// Lists the outcomes of a job's tasks as runs, starting at `first_task`.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -221,7 +224,8 @@ impl Client {
         }
     }
 
-    /// Segments of a job's results behind a position (0 for the first).
+    /// Lists the segments of a job's results after a position. Position 0 starts at the first
+    /// segment.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -229,7 +233,8 @@ impl Client {
         self.segments_of_fold(job, after, 0)
     }
 
-    /// As [`Client::segments`]; with a fold's number only those that it replaces.
+    /// Works like [`Client::segments`]. If `fold` is the number of a merge, lists only the segments
+    /// that the merge replaces.
     pub(crate) fn segments_of_fold(
         &self,
         job: JobId,
@@ -242,7 +247,7 @@ impl Client {
         }
     }
 
-    /// The nodes of the cluster.
+    /// Lists the nodes of the cluster.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -253,8 +258,10 @@ impl Client {
         }
     }
 
-    /// The sweep round, or one that was told before it: what is stored from now on is stamped with
-    /// it, or with a later one. Who has the masters refer to what was stored tells them.
+    /// Returns the current garbage collection round, or an earlier one that the client has cached.
+    ///
+    /// Blocks that are stored from now on are stamped with this round or a later one. Pass the
+    /// round along when you ask the masters to refer to those blocks.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -265,11 +272,11 @@ impl Client {
         }
     }
 
-    /// What the masters refer to, as of one log index: the next ones behind `after`, from the first
-    /// one on where `index` is 0.
+    /// Lists the roots after position `after`, as of one log index. If `index` is 0, starts at the
+    /// first root.
     ///
     /// # Errors
-    /// [`ClientError`]; among them that the list has to be read from its beginning.
+    /// [`ClientError`], for example if the list must be read again from the start.
     pub fn roots(&self, round: u64, after: u64, index: LogIndex) -> Result<RootPage, ClientError> {
         match self.request(Request::Roots { round, after, index })? {
             Answer::Roots(page) => Ok(page),
@@ -277,7 +284,7 @@ impl Client {
         }
     }
 
-    /// The ring of storage nodes.
+    /// Returns the ring of storage nodes.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -288,11 +295,12 @@ impl Client {
         }
     }
 
-    /// Writes keys if all conditions hold: the log index of the change, or `None` where they do
-    /// not hold.
+    /// Writes keys if all conditions hold. Returns the log index of the change, or `None` if a
+    /// condition fails.
     ///
     /// # Errors
-    /// [`ClientError`]. After an error the transaction may have been applied all the same: look.
+    /// [`ClientError`]. The transaction may have been applied despite the error; read the keys to
+    /// find out.
     pub fn transact(
         &self,
         compares: Vec<Compare>,
@@ -301,7 +309,7 @@ impl Client {
         self.transact_stored(compares, writes, 0)
     }
 
-    /// As [`Client::transact`], for values that name files which were just stored.
+    /// Works like [`Client::transact`], for values that refer to newly stored files.
     pub(crate) fn transact_stored(
         &self,
         compares: Vec<Compare>,
@@ -314,7 +322,7 @@ impl Client {
         }
     }
 
-    /// Keys that begin so and lie behind another one, in order.
+    /// Lists the keys that start with `prefix` and sort after `after`, in order.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -352,23 +360,22 @@ impl Client {
         pending
     }
 
-    /// Begins to look for blocks, so that the nodes which have them keep them as if they were stored
-    /// now.
+    /// Starts a search for blocks. Nodes that have a block stamp it as if it were stored now.
     pub(crate) fn begin_find(&self, blocks: &[BlockId]) -> Begun<PutReport> {
         let kind = BlockKind::Content;
         let source = |&block| SourceBlock { block, kind, length: 0 };
         let blocks = blocks.iter().map(source).collect();
         let plan = FilePlan { file: FileId(0), length: 0, blocks, manifest: None };
         let (reply, pending) = completion();
-        // As many replicas as it has.
+        // Keep the current number of replicas.
         let terms = PutTerms { replica_count: 0, is_only_found: true };
         let source = Box::new(Memory(Arc::from([])));
         let _ = self.service.tell(Command::Put { plan, source, terms, reply });
         pending
     }
 
-    /// Begins to store bytes as a file; its UUID is known at once. Many small ones that are begun
-    /// one after the other share their round trips.
+    /// Starts storing bytes as a file and returns its UUID at once. Small files that are started in
+    /// quick succession share their round trips.
     ///
     /// # Errors
     /// [`ClientError::TooLong`].
@@ -382,8 +389,7 @@ impl Client {
         Ok((file, self.begin_put(plan, Box::new(Memory(content)))))
     }
 
-    /// Stores bytes as a file. When this returns, as many nodes as there are replicas have it
-    /// durably.
+    /// Stores bytes as a file. Returns when all replicas are durable.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -393,8 +399,8 @@ impl Client {
         Ok(file)
     }
 
-    /// Begins to store a file of this machine, after reading it once to name it. What the storage
-    /// nodes lack is read a second time.
+    /// Reads a local file to compute its UUID and length, then starts storing it. Blocks that the
+    /// storage nodes lack are read a second time.
     ///
     /// # Errors
     /// [`ClientError::File`] and [`ClientError::TooLong`].
@@ -408,7 +414,7 @@ impl Client {
         Ok((file, length, self.begin_put(plan, source)))
     }
 
-    /// Stores a file of this machine; see [`Client::put_bytes`].
+    /// Stores a local file; see [`Client::put_bytes`].
     ///
     /// # Errors
     /// [`ClientError`].
@@ -418,7 +424,8 @@ impl Client {
         Ok(file)
     }
 
-    /// Begins to fetch a part of a file into memory: at most `limit` bytes, as much as there is.
+    /// Starts fetching a range of a file into memory. The range is clipped to the file and may then
+    /// have at most `limit` bytes.
     pub fn begin_get(&self, file: FileId, range: Range<u64>, limit: u64) -> Begun<Vec<u8>> {
         let (reply, pending) = completion();
         let sink = Sink::Memory { range: range.clone(), limit, content: Vec::new(), reply };
@@ -426,7 +433,7 @@ impl Client {
         pending
     }
 
-    /// A whole file of at most [`MEMORY_LIMIT`], verified.
+    /// Fetches and verifies a whole file of at most [`MEMORY_LIMIT`] bytes.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -434,7 +441,7 @@ impl Client {
         self.begin_get(file, 0..u64::MAX, MEMORY_LIMIT).wait()?
     }
 
-    /// A part of a file, as much of it as there is, verified.
+    /// Fetches and verifies a range of a file. The range is clipped to the file.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -442,7 +449,7 @@ impl Client {
         self.begin_get(file, range, MEMORY_LIMIT).wait()?
     }
 
-    /// One block of a known kind, verified.
+    /// Fetches and verifies one block of a known kind.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -450,7 +457,7 @@ impl Client {
         self.begin_read_block(block, kind).wait()?
     }
 
-    /// Begins to fetch one block of a known kind.
+    /// Starts fetching one block of a known kind.
     pub fn begin_read_block(&self, block: BlockId, kind: BlockKind) -> Begun<Vec<u8>> {
         let (reply, pending) = completion();
         let (range, limit) = (0..u64::MAX, MEMORY_LIMIT);
@@ -459,7 +466,7 @@ impl Client {
         pending
     }
 
-    /// A part of a file piece by piece, in any order; the network waits for whoever reads slowly.
+    /// Streams a range of a file in pieces, in any order. A slow reader slows the transfer down.
     pub fn stream(&self, file: FileId, range: Range<u64>) -> Pieces<'_> {
         let (sender, items) = channel();
         let sink = Sink::Stream(sender);
@@ -471,13 +478,13 @@ impl Client {
 /// Verified bytes of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Where in the file they belong.
+    /// The offset of the bytes in the file.
     pub offset: u64,
     /// The bytes.
     pub content: Vec<u8>,
 }
 
-/// The pieces of a file as they arrive. Dropped early, the rest is not fetched.
+/// The pieces of a file as they arrive. Dropping this value cancels the rest of the transfer.
 #[derive(Debug)]
 pub struct Pieces<'a> {
     client: &'a Client,
@@ -488,18 +495,19 @@ pub struct Pieces<'a> {
 }
 
 impl Pieces<'_> {
-    /// Bytes of the whole file; known when the first piece is there, or earlier.
+    /// Returns the length of the whole file. It is known at the latest when the first piece
+    /// arrives.
     #[must_use]
     pub fn length(&self) -> Option<u64> {
         self.length
     }
 
-    /// The next piece; `None` where there are no more.
+    /// Returns the next piece, or `None` at the end.
     ///
     /// # Errors
-    /// [`ClientError`]; nothing follows it.
+    /// [`ClientError`]. An error ends the stream.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, ClientError> {
-        // Asking for the next one says that the last one was used up.
+        // The call implies that the previous piece was consumed.
         if let Some((get, bytes)) = &mut self.under_way
             && *bytes > 0
         {
@@ -529,7 +537,7 @@ impl Pieces<'_> {
 impl Drop for Pieces<'_> {
     fn drop(&mut self) {
         if let Some((get, _)) = self.under_way.filter(|_| !self.has_ended) {
-            // A client that has stopped fetches nothing anyway.
+            // Ignore the error: a stopped client has no transfers.
             let _ = self.client.service.tell(Command::Abandon(get));
         }
     }

@@ -1,7 +1,7 @@
-//! One value that one thread makes and another one waits for, by blocking or as a future.
+//! A one-shot channel whose receiver can block or be awaited.
 //!
-//! A channel of one value of its own, because the standard library's can only be blocked on. It
-//! needs no runtime: the future is woken by whoever completes it, under any executor.
+//! The channels of the standard library can only block. This one needs no runtime: the sender wakes
+//! the future, under any executor.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use proto::time::Duration;
 struct State<T> {
     value: Option<T>,
     is_closed: bool,
-    /// Whether a thread blocks on it: to wake nobody is a system call as well.
+    /// True if a thread blocks on the value. Notifying costs a system call even without a waiter.
     is_waited_for: bool,
     waker: Option<Waker>,
 }
@@ -26,7 +26,7 @@ struct Shared<T> {
 }
 
 impl<T> Shared<T> {
-    // A panic elsewhere leaves the value as it was: there is nothing half done to be afraid of.
+    // Poisoning is harmless: a panic cannot leave the state half updated.
     fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -49,7 +49,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// The value will not come: whoever should have made it has stopped.
+/// The error for a value that will never arrive because its sender has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Closed;
 
@@ -61,7 +61,7 @@ impl std::fmt::Display for Closed {
 
 impl std::error::Error for Closed {}
 
-/// The end that makes the value. Dropped without one, it closes the other end.
+/// The sending half. Dropping it without a value closes the channel.
 #[derive(Debug)]
 pub(crate) struct Completer<T>(Arc<Shared<T>>);
 
@@ -79,13 +79,13 @@ impl<T> Drop for Completer<T> {
     }
 }
 
-/// The end that waits: [`Pending::wait`], or `await` it under any executor.
+/// The receiving half. Call [`Pending::wait`], or `await` it under any executor.
 #[derive(Debug)]
 #[must_use = "what was begun goes on, but nobody learns how it ended"]
 pub struct Pending<T>(Arc<Shared<T>>);
 
 impl<T> Pending<T> {
-    /// Blocks until the value is there.
+    /// Blocks until the value arrives.
     ///
     /// # Errors
     /// [`Closed`].
@@ -103,7 +103,7 @@ impl<T> Pending<T> {
         }
     }
 
-    /// The value where it comes within `longest`; `None` leaves it to be waited for again.
+    /// Waits at most `longest` for the value. After `None`, the caller may wait again.
     ///
     /// # Errors
     /// [`Closed`].
@@ -120,7 +120,7 @@ impl<T> Pending<T> {
         }
     }
 
-    /// The value where it is there already.
+    /// Returns the value if it has already arrived.
     ///
     /// # Errors
     /// [`Closed`].
@@ -150,7 +150,7 @@ impl<T> Future for Pending<T> {
     }
 }
 
-/// The two ends.
+/// Creates a channel and returns its two halves.
 pub(crate) fn completion<T>() -> (Completer<T>, Pending<T>) {
     let state = State { value: None, is_closed: false, is_waited_for: false, waker: None };
     let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_end_closes_the_other() {
+    fn dropping_the_sender_closes_the_channel() {
         let (completer, mut pending) = completion::<u8>();
         assert_eq!(pending.try_take(), Ok(None));
         drop(completer);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_future_is_woken_once_its_value_is_there() {
+    fn a_future_is_woken_when_its_value_arrives() {
         let (completer, mut pending) = completion();
         let count = Arc::new(Count(AtomicU32::new(0)));
         let waker = Waker::from(Arc::clone(&count));

@@ -1,8 +1,9 @@
-//! Asking nodes themselves, of whatever tier, some at a time, each within two seconds.
+//! Sends requests directly to nodes of any tier, several at a time, with a timeout of two seconds
+//! each.
 //!
-//! A conversation of its own, beside the client's with masters and storage nodes: who asks every
-//! worker, or whether a node answers at all, must neither disturb what is under way there nor be
-//! led to another node. Deliberately not here: which nodes there are, and what answers say.
+//! These connections are separate from the client's connections to masters and storage nodes.
+//! Querying every worker, or probing one node, must neither disturb requests in progress nor be
+//! redirected to another node. The caller chooses the nodes and interprets the replies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,67 +20,67 @@ use proto::time::{Duration, Instant};
 use crate::error::ClientError;
 use crate::service::new_network;
 
-/// A node that is alive answers at once, but may be reached only after a lost packet or two.
+/// A live node replies at once, but reaching it may take a lost packet or two.
 const POLICY: CallPolicy = CallPolicy {
     timeout: Duration::from_millis(1_000),
     attempts: 2,
     patience: Duration::from_millis(2_000),
 };
 
-/// Waits between attempts.
+/// The delays between attempts.
 const BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(20), longest: Duration::from_millis(200) };
 
-/// Nodes that are asked at the same time.
+/// The maximum number of concurrent requests.
 const AT_ONCE: usize = 64;
 
-/// Open connections; ZeroMQ has about a thousand sockets for a process.
+/// The maximum number of open connections. ZeroMQ allows a process about a thousand sockets.
 const LINES: usize = 256;
 
-/// Addresses of masters that are remembered.
+/// The maximum number of master addresses to remember.
 const MASTERS: usize = 64;
 
-/// What came of a question.
+/// The response of a node to a request.
 #[derive(Debug)]
 pub(crate) enum Heard<'a, 'r> {
-    /// A record of the answer.
+    /// One record of the reply.
     Record(&'a Record<'r>),
-    /// A refusal instead of one.
+    /// The node refused the request.
     Refused,
-    /// Nothing.
+    /// The node did not reply.
     Silence,
 }
 
-/// What the asker says to a record.
+/// The caller's verdict after it has processed a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Took<T> {
-    /// Records of the same answer follow.
+    /// More records of the same reply follow.
     More,
-    /// This was the whole answer.
+    /// The reply is complete.
     All,
-    /// So much was wanted and no more: the other questions need no answer.
+    /// The caller has its result and does not need the remaining replies.
     Enough(T),
 }
 
-/// A conversation with nodes of a cluster.
+/// A set of direct connections to the nodes of a cluster.
 #[derive(Debug)]
 pub(crate) struct Direct {
     network: Network,
     clock: Clock,
     calls: Calls,
-    /// Open lines, the longest unused first.
+    /// The open connections, least recently used first.
     lines: VecDeque<(String, Link)>,
     last_request: RequestId,
-    /// Addresses of masters that nodes named when they were reached.
+    /// The master addresses that nodes reported on connecting.
     masters: Vec<String>,
 }
 
 impl Direct {
-    /// A conversation with nobody yet.
+    /// Creates a set without connections.
     ///
     /// # Errors
-    /// [`ClientError::Network`] and [`ClientError::Start`] where the process gets no socket or no
-    /// randomness.
+    /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket or
+    /// random numbers.
     pub(crate) fn new() -> Result<Direct, ClientError> {
         let clock = Clock::start();
         let random = random::generator().map_err(ClientError::Start)?;
@@ -94,18 +95,18 @@ impl Direct {
         })
     }
 
-    /// The conversation's clock.
+    /// Returns the current time on the clock of these connections.
     pub(crate) fn now(&self) -> Instant {
         self.clock.now()
     }
 
-    /// Addresses of masters that nodes named, in the order in which they were heard of.
+    /// Returns the master addresses that nodes reported, in order of arrival.
     pub(crate) fn masters(&self) -> &[String] {
         &self.masters
     }
 
-    /// Asks nodes at addresses, some at a time, and hands what each says to `each` with the number
-    /// of its question, until `each` has enough.
+    /// Sends each request to its address, several at a time. Passes every response to `each` with
+    /// the index of its request, until `each` returns [`Took::Enough`].
     pub(crate) fn ask<T>(
         &mut self,
         questions: Vec<(&str, Vec<u8>)>,
@@ -152,14 +153,14 @@ impl Direct {
                 };
             }
         }
-        // Answers that still come are passed over.
+        // Ignore replies that arrive later.
         for request in in_flight.keys() {
             self.calls.answered(*request);
         }
         enough
     }
 
-    /// Waits, and answers the nodes' own questions meanwhile.
+    /// Waits for `span` and meanwhile answers requests from the nodes.
     pub(crate) fn wait(&mut self, span: Duration) {
         let until = self.clock.now() + span;
         while self.clock.now() < until {
@@ -167,7 +168,7 @@ impl Direct {
         }
     }
 
-    /// Sends a request on the line to an address.
+    /// Sends a request on the connection to an address.
     fn send(&mut self, address: &str, record: Vec<u8>) -> Result<RequestId, CallError> {
         if address.is_empty() {
             return Err(CallError::NoAddress);
@@ -179,7 +180,7 @@ impl Direct {
             None => {
                 let next = u32::try_from(self.lines.len()).unwrap_or(u32::MAX);
                 let link = match self.lines.len() >= LINES {
-                    // More lines than questions at once: the longest unused one waits for nothing.
+                    // `LINES` exceeds `AT_ONCE`, so the least recently used connection is idle.
                     true => self.lines.pop_front().map_or(Link(next), |(_, link)| {
                         self.calls.remove_line(link, &mut effects, &mut Vec::new());
                         link
@@ -200,8 +201,8 @@ impl Direct {
         called.map(|()| request)
     }
 
-    /// One turn of the network: replies go to `reply`, which says whether that was the whole
-    /// answer; what failed is returned.
+    /// Polls the network once and returns the failed calls. Passes each record to `reply`, which
+    /// returns true if the reply is complete.
     fn turn(
         &mut self,
         until: Option<Instant>,

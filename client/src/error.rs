@@ -1,4 +1,4 @@
-//! Why something that a client was asked to do failed.
+//! The error type of the client.
 
 use std::path::{Path, PathBuf};
 
@@ -17,19 +17,19 @@ use crate::logic::registers::RegisterError;
 use crate::logic::session::CallFailure;
 use crate::logic::transfer::TransferError;
 
-/// Why something that a client was asked to do failed.
+/// The reason why a client operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The process gets no socket.
+    /// The process cannot open a socket.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// The operating system gives no randomness or no thread.
+    /// The operating system cannot provide random numbers or a thread.
     #[error("cannot start the client")]
     Start(#[source] std::io::Error),
-    /// The masters refused, or were not reached.
+    /// The masters refused the request or were unreachable.
     #[error(transparent)]
     Call(#[from] CallFailure),
-    /// A request that no master would take.
+    /// The request is invalid, so no master would accept it.
     #[error(transparent)]
     NotSendable(#[from] NotSendable),
     /// Storing or fetching failed.
@@ -38,70 +38,70 @@ pub enum ClientError {
     /// An operation on a register failed.
     #[error(transparent)]
     Register(#[from] RegisterError),
-    /// A file on this machine cannot be read or written.
+    /// A local file cannot be read or written.
     #[error("{operation} {}", path.display())]
     File {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// A file that is longer than a file of a cluster may be.
+    /// The file exceeds the maximum file size of a cluster.
     #[error(transparent)]
     TooLong(#[from] ManifestError),
-    /// A file that is longer than what it was asked into.
+    /// The file is too large to be read into memory.
     #[error(
         "the file has {length} bytes, more than the {limit} allowed for reading \
                 it into memory"
     )]
     TooLarge {
-        /// Bytes that were asked for.
+        /// The number of requested bytes.
         length: u64,
         /// The limit.
         limit: u64,
     },
-    /// Something failed with one of many files of this machine.
+    /// An operation on many local files failed for one of them.
     #[error("{}", path.display())]
     At {
         /// The file or folder.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: Box<ClientError>,
     },
-    /// Something of this machine that a tree does not hold.
+    /// A local file has a type that a tree cannot hold.
     #[error("{} is {what}; only files, folders and symbolic links can be stored", path.display())]
     NotStorable {
-        /// Where it is.
+        /// The path of the file.
         path: PathBuf,
-        /// What it is, with its article.
+        /// The type of the file, with its article.
         what: &'static str,
     },
-    /// A folder that is no tree, or a file that is none.
+    /// A folder cannot be stored as a tree, or a file is not a valid tree.
     #[error(transparent)]
     Tree(#[from] TreeError),
-    /// What should hold the outputs of tasks is no segment.
+    /// The file that should contain task outputs is not a segment.
     #[error(transparent)]
     Segment(#[from] SegmentError),
-    /// A file that should be the description of a job is none.
+    /// The file that should contain a job description is not a valid description.
     #[error("cannot read the job description {file}")]
     Description {
         /// The file.
         file: FileId,
-        /// Why not.
+        /// The cause.
         source: NotADescription,
     },
-    /// Tasks to try again that lie too far apart from each other.
+    /// The tasks to retry form too many separate runs.
     #[error(
         "the tasks to retry are too scattered: {runs} separate ranges do not fit \
                 into one job"
     )]
     TooScattered {
-        /// How many runs, or as many as were looked at.
+        /// The number of runs, or the number counted before giving up.
         runs: usize,
     },
-    /// A task that its job does not have.
+    /// The job does not have this task.
     #[error("job {job} has no task {task}")]
     NoTask {
         /// The job.
@@ -109,30 +109,30 @@ pub enum ClientError {
         /// The task.
         task: TaskIndex,
     },
-    /// A file that has another length than the tree that names it says.
+    /// The length of a file differs from the length in its tree entry.
     #[error(
         "the file has at least {found} bytes, but its folder listing says \
                 {wanted}"
     )]
     OtherLength {
-        /// What the tree says.
+        /// The length in the tree entry.
         wanted: u64,
-        /// What was fetched.
+        /// The number of bytes fetched.
         found: u64,
     },
-    /// A path inside a tree that would climb.
+    /// A path inside a tree contains `.` or `..`.
     #[error("the path {path:?} has a part . or ..")]
     Path {
         /// The path, made printable.
         path: String,
     },
-    /// A path inside a tree where nothing is.
+    /// A path does not exist in a tree.
     #[error("{path:?} does not exist in the stored folder")]
     NoEntry {
         /// The path, made printable.
         path: String,
     },
-    /// A task without an outcome.
+    /// The task does not have an outcome yet.
     #[error("task {task} is {state}; its outputs are available when it has finished")]
     NotEnded {
         /// The task.
@@ -140,7 +140,7 @@ pub enum ClientError {
         /// Its state.
         state: TaskState,
     },
-    /// Something that a task did not write.
+    /// The task did not write this output.
     #[error("task {task} has no output {path:?}")]
     NoOutput {
         /// The task.
@@ -148,7 +148,7 @@ pub enum ClientError {
         /// The path, made printable.
         path: String,
     },
-    /// Outputs of one task that cannot stand beside each other.
+    /// Two outputs of one task have conflicting paths.
     #[error(
         "the output {name:?} exists twice, or lies inside an output that is not a \
                 folder"
@@ -157,22 +157,22 @@ pub enum ClientError {
         /// The path, made printable.
         name: String,
     },
-    /// A path inside a tree that ends at a link.
+    /// A path inside a tree ends at a symbolic link.
     #[error("it is a link to {target:?}: links in a tree are not followed")]
     IsLink {
-        /// What it points to, made printable.
+        /// The target of the link, made printable.
         target: String,
     },
-    /// What may be no name, or points to what is not known.
+    /// A name is invalid or points to an unknown kind of target.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// A name that nobody set.
+    /// The name does not exist.
     #[error("the name {name:?} does not exist")]
     NoName {
         /// The name.
         name: String,
     },
-    /// A name that somebody else set while it was to be removed.
+    /// Another client set the name while this client was removing it.
     #[error("the name {name:?} was changed by another client in the meantime")]
     NameChanged {
         /// The name.
@@ -181,8 +181,8 @@ pub enum ClientError {
     /// The client was stopped.
     #[error(transparent)]
     Stopped(#[from] Closed),
-    /// The masters answered another question. Reading answers checks this, so it is a fault of
-    /// this library.
+    /// The reply of the masters does not match the request. Decoding already checks this, so it is
+    /// a bug in this library.
     #[error(
         "the masters sent an unexpected reply; this is a bug in the client \
                 library"
@@ -191,26 +191,26 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// True where the masters refuse to refer to what was stored, because some of it may have been
-    /// deleted meanwhile: it is to be stored again.
+    /// Returns true if the masters refused to refer to stored data because some of it may have been
+    /// deleted meanwhile. The caller should store it again.
     #[must_use]
     pub fn is_lapsed(&self) -> bool {
         self.code() == Some(ErrorCode::Lapsed)
     }
 
-    /// The masters' reason, if they refused a request.
+    /// Returns the error code of the masters if they refused a request.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         let ClientError::Call(CallFailure::Refused { code, .. }) = self else { return None };
         Some(*code)
     }
 
-    /// Trouble with a file of this machine.
+    /// Creates the error for a failed operation on a local file.
     pub(crate) fn file(operation: &'static str, path: &Path, source: std::io::Error) -> Self {
         ClientError::File { operation, path: path.to_owned(), source }
     }
 
-    /// Says which of many files it was about, where it does not say so itself.
+    /// Adds the path of the affected file, unless the error already has a path.
     pub(crate) fn at(self, path: &Path) -> Self {
         match self {
             ClientError::File { .. } | ClientError::At { .. } => self,

@@ -1,8 +1,8 @@
-//! Why a task, or a job, is where it is: the masters are asked, then the balancers that deal its
-//! tasks, then the workers that these name.
+//! Finds out why a task or a job is in its current state.
 //!
-//! Whoever does not answer is told of, and the others are asked all the same. What is said is put
-//! together by `logic/explain.rs`; the words are whoever's who shows it.
+//! Queries the masters, then the balancers that dispatch its tasks, then the workers that those
+//! balancers name. The result lists nodes that do not respond; the other nodes are still queried.
+//! `logic/explain.rs` merges the replies, and the caller formats them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,36 +17,36 @@ use crate::logic::explain::{Reply, Told, explain_query, merge, read_reply};
 use crate::logic::jobs::{JobSelector, Request};
 use crate::logic::live::{Activity, activity_query, read_activities};
 
-/// Workers that are asked: with more of them, what the others say would not be read.
+/// The maximum number of workers to query. A user would not read more replies.
 const WORKERS: usize = 64;
 
-/// What all tiers say of a task, or of a job as a whole.
+/// The combined report of all tiers on a task or a whole job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explained {
     /// The job.
     pub job: JobSummary,
-    /// The task's outcome as the masters have it, where one was asked for.
+    /// The outcome of the task according to the masters, if the query was for a task.
     pub task: Option<OutcomeRun>,
-    /// Thousandths of a CPU that a task takes.
+    /// The CPU that a task requires, in thousandths of a CPU.
     pub cpu_milli: u64,
-    /// Bytes of memory that a task takes; 0 where it says nothing of it.
+    /// The memory that a task requires, in bytes, or 0 if the job does not specify it.
     pub memory_bytes: u64,
-    /// Why, the most pressing first.
+    /// The reasons, most important first.
     pub told: Vec<Told>,
-    /// What the asked workers execute of it at present.
+    /// The matching tasks that the queried workers are running now.
     pub running: Vec<(NodeId, Activity)>,
-    /// Nodes that were asked and did not answer.
+    /// The nodes that did not reply to the query.
     pub silent: Vec<NodeSummary>,
-    /// The nodes that the others speak of; none where only masters were asked.
+    /// The nodes that the other fields refer to. Empty if only the masters were queried.
     pub nodes: Vec<NodeSummary>,
 }
 
 impl Client {
-    /// Asks all that can hold a task up, or a job, why it is where it is.
+    /// Queries every node that can delay a task or a job for the reasons of its current state.
     ///
     /// # Errors
-    /// [`ClientError::NoTask`], and [`ClientError`] where the masters do not answer. Others may be
-    /// silent.
+    /// [`ClientError::NoTask`], or another [`ClientError`] if the masters do not answer. Other
+    /// unresponsive nodes do not cause an error.
     pub fn explain(
         &self,
         job: JobSelector,
@@ -89,7 +89,7 @@ impl Client {
         Ok(explained)
     }
 
-    /// What the masters alone know of why a task, or a job, is where it is: nobody else is asked.
+    /// Queries only the masters for the reasons of the current state of a task or a job.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -105,7 +105,7 @@ impl Client {
     }
 }
 
-/// What the balancers say: of each group the primary, or whoever answers of it.
+/// Queries the balancers. Uses the reply of each group's primary, or else any reply from the group.
 fn ask_balancers(
     direct: &mut Direct,
     query: &[u8],
@@ -114,7 +114,7 @@ fn ask_balancers(
     explained: &mut Explained,
 ) -> Vec<Told> {
     let is_asked = |it: &&NodeSummary| {
-        // A large job is granted to several groups in parts, a task to one.
+        // A large job can be split among several groups, but a task belongs to one.
         let is_its_group = task.is_none() || group.is_none_or(|group| group == it.group);
         it.role == Role::Balancer && !it.address.is_empty() && is_its_group
     };
@@ -122,7 +122,7 @@ fn ask_balancers(
     let mut by_group: BTreeMap<u64, (bool, Vec<Told>)> = BTreeMap::new();
     for (node, reply) in ask(direct, &asked, query, &mut explained.silent) {
         let heard = by_group.entry(node.group).or_default();
-        // An auxiliary knows where tasks are, but not what comes next.
+        // Prefer the primary: an auxiliary knows where tasks are, but not what happens next.
         if node.leads || !heard.0 {
             *heard = (node.leads, reply.told);
         }
@@ -130,7 +130,7 @@ fn ask_balancers(
     by_group.into_values().flat_map(|(_, told)| told).collect()
 }
 
-/// What the workers say that the balancers name, and what they execute.
+/// Queries the workers that the balancers name, for their reasons and their running tasks.
 fn ask_workers(
     direct: &mut Direct,
     query: &[u8],
@@ -165,7 +165,7 @@ fn ask_workers(
     told
 }
 
-/// Asks nodes; those that do not answer are added to `silent`.
+/// Queries nodes and adds those that do not reply to `silent`.
 fn ask<'a>(
     direct: &mut Direct,
     nodes: &'a [NodeSummary],
@@ -177,7 +177,7 @@ fn ask<'a>(
     direct.ask(questions, &mut |at, heard| {
         let Some(node) = nodes.get(at) else { return Took::<()>::All };
         match heard {
-            // What cannot be read is as good as silence.
+            // Treat an unreadable reply as a missing reply.
             Heard::Record(record) => match read_reply(record, node.role) {
                 Ok(reply) => replies.push((node, reply)),
                 Err(_) => silent.push(node.clone()),

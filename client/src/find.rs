@@ -1,10 +1,9 @@
-//! Which cluster is meant: what the user says, the environment, the folder, or the only one that
-//! runs.
+//! Determines which cluster the user means and returns the addresses of its nodes.
 //!
-//! Responsible for turning that into addresses of nodes, and for saying precisely why it cannot.
-//! Deliberately does not connect, and never falls back to another cluster than the one that is
-//! meant. A local cluster (`remuda dev`) is a folder with `dev.toml`, which names its processes,
-//! and `lock`, which is held while it runs.
+//! The sources are, in order: the flag, the environment, the working folder, and the only running
+//! local cluster. This module does not connect and never falls back to a different cluster. A local
+//! cluster (`remuda dev`) is a folder with `dev.toml`, which lists its processes, and `lock`, which
+//! is held while it runs.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -16,28 +15,28 @@ use proto::status::{BlockKind, Role};
 use rustix::fs::FlockOperation;
 use serde::Deserialize;
 
-/// The folder of a local cluster, unless told otherwise.
+/// The default folder of a local cluster.
 pub const LOCAL_FOLDER: &str = ".remuda";
 
-/// Names a cluster where no flag does.
+/// The environment variable that selects a cluster if the flag is absent.
 pub const VARIABLE: &str = "REMUDA_CLUSTER";
 
 const PLAN: &str = "dev.toml";
 const LOCK: &str = "lock";
 
-/// Addresses of one cluster.
+/// The maximum number of addresses of one cluster.
 const ADDRESSES: usize = 256;
 
 /// A cluster that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Nodes of it, masters where they are known: `tcp://HOST:PORT`.
+    /// The addresses of its nodes as `tcp://HOST:PORT`. These are the masters, if known.
     pub addresses: Vec<String>,
     /// The folder of a local cluster.
     pub folder: Option<PathBuf>,
 }
 
-/// A local cluster in a list of several.
+/// A running local cluster, as listed in a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Local {
     /// Its UUID as text.
@@ -46,59 +45,59 @@ pub struct Local {
     pub folder: PathBuf,
 }
 
-/// Why no cluster was found.
+/// The reason why no cluster was found.
 #[derive(Debug, thiserror::Error)]
 pub enum FindError {
-    /// The cluster that is meant is a local one that does not run.
+    /// The selected local cluster is not running.
     #[error("the cluster of {} is stopped", .0.display())]
     Stopped(PathBuf),
-    /// Nothing says which cluster is meant, and several run.
+    /// Several clusters are running and none is selected.
     #[error("several clusters run here: say which one by --cluster or {VARIABLE}")]
     Several(Vec<Local>),
-    /// Nothing says which cluster is meant, and none runs.
+    /// No cluster is selected or running.
     #[error("no cluster is named, none is in this folder or above it, and none runs")]
     None,
-    /// A name that stands for no cluster.
+    /// The text does not identify a cluster.
     #[error("{0:?} is no known cluster, no file and no address (tcp://HOST:PORT)")]
     Unknown(String),
-    /// A file that should describe a cluster cannot be read.
+    /// A cluster file cannot be read.
     #[error("read {}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// A file that should describe a cluster does not.
+    /// A cluster file is invalid.
     #[error("{}: {why}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         why: String,
     },
-    /// The list of this user's clusters lies in a folder that others may write to.
+    /// Other users may write to the folder that lists this user's clusters.
     #[error("{} is not this user's alone, so what it lists is not trusted", .0.display())]
     NotOurs(PathBuf),
 }
 
-/// What decides which cluster is meant.
+/// The settings that select a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Surroundings {
-    /// `--cluster`.
+    /// The value of `--cluster`.
     pub flag: Option<String>,
-    /// `REMUDA_CLUSTER`.
+    /// The value of `REMUDA_CLUSTER`.
     pub variable: Option<String>,
     /// The working folder.
     pub folder: PathBuf,
-    /// Where the user's local clusters are listed: links named by UUID that lead to their folders.
+    /// The folder that lists the user's local clusters, as links from their UUIDs to their folders.
     pub registry: PathBuf,
-    /// Where the user keeps `NAME.toml` for clusters with a name.
+    /// The folder with a `NAME.toml` for each named cluster.
     pub names: Option<PathBuf>,
 }
 
 impl Surroundings {
-    /// Those of this process. An empty variable counts as none.
+    /// Reads the settings of this process. An empty variable counts as unset.
     #[must_use]
     pub fn of_process(flag: Option<String>) -> Surroundings {
         let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
@@ -113,7 +112,7 @@ impl Surroundings {
         }
     }
 
-    /// Finds the cluster that is meant.
+    /// Finds the selected cluster.
     ///
     /// # Errors
     /// [`FindError`].
@@ -140,7 +139,7 @@ impl Surroundings {
         }
     }
 
-    /// NAME, FILE or ADDRESS[,ADDRESS…].
+    /// Resolves NAME, FILE or ADDRESS[,ADDRESS…].
     fn find_said(&self, text: &str) -> Result<Found, FindError> {
         if text.contains("://") {
             let addresses: Vec<String> =
@@ -185,7 +184,8 @@ impl Surroundings {
         }
     }
 
-    /// Tells the sessions of one `XDG_RUNTIME_DIR` from others in [`common_registry`]; empty without one.
+    /// Returns a tag that identifies this `XDG_RUNTIME_DIR` in [`common_registry`]. The tag is
+    /// empty if the variable is unset.
     #[must_use]
     pub fn session(&self) -> String {
         if self.registry == common_registry() {
@@ -195,8 +195,8 @@ impl Surroundings {
         format!("{:08x}", digest.file_id().0 >> 96)
     }
 
-    /// The clusters of both registries. A process with an `XDG_RUNTIME_DIR` does not see those that were
-    /// started with another one.
+    /// Lists the running clusters of both registries. A process with an `XDG_RUNTIME_DIR` does not
+    /// see clusters that were started with a different one.
     fn running_anywhere(&self) -> Result<Vec<Local>, FindError> {
         let (session, mut all) = (self.session(), self.running()?);
         if !session.is_empty() {
@@ -214,7 +214,7 @@ impl Surroundings {
         Ok(all)
     }
 
-    /// The local clusters of this user that run, by UUID.
+    /// Lists this user's running local clusters, sorted by UUID.
     ///
     /// # Errors
     /// [`FindError::NotOurs`] and [`FindError::Read`].
@@ -245,20 +245,21 @@ impl Surroundings {
     }
 }
 
-/// The registry that every process of this user knows. Its links are named `UUID@SESSION@PROCESS`.
+/// Returns the registry that all processes of this user share. Its links are named
+/// `UUID@SESSION@PROCESS`.
 #[must_use]
 pub fn common_registry() -> PathBuf {
     PathBuf::from(format!("/tmp/remuda-{}", rustix::process::getuid().as_raw()))
 }
 
-/// Refuses the folder of a local cluster that another user owns: that user would get the jobs and
-/// files, and decide what they run. A folder that is not there passes.
+/// Rejects the folder of a local cluster that another user owns. That user would receive the jobs
+/// and files, and control what they run. A missing folder is accepted.
 ///
 /// # Errors
 /// [`FindError::File`].
 pub fn refuse_foreign(folder: &Path) -> Result<(), FindError> {
     let own = rustix::process::geteuid().as_raw();
-    // A link of another user could be turned elsewhere later.
+    // Check the link too: another user could redirect their link later.
     let owners = [fs::symlink_metadata(folder), fs::metadata(folder)];
     let Some(owner) = owners.into_iter().flatten().map(|it| it.uid()).find(|uid| *uid != own)
     else {
@@ -271,9 +272,9 @@ pub fn refuse_foreign(folder: &Path) -> Result<(), FindError> {
     Err(FindError::File { path: folder.to_owned(), why })
 }
 
-/// True where a process holds the lock of a local cluster's folder.
+/// Returns true if a process holds the lock of a local cluster's folder.
 fn is_held(folder: &Path) -> bool {
-    // Taken only to see; given back when the file is closed.
+    // This only probes the lock; closing the file releases it.
     File::open(folder.join(LOCK)).is_ok_and(|file| {
         let taken = rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared);
         taken == Err(rustix::io::Errno::WOULDBLOCK)
@@ -302,7 +303,8 @@ fn find_local(folder: &Path) -> Result<Found, FindError> {
     checked(&path, addresses, Some(folder.to_owned()))
 }
 
-/// A file that names a cluster: `NAME.toml` in `~/.config/remuda`, or one that is named.
+/// A file with the addresses of a cluster: `NAME.toml` in `~/.config/remuda`, or a file given by
+/// its path.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
@@ -310,7 +312,7 @@ pub struct ClusterFile {
     pub addresses: Vec<String>,
 }
 
-/// Reads a file that names a cluster.
+/// Reads a [`ClusterFile`].
 ///
 /// # Errors
 /// [`FindError`].
@@ -358,7 +360,7 @@ mod tests {
 
     use super::*;
 
-    /// A folder for everything, and no surroundings beside it.
+    /// A temporary folder, and settings that refer to nothing outside it.
     struct Here {
         outer: tempfile::TempDir,
         around: Surroundings,
@@ -376,7 +378,7 @@ mod tests {
     }
 
     impl Here {
-        /// A local cluster in a folder; the lock is held while the file lives.
+        /// Creates a local cluster in a folder. The returned file holds its lock.
         fn cluster(&self, folder: &str, port: u16) -> (PathBuf, File) {
             let folder = self.outer.path().join(folder);
             fs::create_dir_all(&folder).unwrap();
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_taken_as_they_are() {
+    fn addresses_are_used_as_given() {
         let here = here();
         let found = here.find("tcp://one:1,tcp://two:2").unwrap();
         assert_eq!(found.addresses, ["tcp://one:1", "tcp://two:2"]);
@@ -418,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_goes_before_the_variable_and_both_before_the_folder() {
+    fn the_flag_overrides_the_variable_and_both_override_the_folder() {
         let mut here = here();
         let _cluster = here.cluster("work/.remuda", 5);
         here.around.variable = Some("tcp://variable:1".to_owned());
@@ -429,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_folder_counts_even_where_it_is_stopped() {
+    fn the_nearest_folder_is_used_even_if_its_cluster_is_stopped() {
         let here = here();
         let (outer, _outer_lock) = here.cluster(".remuda", 4);
         here.list("aaaa", &outer);
@@ -441,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_running_cluster_is_meant_and_of_several_none() {
+    fn a_single_running_cluster_is_chosen_and_several_are_an_error() {
         let here = here();
         assert!(matches!(here.around.find(), Err(FindError::None)));
         let (first, _first_lock) = here.cluster("first", 1);
@@ -466,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_others_may_write_is_not_trusted() {
+    fn a_registry_that_others_may_write_is_not_trusted() {
         let here = here();
         fs::set_permissions(&here.around.registry, fs::Permissions::from_mode(0o777)).unwrap();
         assert!(matches!(here.around.find(), Err(FindError::NotOurs(_))));

@@ -1,7 +1,7 @@
-//! Which blocks have fewer replicas than they should.
+//! Lists under-replicated blocks.
 //!
-//! Each storage node knows it of the blocks that it has, so each is asked itself. What becomes of them
-//! is the ring's matter: they are copied by themselves as soon as there is a node that can take them.
+//! Each storage node knows the state of its own blocks, so the client queries every node directly.
+//! The ring copies these blocks automatically as soon as a node can take them.
 
 use std::collections::BTreeMap;
 
@@ -17,38 +17,39 @@ use crate::error::ClientError;
 use crate::logic::answers::NodeSummary;
 use crate::nodes::ask_each;
 
-/// A block that lacks replicas.
+/// An under-replicated block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LackingBlock {
-    /// The block. The file of a single block has the same UUID, and so has a larger file's manifest.
+    /// The UUID of the block. For a single-block file or a manifest, it is also the UUID of the
+    /// file.
     pub block: BlockId,
-    /// What it holds.
+    /// The kind of the block.
     pub kind: BlockKind,
-    /// Its bytes.
+    /// The length in bytes.
     pub bytes: u64,
-    /// A node that has it.
+    /// A node that has the block.
     pub holder: NodeId,
-    /// How many nodes should have it.
+    /// The number of nodes that should have the block.
     pub owner_count: usize,
-    /// Those of them that did not confirm that they do.
+    /// The owners that have not confirmed their replica.
     pub missing: Vec<NodeId>,
 }
 
-/// The blocks that lack replicas.
+/// A list of under-replicated blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lacking {
-    /// How many there are.
+    /// The total number of such blocks.
     pub total: u64,
-    /// The first of each node, in the order of their UUIDs.
+    /// The first few blocks from each node, sorted by UUID.
     pub blocks: Vec<LackingBlock>,
 }
 
 impl Client {
-    /// The blocks that have fewer durable replicas than they want, as far as those of these storage nodes
-    /// that answer have looked since the ring changed last.
+    /// Lists the blocks that have too few durable replicas. Covers the given storage nodes that
+    /// reply, and only the blocks that they have checked since the last ring change.
     ///
     /// # Errors
-    /// As [`Client::answering`].
+    /// See [`Client::answering`].
     pub fn lacking(&self, nodes: &[NodeSummary]) -> Result<Lacking, ClientError> {
         let request = encode(&LackingQuery::default(), &[]);
         let mut all = Lacking::default();

@@ -1,25 +1,24 @@
 //! The Rust client library of a Remuda cluster.
 //!
-//! - [`logic`] decides: how masters are found, how requests are repeated, where blocks go and come
-//!   from. It is pure; the worker, the mount and the simulator drive it inside their own loops.
-//! - [`Client`] is the face for programs: one thread drives the same logic over real sockets. Its
-//!   `begin_…` methods return futures that any executor can await.
-//! - Folders become trees and come back ([`Client::put_tree`], [`Client::get_tree`]); names point to
-//!   files and trees ([`Client::set_name`]).
-//! - [`Draft`] is a job whose program and inputs are on this machine; [`Client::upload`] makes a
-//!   submission of it. [`Client::outputs`] reads what its tasks wrote.
-//! - [`Client::workers`] asks the workers what runs at this moment, [`Client::follow_task`] shows
-//!   what a task prints while it does.
-//! - [`Client::explain`] asks every tier why tasks are where they are, [`Client::accounting`] reads
-//!   what they used, [`survey`] and [`Client::storage`] ask the nodes themselves how they are.
-//! - [`Client::change`] holds, releases and forgets jobs; [`Client::retry`] makes a submission of the
-//!   tasks of a job that failed.
-//! - [`Client::register_read`] and [`Client::register_write`] are shared memory: registers that many
-//!   clients read and write.
-//! - [`Client::watch`] waits for news of many jobs; [`Client::ask`] sends any request of the catalogue.
-//! - [`Results`] reads the outputs of tasks as they end. [`FileWriter`] stores a file piece by piece.
-//! - [`Extras`] adds tables, limits and dependencies to a draft. [`Lineage`] is a job with its retries.
-//! - [`find`] says which cluster is meant.
+//! [`logic`] contains pure state machines that find the masters, retry requests and transfer
+//! blocks. The worker, the mount and the simulator drive them in their own event loops. [`Client`]
+//! is the API for programs: one thread drives the same logic over real sockets. Its `begin_…`
+//! methods return futures that any executor can await. [`find`] selects the cluster to connect to.
+//!
+//! - Files: [`Client::put_tree`] and [`Client::get_tree`] store and fetch folders, [`FileWriter`]
+//!   stores a file in pieces, and [`Client::set_name`] points a name at a file or tree.
+//! - Submitting: [`Draft`] is a job with local program and inputs, and [`Extras`] adds tables,
+//!   limits and dependencies. [`Client::upload`] turns a draft into a submission.
+//! - Controlling: [`Client::change`] holds, releases and forgets jobs. [`Client::retry`] builds a
+//!   submission from the failed tasks of a job. [`Lineage`] is a job with its retries.
+//! - Results: [`Client::outputs`] reads task outputs, [`Results`] reads them as tasks end, and
+//!   [`Client::accounting`] reads resource use.
+//! - Monitoring: [`Client::watch`] waits for changes of many jobs, [`Client::workers`] reports
+//!   running tasks, and [`Client::follow_task`] streams the output of a running task.
+//! - Diagnosis: [`Client::explain`] queries every tier for the reasons of a task's state.
+//!   [`survey`] and [`Client::storage`] query nodes directly for their status.
+//! - Shared memory: [`Client::register_read`] and [`Client::register_write`] access registers.
+//! - Other requests: [`Client::ask`] sends any request of the catalogue.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,9 +1,7 @@
-//! The segments of a job, task by task: which one holds what of which task, and the ones that were
-//! read lately.
+//! Maps the tasks of a job to their segments, and caches recently read segments.
 //!
-//! What the masters list is in the order in which results were recorded; who reads a job from its
-//! first task to its last meets the same few segments again and again. Deliberately not here: what
-//! is looked for in a segment.
+//! The masters list segments in the order in which results were recorded. Reading a job in task
+//! order therefore visits the same few segments again and again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -18,33 +16,34 @@ use crate::error::ClientError;
 use crate::logic::answers::SegmentTasks;
 use crate::sections::{begin_section, fetch_index};
 
-/// Bytes of segments that are kept in case what is wanted next is in one of them: workers finish
-/// tasks by turns, so that neighbours lie in as many segments as there are workers.
+/// The size limit of the segment cache, in bytes. Workers finish tasks in turns, so neighbouring
+/// tasks are spread over as many segments as there are workers.
 const KEPT_BYTES: usize = 128 << 20;
 
-/// Segments, or sections of large ones, that are kept, and indexes of large ones (eyeballed).
+/// The maximum number of cached segments or sections, and of cached indexes of large segments. The
+/// value is an estimate.
 const KEPT: usize = 4_096;
 
-/// Which segment counts for which tasks of a job.
+/// A reader of the masters' list that maps a job's tasks to segments.
 #[derive(Debug)]
 pub(crate) struct Listed {
     job: JobId,
-    /// Where the last page of the listing begins: what is new is there, or behind it.
+    /// The start of the last page that was read. New items are on that page or after it.
     page: u64,
-    /// Tasks that were found in the listing: beginnings and ends of runs.
+    /// The runs of tasks found in the list so far, as a map from start to end.
     seen: BTreeMap<u64, u64>,
 }
 
 impl Listed {
-    /// The list of a job, not read yet.
+    /// Creates a reader for a job without fetching anything.
     pub(crate) fn new(job: JobId) -> Listed {
         Listed { job, page: 0, seen: BTreeMap::new() }
     }
 
-    /// Reads what is new in the list; in the order of the tasks.
+    /// Returns the new items of the list, in task order.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters do not answer.
+    /// [`ClientError`] if the masters do not answer.
     pub(crate) fn read(
         &mut self,
         client: &Client,
@@ -52,7 +51,7 @@ impl Listed {
         Ok(self.read_new(client)?.into_iter().map(|it| (it.tasks, it.segment)).collect())
     }
 
-    /// As [`Listed::read`]. After an error nothing counts as read.
+    /// Works like [`Listed::read`]. An error leaves the reader unchanged.
     pub(crate) fn read_new(&mut self, client: &Client) -> Result<Vec<SegmentTasks>, ClientError> {
         let (mut listed, mut at) = (Vec::new(), self.page);
         loop {
@@ -65,7 +64,7 @@ impl Listed {
         Ok(self.unseen(listed))
     }
 
-    /// The parts of listed ranges that were not seen before, in the order of the tasks.
+    /// Returns the parts of the listed runs that were not seen before, in task order.
     pub(crate) fn unseen(
         &mut self,
         listed: impl IntoIterator<Item = SegmentTasks>,
@@ -80,18 +79,18 @@ impl Listed {
         new
     }
 
-    /// Reads the list from its beginning when it is read next. Masters may add a task's result to
-    /// what they listed earlier.
+    /// Makes the next read start at the beginning of the list. The masters may add a task's result
+    /// to an item that they listed earlier.
     pub(crate) fn look_again(&mut self) {
         self.page = 0;
     }
 }
 
-/// Adds a run to a set of runs; what of it was not there.
+/// Adds a run to a set of runs and returns the parts that are new.
 pub(crate) fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u64>> {
     let before = seen.range(..run.start).next_back().filter(|(_, end)| **end >= run.start);
     let first = before.map_or(run.start, |(start, _)| *start);
-    // Also those that only touch it: together they are one run from now on.
+    // Include adjacent runs, so that they merge into one.
     let old: Vec<Range<u64>> =
         seen.range(first..=run.end).map(|(start, end)| *start..*end).collect();
     let new = gaps(run.clone(), old.iter().cloned());
@@ -105,14 +104,14 @@ pub(crate) fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u
     new
 }
 
-/// What is wanted of the segments that were read, the last read last. Of a large segment, into which
-/// others were folded, one section is read at a time.
+/// A cache of values extracted from segments, oldest first. A large merged segment is read one
+/// section at a time.
 #[derive(Debug)]
 pub(crate) struct Segments<T> {
     job: JobId,
     read: VecDeque<Part<T>>,
     bytes: usize,
-    /// The job's sections of large segments, in the order of their tasks.
+    /// The job's sections in each large segment, in task order.
     indexes: BTreeMap<FileId, Vec<SegmentSection>>,
 }
 
@@ -120,23 +119,24 @@ pub(crate) struct Segments<T> {
 #[derive(Debug)]
 struct Part<T> {
     file: FileId,
-    /// The tasks of which it says all that the segment does.
+    /// The tasks for which this part holds all data of the segment.
     tasks: Range<u64>,
     bytes: usize,
     found: T,
 }
 
 impl<T> Segments<T> {
-    /// Segments of a job, none read yet.
+    /// Creates an empty cache for a job.
     pub(crate) fn new(job: JobId) -> Segments<T> {
         Segments { job, read: VecDeque::new(), bytes: 0, indexes: BTreeMap::new() }
     }
 
-    /// What `wanted` finds in what a segment has of the job, fetched where it was not read lately:
-    /// of a task and of those behind it, up to the one that is returned beside it.
+    /// Returns the value that `wanted` extracts from the job's sections of a segment, fetching them
+    /// unless they are cached. The value covers the tasks from `task` up to the returned index,
+    /// exclusive.
     ///
     /// # Errors
-    /// [`ClientError`] where storage does not answer, or the segment cannot be read.
+    /// [`ClientError`] if storage does not answer or the segment cannot be read.
     pub(crate) fn load(
         &mut self,
         client: &Client,
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_of_runs_tells_what_is_new() {
+    fn adding_a_run_returns_its_new_parts() {
         let mut seen = BTreeMap::new();
         for (run, new) in [
             ((10, 20), vec![(10, 20)]),
