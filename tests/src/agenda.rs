@@ -1,7 +1,7 @@
-//! What will happen when: one priority queue of virtual time.
+//! The simulator's event queue, ordered by virtual time.
 //!
-//! Deliveries of the same instant come in the order in which they were entered, so that a run
-//! depends on nothing but its seed. Time never passes by itself: it jumps to the next delivery.
+//! Events of the same instant are delivered in insertion order, so a run depends only on its seed.
+//! Time advances only by jumping to the next event.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -35,7 +35,7 @@ impl<D> Ord for Entry<D> {
     }
 }
 
-/// The queue and the present instant.
+/// The event queue and the current virtual time.
 #[derive(Debug)]
 pub(crate) struct Agenda<D> {
     now: Instant,
@@ -52,7 +52,7 @@ impl<D> Agenda<D> {
         self.now
     }
 
-    /// Enters a delivery; one whose instant is past comes at once.
+    /// Schedules a delivery. A time in the past is treated as now.
     pub(crate) fn at(&mut self, at: Instant, delivery: D) {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
@@ -63,7 +63,7 @@ impl<D> Agenda<D> {
         self.at(self.now + span, delivery);
     }
 
-    /// Jumps to the next delivery.
+    /// Advances time to the next delivery and returns it.
     pub(crate) fn next(&mut self) -> Option<D> {
         let Reverse(entry) = self.entries.pop()?;
         self.now = entry.at;

@@ -1,59 +1,59 @@
-//! The state machine of the simulator's first clusters: accounts, transfers, a sum that never
-//! changes.
+//! A small replicated state machine for the simulator: transfers between accounts with a constant
+//! total.
 //!
-//! Deduplicates by (client, number) and remembers the last [`WINDOW`] answers of each client, as
-//! the masters do. Pure: its behaviour depends on nothing but the commands and their order. The
-//! consensus crate's trait is implemented in `process/member.rs`.
+//! Like the masters, the bank deduplicates requests by (client, number) and keeps the last
+//! [`WINDOW`] replies of each client. Its behaviour depends only on the commands and their order.
+//! See `process/member.rs` for the implementation of the consensus crate's trait.
 
 use std::collections::BTreeMap;
 
 use crate::trace::digest;
 
-/// Accounts of a bank.
+/// The number of accounts.
 pub(crate) const ACCOUNTS: u64 = 16;
 
-/// What each account holds at the beginning.
+/// The initial balance of each account.
 pub(crate) const INITIAL: u64 = 1000;
 
-/// Requests of one client whose answers are remembered, and so how many it may have in flight.
+/// The number of replies kept per client, and so the most requests that it may have in flight.
 pub(crate) const WINDOW: u64 = 8;
 
-/// A request to move money, or (with an amount of 0) to look at two accounts.
+/// A request to move money. With an amount of 0, it only reads the two accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Transfer {
-    /// Who asks.
+    /// The requesting client.
     pub(crate) client: u64,
-    /// The client's number of the request, from 1.
+    /// The client's request number, starting at 1.
     pub(crate) number: u64,
-    /// Account that pays.
+    /// The paying account.
     pub(crate) from: u64,
-    /// Account that receives.
+    /// The receiving account.
     pub(crate) to: u64,
-    /// How much.
+    /// The amount to move.
     pub(crate) amount: u64,
 }
 
-/// What became of a transfer.
+/// The result of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Verdict {
     /// The money moved.
     Moved,
-    /// The paying account held too little.
+    /// The balance of the paying account was too low.
     Refused,
-    /// The client numbered it below what is remembered.
+    /// The request number is below the deduplication window.
     TooOld,
 }
 
-/// The answer to a transfer; the same however often it is asked.
+/// The reply to a transfer. A repeated request gets the same reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Answer {
-    /// What became of it.
+    /// The result of the transfer.
     pub(crate) verdict: Verdict,
-    /// Log index at which it took effect.
+    /// The log index at which the transfer took effect.
     pub(crate) index: u64,
-    /// The paying account afterwards.
+    /// The new balance of the paying account.
     pub(crate) from_balance: u64,
-    /// The receiving account afterwards.
+    /// The new balance of the receiving account.
     pub(crate) to_balance: u64,
 }
 
@@ -95,12 +95,12 @@ impl Answer {
     }
 }
 
-/// The answer to an audit.
+/// The reply to an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Audit {
-    /// Newest command that the sum contains.
+    /// The log index of the newest command included in the sum.
     pub(crate) index: u64,
-    /// All money together.
+    /// The sum of all balances.
     pub(crate) sum: u64,
 }
 
@@ -115,12 +115,12 @@ impl Audit {
     }
 }
 
-/// Whether a request had its effect now or before.
+/// Distinguishes the first application of a request from a repetition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// This command caused it.
+    /// This command applied the request.
     Now,
-    /// An earlier one did; the answer comes from memory.
+    /// An earlier command applied the request; the reply is the stored one.
     Before,
 }
 
@@ -129,7 +129,7 @@ pub(crate) enum Effect {
 pub(crate) struct Bank {
     accounts: Vec<u64>,
     clients: BTreeMap<u64, BTreeMap<u64, Answer>>,
-    /// Log index of the newest command.
+    /// The log index of the newest command.
     index: u64,
 }
 
@@ -140,7 +140,7 @@ impl Default for Bank {
 }
 
 impl Bank {
-    /// Carries out one command of the log.
+    /// Applies one command of the log.
     pub(crate) fn apply(&mut self, index: u64, transfer: Transfer) -> (Answer, Effect) {
         self.index = index;
         let answers = self.clients.entry(transfer.client).or_default();
@@ -169,22 +169,22 @@ impl Bank {
         (answer, Effect::Now)
     }
 
-    /// Log index of the newest command that it contains.
+    /// Returns the log index of the newest applied command.
     pub(crate) fn index(&self) -> u64 {
         self.index
     }
 
-    /// All money together.
+    /// Returns the sum of all balances.
     pub(crate) fn sum(&self) -> u64 {
         self.accounts.iter().sum()
     }
 
-    /// A digest of everything that `apply` reads.
+    /// Returns a digest of all state that `apply` reads.
     pub(crate) fn digest(&self) -> u64 {
         digest(&self.encode())
     }
 
-    /// The whole state as bytes, in one canonical form.
+    /// Encodes the whole state in a canonical form.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut content = self.accounts.clone();
         content.push(self.index);
@@ -197,7 +197,7 @@ impl Bank {
         bytes(content)
     }
 
-    /// The state of bytes that [`Bank::encode`] made; `None` for others.
+    /// Decodes the output of [`Bank::encode`]. Returns `None` for malformed input.
     pub(crate) fn decode(content: &[u8]) -> Option<Bank> {
         let (accounts, rest) = content.split_at_checked(ACCOUNTS as usize * 8)?;
         let (index, answers) = rest.split_at_checked(8)?;

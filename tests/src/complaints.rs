@@ -1,7 +1,7 @@
-//! What simulated nodes complain about.
+//! Captures warnings about invalid messages from simulated nodes.
 //!
-//! All of them run the shipped logic, and links lose messages but never change them. So a node that
-//! calls a message nonsense has found a mistake of its sender's, or is mistaken.
+//! All nodes run the production logic, and links lose messages but never alter them. Such a warning
+//! therefore means a bug in the sender or in the receiver.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,14 +11,14 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
-/// Words of warnings that only a mistake leads to.
+/// Phrases of warnings that only a bug can cause.
 const NONSENSE: &[&str] = &["unexpected", "decoded", "makes no sense", "answers something else"];
 
-/// The first complaint of a run.
+/// The first such warning of a run.
 #[derive(Clone, Default)]
 struct Complaints(Arc<Mutex<Option<String>>>);
 
-/// The fields of an event, its message among them.
+/// The formatted fields of an event, including its message.
 struct Said(String);
 
 impl Visit for Said {
@@ -39,7 +39,7 @@ impl<S: Subscriber> Layer<S> for Complaints {
     }
 }
 
-/// Runs a simulation in this thread. With its result: what a node took for nonsense first.
+/// Runs a simulation on this thread. Returns its result and the first invalid-message warning.
 pub(crate) fn listen<T>(run: impl FnOnce() -> T) -> (T, Option<String>) {
     let complaints = Complaints::default();
     let subscriber =

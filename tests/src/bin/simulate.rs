@@ -1,7 +1,7 @@
-//! `make sim`: runs seeds of the simulator and says what happened in them.
+//! `make sim`: runs the simulator on a set of seeds and reports what happened.
 //!
-//! Exits with 1 where a promise was broken, and prints the command that shows it again; with 2 for
-//! a wrong use.
+//! If a check fails, prints the command that reproduces the failure and exits with 1. Exits with 2
+//! on a usage error.
 
 use std::process::ExitCode;
 
@@ -13,7 +13,7 @@ use cluster_tests::trace::Print;
 const USAGE: &str = "usage: simulate [--bank | --pipeline | --planted MISTAKE] \
                      (--seeds N [--first S] | --seed N [--trace] | --minutes M)";
 
-/// A kind of cluster, and the mistake in it.
+/// A kind of cluster and the bug injected into it, if any.
 type Cluster = (World, Option<Planted>);
 
 enum Wanted {
@@ -22,7 +22,7 @@ enum Wanted {
     Minutes(u64),
 }
 
-/// Which clusters, both where none is named, with which mistake, and what of them.
+/// Parses the arguments into the clusters and seeds to run. Selects both clusters by default.
 fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, Wanted)> {
     let mut clusters = Vec::new();
     let (mut seeds, mut first, mut seed, mut minutes) = (None, 1, None, None);
@@ -61,7 +61,7 @@ fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, 
     wanted.map(|wanted| (clusters, wanted))
 }
 
-/// Runs a seed of a cluster, with the mistake that is planted there.
+/// Runs one seed of a cluster, with its injected bug if it has one.
 fn run((world, mistake): Cluster, seed: u64, print: Print) -> Outcome {
     match mistake {
         None => world.run(seed, print),
@@ -103,7 +103,7 @@ fn simulate(cluster: Cluster, wanted: &Wanted, share: u64) -> bool {
             let clock = node::clock::Clock::start();
             let span = minutes.saturating_mul(60) / share;
             let end = clock.now() + proto::time::Duration::from_secs(span);
-            // Fresh seeds each time: the wall clock is what differs between two calls.
+            // Use the wall clock so that each invocation runs new seeds.
             let first = node::clock::time_of_day().as_micros();
             println!("{world}: seeds from {first} on");
             show(cluster, run_while(world, first, |_| clock.now() < end, quietly))

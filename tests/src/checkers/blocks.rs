@@ -1,11 +1,12 @@
-//! What storage nodes hold durably against what anybody was told: an acknowledged file survives the
-//! loss of any (replicas - 1) nodes (invariant 5), and a segment that a committed completion names
-//! is durable by then (7).
+//! Checks acknowledgements against the blocks that storage nodes hold durably.
 //!
-//! A block counts as held once a node's disk has it so that a power loss would leave it, whatever
-//! the node said, until a delete of it is durable there. In a run at most one node loses its disk or
-//! has rotten bits, so that whatever was acknowledged with two replicas has one that must be there;
-//! and a delete, wherever the ring moves blocks to, leaves as many replicas as there are wanted.
+//! An acknowledged file survives the loss of any (replicas - 1) nodes (invariant 5). A segment is
+//! durable before a completion that names it commits (invariant 7).
+//!
+//! A disk holds a block from the moment the block would survive a power loss until its deletion is
+//! durable, regardless of the node's replies. At most one node per run loses its disk or suffers
+//! bit rot, so one of two acknowledged replicas must survive. A deletion must leave the required
+//! number of replicas, however the ring changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,58 +14,60 @@ use proto::ids::{BlockId, FileId, RingVersion};
 
 use crate::checkers::{Violation, check};
 
-/// A disk of a machine: the machine's process, and how many disks it lost before.
+/// Identifies a disk by its machine's process and the number of disks that the machine lost before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DiskId {
-    /// The process's place in the world.
+    /// The index of the process in the world.
     pub(crate) process: usize,
-    /// From 0.
+    /// The number of the disk, starting at 0.
     pub(crate) number: u64,
 }
 
-/// What is known of all blocks of a run.
+/// The checker's record of all blocks of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Blocks {
-    /// Who ever held a block durably, and by which ring it took it on; version 0 for one that is
-    /// known only because it said so later.
+    /// The disks that hold each block durably, with the ring version under which they accepted it.
+    /// The version is 0 if the replica is known only from a later report.
     holders: BTreeMap<BlockId, BTreeMap<DiskId, RingVersion>>,
-    /// Replicas of a file by ring version, as far as masters showed it.
+    /// The replica count of each ring version that a master has shown.
     replicas: BTreeMap<RingVersion, usize>,
-    /// Deletes that began and of whose end nothing is known: the disk may have the block or not.
+    /// Deletions that began but are not known to have finished. The block may still be on the disk.
     doubtful: BTreeSet<(DiskId, BlockId)>,
-    /// Disks that were lost or have rotten bits.
+    /// Disks that were lost or have bit rot.
     bad: BTreeSet<DiskId>,
-    /// Files that a client was told are stored, with their blocks.
+    /// Files acknowledged to a client, with their blocks.
     stored: BTreeMap<FileId, Vec<BlockId>>,
-    /// Those that were stored before somebody asked one node for them last.
+    /// Files that were already acknowledged when they were last requested from a single node.
     asked: BTreeSet<FileId>,
     /// Segments that a committed entry names.
     committed: BTreeSet<FileId>,
 }
 
 impl Blocks {
-    /// A master shows a ring of so many nodes.
+    /// Records a ring version and its number of nodes.
     pub(crate) fn ring(&mut self, version: RingVersion, nodes: usize) {
         const REPLICAS: usize = 2;
         self.replicas.insert(version, nodes.min(REPLICAS));
     }
 
-    /// A disk has a block durably, taken on by this version of the ring.
+    /// Records that a disk holds a block durably, accepted under ring `version`.
     pub(crate) fn durable(&mut self, disk: DiskId, block: BlockId, version: RingVersion) {
         self.holders.entry(block).or_default().entry(disk).or_insert(version);
         self.doubtful.remove(&(disk, block));
     }
 
-    /// A disk begins to forget a block: when its process dies now, it may have it or not.
+    /// Records the start of a deletion. If the process dies now, the block may or may not survive.
     pub(crate) fn let_go(&mut self, disk: DiskId, block: BlockId) {
         if self.holders.get(&block).is_some_and(|holders| holders.contains_key(&disk)) {
             self.doubtful.insert((disk, block));
         }
     }
 
-    /// A disk durably forgot a block: whatever the ring is by then, as many
-    /// replicas are left as the version has owners for by which the node goes. One on a bad disk may
-    /// have been there when it was confirmed. True where the disk was known to have the block.
+    /// Records a durable deletion and checks that enough replicas remain.
+    ///
+    /// The required count is that of `version`, the node's own ring version, even if the ring has
+    /// changed since. One replica on a bad disk counts, because it may have been intact when it was
+    /// confirmed. Returns true if the disk was known to hold the block.
     pub(crate) fn deleted(
         &mut self,
         disk: DiskId,
@@ -89,13 +92,13 @@ impl Blocks {
         Ok(was_there)
     }
 
-    /// Blocks of which it is not known whether a disk has them.
+    /// Returns the blocks whose deletion from `disk` may or may not have happened.
     pub(crate) fn doubts(&self, disk: DiskId) -> Vec<BlockId> {
         let its = self.doubtful.range((disk, BlockId(0))..=(disk, BlockId(u128::MAX)));
         its.map(|&(_, block)| block).collect()
     }
 
-    /// A process that started again has a block or not of which that was not known.
+    /// Resolves an interrupted deletion once the process has restarted.
     pub(crate) fn resolved(&mut self, disk: DiskId, block: BlockId, is_there: bool) {
         self.doubtful.remove(&(disk, block));
         if !is_there && let Some(holders) = self.holders.get_mut(&block) {
@@ -103,8 +106,8 @@ impl Blocks {
         }
     }
 
-    /// Blocks that have to be kept, and of which a good disk has a replica: all of acknowledged
-    /// files, and committed segments.
+    /// Returns the blocks of acknowledged files and committed segments that have a replica on a
+    /// good disk. These must be kept.
     pub(crate) fn kept(&self) -> BTreeSet<BlockId> {
         let segments = self.committed.iter().map(|segment| BlockId(segment.0));
         let all = self.stored.values().flatten().copied().chain(segments);
@@ -116,17 +119,17 @@ impl Blocks {
         holders.is_some_and(|all| all.keys().any(|disk| !self.bad.contains(disk)))
     }
 
-    /// True for a disk that was lost or has rotten bits.
+    /// Returns true if the disk was lost or has bit rot.
     pub(crate) fn is_bad(&self, disk: DiskId) -> bool {
         self.bad.contains(&disk)
     }
 
-    /// A disk was lost, or bits of it are rotten.
+    /// Records that a disk was lost or has bit rot.
     pub(crate) fn spoil(&mut self, disk: DiskId) {
         self.bad.insert(disk);
     }
 
-    /// What a disk must have after its process started again; nothing for a bad one.
+    /// Returns the blocks that a disk must hold after a restart. A bad disk need not hold any.
     pub(crate) fn expected(&self, disk: DiskId) -> Vec<BlockId> {
         if self.bad.contains(&disk) {
             return Vec::new();
@@ -136,9 +139,10 @@ impl Blocks {
         blocks.filter(|&block| !self.doubtful.contains(&(disk, block))).collect()
     }
 
-    /// Fewest replicas that whoever stored the block was to wait for. A node takes a block on only
-    /// by a ring that is not older than its own, so that the rings of the holders are a bound; by one
-    /// that is newer and has fewer nodes, replicas may have been deleted again.
+    /// Returns a lower bound on the number of replicas that the block's writer had to wait for.
+    ///
+    /// A node accepts a block only under a ring version at least as new as its own, so the holders'
+    /// versions give a bound. A newer version with fewer nodes may have deleted replicas.
     fn wanted(&self, holders: &BTreeMap<DiskId, RingVersion>) -> usize {
         let newest = holders.values().max().copied().unwrap_or_default();
         let known = self.replicas.range(..=newest).next_back();
@@ -155,7 +159,7 @@ impl Blocks {
         })
     }
 
-    /// A client was told that a file is stored.
+    /// Records that a file was acknowledged to a client, and checks its replicas.
     pub(crate) fn acknowledged(
         &mut self,
         file: FileId,
@@ -169,38 +173,37 @@ impl Blocks {
         Ok(())
     }
 
-    /// Files that a client was told are stored.
+    /// Returns the files that were acknowledged to a client.
     pub(crate) fn stored(&self) -> impl Iterator<Item = FileId> {
         self.stored.keys().copied()
     }
 
-    /// A file could not be read although nothing hinders it. Fine only where a bad disk had the
-    /// only replica.
+    /// Checks a read that failed with no fault active. It may fail only if a bad disk had the only
+    /// replica.
     pub(crate) fn unreadable(&self, file: FileId, why: &str) -> Result<(), Violation> {
         let is_kept = match self.stored.get(&file) {
             Some(blocks) => blocks.iter().all(|block| self.is_safe(block)),
-            // A segment is a file of one block, which has the file's name.
+            // A segment is a file of one block, which has the same UUID as the file.
             None => self.committed.contains(&file) && self.is_safe(&BlockId(file.0)),
         };
         let promise = "invariant 5: an acknowledged file survives the loss of (replicas - 1) nodes";
         check(!is_kept, promise, || format!("file {file}: {why}"))
     }
 
-    /// Somebody asks one storage node for a file.
+    /// Records that a client requests a file from a single storage node.
     pub(crate) fn asked(&mut self, file: FileId) {
         if self.stored.contains_key(&file) {
             self.asked.insert(file);
         }
     }
 
-    /// The node answered that there is no such file, which is true of those that were not stored
-    /// when it was asked.
+    /// Checks a "no such file" reply. It is valid for files acknowledged only after the request.
     pub(crate) fn not_found(&self, file: FileId) -> Result<(), Violation> {
         let why = "a storage node says that there is no such file";
         if self.asked.contains(&file) { self.unreadable(file, why) } else { Ok(()) }
     }
 
-    /// A committed entry names a segment. True the first time.
+    /// Checks that a segment in a committed entry is durable. Returns true for a new segment.
     pub(crate) fn committed(&mut self, segment: FileId) -> Result<bool, Violation> {
         if !self.committed.insert(segment) {
             return Ok(false);
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_or_segment_on_too_few_nodes_is_found() {
+    fn detects_a_file_or_segment_with_too_few_replicas() {
         for (holders, is_fine) in [(&[][..], false), (&[1], false), (&[1, 2], true)] {
             assert_eq!(blocks(holders).acknowledged(FILE, vec![BLOCK]).is_ok(), is_fine);
             assert_eq!(blocks(holders).committed(FILE).is_ok(), is_fine);
@@ -245,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_that_leaves_too_few_replicas_is_found() {
+    fn detects_a_deletion_that_leaves_too_few_replicas() {
         for (left, bad, is_fine) in [(&[2, 3][..], None, true), (&[2, 3], Some(3), true)] {
             let mut blocks = blocks(&[&[1], left].concat());
             bad.into_iter().for_each(|bad| blocks.spoil(disk(bad)));
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_in_which_its_process_dies_may_have_happened_or_not() {
+    fn an_interrupted_deletion_may_or_may_not_have_happened() {
         for is_there in [true, false] {
             let mut blocks = blocks(&[1, 2, 3]);
             blocks.let_go(disk(1), BLOCK);
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_file_is_found_unless_its_only_disk_is_bad() {
+    fn detects_a_lost_file_unless_all_its_disks_are_bad() {
         let mut both = blocks(&[1, 2]);
         both.acknowledged(FILE, vec![BLOCK]).unwrap();
         both.spoil(disk(1));

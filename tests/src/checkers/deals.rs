@@ -1,5 +1,7 @@
-//! What balancers deal: at most one of a group deals in an epoch (invariant 6), and a task that is
-//! dealt again is dealt under a higher attempt, whichever group it belongs to by then.
+//! Checks the dispatches of balancers.
+//!
+//! At most one balancer of a group dispatches in an epoch (invariant 6). A task that is dispatched
+//! again gets a higher attempt number, even if it moved to another group.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,10 +10,10 @@ use proto::ids::{Epoch, Incarnation, JobId, NodeId};
 
 use super::{Violation, check};
 
-/// A deal on its way.
+/// A dispatch of tasks to a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Deal {
-    /// The group and the epoch under which it is dealt.
+    /// The group and epoch of the dispatch.
     pub(crate) under: (u64, Epoch),
     /// The balancer and its incarnation.
     pub(crate) by: (NodeId, Incarnation),
@@ -23,23 +25,23 @@ pub(crate) struct Deal {
     pub(crate) attempt: u64,
 }
 
-/// The deals of a run.
+/// The dispatches of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Deals {
-    /// Which balancer, and which incarnation of it, dealt under which group and epoch.
+    /// The balancer and incarnation that dispatched in each group and epoch.
     dealers: BTreeMap<(u64, Epoch), (NodeId, Incarnation)>,
-    /// The highest attempt under which each task was dealt, and by which group.
+    /// The highest attempt of each task, and the group that dispatched it.
     attempts: BTreeMap<JobId, Vec<(u64, u64)>>,
 }
 
 impl Deals {
-    /// Whether no later attempt of the task was dispatched.
+    /// Returns true if no later attempt of the task was dispatched.
     pub(crate) fn is_newest(&self, job: JobId, task: u64, attempt: u64) -> bool {
         let newest = self.attempts.get(&job).and_then(|it| it.get(task as usize));
         newest.is_some_and(|(newest, _)| *newest == attempt)
     }
 
-    /// A balancer deals. Returns how many of the tasks another group dealt before.
+    /// Records and checks a dispatch. Returns how many of its tasks another group dispatched last.
     pub(crate) fn dealt(&mut self, deal: &Deal) -> Result<u64, Violation> {
         let Deal { under, by, job, ref tasks, attempt } = *deal;
         let known = *self.dealers.entry(under).or_insert(by);
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_dealer_of_an_epoch_and_a_lower_attempt_are_found() {
+    fn detects_two_dispatchers_in_an_epoch_and_a_lower_attempt() {
         let mut deals = Deals::default();
         assert_eq!(deals.dealt(&deal(2, 5, 1, 5 << 32)), Ok(0));
         assert_eq!(deals.dealt(&deal(1, 4, 2, 6 << 32)), Ok(2));

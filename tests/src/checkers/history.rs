@@ -1,21 +1,21 @@
-//! The committed log as all members together show it: invariant 10, and that nothing committed
-//! ever changes.
+//! Checks the committed log across all members: equal logs give equal states (invariant 10), and
+//! committed entries never change.
 
 use proto::time::Instant;
 
 use crate::checkers::{Violation, check};
 use crate::trace::digest;
 
-/// What a member says after it applied an entry.
+/// A member's report after it applied an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Applied {
-    /// The entry's position.
+    /// The log index of the entry.
     pub(crate) index: u64,
-    /// Log time of the entry.
+    /// The log time of the entry.
     pub(crate) log_time: Instant,
-    /// The command as it stood in the log.
+    /// The command as stored in the log.
     pub(crate) command: Vec<u8>,
-    /// Digest of the whole state afterwards.
+    /// The digest of the whole state after the entry.
     pub(crate) state: u64,
 }
 
@@ -26,27 +26,25 @@ struct Entry {
     state: u64,
 }
 
-/// The entries that any member applied, by index. Indices without a command of users (Raft's own
-/// entries) are absent.
+/// The entries that any member applied, by index. Raft's own entries are absent.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     entries: std::collections::BTreeMap<u64, Entry>,
-    /// Highest index that each member applied, by its place in the cluster; forgotten when it
-    /// starts again.
+    /// The highest applied index, by member. Cleared when the member restarts.
     applied: std::collections::BTreeMap<usize, u64>,
 }
 
-/// What the caller learns about an entry.
+/// Distinguishes the first application of an entry from later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// No member had applied it before.
+    /// No member had applied the entry before.
     First,
-    /// Another one had.
+    /// The entry had been applied before.
     Again,
 }
 
 impl History {
-    /// A member applied an entry.
+    /// Records that a member applied an entry, and compares it with the other members.
     pub(crate) fn applied(&mut self, member: usize, applied: &Applied) -> Result<Seen, Violation> {
         let Applied { index, log_time, .. } = *applied;
         let before = self.applied.insert(member, index).unwrap_or(0);
@@ -83,7 +81,7 @@ impl History {
         Ok(Seen::Again)
     }
 
-    /// A member took over a state as of `index`, from a snapshot of its own or of another.
+    /// Checks the state that a member restored from its own or another's snapshot at `index`.
     pub(crate) fn restored(
         &mut self,
         member: usize,
@@ -97,12 +95,12 @@ impl History {
         })
     }
 
-    /// A member starts from its disk and will apply again.
+    /// Records that a member restarts from its disk and will apply entries again.
     pub(crate) fn started(&mut self, member: usize) {
         self.applied.remove(&member);
     }
 
-    /// Highest index with a command.
+    /// Returns the highest index that has a command.
     pub(crate) fn newest(&self) -> u64 {
         self.entries.last_key_value().map_or(0, |(&index, _)| index)
     }
@@ -117,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn differing_members_are_found() {
+    fn detects_members_that_diverge() {
         let mut history = History::default();
         assert_eq!(history.applied(0, &entry(1, 1, 7)), Ok(Seen::First));
         assert_eq!(history.applied(1, &entry(1, 1, 7)), Ok(Seen::Again));
@@ -128,14 +126,14 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_only_one_member_has_is_found() {
+    fn detects_a_command_that_only_one_member_has() {
         let mut history = History::default();
         history.applied(0, &entry(3, 1, 7)).unwrap();
         assert!(history.applied(1, &entry(2, 1, 7)).is_err());
     }
 
     #[test]
-    fn a_wrong_snapshot_is_found() {
+    fn detects_a_wrong_snapshot() {
         let mut history = History::default();
         history.applied(0, &entry(3, 1, 7)).unwrap();
         history.restored(1, 5, 7).unwrap();

@@ -1,7 +1,10 @@
-//! What the masters' states and the clients' answers say of jobs: an accepted submission stays
-//! (invariant 1) and has one effect however often it was sent (11), a task's outcome is the one
-//! that it had and never changes (2), a job's state never goes back (3), and masters that applied
-//! equally much are equal (10).
+//! Checks jobs in the masters' states and in the replies to clients.
+//!
+//! - An accepted submission is never lost (invariant 1).
+//! - A repeated submission takes effect once (invariant 11).
+//! - A task's recorded outcome is its real one and never changes (invariant 2).
+//! - A job's state never goes back (invariant 3).
+//! - Masters with the same applied index have the same state (invariant 10).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,25 +20,25 @@ use crate::checkers::{Violation, check};
 use crate::process::jobs::JobPlan;
 use crate::process::keys::KEYS;
 
-/// A job as it was asked for and what is known of it.
+/// A planned job and the observations about it so far.
 #[derive(Debug)]
 struct Known {
     task_count: u64,
-    /// Exit code of each task.
+    /// The exit code of each task.
     expected: Vec<i32>,
-    /// Whether a client cancels it.
+    /// True if a client will cancel the job.
     may_be_cancelled: bool,
-    /// Whether a client has it forgotten when it is final.
+    /// True if a client will ask the masters to forget the job once it is final.
     may_be_forgotten: bool,
-    /// Whether a client was told that it is final.
+    /// True if a client has seen the job in a final state.
     is_told_final: bool,
-    /// The first applied index at which a master had forgotten it.
+    /// The lowest applied index at which a master had forgotten the job.
     forgotten: Option<u64>,
-    /// Log index of its entry, once a master had it.
+    /// The log index of the job's entry, once a master has shown it.
     entry: Option<u64>,
-    /// Whether a client was told that it is accepted.
+    /// True if the submission was acknowledged to a client.
     is_accepted: bool,
-    /// The newest state that any master showed: as of this index, with these outcomes.
+    /// The newest applied index at which a master showed the job. The fields below are as of it.
     newest: u64,
     state: JobState,
     has_outcome: Vec<bool>,
@@ -43,8 +46,10 @@ struct Known {
 }
 
 impl Known {
-    /// Whether a state in which the job's entry has this index, or which has no such job, may
-    /// follow or precede what was seen: once forgotten it is gone.
+    /// Returns true if a master's state at `applied` is consistent with earlier observations.
+    ///
+    /// `found` is the index of the job's entry, or `None` if the state lacks the job. A forgotten
+    /// job must not reappear.
     fn stays(&mut self, applied: u64, found: Option<u64>) -> bool {
         if found.is_some() {
             return found == self.entry && self.forgotten.is_none_or(|at| applied < at);
@@ -65,13 +70,13 @@ impl Known {
     }
 }
 
-/// What a client was told of a job.
+/// A job status that a client received.
 #[derive(Clone, Copy, Debug)]
 struct Telling {
-    /// As of which log index.
+    /// The log index of the status.
     index: u64,
     state: JobState,
-    /// Tasks done and failed.
+    /// The numbers of done and failed tasks.
     counts: (u64, u64),
 }
 
@@ -80,13 +85,13 @@ struct Telling {
 pub(crate) struct Jobs {
     jobs: BTreeMap<JobId, Known>,
     digests: BTreeMap<u64, [u8; 32]>,
-    /// The numbers that the masters had, by key and applied index.
+    /// The numbers stored in the keyspace, by key and applied index.
     numbers: BTreeMap<(Vec<u8>, u64), u64>,
-    /// Log index of the entry that wrote a number to a key.
+    /// The log index of the entry that wrote each number to each key.
     versions: BTreeMap<(Vec<u8>, u64), u64>,
-    /// Outcomes that a master had of a job when it was last looked through.
+    /// The finished count, state and segment count of a job on a master at the last comparison.
     looked: BTreeMap<(usize, JobId), (u64, JobState, usize)>,
-    /// What each client was told last.
+    /// The last status of each job that each client received.
     told: BTreeMap<(NodeId, JobId), Telling>,
 }
 
@@ -98,13 +103,13 @@ fn rank(state: JobState) -> u8 {
     }
 }
 
-/// Whether a state may follow another.
+/// Returns true if a job may go from state `before` to state `after`.
 fn follows(before: JobState, after: JobState) -> bool {
     before == after || rank(before) < rank(after)
 }
 
 impl Jobs {
-    /// A client will ask for this job.
+    /// Registers a job that a client will submit.
     pub(crate) fn planned(&mut self, plan: &JobPlan) {
         let expected: Vec<i32> =
             (0..plan.task_count).map(|task| plan.noop.outcome(TaskIndex(task)).exit_code).collect();
@@ -125,12 +130,12 @@ impl Jobs {
         self.jobs.insert(plan.job, known);
     }
 
-    /// A master starts again from its disk.
+    /// Records that a master restarts from its disk.
     pub(crate) fn started(&mut self, master: usize) {
         self.looked.retain(|(at, _), _| *at != master);
     }
 
-    /// A master has this state.
+    /// Checks the current state of a master.
     pub(crate) fn state(&mut self, master: usize, cluster: &Cluster) -> Result<(), Violation> {
         let applied = cluster.applied.0;
         let digest = cluster.digest();
@@ -168,7 +173,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Each key is written by one client, with ever higher numbers.
+    /// Checks the keyspace. One client writes each key, with increasing numbers.
     fn numbers(&mut self, applied: u64, cluster: &Cluster) -> Result<(), Violation> {
         for (key, value) in cluster.keyspace.range(KEYS, b"") {
             let number = String::from_utf8_lossy(&value.bytes).parse().unwrap_or(u64::MAX);
@@ -193,7 +198,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// A client was told that its job is committed.
+    /// Checks that an acknowledged job is committed. Returns true on the first acknowledgement.
     pub(crate) fn accepted(&mut self, job: JobId, index: u64) -> Result<bool, Violation> {
         let known = self.jobs.get_mut(&job);
         check(
@@ -207,7 +212,7 @@ impl Jobs {
         Ok(known.is_some_and(|known| !std::mem::replace(&mut known.is_accepted, true)))
     }
 
-    /// A client was told a job's state.
+    /// Checks a job status that a client received.
     pub(crate) fn told(&mut self, client: NodeId, summary: &JobSummary) -> Result<(), Violation> {
         let JobSummary { job, state, index, .. } = *summary;
         let counts = (summary.done_count, summary.failed_count);
@@ -233,14 +238,14 @@ impl Jobs {
         )
     }
 
-    /// Outcomes of tasks, and jobs in a final state, as the newest state of a master has them.
+    /// Returns the number of task outcomes plus final jobs in the newest state of any master.
     pub(crate) fn recorded(&self) -> u64 {
         let of_job = |known: &Known| known.outcome_count + u64::from(rank(known.state) == 2);
         self.jobs.values().map(of_job).sum()
     }
 
-    /// Jobs that a client was told are accepted and that no master shows as final; each with its
-    /// first task without outcome.
+    /// Returns the planned jobs that no master shows as final, each with its first task that has no
+    /// outcome.
     pub(crate) fn unfinished(&self) -> Vec<(JobId, TaskIndex)> {
         let jobs = self.jobs.iter();
         jobs.filter(|(_, known)| rank(known.state) < 2)
@@ -253,7 +258,7 @@ impl Jobs {
 }
 
 impl Known {
-    /// Compares what a master has of the job as of `applied` with what others had.
+    /// Compares a master's copy of the job at `applied` with earlier observations.
     fn compare(&mut self, id: JobId, applied: u64, job: &Job) -> Result<(), Violation> {
         let mut found = vec![false; self.expected.len()];
         let mut sets = vec![(0, Cause::None, &job.done)];
@@ -358,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on_is_fine() {
+    fn accepts_normal_progress() {
         let mut jobs = jobs();
         jobs.state(1, &cluster(4, 0..3, JobState::Running)).unwrap();
         jobs.state(1, &cluster(9, 0..10, JobState::Done)).unwrap();
@@ -369,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn differing_masters_lost_outcomes_lost_jobs_and_states_that_go_back_are_found() {
+    fn detects_divergence_lost_outcomes_lost_jobs_and_state_regressions() {
         assert!(jobs().state(1, &cluster(5, 0..6, JobState::Running)).is_err());
         assert!(jobs().state(1, &cluster(6, 0..4, JobState::Running)).is_err());
         assert!(jobs().state(1, &cluster(4, 0..6, JobState::Running)).is_err());

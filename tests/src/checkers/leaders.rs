@@ -1,4 +1,4 @@
-//! Who leads: at most one member in a term, and how often that changed.
+//! Checks that each term has at most one leader, and detects changes of leader.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,19 @@ pub(crate) struct Leaders {
     by_term: BTreeMap<u64, usize>,
 }
 
-/// What an observation was.
+/// The change of leadership that an observation revealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// This member was known to lead this term.
+    /// The member was already known to lead this term.
     None,
-    /// It is the first leader, or leads again.
+    /// The member is the first leader, or was re-elected.
     Elected,
-    /// Another member led before.
+    /// A different member led the previous term.
     FailOver,
 }
 
 impl Leaders {
-    /// A member says that it leads a term.
+    /// Records that a member claims to lead a term.
     pub(crate) fn leads(&mut self, member: usize, term: u64) -> Result<Change, Violation> {
         if let Some(&known) = self.by_term.get(&term) {
             check(known == member, "at most one member leads a term", || {
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_leaders_of_a_term_are_found() {
+    fn detects_two_leaders_in_one_term() {
         let mut leaders = Leaders::default();
         assert_eq!(leaders.leads(0, 1), Ok(Change::Elected));
         assert_eq!(leaders.leads(0, 1), Ok(Change::None));

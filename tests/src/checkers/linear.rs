@@ -1,36 +1,38 @@
-//! Registers are linearizable: what clients did with each of them, many at the same time, could have
-//! been done one after the other, each operation at one moment between its begin and its end.
+//! Checks that registers are linearizable (invariant 8).
 //!
-//! Values are written once, so every read names its write, and the answer is exact and quick:
-//! a write and the reads of its value are a *cluster*, and clusters must not lie within each other
+//! A history is linearizable if each operation can be placed at one instant between its start and
+//! its end so that the resulting sequence is valid.
+//!
+//! Each value is written only once, so every read identifies its write. This allows an exact and
+//! fast check: a write and the reads of its value form a *cluster*, and clusters must not be nested
 //! (Gibbons and Korach, "Testing shared memories", SIAM Journal on Computing 26, 1997).
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What an operation did.
+/// The kind and value of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It put this value into the register; no other write has the same.
+    /// A write of this value. No other write has the same value.
     Write(u64),
-    /// It got this value; `None` where the register was empty.
+    /// A read that returned this value, or `None` if the register was empty.
     Read(Option<u64>),
 }
 
-/// An operation as a client saw it. An operation whose `end` is another's `begin` may come first or
-/// last.
+/// An operation as a client saw it. If one operation's `end` equals another's `begin`, they may be
+/// ordered either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Who did it, for people.
+    /// The client, for error messages.
     pub client: usize,
     /// The register.
     pub register: u64,
-    /// What it did.
+    /// The kind and value of the operation.
     pub action: Action,
-    /// When it was begun, by one clock for all clients.
+    /// The start time, on a clock that all clients share.
     pub begin: u64,
-    /// When it ended; `None` for a write of which nobody knows whether, and when, it took effect.
-    /// A read without an answer does not belong into a history.
+    /// The end time, or `None` for a write that may have taken effect at any later time or never.
+    /// Leave unanswered reads out of a history.
     pub end: Option<u64>,
 }
 
@@ -56,7 +58,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// Operations that cannot have happened one after the other, with what is wrong.
+/// Operations that have no valid sequential order, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotLinearizable {
     what: &'static str,
@@ -72,13 +74,13 @@ impl fmt::Display for NotLinearizable {
 
 impl std::error::Error for NotLinearizable {}
 
-/// A write and the reads of its value. `None` is the write that made the register empty.
+/// A write and the reads of its value. A `write` of `None` stands for the initial empty state.
 #[derive(Clone, Debug)]
 struct Cluster {
     write: Option<Operation>,
-    /// The operation that ends first, and its end: the value is there by then.
+    /// The earliest end and its operation. The register has taken the value by then.
     first: (u64, Option<Operation>),
-    /// The operation that begins last, and its begin: the value is still there then.
+    /// The latest start and its operation. The register still has the value then.
     last: (u64, Option<Operation>),
 }
 
@@ -98,7 +100,7 @@ impl Cluster {
         }
     }
 
-    /// True where the register has to hold the value from the first end to the last begin.
+    /// Returns true if the register must hold the value from the earliest end to the latest start.
     fn is_span(&self) -> bool {
         self.first.0 < self.last.0
     }
@@ -108,10 +110,10 @@ impl Cluster {
     }
 }
 
-/// Checks a history of any number of registers, all of them empty before it.
+/// Checks a history of any number of registers, all initially empty.
 ///
 /// # Errors
-/// [`NotLinearizable`] with the operations that show it.
+/// Returns [`NotLinearizable`] with the conflicting operations.
 pub fn check(history: &[Operation]) -> Result<(), NotLinearizable> {
     let mut registers: BTreeMap<u64, Vec<Operation>> = BTreeMap::new();
     for operation in history {
@@ -133,7 +135,7 @@ fn check_register(operations: &[Operation]) -> Result<(), NotLinearizable> {
         }
     }
     for moment in &moments {
-        // Spans do not overlap, so one alone can hold all of a moment.
+        // Spans do not overlap, so at most one can contain the whole interval of `moment`.
         let before = spans.partition_point(|span| span.first.0 < moment.last.0);
         let span = before.checked_sub(1).and_then(|at| spans.get(at));
         if let Some(span) = span.filter(|span| moment.first.0 < span.last.0) {
@@ -203,37 +205,37 @@ mod tests {
     }
 
     #[test]
-    fn histories_that_could_have_happened_are_accepted() {
+    fn accepts_linearizable_histories() {
         accepted(&[]);
         accepted(&[read(1, 0, 1, 2), write(1, 1, 3, 4), read(2, 1, 5, 6)]);
-        // Whoever reads during a write may get either value, one after the other.
+        // Reads during a write may return the old value and then the new one.
         accepted(&[write(1, 1, 1, 9), read(2, 0, 2, 3), read(2, 1, 4, 5), read(3, 1, 6, 7)]);
-        // A write of which nobody knows the outcome: read late, or never.
+        // A write with an unknown result may be read late or never.
         accepted(&[write(1, 1, 1, 0), read(2, 0, 2, 3), read(2, 1, 100, 101)]);
         accepted(&[write(1, 1, 1, 0), write(2, 2, 2, 3), read(2, 2, 100, 101)]);
-        // Operations that meet at one moment have either order.
+        // Operations that touch at one instant may be ordered either way.
         accepted(&[write(1, 1, 1, 2), write(2, 2, 2, 3), read(3, 1, 3, 4)]);
     }
 
     #[test]
-    fn a_read_of_an_older_value_is_refused() {
+    fn rejects_a_stale_read() {
         let two = [write(1, 1, 1, 2), write(1, 2, 3, 4)];
         refused(&[two[0], two[1], read(2, 1, 5, 6)], "a register had");
         refused(&[two[0], read(2, 0, 3, 4)], "a register had");
-        // Without write-back: the second reader does not see what the first one saw.
+        // Without write-back, the second reader misses the value that the first reader saw.
         let interrupted = write(1, 1, 1, 0);
         refused(&[interrupted, read(2, 1, 2, 3), read(3, 0, 4, 5)], "a register had");
     }
 
     #[test]
-    fn a_value_from_nowhere_is_refused() {
+    fn rejects_a_read_without_a_matching_write() {
         refused(&[read(2, 3, 1, 2)], "a value was read that nobody wrote");
         refused(&[read(2, 3, 1, 2), write(1, 3, 3, 4)], "a value was read before");
         assert!(check(&[write(1, 1, 1, 2), write(2, 1, 3, 4)]).is_err(), "cannot be told apart");
     }
 
     #[test]
-    fn two_readers_that_disagree_about_the_order_are_refused() {
+    fn rejects_two_readers_that_disagree_about_the_order() {
         let writes = [write(1, 1, 1, 20), write(2, 2, 1, 20)];
         let one = [read(3, 1, 2, 3), read(3, 2, 4, 5)];
         let other = [read(4, 2, 6, 7), read(4, 1, 8, 9)];
@@ -241,10 +243,10 @@ mod tests {
         refused(&[&writes[..], &one, &other].concat(), "a register had");
     }
 
-    /// The definition itself: is there an order? For small histories.
+    /// Searches all orders, as the definition says. Suitable only for small histories.
     fn is_linearizable(history: &[Operation]) -> bool {
         fn goes_on(left: &[Operation], value: Option<u64>) -> bool {
-            // A write of unknown outcome may be left out.
+            // A write with an unknown result may be left out.
             left.iter().all(|it| it.end.is_none())
                 || (0..left.len()).any(|at| {
                     let next = left[at];
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quick_answer_is_that_of_the_definition() {
+    fn the_fast_check_agrees_with_exhaustive_search() {
         let mut rng = fastrand::Rng::with_seed(5);
         let mut accepted = 0;
         const HISTORIES: usize = 20_000;

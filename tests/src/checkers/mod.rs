@@ -1,5 +1,8 @@
-//! What must be true in every run, whatever goes wrong. Each checker is a few sentences of the
-//! promises that are made to users, and says in its text what it saw.
+//! Checkers for the guarantees that must hold in every simulated run, under any fault.
+//!
+//! The world passes its observations to each checker, which returns a `Violation` with the broken
+//! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
+//! `jobs`, `deals` and `order` the execution of jobs, `blocks` storage, and `linear` the registers.
 
 pub(crate) mod blocks;
 pub(crate) mod deals;
@@ -12,12 +15,12 @@ pub(crate) mod transfers;
 
 use std::fmt;
 
-/// A promise that was not kept.
+/// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation {
-    /// The promise.
+    /// The guarantee, in words.
     pub(crate) promise: &'static str,
-    /// What was seen instead.
+    /// The observation that contradicts the guarantee.
     pub(crate) seen: String,
 }
 
@@ -27,7 +30,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Fails with `promise` where `kept` is not true.
+/// Returns a violation of `promise` unless `kept` is true.
 pub(crate) fn check(
     kept: bool,
     promise: &'static str,

@@ -1,4 +1,4 @@
-//! When tasks may begin: not before the job that they wait for has ended, and not above a limit.
+//! Checks that tasks respect job dependencies and concurrency limits.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,12 +11,12 @@ use super::deals::Deals;
 use super::{Violation, check};
 use crate::process::jobs::JobPlan;
 
-/// A task of a limited job that has begun.
+/// A started task of a job with a concurrency limit.
 #[derive(Debug)]
 struct Running {
     task: u64,
     attempt: u64,
-    /// It runs at least until then.
+    /// The earliest time at which the task can end.
     until: Instant,
 }
 
@@ -24,26 +24,26 @@ struct Running {
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     plans: BTreeMap<JobId, JobPlan>,
-    /// For each awaited job, whether a master has shown its end.
+    /// For each job that another depends on, true once a master has shown it as final.
     has_ended: BTreeMap<JobId, bool>,
     running: BTreeMap<JobId, Vec<Running>>,
 }
 
 impl Order {
-    /// A client will submit this job.
+    /// Registers a job that a client will submit.
     pub(crate) fn planned(&mut self, plan: &JobPlan) {
         self.has_ended.extend(plan.awaits.map(|job| (job, false)));
         self.plans.insert(plan.job, plan.clone());
     }
 
-    /// A master has this state.
+    /// Records which dependencies have ended in a master's state.
     pub(crate) fn state(&mut self, cluster: &Cluster) {
         for (job, has_ended) in &mut self.has_ended {
             *has_ended |= cluster.jobs.get(job).is_some_and(|job| job.state.is_final());
         }
     }
 
-    /// A worker begins `tasks`, one after the other.
+    /// Checks that a worker may start `tasks`, which it runs in sequence.
     pub(crate) fn begins(
         &mut self,
         now: Instant,
@@ -56,11 +56,11 @@ impl Order {
             format!("tasks {tasks:?} of job {job}, which waits for {:?}", plan.awaits)
         })?;
         let Some(limit) = plan.at_most else { return Ok(()) };
-        // Half of its duration, because the clocks of machines drift.
+        // Count only half of the duration, because the clocks of machines drift.
         let until = now + Duration(plan.noop.outcome(TaskIndex(tasks.start)).duration.0 / 2);
         let running = self.running.entry(job).or_default();
         running.push(Running { task: tasks.start, attempt, until });
-        // An attempt that was given up does not count: its worker may be cut off.
+        // An abandoned attempt does not count, because its worker may be partitioned.
         running.retain(|it| now < it.until && deals.is_newest(job, it.task, it.attempt));
         check(running.len() as u64 <= limit, "no more tasks run than a limit allows", || {
             format!("job {job} may run {limit}: {running:?}")

@@ -1,6 +1,7 @@
-//! What clients were told against what the log says: an acknowledged transfer is never lost, has
-//! its effect at most once, its answer is the one of the log, and answers respect the order in
-//! which things were asked (invariants 1 and 11 for the bank).
+//! Checks the bank's replies against its log (invariants 1 and 11).
+//!
+//! An acknowledged transfer is never lost and takes effect at most once. Replies match the log and
+//! respect the real-time order of requests.
 
 use std::collections::BTreeMap;
 
@@ -8,30 +9,30 @@ use crate::bank::{ACCOUNTS, Answer, Bank, Effect, INITIAL, Transfer, Verdict};
 use crate::checkers::history::Applied;
 use crate::checkers::{Violation, check};
 
-/// A request by (client, number).
+/// Identifies a request by (client, number).
 type Request = (u64, u64);
 
-/// A plain bank beside the cluster, fed with the committed log in order.
+/// A reference bank that applies the committed log in order.
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     model: Bank,
     answers: BTreeMap<Request, Answer>,
     acknowledged: BTreeMap<Request, Answer>,
-    /// Highest index that had been acknowledged to anybody when a request was first sent.
+    /// Each request, with the highest index acknowledged to any client when it was first sent.
     sent: BTreeMap<Request, (Transfer, u64)>,
     newest_acknowledged: u64,
-    /// The same for audits that are not answered, by client.
+    /// The highest acknowledged index when each client sent its pending audit.
     audits: BTreeMap<u64, u64>,
 }
 
 impl Transfers {
-    /// A client sends a request for the first time.
+    /// Records that a client sends a request for the first time.
     pub(crate) fn sent(&mut self, transfer: Transfer) {
         let key = (transfer.client, transfer.number);
         self.sent.entry(key).or_insert((transfer, self.newest_acknowledged));
     }
 
-    /// The log has an entry that no member had applied before.
+    /// Checks a newly applied log entry against the reference bank.
     pub(crate) fn applied(&mut self, applied: &Applied) -> Result<Effect, Violation> {
         let transfer = Transfer::decode(&applied.command);
         let asked = transfer.and_then(|transfer| {
@@ -63,7 +64,7 @@ impl Transfers {
         Ok(effect)
     }
 
-    /// A client got an answer and takes its word for it.
+    /// Checks a reply that a client accepted.
     pub(crate) fn acknowledged(
         &mut self,
         client: u64,
@@ -96,12 +97,12 @@ impl Transfers {
         })
     }
 
-    /// A client asks for the sum of all accounts.
+    /// Records that a client requests the sum of all accounts.
     pub(crate) fn audit_sent(&mut self, client: u64) {
         self.audits.insert(client, self.newest_acknowledged);
     }
 
-    /// A client is told the sum of a state that goes up to `index`.
+    /// Checks the sum that a client received for the state at `index`.
     pub(crate) fn audited(&mut self, client: u64, index: u64, sum: u64) -> Result<(), Violation> {
         check(sum == ACCOUNTS * INITIAL, "a read sees a sum that never changes", || {
             format!("client {client} was told {sum} at {index}")
@@ -112,12 +113,12 @@ impl Transfers {
         })
     }
 
-    /// The state that every member must reach.
+    /// Returns the digest of the state that every member must reach.
     pub(crate) fn state(&self) -> u64 {
         self.model.digest()
     }
 
-    /// Requests sent, and how many of them were acknowledged.
+    /// Returns the numbers of sent and acknowledged requests.
     pub(crate) fn progress(&self) -> (usize, usize) {
         (self.sent.len(), self.acknowledged.len())
     }
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_an_entry_is_found() {
+    fn detects_a_reply_without_a_log_entry() {
         let mut transfers = Transfers::default();
         transfers.sent(TRANSFER);
         let (answer, _) = Bank::default().apply(1, TRANSFER);
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_misses_something_is_found() {
+    fn detects_a_stale_or_wrong_audit() {
         let mut transfers = Transfers::default();
         transfers.sent(TRANSFER);
         transfers.applied(&applied(7, TRANSFER)).unwrap();
@@ -164,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_nobody_asked_for_is_found() {
+    fn detects_a_command_that_no_client_sent() {
         let mut transfers = Transfers::default();
         transfers.sent(Transfer { amount: 6, ..TRANSFER });
         assert!(transfers.applied(&applied(1, TRANSFER)).is_err());
     }
 
     #[test]
-    fn an_effect_before_the_question_is_found() {
+    fn detects_an_effect_that_precedes_its_request() {
         let mut transfers = Transfers::default();
         transfers.sent(TRANSFER);
         transfers.applied(&applied(7, TRANSFER)).unwrap();
