@@ -1,10 +1,9 @@
-//! A disk that forgets: `node::files::Files` in memory with the durability of a real one.
+//! An in-memory `node::files::Files` that loses unsynced data as a real disk does.
 //!
-//! Responsible for what a power loss leaves behind. Each file has a durable content and a present
-//! one; writes are durable after their own `sync_data`, names after `sync_dir` of their folder. A
-//! power loss keeps, of what was not synced, a prefix per file (the last write of it perhaps torn
-//! at any byte) and a prefix of the changes per folder. Not responsible for time: how long a write
-//! takes is the world's affair.
+//! Each file has a durable and a current content. Writes become durable with their file's
+//! `sync_data`, names with their folder's `sync_dir`. A power loss keeps a prefix of each file's
+//! unsynced writes, the last one possibly torn at any byte, and a prefix of each folder's unsynced
+//! changes. See `world` for disk latency.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -17,11 +16,11 @@ use node::files::{File, Files, Open};
 
 use crate::random::chance;
 
-/// Bytes of a page, the unit in which content is kept and room is counted.
+/// The size of a page, the unit in which content is stored and space is counted.
 const PAGE: usize = 4096;
 
-/// Content as pages. One that is absent takes no room, one without bytes does; both read as
-/// zeros, so that preallocated files cost nothing here.
+/// A file's content as pages. An absent page uses no disk space, while a `None` page does. Both
+/// read as zeros, so preallocated files use no memory.
 #[derive(Clone, Debug, Default)]
 struct Content {
     length: u64,
@@ -81,7 +80,7 @@ impl Content {
     }
 }
 
-/// A change of a file's content that no sync covered yet.
+/// An unsynced change to a file's content.
 #[derive(Clone, Debug)]
 enum Write {
     Bytes { offset: u64, bytes: Vec<u8> },
@@ -106,22 +105,21 @@ impl Inode {
     }
 }
 
-/// Bytes that were written without a sync of their file, or that lie in a file whose name was not
-/// synced.
+/// Bytes that are unsynced, or that are in a file whose name is unsynced.
 pub(crate) struct Unsure(Vec<Vec<u8>>);
 
 impl Unsure {
-    /// Whether a power loss may take `content`, which some file holds. What is too short to be told
-    /// from anything else counts as durable, and so do zeros.
+    /// Returns true if a power loss could lose `content`, which is in some file. Zeros, and content
+    /// too short to identify, count as durable.
     pub(crate) fn has(&self, content: &[u8]) -> bool {
         const TOO_SHORT: usize = 32;
-        // Preparing a search for a long block costs more than the search.
+        // For a long block, setting up a search costs more than the search itself.
         let mut long_enough = self.0.iter().filter(|bytes| bytes.len() >= content.len());
         content.len() >= TOO_SHORT && long_enough.any(|bytes| find(bytes, content).is_some())
     }
 }
 
-/// A change of a folder that no `sync_dir` covered yet.
+/// An unsynced change to a folder.
 #[derive(Clone, Debug)]
 enum Change {
     Folder(PathBuf),
@@ -175,16 +173,16 @@ struct State {
     unsynced: Vec<Change>,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
-    /// Operations left before every further one fails because the power is gone.
+    /// The number of operations left before the power fails and all further ones fail.
     fuse: Option<u64>,
-    /// Room in bytes; beyond it writes fail.
+    /// The capacity in bytes. Writes beyond it fail.
     room: Option<u64>,
-    /// A disk that says "synced" and has not: a planted bug which the checkers must find.
+    /// An injected bug: syncs report success without syncing.
     lies: bool,
-    /// The next sync of a file fails as on Linux: readers keep seeing its bytes, and no later sync writes
-    /// them. Nothing works after it until the process is dead.
+    /// True if the next file sync fails as on Linux: readers still see the bytes, but no later sync
+    /// writes them. All further operations fail until the process dies.
     fails_sync: bool,
-    /// Writes of the bytes that a file has already are left out: a planted bug.
+    /// An injected bug: writes of bytes that the file already has are skipped.
     skips_rewrites: bool,
 }
 
@@ -218,18 +216,18 @@ fn error(kind: ErrorKind, path: &Path) -> io::Error {
     io::Error::new(kind, format!("{}: {kind}", path.display()))
 }
 
-/// What a power loss took.
+/// Counts of the data lost in a power loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lost {
-    /// Writes of which nothing was left.
+    /// Writes that were lost entirely.
     pub(crate) writes: u64,
-    /// Writes of which a part was left.
+    /// Writes that survived in part.
     pub(crate) torn: u64,
-    /// Changes of folders that never happened.
+    /// Folder changes that were lost.
     pub(crate) names: u64,
 }
 
-/// The files of one simulated machine. Clones are the same disk.
+/// The files of one simulated machine. Clones share the same disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SimFiles {
     state: Arc<Mutex<State>>,
@@ -240,8 +238,8 @@ impl SimFiles {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The power fails: what was not synced survives as far as `survival` (per mille, for each
-    /// write and change in order) lets it. Open files of the old life must not be used again.
+    /// Simulates a power loss. Each unsynced write and folder change, in order, survives with a
+    /// probability of `survival` per mille. Files opened earlier must not be used again.
     pub(crate) fn lose_power(&self, rng: &mut Rng, survival: u32) -> Lost {
         let mut state = self.lock();
         let state = &mut *state;
@@ -282,41 +280,42 @@ impl SimFiles {
         lost
     }
 
-    /// Lets `operations` more operations happen, then fails every further one until the power is
-    /// lost for good with [`SimFiles::lose_power`].
+    /// Allows `operations` more operations, then fails all others until [`SimFiles::lose_power`] is
+    /// called.
     pub(crate) fn fail_after(&self, operations: u64) {
         self.lock().fuse = Some(operations);
     }
 
-    /// The process that [`SimFiles::fail_after`] stopped is dead; the next one may go on.
+    /// Lets operations succeed again, once the process that [`SimFiles::fail_after`] stopped is
+    /// dead.
     pub(crate) fn stop_failing(&self) {
         let mut state = self.lock();
         (state.fuse, state.fails_sync) = (None, false);
     }
 
-    /// The next sync of a file fails, and loses what it should have written.
+    /// Makes the next file sync fail and lose the data that it should have written.
     pub(crate) fn fail_sync(&self) {
         self.lock().fails_sync = true;
     }
 
-    /// From now on it is as if no start wrote its last records again.
+    /// Skips writes of unchanged bytes, as if a starting process did not rewrite its last records.
     pub(crate) fn skip_rewrites(&self) {
         self.lock().skips_rewrites = true;
     }
 
-    /// Limits the room to what is used now and `more` bytes; `None` lifts the limit.
+    /// Limits the capacity to the current usage plus `more` bytes. `None` removes the limit.
     pub(crate) fn limit_room(&self, more: Option<u64>) {
         let mut state = self.lock();
         let used = state.used();
         state.room = more.map(|more| used + more);
     }
 
-    /// From now on syncs of files return without having synced.
+    /// Makes file syncs report success without syncing.
     pub(crate) fn lie_about_syncs(&self) {
         self.lock().lies = true;
     }
 
-    /// Flips one bit of a file, as rot does: at rest, seen by every later read.
+    /// Flips one bit of a file at rest, so that every later read sees the change.
     pub(crate) fn flip_bit(&self, path: &Path, offset: u64, bit: u8) -> io::Result<()> {
         let mut state = self.lock();
         let inode = *state.present.files.get(path).ok_or(error(ErrorKind::NotFound, path))?;
@@ -330,7 +329,7 @@ impl SimFiles {
         Ok(())
     }
 
-    /// Flips some bit of some file below a folder, where there is one.
+    /// Flips a random bit of a random file under `folder`, if there is one.
     pub(crate) fn rot(&self, rng: &mut Rng, folder: &Path) {
         let state = self.lock();
         let files = state.present.files.iter().filter(|(path, _)| path.starts_with(folder));
@@ -348,7 +347,7 @@ impl SimFiles {
         self.flip_bit(path, offset, bit).expect("the file was listed");
     }
 
-    /// What a power loss may take at present.
+    /// Returns the bytes that a power loss could lose now.
     pub(crate) fn unsure(&self) -> Unsure {
         let state = self.lock();
         let writes = state.inodes.values().flat_map(|inode| &inode.unsynced);
@@ -364,17 +363,17 @@ impl SimFiles {
             inode.present.read(&mut bytes, 0);
             bytes
         });
-        // Room that is prepared with zeros is most of it, and hides nothing.
+        // Most of these bytes are preallocated zeros, which need no search.
         let holds_something = |bytes: &Vec<u8>| bytes.iter().any(|&byte| byte != 0);
         Unsure(written.chain(unnamed).filter(holds_something).collect())
     }
 
-    /// Every file that is there at present.
+    /// Returns the paths of all current files.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         self.lock().present.files.keys().cloned().collect()
     }
 
-    /// The machine gets a new, empty disk.
+    /// Replaces the disk with an empty one.
     pub(crate) fn wipe(&self) {
         let mut state = self.lock();
         *state = State { lies: state.lies, next_inode: state.next_inode, ..State::default() };
@@ -499,7 +498,7 @@ impl File for SimFile {
         let mut bytes = bytes.to_vec();
         let wanted = bytes.len();
         if let Some(room) = state.room {
-            // Pages that are there already cost nothing.
+            // Existing pages need no more space.
             let mut left = room.saturating_sub(state.used()) / PAGE as u64;
             let pages = &state.inode(self.inode)?.present.pages;
             let mut fits = 0;
@@ -569,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_survives_and_the_rest_is_a_prefix() {
+    fn power_loss_keeps_synced_data_and_a_prefix_of_the_rest() {
         let mut torn = 0;
         for seed in 0..200 {
             let files = SimFiles::default();
@@ -590,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_needs_the_sync_of_its_folder() {
+    fn a_name_is_lost_unless_its_folder_is_synced() {
         let files = SimFiles::default();
         let path = folder(&files).join("log");
         let file = files.open(&path, Open::New).unwrap();
@@ -601,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_a_file_leaves_the_old_or_the_new_content_wherever_the_power_fails() {
+    fn replacing_a_file_is_atomic_under_power_loss() {
         let (mut old, mut new) = (0, 0);
         for seed in 0..300 {
             let mut rng = Rng::with_seed(seed);
@@ -624,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lying_disk_loses_what_it_called_synced() {
+    fn a_disk_that_fakes_syncs_loses_synced_data() {
         let files = SimFiles::default();
         let path = folder(&files).join("state");
         replace(&files, &path, b"old").unwrap();
@@ -635,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn durable_is_what_was_synced_with_its_name() {
+    fn data_is_durable_once_its_file_and_name_are_synced() {
         let files = SimFiles::default();
         let path = folder(&files).join("log");
         let file = files.open(&path, Open::New).unwrap();
@@ -650,7 +649,7 @@ mod tests {
     }
 
     #[test]
-    fn rot_changes_one_bit_below_the_folder() {
+    fn bit_rot_flips_one_bit_under_the_given_folder() {
         let files = SimFiles::default();
         let path = folder(&files).join("state");
         replace(&files, &path, &[0; 9]).unwrap();
@@ -662,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_and_keeps_what_it_has() {
+    fn a_full_disk_refuses_writes_and_keeps_existing_data() {
         let files = SimFiles::default();
         let path = folder(&files).join("state");
         replace(&files, &path, b"old").unwrap();
@@ -676,7 +675,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_read() {
+    fn reads_see_a_flipped_bit() {
         let files = SimFiles::default();
         let path = folder(&files).join("state");
         replace(&files, &path, b"a").unwrap();

@@ -1,8 +1,9 @@
-//! What goes wrong in a run: swarm options drawn from the seed, and single faults drawn from them.
+//! Random faults: per-run swarm options drawn from the seed, and single faults drawn from those
+//! options.
 //!
-//! Each run has its own selection of kinds, its own rate and its own weather, so that rare
-//! combinations come up: a run with nothing but pauses finds other mistakes than one with
-//! everything at once. Only faults that the failure model (design section 5) permits are drawn.
+//! Each run has its own set of fault kinds, fault rate and network conditions, so that rare
+//! combinations occur. A run with only pauses finds different bugs than a run with every kind. Only
+//! faults that Remuda is meant to survive are drawn.
 
 use fastrand::Rng;
 use node::logic::network::NetworkLimits;
@@ -14,8 +15,8 @@ use crate::process::ProcessId;
 use crate::process::member::Tuning;
 use crate::random::{chance, interval, span};
 
-/// How long a silent member of the ring is waited for: longer than most faults last, and short
-/// beside the time after the last of them.
+/// The grace period for an unresponsive ring member. It is longer than most faults, but short
+/// compared with the fault-free end of a run.
 const GRACE: Duration = Duration::from_secs(8);
 
 /// A kind of fault that a run may have.
@@ -34,29 +35,29 @@ enum Kind {
     SlowDisk,
     FullDisk,
     EmptyDisk,
-    /// Of the pipeline's storage nodes only.
+    /// Pipeline only: a bit flips on a storage node's disk.
     BitRot,
-    /// Of the pipeline only: what a balancer dealt reaches the workers when its epoch is over.
+    /// Pipeline only: a balancer's dispatches reach the workers after its epoch has ended.
     LateDeals,
-    /// A process dies and stays dead, of each tier at most one.
+    /// A process dies and is never restarted. At most one per tier.
     StaysDead,
-    /// All masters are down for a while; everybody else goes on.
+    /// All masters are down for a while, and the other nodes keep running.
     NoMasters,
-    /// Everything is killed at one moment.
+    /// All processes are killed at once.
     KillAll,
     /// A process is cut off from one tier.
     CutOff,
-    /// A process stands still for longer than any timeout.
+    /// A process is paused for longer than any timeout.
     Freeze,
-    /// Frames between two processes are lost on the wire and sent again.
+    /// Frames between two processes are lost on the wire and retransmitted.
     Lossy,
-    /// A master's data folder is lost; it joins anew and takes its own place.
+    /// A master loses its data folder, joins as a new member and replaces its old self.
     EmptyMaster,
-    /// All balancers of a group die, stand still, or reach nobody, for long or for good.
+    /// All balancers of a group die, pause or are partitioned, for long or permanently.
     WholeGroup,
 }
 
-/// Those that only a cluster of all tiers has.
+/// The fault kinds that apply only to a cluster of all tiers.
 const OF_PIPELINES: [Kind; 9] = [
     Kind::BitRot,
     Kind::LateDeals,
@@ -69,7 +70,7 @@ const OF_PIPELINES: [Kind; 9] = [
     Kind::WholeGroup,
 ];
 
-/// Those of the bank.
+/// The fault kinds that apply to the bank.
 const KINDS: [Kind; 13] = [
     Kind::FailedSyncThenPowerLoss,
     Kind::Kill,
@@ -89,80 +90,78 @@ const KINDS: [Kind; 13] = [
 /// How a process dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Death {
-    /// kill -9: the machine keeps what it wrote.
+    /// `kill -9`. The machine keeps all written data.
     Killed,
-    /// The machine loses power and with it what was not synced.
+    /// The machine loses power, and with it unsynced data.
     PowerLoss,
-    /// The disk is lost as a whole; the process comes back with an empty one.
+    /// The disk is lost, and the process restarts with an empty one.
     DiskLoss,
-    /// The machine is gone for good.
+    /// The machine is lost permanently.
     Gone,
-    /// kill -9, and nobody starts it again.
+    /// `kill -9` without a restart.
     ForGood,
-    /// A sync fails, and the process is started again for it.
+    /// A sync fails, which makes the process restart.
     FailedSync,
 }
 
-/// One fault. Those that end by themselves carry how long they last.
+/// One fault. Temporary faults include their duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A process dies and is started again after a while.
+    /// A process dies and restarts after `down`.
     Crash { process: ProcessId, death: Death, down: Duration },
-    /// A process stands still (SIGSTOP) while its clock goes on.
+    /// A process is paused (SIGSTOP) while its clock keeps running.
     Pause { process: ProcessId, lasts: Duration },
     /// No bytes flow in these directions.
     Block { ways: Vec<(ProcessId, ProcessId)>, lasts: Duration },
     /// All connections between two processes break.
     Cut { between: (ProcessId, ProcessId) },
-    /// Bytes in one direction take longer.
+    /// The latency in one direction increases.
     SlowLink { way: (ProcessId, ProcessId), by: Duration, lasts: Duration },
-    /// So many of a thousand frames in one direction are lost on the wire and sent again, later
-    /// and later.
+    /// A share of the frames in one direction is lost on the wire and retransmitted with backoff.
     Lossy { way: (ProcessId, ProcessId), per_mille: u32, lasts: Duration },
-    /// A disk takes longer.
+    /// The latency of a disk increases.
     SlowDisk { process: ProcessId, by: Duration, lasts: Duration },
-    /// A bit of a file is not what was written; the file is the first one whose name contains
-    /// `file`.
+    /// A bit flips in the first file whose name contains `file`.
     BitRot { process: ProcessId, file: &'static str, offset: u64 },
-    /// Some bit below a folder is not what was written.
+    /// A random bit flips in a file under `folder`.
     Rot { process: ProcessId, folder: &'static str },
-    /// A disk has room for so many bytes more.
+    /// A disk has only `room` bytes free.
     FullDisk { process: ProcessId, room: u64, lasts: Duration },
 }
 
-/// What may go wrong in a run, and how things are when nothing does.
+/// The options of a run: its possible faults and its conditions without faults.
 #[derive(Clone, Debug)]
 pub(crate) struct Swarm {
     kinds: Vec<Kind>,
     mean: Duration,
-    /// Whether connections between processes without disks break, too.
+    /// True if connections between diskless processes can also break.
     is_anywhere: bool,
-    /// How the network is.
+    /// The network conditions.
     pub(crate) weather: Weather,
-    /// Bounds of each process's connections.
+    /// The limits of each process's connections.
     pub(crate) limits: NetworkLimits,
-    /// How members behave.
+    /// The consensus settings of the members.
     pub(crate) tuning: Tuning,
-    /// Bounds of a storage node's work.
+    /// The limits of each storage node.
     pub(crate) storage: StorageLimits,
-    /// How long masters wait for a silent member of the ring.
+    /// How long masters wait for an unresponsive ring member.
     pub(crate) grace: Duration,
-    /// How long a disk takes for one batch, at least and at most.
+    /// The minimum and maximum time that a disk takes for one batch.
     pub(crate) disk: (Duration, Duration),
-    /// How much of what was not synced survives a power loss, per mille of each write.
+    /// The probability, per mille, that an unsynced write survives a power loss.
     pub(crate) survival: u32,
-    /// How far clocks drift apart, in parts per million.
+    /// The maximum clock drift, in parts per million.
     pub(crate) drift: u64,
-    /// How often a process that starts dies again while it reads its disk, per mille.
+    /// The probability, per mille, that a starting process crashes again during recovery.
     pub(crate) recovery_crashes: u32,
 }
 
-/// Whom faults may strike.
+/// The processes that faults can target.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Targets<'a> {
-    /// Those whose promises stand on their disks.
+    /// The processes whose guarantees depend on their disks.
     pub(crate) members: &'a [ProcessId],
-    /// All others.
+    /// All other processes.
     pub(crate) others: &'a [ProcessId],
     /// Masters, or members of the bank.
     pub(crate) masters: &'a [ProcessId],
@@ -172,15 +171,15 @@ pub(crate) struct Targets<'a> {
     pub(crate) groups: &'a [Vec<ProcessId>],
     /// Workers.
     pub(crate) workers: &'a [ProcessId],
-    /// Storage nodes, whose disks alone may be full, lost or rotten; `None` where it is the
-    /// members' disks.
+    /// The storage nodes, if only their disks may fill up, get lost or rot. With `None`, these
+    /// faults target the members' disks.
     pub(crate) storage: Option<&'a [ProcessId]>,
-    /// Of the storage nodes the one whose disk may be lost or rot.
+    /// The only storage node whose disk may get lost or rot.
     pub(crate) weak: Option<ProcessId>,
 }
 
 impl Swarm {
-    /// The options of a seed.
+    /// Draws the options of a run.
     pub(crate) fn draw(rng: &mut Rng) -> Swarm {
         let mut kinds: Vec<Kind> = KINDS.into_iter().filter(|_| chance(rng, 600)).collect();
         if kinds.is_empty() {
@@ -215,8 +214,7 @@ impl Swarm {
         }
     }
 
-    /// The options of a seed for a cluster of all tiers. Only storage nodes have full and rotten
-    /// disks.
+    /// Draws the options for a cluster of all tiers. Only storage nodes get full disks and bit rot.
     pub(crate) fn draw_pipeline(rng: &mut Rng) -> Swarm {
         let mut swarm = Swarm::draw(rng);
         swarm.kinds.retain(|kind| !matches!(kind, Kind::FullDisk | Kind::EmptyDisk));
@@ -226,21 +224,21 @@ impl Swarm {
             swarm.kinds.push(Kind::Kill);
         }
         swarm.is_anywhere = true;
-        // Frames of results and snapshots fit; the smallest bounds are the bank's.
+        // Frames with results and snapshots must fit. Only the bank uses the smallest limits.
         swarm.limits.queued_bytes = swarm.limits.queued_bytes.max(1 << 20);
         swarm.tuning.log_file_bytes = swarm.tuning.log_file_bytes.max(256 << 10);
         if chance(rng, 500) {
-            // So little that ordinary work is too much.
+            // Limits so low that ordinary work overloads the node.
             let few = |count| Bounds { peer_count: 1, count, ..StorageLimits::default().puts };
             let files = Bounds { count: 1, ..StorageLimits::default().files };
             swarm.storage = StorageLimits { puts: few(2), reads: few(2), files, ..swarm.storage };
         }
-        // The lowest lets a block of 4 MiB through in ten seconds: what is left must be over soon.
+        // At the lowest rate a 4 MiB block takes ten seconds. Remaining moves must finish soon.
         swarm.storage.upkeep.move_bytes_per_s = [0, 400_000, 10_000_000][rng.usize(0..3)];
         swarm
     }
 
-    /// Options with which nothing goes wrong by itself: for scenarios that bring their own faults.
+    /// Returns options without random faults, for scenarios that inject their own.
     pub(crate) fn calm() -> Swarm {
         Swarm {
             kinds: Vec::new(),
@@ -262,12 +260,12 @@ impl Swarm {
         }
     }
 
-    /// Time until the next fault.
+    /// Draws the time until the next fault.
     pub(crate) fn pause(&self, rng: &mut Rng) -> Duration {
         interval(rng, self.mean)
     }
 
-    /// Draws faults that belong together, each with how long after now it begins.
+    /// Draws a set of related faults, each with its delay from now.
     pub(crate) fn faults(&self, rng: &mut Rng, targets: Targets<'_>) -> Vec<(Duration, Fault)> {
         let Targets { members, others, masters, balancers, groups, workers, storage, weak } =
             targets;
@@ -277,14 +275,14 @@ impl Swarm {
         let all: Vec<ProcessId> = members.iter().chain(others).copied().collect();
         let member = members[rng.usize(0..members.len())];
         let end = if self.is_anywhere { all[rng.usize(0..all.len())] } else { member };
-        // Short ones interrupt, long ones let leases, heartbeats and elections run out.
+        // Short faults only interrupt. Long ones outlast lease, heartbeat and election timeouts.
         let longest = if chance(rng, 700) { 1_500 } else { 12_000 };
         let lasts = span(rng, Duration::from_millis(20), Duration::from_millis(longest));
         let crash = |&process, death| Fault::Crash { process, death, down: lasts };
         let fault = match kind {
             Kind::Kill => crash(&all[rng.usize(0..all.len())], Death::Killed),
             Kind::KillThenPowerLoss => {
-                // What the next life read from the page cache must not be taken for durable.
+                // The restarted process must not treat data from the page cache as durable.
                 let after = lasts + span(rng, Duration::ZERO, Duration::from_millis(400));
                 let power = crash(&member, Death::PowerLoss);
                 return vec![(Duration::ZERO, crash(&member, Death::Killed)), (after, power)];
@@ -350,7 +348,7 @@ impl Swarm {
                 };
                 let Some(process) = process else { return Vec::new() };
                 match kind {
-                    // Of two storage nodes no single one can keep two replicas.
+                    // With two storage nodes, the remaining one could not keep two replicas.
                     Kind::EmptyDisk if storage.is_some_and(|all| all.len() > 2) && rng.bool() => {
                         crash(&process, Death::Gone)
                     }
@@ -364,7 +362,7 @@ impl Swarm {
     }
 }
 
-/// Storage nodes that look after their blocks so often that a run sees it.
+/// Returns storage limits with replica checks and scrubs frequent enough to occur in a run.
 fn restless() -> StorageLimits {
     let upkeep = Upkeep {
         pass_period: Duration::from_secs(10),
@@ -374,7 +372,7 @@ fn restless() -> StorageLimits {
     StorageLimits { upkeep, ..StorageLimits::default() }
 }
 
-/// These are killed at one moment, and each is back some time after `least`.
+/// Kills `processes` at once. Each restarts after a random time of at least `least`.
 fn killed_together(
     rng: &mut Rng,
     processes: &[ProcessId],
@@ -388,7 +386,7 @@ fn killed_together(
     processes.iter().map(&mut crash).collect()
 }
 
-/// All balancers of one group are gone, or as good as gone, for longer than a group is waited for.
+/// Makes all balancers of one group dead or unreachable for longer than the group's timeout.
 fn whole_group(
     rng: &mut Rng,
     groups: &[Vec<ProcessId>],
@@ -414,8 +412,10 @@ fn whole_group(
     }
 }
 
-/// What the balancers deal is on its way for long, meanwhile they are started again and so get a
-/// higher epoch, of which the workers hear from masters that were started again, too.
+/// Delays dispatches until their epoch has ended.
+///
+/// While the dispatches are in flight, the balancers restart and get a higher epoch. The masters
+/// also restart, and the workers learn the new epoch from them.
 fn late_deals(
     masters: &[ProcessId],
     balancers: &[ProcessId],
@@ -434,7 +434,7 @@ fn late_deals(
     faults
 }
 
-/// A direction between a process and another one.
+/// Picks a random direction between `end` and another process.
 fn way(rng: &mut Rng, end: ProcessId, all: &[ProcessId]) -> (ProcessId, ProcessId) {
     let others: Vec<ProcessId> = all.iter().copied().filter(|&other| other != end).collect();
     let other = others[rng.usize(0..others.len())];

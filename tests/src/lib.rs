@@ -1,9 +1,10 @@
-//! Whole clusters of shipped logic in virtual time, and real processes under faults.
+//! A deterministic simulator for whole clusters, and helpers for tests with real processes.
 //!
-//! The simulator: [`runs`] runs seeds, `world` joins machines, network and disks in one thread,
-//! `process` holds the shipped logic of each tier, `faults` and `workload` say what goes wrong and
-//! what users do, `checkers` what must be true nevertheless, [`report`] what happened. It covers no
-//! libzmq, kernel or real disk; tests with real processes do.
+//! [`runs`] runs seeds. `world` connects machines, network and disks in one thread under virtual
+//! time, and `process` wraps the production logic of each tier. `faults` injects failures,
+//! `workload` plays the users, `checkers` verifies the invariants, and [`report`] counts what
+//! happened. The simulator does not cover libzmq, the kernel or real disks; the tests with real
+//! processes do.
 
 mod agenda;
 mod bank;

@@ -1,4 +1,4 @@
-//! A process and the machine on which it lives: its disk, its clock, whether it runs.
+//! A simulated machine: its process, disk and clock.
 
 use std::collections::VecDeque;
 
@@ -9,23 +9,23 @@ use crate::faults::Death;
 use crate::process::{Job, Process, Recipe};
 use crate::world::Delivery;
 
-/// A process's monotonic clock: its own origin and its own speed.
+/// A process's monotonic clock, with its own origin and rate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LocalClock {
-    /// What it read at virtual time zero, in microseconds.
+    /// The clock's value at virtual time zero, in microseconds.
     pub(crate) origin: u64,
-    /// How much faster than virtual time it runs, in parts per million.
+    /// The drift relative to virtual time, in parts per million. Positive is faster.
     pub(crate) drift: i64,
 }
 
 impl LocalClock {
-    /// What the process reads.
+    /// Converts virtual time to the process's local time.
     pub(crate) fn local(self, now: Instant) -> Instant {
         let skew = i128::from(now.0) * i128::from(self.drift) / 1_000_000;
         Instant((i128::from(self.origin) + i128::from(now.0) + skew) as u64)
     }
 
-    /// The first virtual instant at which the process reads `local` or more.
+    /// Returns the first virtual instant at which the local time is at least `local`.
     pub(crate) fn virtual_at(self, local: Instant) -> Instant {
         let span = i128::from(local.0.saturating_sub(self.origin));
         let guess = span * 1_000_000 / (1_000_000 + i128::from(self.drift));
@@ -37,56 +37,56 @@ impl LocalClock {
     }
 }
 
-/// A process's disk thread: whatever waits when it is free is done together.
+/// A process's disk thread. When it becomes free, it takes all queued jobs as one batch.
 #[derive(Debug, Default)]
 pub(crate) struct DiskThread {
-    /// What is to be done, the next one first.
+    /// The queued jobs, oldest first.
     pub(crate) jobs: Vec<Job>,
-    /// Whether it is at work.
+    /// True while a batch is in progress.
     pub(crate) is_busy: bool,
 }
 
-/// A machine with room for one process.
+/// A machine that runs one process.
 pub(crate) struct Machine {
-    /// What the trace calls it.
+    /// The machine's name in the trace.
     pub(crate) name: String,
-    /// How its process is started.
+    /// The recipe for starting the process.
     pub(crate) recipe: Recipe,
-    /// Its disk; survives the process.
+    /// The disk, which outlives the process.
     pub(crate) files: SimFiles,
-    /// The clock of the present process.
+    /// The clock of the current process.
     pub(crate) clock: LocalClock,
-    /// What the clock reads at virtual time zero, where a story says so.
+    /// The clock's value at virtual time zero, if a story sets it.
     pub(crate) origin: Option<u64>,
-    /// How often a process was started here; what belongs to an earlier life is dropped.
+    /// The number of process starts. Events for an earlier start are dropped.
     pub(crate) life: u64,
     /// The process, unless the machine is down.
     pub(crate) process: Option<Process>,
-    /// The pause in which it stands still.
+    /// The number of the current pause, if the process is paused.
     pub(crate) pause: Option<u64>,
-    /// What came while it stood still.
+    /// The deliveries that arrived during the pause.
     pub(crate) held: VecDeque<Delivery>,
-    /// The instant for which a wake is entered in the agenda.
+    /// The time of the wake-up scheduled in the agenda.
     pub(crate) alarm: Option<Instant>,
-    /// Wakes at one and the same instant.
+    /// The time of the last wake-up and the number of wake-ups at that time.
     pub(crate) wakes: (Instant, u32),
     /// The process's disk thread.
     pub(crate) disk: DiskThread,
-    /// It dies so when its disk thread works next, for so long.
+    /// A crash to inject during the next disk batch, with the downtime.
     pub(crate) doom: Option<(Death, Duration)>,
-    /// What its disk takes longer at present.
+    /// The current extra latency of the disk.
     pub(crate) slow_disk: Duration,
-    /// Whether its disk has no room at present.
+    /// True while the disk is full.
     pub(crate) is_full: bool,
-    /// Disks that it lost.
+    /// The number of disks that the machine has lost.
     pub(crate) lost_disks: u64,
-    /// Whether a process made its folder there.
+    /// True if a process has created its data folder on the disk.
     pub(crate) has_folder: bool,
-    /// Since when the member that lives there has a vote.
+    /// The time since which the machine's member has been a voter.
     pub(crate) votes_since: Option<Instant>,
-    /// Whether its first disk was lost.
+    /// True if the machine's first disk was lost.
     pub(crate) is_successor: bool,
-    /// Whether it stays down for the rest of the run.
+    /// True if the machine stays down for the rest of the run.
     pub(crate) is_broken: bool,
 }
 
@@ -116,12 +116,12 @@ impl Machine {
         }
     }
 
-    /// True for a process that runs and does not stand still.
+    /// Returns true if the process is running and not paused.
     pub(crate) fn is_awake(&self) -> bool {
         self.process.is_some() && self.pause.is_none()
     }
 
-    /// Forgets everything that ended with the process.
+    /// Clears all state that ends with the process.
     pub(crate) fn die(&mut self) {
         self.process = None;
         self.pause = None;
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_is_reached_at_the_instant_at_which_a_process_is_woken() {
+    fn a_process_wakes_at_the_first_instant_that_reaches_its_deadline() {
         for drift in [-5_000, -1, 0, 1, 5_000] {
             let clock = LocalClock { origin: 77_000_000, drift };
             for wanted in [77_000_000, 77_000_001, 77_123_456, 9_977_123_456] {

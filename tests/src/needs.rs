@@ -1,41 +1,43 @@
-//! What a test needs of the machine, and what becomes of one whose machine lacks it.
+//! Skips tests whose requirements the machine does not meet.
 //!
-//! It is skipped and says so in the file that `REMUDA_SKIPPED` names, or fails where
-//! `REMUDA_REQUIRE` lists what it lacks. Either way nobody takes it for a test that passed.
+//! A skipped test is listed in the file that `REMUDA_SKIPPED` names, so that it is not mistaken for
+//! a pass. If `REMUDA_REQUIRE` lists the missing requirement, the test fails instead.
 
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-/// Something that not every machine has.
+/// A requirement that not every machine meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Mounting with FUSE.
     Fuse,
-    /// Being root.
+    /// Running as root.
     Root,
-    /// Making network namespaces.
+    /// Creating network namespaces.
     Netns,
     /// Filtering packets with `nft`.
     Nft,
-    /// Watching another process's system calls with `strace`.
+    /// Tracing another process's system calls with `strace`.
     Strace,
-    /// Seeing the bytes of each connection with `ss`.
+    /// Reading the byte counts of each connection with `ss`.
     Ss,
-    /// Checking images of file systems with `fsck.erofs`.
+    /// Checking file system images with `fsck.erofs`.
     FsckErofs,
-    /// A kernel that mounts such images.
+    /// A kernel that can mount EROFS images.
     Erofs,
-    /// Showing files as block devices with `losetup`.
+    /// Attaching files as block devices with `losetup`.
     Loop,
     /// Comparing folders with `rsync`.
     Rsync,
-    /// The program of version 0.1.0: see [`released_program`].
+    /// The binary of version 0.1.0. See [`released_program`].
     Released,
 }
 
-/// Where the program of version 0.1.0 is looked for, packed with zstd. It is too large for the
-/// repository, so it lies beside it, or where `REMUDA_RELEASED` says.
+/// Returns the path of the zstd-compressed binary of version 0.1.0.
+///
+/// The binary is too large for the repository, so it is stored next to it. `REMUDA_RELEASED`
+/// overrides the path.
 #[must_use]
 pub fn released_program() -> std::path::PathBuf {
     let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/released/1/remuda.zst");
@@ -43,7 +45,7 @@ pub fn released_program() -> std::path::PathBuf {
 }
 
 impl Need {
-    /// As `REMUDA_REQUIRE` names it.
+    /// Returns the name of the requirement in `REMUDA_REQUIRE`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -83,10 +85,10 @@ impl Need {
     }
 }
 
-/// True where the machine has what the calling test needs. Where it is false, the test returns.
+/// Returns true if the machine meets the requirement. Otherwise the calling test should return.
 ///
 /// # Panics
-/// Where it is missing and `REMUDA_REQUIRE` lists it.
+/// Panics if the requirement is not met and `REMUDA_REQUIRE` lists it.
 #[must_use]
 #[track_caller]
 pub fn has(need: Need) -> bool {
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_required_is_named_in_a_list() {
+    fn requirements_are_parsed_from_a_comma_separated_list() {
         for need in [Need::Fuse, Need::Root, Need::Netns] {
             assert!(lists("fuse, root,netns", need));
             assert!(!lists("", need) && !lists("strace", need));
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn root_is_who_may_write_where_nobody_else_may() {
+    fn the_root_requirement_is_met_only_by_uid_0() {
         let user = std::fs::metadata("/proc/self").unwrap();
         let is_root = std::os::unix::fs::MetadataExt::uid(&user) == 0;
         assert_eq!(Need::Root.is_met(), is_root);

@@ -1,12 +1,14 @@
-//! Links with the semantics of ZeroMQ over TCP: DEALER sockets that connect, ROUTER sockets that
-//! listen.
+//! A simulated network with the semantics of ZeroMQ over TCP: DEALER sockets connect, ROUTER
+//! sockets listen.
 //!
-//! Each (opener, link, generation) is a socket of its own; while it is connected there is a FIFO
-//! pipe each way. Nothing is duplicated and nothing is reordered inside a connection; what is
-//! queued or in flight when it ends, or beyond the high-water mark, is lost without a word. A lost
-//! connection is made again after a delay, under the same generation. A partition stops the bytes
-//! of one direction: they arrive late if it heals soon and are lost if the heartbeats of ZMTP give
-//! up first. Knows nothing of records: frames are bytes, made and read by `Sessions`.
+//! Each (opener, link, generation) has its own socket, with one FIFO pipe per direction while it is
+//! connected. A connection never duplicates or reorders frames. Frames in flight when it ends are
+//! lost silently, and a pipe at its high-water mark refuses frames. A lost connection is
+//! re-established after a delay, with the same generation.
+//!
+//! A partition blocks one direction. Its frames arrive late if it heals soon, and are lost if the
+//! ZMTP heartbeats time out first. Frames are opaque bytes here; `Sessions` encodes and decodes the
+//! records in them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,40 +21,40 @@ use crate::random::{chance, span};
 use crate::report::{Happening, Report};
 use crate::world::Delivery;
 
-/// How long ZMTP heartbeats endure silence before they drop a connection.
+/// The ZMTP heartbeat timeout, after which a connection is dropped.
 pub(crate) const SILENCE: Duration = Duration::from_secs(6);
 
-/// First delay before a connection is tried again (RECONNECT_IVL) and the longest one.
+/// The initial (RECONNECT_IVL) and maximum delay before reconnecting.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// When TCP sends what was lost again for the first time, and how late it may get.
+/// The initial TCP retransmission delay, and the total delay after which a frame gets through.
 const RETRANSMISSION: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(3));
 
-/// Bytes that a link moves in a microsecond: 1 Gbit/s.
+/// The bandwidth of a link: 1 Gbit/s.
 const BYTES_PER_MICROSECOND: u64 = 125;
 
-/// One DEALER socket; a link that is closed and opened again is another one.
+/// Identifies a DEALER socket. Reopening a link creates a new socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SocketId(pub(crate) u64);
 
-/// From whom a frame came, as the receiver's edge would say it.
+/// The origin of a frame, as the receiver's I/O layer would report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// An answer on a link that the receiver opened.
+    /// A reply on a link that the receiver opened.
     Link {
-        /// Its number.
+        /// The number of the link.
         link: u32,
-        /// The generation of the socket on which it arrived.
+        /// The generation of the socket on which the frame arrived.
         generation: u64,
     },
     /// A peer that connected to the receiver.
     Inbound {
-        /// Its ZeroMQ routing id.
+        /// The peer's ZeroMQ routing id.
         routing_id: Vec<u8>,
     },
 }
 
-/// Direction within a socket's connection.
+/// A direction within a socket's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     /// From the opener to the listener.
@@ -61,16 +63,16 @@ pub(crate) enum Way {
     Back,
 }
 
-/// What the network has entered into the agenda for itself.
+/// An event that the network schedules for itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     /// A socket tries to connect.
     Connect(SocketId),
-    /// The first frame of a pipe arrives, unless the pipe's flow was begun anew meanwhile.
+    /// The first frame of a pipe arrives, unless the pipe's `flow` has changed since.
     Arrive { socket: SocketId, way: Way, flow: u64 },
-    /// The connection ends, if it still is that one.
+    /// The connection ends, unless a newer one has replaced it.
     Lose { socket: SocketId, connection: u64 },
-    /// Heartbeats give up on a blocked direction, if it is still the same blockage.
+    /// Heartbeats time out on a blocked direction, if the same blockage is still in place.
     Silence { from: ProcessId, to: ProcessId, blockage: u64 },
 }
 
@@ -82,14 +84,14 @@ pub(crate) struct Arrival {
     pub(crate) frame: Vec<u8>,
 }
 
-/// A socket that took no more takes frames again.
+/// A notification that a full socket accepts frames again.
 #[derive(Debug)]
 pub(crate) struct Room {
     pub(crate) to: ProcessId,
     pub(crate) socket: Source,
 }
 
-/// What a step brought to processes.
+/// The notifications that a step produces for processes.
 #[derive(Debug, Default)]
 pub(crate) struct Brought {
     pub(crate) arrival: Option<Arrival>,
@@ -99,9 +101,9 @@ pub(crate) struct Brought {
 /// Why a frame was not sent.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum NotSent {
-    /// The socket takes no more at present (EAGAIN): the frame back.
+    /// The socket is full (EAGAIN). Contains the unsent frame.
     Full(Vec<u8>),
-    /// There is no way to that peer (EHOSTUNREACH).
+    /// There is no route to the peer (EHOSTUNREACH).
     Unreachable,
 }
 
@@ -111,7 +113,7 @@ struct Pipe {
     last_arrival: Instant,
     flow: u64,
     stalled: bool,
-    /// A frame was refused since there was no room; the sender is told when there is.
+    /// True if the full pipe refused a frame. The sender is notified when there is space.
     is_awaited: bool,
 }
 
@@ -124,7 +126,7 @@ struct Socket {
     routing_id: Vec<u8>,
     open: bool,
     connected: bool,
-    /// One side of the present connection has died; what it sent still arrives.
+    /// The sending direction of the side that has died. Its frames still arrive.
     dying: Option<Way>,
     connection: u64,
     attempts: u32,
@@ -145,14 +147,14 @@ impl Socket {
     }
 }
 
-/// How the network behaves in a run; drawn from the seed.
+/// The network conditions of a run, drawn from the seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Weather {
-    /// Shortest time from one process to another.
+    /// The minimum latency between two processes.
     pub(crate) latency: Duration,
-    /// What is added at most, drawn for each frame.
+    /// The maximum random latency added to each frame.
     pub(crate) jitter: Duration,
-    /// Frames that a pipe holds before it takes no more.
+    /// The capacity of a pipe, in frames.
     pub(crate) high_water_mark: usize,
 }
 
@@ -166,12 +168,12 @@ pub(crate) struct Network {
     sockets: BTreeMap<SocketId, Socket>,
     next_socket: u64,
     links: BTreeMap<(ProcessId, u32), SocketId>,
-    /// Which socket a listener's routing id means at present (ROUTER_HANDOVER: the newest).
+    /// The current socket for each listener and routing id. The newest wins (ROUTER_HANDOVER).
     routes: BTreeMap<(ProcessId, Vec<u8>), SocketId>,
     blocked: BTreeMap<(ProcessId, ProcessId), u64>,
     next_blockage: u64,
     slow: BTreeMap<(ProcessId, ProcessId), Duration>,
-    /// Of a thousand frames, how many are lost on the wire.
+    /// The frame loss rate of each direction, per mille.
     lossy: BTreeMap<(ProcessId, ProcessId), u32>,
 }
 
@@ -193,13 +195,13 @@ impl Network {
         }
     }
 
-    /// A process answers under an address from now on, until it dies.
+    /// Makes a process listen on `address` until it dies.
     pub(crate) fn listen(&mut self, process: ProcessId, address: &str) {
         self.addresses.insert(address.to_owned(), process);
         self.listening.insert(process);
     }
 
-    /// Opens a socket; the one that the link had is closed.
+    /// Opens a socket for a link and closes the link's previous socket.
     pub(crate) fn open(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -231,8 +233,8 @@ impl Network {
         agenda.after(handshake, Delivery::Network(Step::Connect(id)));
     }
 
-    /// Closes a link's socket after it took what it can of some last frames. What it had sent
-    /// still arrives.
+    /// Sends as many of `last_frames` as fit, then closes the link's socket. Frames already sent
+    /// still arrive.
     pub(crate) fn close(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -264,7 +266,7 @@ impl Network {
         }
     }
 
-    /// Who is at the other end of a process's socket.
+    /// Returns the process at the other end of a socket of `to`.
     pub(crate) fn sender(&self, to: ProcessId, source: &Source) -> Option<ProcessId> {
         match source {
             Source::Link { link, .. } => {
@@ -278,7 +280,7 @@ impl Network {
         }
     }
 
-    /// Sends on a link's socket; one that is not connected takes nothing.
+    /// Sends a frame on a link's socket. A socket that is not connected counts as full.
     pub(crate) fn send(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -298,7 +300,7 @@ impl Network {
         self.put(agenda, id, Way::Forth, frame)
     }
 
-    /// Sends to a peer that connected.
+    /// Sends a frame to a peer that connected to `listener`.
     pub(crate) fn answer(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -337,7 +339,7 @@ impl Network {
             return Err(NotSent::Full(frame));
         }
         pipe.in_flight.push_back(frame);
-        // Jitter never lets a frame overtake another of its connection.
+        // Jitter must not reorder the frames of a connection.
         let at = (agenda.now() + latency).max(pipe.last_arrival);
         pipe.last_arrival = at;
         let flow = pipe.flow;
@@ -360,7 +362,7 @@ impl Network {
         self.weather.latency + jitter + slow + transfer + again
     }
 
-    /// Does a step that the agenda says is due.
+    /// Executes a step that is due.
     pub(crate) fn step(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -473,7 +475,7 @@ impl Network {
             Way::Back => (opener_side, listener_side),
         };
         let room = is_awaited.then_some(Room { to: from, socket: sender_side });
-        // The side that is dead receives nothing.
+        // The dead side receives nothing.
         if dying.is_some_and(|dead| dead != way) {
             report.add(Happening::FramesLost, 1);
             return Some(Brought { room, arrival: None });
@@ -481,7 +483,7 @@ impl Network {
         Some(Brought { room, arrival: Some(Arrival { to, source, frame }) })
     }
 
-    /// Ends a connection: what is in flight is lost, the opener tries again later.
+    /// Ends a connection. Frames in flight are lost, and the opener reconnects later.
     fn lose(&mut self, agenda: &mut Agenda<Delivery>, report: &mut Report, id: SocketId) {
         let Some(socket) = self.sockets.get_mut(&id) else { return };
         report.add(Happening::FramesLost, socket.in_flight() as u64);
@@ -518,7 +520,7 @@ impl Network {
             .collect()
     }
 
-    /// Ends every connection between two processes, with loss.
+    /// Ends every connection between two processes, losing the frames in flight.
     pub(crate) fn cut(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -531,7 +533,7 @@ impl Network {
         }
     }
 
-    /// Ends every connection of a process that was silent for too long.
+    /// Ends every connection of a process that was unresponsive for too long.
     pub(crate) fn cut_off(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -546,7 +548,7 @@ impl Network {
         }
     }
 
-    /// Stops the bytes from one process to another.
+    /// Blocks traffic from one process to another.
     pub(crate) fn block(&mut self, agenda: &mut Agenda<Delivery>, from: ProcessId, to: ProcessId) {
         let blockage = self.next_blockage;
         self.next_blockage += 1;
@@ -554,7 +556,7 @@ impl Network {
         agenda.after(SILENCE, Delivery::Network(Step::Silence { from, to, blockage }));
     }
 
-    /// Lets the bytes flow again: what was held up arrives now, in order.
+    /// Unblocks traffic. The delayed frames arrive in order.
     pub(crate) fn unblock(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -583,7 +585,7 @@ impl Network {
         }
     }
 
-    /// Adds to the latency from one process to another; zero lifts it.
+    /// Adds latency from one process to another. Zero removes it.
     pub(crate) fn slow_down(&mut self, from: ProcessId, to: ProcessId, by: Duration) {
         if by == Duration::ZERO {
             self.slow.remove(&(from, to));
@@ -592,8 +594,8 @@ impl Network {
         }
     }
 
-    /// Loses so many of a thousand frames from one process to another on the wire, which TCP sends
-    /// again; 0 lifts it.
+    /// Sets the per-mille rate at which frames from one process to another are lost on the wire and
+    /// retransmitted by TCP. Zero ends the loss.
     pub(crate) fn lose_some(&mut self, from: ProcessId, to: ProcessId, per_mille: u32) {
         if per_mille == 0 {
             self.lossy.remove(&(from, to));
@@ -602,8 +604,8 @@ impl Network {
         }
     }
 
-    /// A process dies: its queues are gone; of what it had handed to the kernel, a part still
-    /// arrives.
+    /// Handles the death of a process. A random prefix of its sent frames still arrives, as if it
+    /// had reached the kernel.
     pub(crate) fn die(
         &mut self,
         agenda: &mut Agenda<Delivery>,
@@ -679,7 +681,7 @@ mod tests {
             }
         }
 
-        /// What arrives within so many milliseconds.
+        /// Runs the network for `milliseconds` and returns the bytes that arrive.
         fn run(&mut self, milliseconds: u64) -> Vec<u8> {
             let end = self.agenda.now() + Duration::from_millis(milliseconds);
             self.agenda.at(end, Delivery::Look);
@@ -703,7 +705,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_arrive_in_order_also_those_sent_before_the_connection() {
+    fn frames_arrive_in_order_even_if_sent_before_connecting() {
         let mut pair = Pair::new(1);
         pair.send(1, 0..20);
         assert_eq!(pair.run(50), (0..20).collect::<Vec<u8>>());
@@ -712,7 +714,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_loses_what_is_in_flight_and_the_socket_connects_again() {
+    fn a_cut_loses_frames_in_flight_and_the_socket_reconnects() {
         let mut pair = Pair::new(2);
         pair.run(50);
         pair.send(1, 0..9);
@@ -725,7 +727,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_delays_and_after_a_while_loses() {
+    fn a_short_partition_delays_frames_and_a_long_one_loses_them() {
         let mut pair = Pair::new(3);
         pair.run(50);
         pair.network.block(&mut pair.agenda, A, B);
@@ -754,7 +756,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_a_dead_process_sent_a_part_arrives() {
+    fn a_prefix_of_the_frames_of_a_dead_process_arrives() {
         let mut sizes = BTreeSet::new();
         for seed in 0..40 {
             let mut pair = Pair::new(seed);

@@ -1,7 +1,6 @@
-//! The second kind of simulated cluster: all tiers around three masters, running jobs.
+//! The pipeline: a simulated cluster of three masters and all other tiers that runs jobs.
 //!
-//! Says which processes there are, which jobs are submitted, and which record is lost where a
-//! scenario loses exactly one.
+//! This module chooses the processes and the jobs. It also lets a scenario drop exactly one record.
 
 use ::client::logic::jobs::Change;
 use fastrand::Rng;
@@ -21,22 +20,22 @@ use crate::random::{chance, span};
 /// The cluster that all processes of a run belong to.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x5e1f);
 
-/// Addresses of so many masters.
+/// Returns the addresses of `count` masters.
 pub(crate) fn masters(count: usize) -> Vec<String> {
     (0..count).map(|place| Recipe::Master { place }.address()).collect()
 }
 
-/// What a data folder knows of its cluster: nothing in the first life of its machine.
+/// Returns the cluster ID stored in the data folder, or zero if the folder is new.
 pub(crate) fn cluster_of(start: &Start<'_>) -> ClusterId {
     if start.has_folder { CLUSTER } else { ClusterId(0) }
 }
 
-/// The processes of a cluster.
+/// Draws the processes of a cluster.
 pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {
     let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
     let storage_count = [0, 1, 2, 2, 3, 3, 3, 3][rng.usize(0..8)];
     recipes.extend((0..storage_count).map(storage));
-    // Two are one group, three a pair and one alone, four two pairs.
+    // Two balancers form one group, three a pair and a single, four two pairs.
     let balancer_count = [2, 2, 2, 3, 3, 4][rng.usize(0..6)];
     recipes.extend((0..balancer_count).map(|place| Recipe::Balancer { place }));
     for place in 0..rng.usize(2..=4) {
@@ -58,7 +57,7 @@ pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {
     recipes
 }
 
-/// A storage node that joins late, and who changes the ring meanwhile.
+/// Draws a storage node that joins late and a client that changes the ring. Both are optional.
 fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
     let mut recipes = Vec::new();
     let at = |rng: &mut Rng| span(rng, Duration::from_secs(5), Duration::from_secs(55));
@@ -68,7 +67,7 @@ fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
     let is_forced = chance(rng, 300);
     let order = |after, action, place| Order { after, action, place, is_forced };
     let mut orders = Vec::new();
-    // Of two nodes none leaves: a block would have a single replica for a while.
+    // Neither of only two nodes leaves, because blocks would have a single replica for a while.
     if storage_count > 2 && chance(rng, 600) {
         let place = Some(rng.usize(0..storage_count));
         let (after, back) = (at(rng), at(rng));
@@ -87,12 +86,12 @@ fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
     recipes
 }
 
-/// A storage node that is there from the beginning.
+/// Returns a storage node that starts at once.
 fn storage(place: usize) -> Recipe {
     Recipe::Storage { place, after: Duration::ZERO }
 }
 
-/// A small cluster of storage nodes and somebody who stores two files.
+/// Returns a small cluster of storage nodes with a client that stores two files.
 pub(crate) fn storing(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
     let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
     recipes.extend((0..storage_count).map(storage));
@@ -100,18 +99,18 @@ pub(crate) fn storing(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
     recipes
 }
 
-/// A worker that is well.
+/// Returns a healthy worker.
 pub(crate) fn worker(place: usize, slot_count: u32) -> Recipe {
     Recipe::Worker { place, slot_count, is_ill: false }
 }
 
-/// Who puts the files and reads them, and somebody else who reads them.
+/// Returns a client that stores and reads the files, and a second client that only reads them.
 fn readers(files: Vec<FileWish>, node_count: usize) -> [Recipe; 2] {
     let foreign = Recipe::ForeignClient { place: 0, files: files.clone(), node_count };
     [Recipe::FileClient { place: 0, files }, foreign]
 }
 
-/// One early, one later.
+/// Draws two files, one stored early and one later.
 fn two_files(rng: &mut Rng) -> Vec<FileWish> {
     let wish = |(seconds, length)| FileWish {
         after: Duration::from_secs(seconds),
@@ -121,8 +120,8 @@ fn two_files(rng: &mut Rng) -> Vec<FileWish> {
     [(5, 40_000), (15, 400_000)].map(wish).to_vec()
 }
 
-/// Files of all sizes that matter: none, one block in a volume, one with a file of its own, and in
-/// some runs more than one block.
+/// Draws files of every size class: empty, one block in a volume, one block in its own file, and in
+/// some runs several blocks.
 fn wishes(rng: &mut Rng) -> Vec<FileWish> {
     let mut lengths: Vec<usize> = (0..8)
         .map(|_| {
@@ -139,7 +138,7 @@ fn wishes(rng: &mut Rng) -> Vec<FileWish> {
     lengths.into_iter().map(wish).collect()
 }
 
-/// A cluster in which every part of the pipeline is used, with jobs of this many tasks.
+/// Returns a small cluster that uses every part of the pipeline, with jobs of `task_count` tasks.
 pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<Recipe> {
     let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
     recipes.extend((0..2).map(storage));
@@ -155,12 +154,12 @@ pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<Recipe> {
     let job = |place: usize| {
         let id = JobId(7 << 64 | place as u128);
         let after = Duration::from_secs(6 + 2 * place as u64);
-        // What the tasks of the other one wrote is accounting alone.
+        // The tasks of the second job produce only accounting.
         let noop = Noop { output_bytes: [20, 0][place], ..noop };
         JobPlan { retries: 1, ..JobPlan::new(id, after, noop, task_count) }
     };
-    // So short that several wait in a worker, and alone, so that another one idles at its end and
-    // some are taken back.
+    // These tasks are so short that several queue in a worker. The job runs alone, so near its end
+    // another worker is idle and some tasks are taken back.
     let short = Noop { shortest: Duration(100), longest: Duration::from_millis(4), ..noop };
     let (id, after) = (JobId(7 << 64 | 2), Duration::from_secs(40));
     let short = JobPlan { retries: 1, ..JobPlan::new(id, after, short, 4 * task_count) };
@@ -171,10 +170,10 @@ pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<Recipe> {
     recipes
 }
 
-/// A job; its tasks may write something where there is somebody to store it.
+/// Draws a job. Its tasks write outputs only if `may_write` is true, which needs storage nodes.
 fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
-    // Of some jobs the tasks take no time, of others so long that they outlast the faults.
-    // Four thousand tasks in as few as two slots must fit the time after healing.
+    // Tasks range from instant to so long that the job outlasts the faults. Four thousand tasks in
+    // as few as two slots must still fit in the time after the faults end.
     let longest = Duration::from_millis([0, 5, 40, 80][rng.usize(0..4)]);
     let job = JobId(u128::from(rng.u64(..)) << 64 | (place as u128) << 8 | number);
     let after = span(rng, Duration::from_secs(1), Duration::from_secs(40));
@@ -190,29 +189,30 @@ fn plan(rng: &mut Rng, place: usize, number: u128, may_write: bool) -> JobPlan {
         retries,
         changes: changes(rng),
         is_forgotten: chance(rng, 250),
-        // Long tasks on one GPU would not fit the time after healing.
+        // Long tasks on one GPU would not fit in the time after the faults end.
         gpus: u64::from(longest <= Duration::from_millis(5) && noop.seed.is_multiple_of(2)),
         lends: noop.seed.is_multiple_of(5),
         ..JobPlan::new(job, after, noop, 1_000)
     }
 }
 
-/// In some runs the second job waits for the first, and in some the first has a limit.
+/// Makes the second job depend on the first, and limits the first job's concurrency, each in some
+/// runs.
 fn ordered([mut first, mut second]: [JobPlan; 2]) -> Vec<JobPlan> {
     if second.noop.seed.is_multiple_of(3) {
         second.awaits = Some(first.job);
-        // A release would end the wait, and the masters keep a job that is needed.
+        // A release would end the wait, and the masters do not forget a job that another needs.
         second.changes.clear();
         first.is_forgotten = false;
     }
     if first.noop.seed.is_multiple_of(7) {
-        // Each task takes a round trip, and all must fit the time after healing.
+        // Each task takes a round trip, and all must fit in the time after the faults end.
         (first.at_most, first.task_count) = (Some(2), 100);
     }
     vec![first, second]
 }
 
-/// What a user changes of a job while it waits or works.
+/// Draws the changes that a user makes to a queued or running job.
 fn changes(rng: &mut Rng) -> Vec<(Duration, Change)> {
     let mut changes = Vec::new();
     let ms = Duration::from_millis;
@@ -229,23 +229,23 @@ fn changes(rng: &mut Rng) -> Vec<(Duration, Change)> {
     changes
 }
 
-/// One record that gets lost on its way.
+/// A filter that drops exactly one record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loss {
     message_type: u8,
-    /// So many of the type arrive before.
+    /// The number of records of the type still to let through first.
     left: u64,
-    /// Whether it was lost.
+    /// True once the record has been dropped.
     pub(crate) is_over: bool,
 }
 
 impl Loss {
-    /// The record of this type that arrives `nth`, from 1.
+    /// Creates a filter that drops the `nth` record of this type, counting from 1.
     pub(crate) fn of(message_type: u8, nth: u64) -> Loss {
         Loss { message_type, left: nth.saturating_sub(1), is_over: false }
     }
 
-    /// What arrives of a frame.
+    /// Returns the frame without the record to drop.
     pub(crate) fn filter(&mut self, frame: Vec<u8>) -> Vec<u8> {
         if self.is_over {
             return frame;

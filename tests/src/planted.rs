@@ -1,24 +1,23 @@
-//! Mistakes that are built into a run to see that the checkers find them: without that their
-//! silence about the shipped logic would mean nothing.
+//! Bugs that are injected into a run to prove that the checkers detect them.
 //!
-//! They are made at the edges of the simulated processes, where the shipped logic meets disks and
-//! frames, so that the logic in every run is the shipped one and no other program can contain them.
+//! The bugs are injected at the I/O boundary of the simulated processes, in disks and frames. Every
+//! run therefore uses the unchanged production logic, and no other program can contain the bugs.
 
 use crate::runs::World;
 
 macro_rules! mistakes {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal $world:ident $broken:literal,)+) => {
-        /// A mistake.
+        /// An injected bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Planted {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl Planted {
-            /// All of them.
+            /// All injected bugs.
             pub const ALL: &'static [Planted] = &[$(Planted::$name,)+];
 
-            /// Its name on the command line.
+            /// Returns the bug's name on the command line.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -26,7 +25,7 @@ macro_rules! mistakes {
                 }
             }
 
-            /// The cluster that it is planted into.
+            /// Returns the kind of cluster that the bug is injected into.
             #[must_use]
             pub const fn world(self) -> World {
                 match self {
@@ -34,7 +33,8 @@ macro_rules! mistakes {
                 }
             }
 
-            /// Words of the promise that it breaks; empty where it breaks several.
+            /// Returns part of the text of the guarantee that the bug breaks, or "" if it breaks
+            /// several.
             #[must_use]
             pub const fn broken(self) -> &'static str {
                 match self {
@@ -46,51 +46,51 @@ macro_rules! mistakes {
 }
 
 mistakes! {
-    /// Syncs of the bank's members return without having synced.
+    /// The bank's members report syncs as done without syncing.
     LyingSync = "lying-sync" Bank "",
-    /// A member that starts after a failed sync does not write its last record again.
+    /// A member that restarts after a failed sync does not rewrite its last record.
     TrustedTail = "trusted-tail" Bank "",
-    /// Syncs of the masters' log return without having synced.
+    /// The masters report syncs of their log as done without syncing.
     LyingLog = "lying-log" Pipeline "",
-    /// A storage node says that a block is durable before it wrote it.
+    /// A storage node acknowledges a block as durable before writing it.
     EarlyAcknowledgement = "early-acknowledgement" Pipeline "invariant 5",
-    /// A storage node takes the answer to an offer for a confirmation, whatever it says.
+    /// A storage node treats every reply to an offer as a confirmation.
     HastyDeletion = "hasty-deletion" Pipeline "a block is deleted only after",
-    /// A master says that a job is accepted before its entry is committed.
+    /// A master acknowledges a job before its entry is committed.
     EarlyAcceptance = "early-acceptance" Pipeline "invariants 1 and 11",
     /// A master acknowledges outcomes before their entry is committed.
     EarlySettlement = "early-settlement" Pipeline "",
-    /// A worker takes every completion of its own for the first one, whatever the masters say.
+    /// A worker treats each of its completions as the first, regardless of the masters' reply.
     DuplicateCompletion = "duplicate-completion" Pipeline "invariant 2",
-    /// A worker takes a block for durable when it has sent it.
+    /// A worker treats a block as durable as soon as it is sent.
     EarlyOutcome = "early-outcome" Pipeline "invariant 7",
-    /// A worker obeys a balancer whose epoch is over.
+    /// A worker obeys a balancer whose epoch has ended.
     OldEpoch = "old-epoch" Pipeline "invariant 6",
     /// A worker gives every task its first GPU.
     SharedDevice = "shared-device" Pipeline "no device has two tasks",
-    /// A submission loses the job that it waits for.
+    /// A submission loses its dependency on another job.
     LostDependency = "lost-dependency" Pipeline "no task begins before",
-    /// A limit reaches the balancer one too high.
+    /// A concurrency limit reaches the balancer one too high.
     LooseLimit = "loose-limit" Pipeline "no more tasks run than a limit allows",
-    /// An auxiliary takes the group's epoch for its own.
+    /// An auxiliary treats the group's epoch as its own.
     TwoPrimaries = "two-primaries" Pipeline "invariant 6",
-    /// A primary does not wait until its auxiliary knows how far it deals, and the auxiliary never
-    /// hears of it.
+    /// A primary does not wait for its auxiliary to learn the dispatch limit, and the auxiliary
+    /// never learns it.
     MarkNotAwaited = "mark-not-awaited" Pipeline "",
-    /// A group takes a range that was another one's for one that nobody ever dealt.
+    /// A group treats a run that moved from another group as never dispatched.
     ForgottenMove = "forgotten-move" Pipeline "a later attempt is always the higher one",
-    /// A balancer takes what the masters say is unfinished for finished.
+    /// A balancer treats tasks as finished although the masters report them as unfinished.
     LostRequeue = "lost-requeue" Pipeline "everything finishes",
-    /// A master answers from what it has, however much the asker has seen.
+    /// A master replies from its own state even if the client has seen a newer one.
     StaleRead = "stale-read" Pipeline "invariant 3",
-    /// A master takes a watching client to know more segments than it does.
+    /// A master overestimates how many segments a watching client knows.
     SkippedSegments = "skipped-segments" Pipeline "a watch tells of every result",
-    /// Masters take every request for one that they never saw.
+    /// The masters treat every request as new.
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
 }
 
 impl Planted {
-    /// The mistake of this name.
+    /// Returns the bug with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Planted> {
         Planted::ALL.iter().copied().find(|mistake| mistake.name() == name)
