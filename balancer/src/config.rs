@@ -1,4 +1,4 @@
-//! Settings of a balancer: what every daemon has, and the table `[balancer]`.
+//! A balancer's configuration: the settings of every daemon, and the `[balancer]` table.
 
 use node::config::NodeConfig;
 use serde::{Deserialize, Serialize};
@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Table `[node]`.
+    /// The `[node]` table.
     pub node: NodeConfig,
-    /// Table `[balancer]`.
+    /// The `[balancer]` table.
     #[serde(default)]
     pub balancer: BalancerConfig,
 }
 
-/// Table `[balancer]`.
+/// The `[balancer]` table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BalancerConfig {
-    /// Its failure zone (a rack, a building); empty where there is only one.
+    /// The balancer's failure zone, such as a rack or a building. Empty if there is only one zone.
     pub zone: String,
 }

@@ -1,8 +1,10 @@
-//! Balancers: deal the tasks of granted ranges to workers. Soft state only; the masters own the
-//! truth.
+//! The balancer, which dispatches granted tasks to workers.
 //!
-//! - [`logic`]: what is dealt to whom, and what the masters are asked; pure
-//! - [`config`] and `service.rs`: settings, and the one event loop that [`run`] runs
+//! A balancer keeps only soft state; the masters hold the authoritative state.
+//!
+//! - [`logic`] decides, without I/O, which worker gets which tasks and what to ask the masters.
+//! - `service.rs` drives that logic from one event loop, which [`run`] starts.
+//! - [`config`] holds the settings.
 
 pub mod config;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Amounts of named resources in a fixed array, so that a plan stays a function of small numbers.
+//! Amounts of named resources, stored in a fixed array so that planning works on small values.
 
 use proto::limits::RESOURCES_PER_WORKER;
 use proto::messages::task::ResourceAmount;
@@ -9,26 +9,26 @@ pub struct Amounts {
     count: u8,
     /// True if there were more names than a worker can have.
     is_excessive: bool,
-    /// The key of a name, and the amount.
+    /// Pairs of a name's key and its amount.
     entries: [(u32, u32); RESOURCES_PER_WORKER],
 }
 
 impl Amounts {
-    /// Sums up amounts by name.
+    /// Sums the amounts by name.
     pub fn of(amounts: impl IntoIterator<Item = ResourceAmount>) -> Amounts {
         let mut all = Amounts::default();
         amounts.into_iter().for_each(|it| all.add(it.key, it.amount));
         all
     }
 
-    /// The sum of both.
+    /// Returns the sum of `self` and `other`.
     #[must_use]
     pub fn plus(mut self, other: &Amounts) -> Amounts {
         other.entries().iter().for_each(|&(key, amount)| self.add(key, amount.into()));
         self
     }
 
-    /// The amounts of `count` tasks.
+    /// Returns the amounts that `count` tasks need.
     #[must_use]
     pub fn times(mut self, count: u64) -> Amounts {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
@@ -38,7 +38,7 @@ impl Amounts {
         self
     }
 
-    /// The number of tasks with these needs that fit next to `used`.
+    /// Returns how many tasks with these needs fit in addition to `used`.
     #[must_use]
     pub fn lanes(&self, used: &Amounts, needs: &Amounts) -> u64 {
         let lanes = |&(key, need): &(u32, u32)| self.get(key).saturating_sub(used.get(key)) / need;

@@ -1,4 +1,4 @@
-//! What the masters say: the seat, the lease, the feed, the fate of tasks, and refusals.
+//! Handles the masters' replies: registration, lease, feed, task outcomes and refusals.
 
 use node::logic::network::{NetworkEffect, Peer};
 use proto::ids::{JobId, LogIndex, RequestId};
@@ -21,14 +21,14 @@ use super::tasks::{Granted, Tasks};
 use super::workers::WORKER_TIMEOUT;
 use super::{Balancer, Registering, feed, range_of};
 
-/// How long a request waits that a master could not serve for now, where it says nothing else.
+/// The minimum delay before retrying a request that a master refused temporarily.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a master may have nothing but excuses before another one is asked.
+/// How long a master may send only temporary refusals before the balancer tries another master.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long after following one master's word for who leads the next one's is not taken: two that
-/// each name the other must not keep a balancer running to and fro.
+/// The minimum time between following two redirects to the leader. It keeps the balancer from
+/// bouncing between two masters that name each other.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(200);
 
 impl Balancer {
@@ -82,8 +82,8 @@ impl Balancer {
         Ok(())
     }
 
-    /// The seat is another one, and perhaps in another group: what was known for the one before is
-    /// that group's.
+    /// Resets the state after the masters assigned a new seat. The seat may be in another group,
+    /// and the old state belongs to the old group.
     fn begin_anew(&mut self, effects: &mut Vec<NetworkEffect>) {
         self.auxiliary.dismiss(&mut self.tasks, effects);
         self.auxiliary = Auxiliary::default();
@@ -112,11 +112,11 @@ impl Balancer {
                 self.auxiliary.dismiss(&mut self.tasks, effects);
                 match doubt {
                     Some(doubt) => {
-                        // Without marks of its own there is nothing to tell old from new.
+                        // Without dispatch limits from the old primary, every task is in doubt.
                         let is_all = doubt.is_all || !self.followed.is_told();
                         self.tasks.begin_doubt(Doubt { is_all, ..doubt });
                     }
-                    // What a feed that was read twice put in doubt has no end of its own.
+                    // Doubt that came from rereading the feed would otherwise never end.
                     None => self.tasks.drop_doubt(),
                 }
                 self.replan = Replan::Everyone;
@@ -147,10 +147,10 @@ impl Balancer {
             self.workers.doubt_foreign();
         }
         if self.feed.begins_anew(batch) && self.tasks.jobs().next().is_some() {
-            // What was dealt is learnt from the workers' next inventories.
+            // The workers' next inventories show which tasks were dispatched.
             self.tasks.clear();
             if seat.is_primary() {
-                // A master that lags behind leaves out what was known, and perhaps dealt.
+                // A lagging master omits grants that were known here and may have been dispatched.
                 let known = self.feed.after().max(seat.held_back());
                 let index = LogIndex(batch.up_to_index).max(known);
                 seat.begin_grace(index);
@@ -180,11 +180,11 @@ impl Balancer {
         self.replan = Replan::Everyone;
     }
 
-    /// A job is in a final state: whoever executes tasks of it is told at once. A worker that does
-    /// not hear it is told in answer to its next heartbeat.
+    /// Forgets a finished job and immediately orders workers to kill its tasks. A worker that
+    /// misses the order gets it in the reply to its next heartbeat.
     fn end_job(&mut self, now: Instant, job: JobId, effects: &mut Vec<NetworkEffect>) {
         let mut busy = self.tasks.end_job(job);
-        // What another group dealt has nobody else to say so, where that group is gone.
+        // Include tasks that another group dispatched, because that group may be gone.
         busy.extend(self.workers.end_foreign(job));
         busy.sort_by_key(|(worker, _)| *worker);
         let Some(seat) = self.seat.as_ref().filter(|seat| seat.holds_lease(now)) else {
@@ -228,14 +228,14 @@ impl Balancer {
         }
     }
 
-    /// Tasks went back to the queue.
+    /// Counts tasks that returned to the queue, and schedules a new plan.
     pub(super) fn requeued(&mut self, task_count: u64) {
         self.counters.requeued = self.counters.requeued.saturating_add(task_count);
         self.replan = Replan::Everyone;
     }
 
-    /// A master does not serve a request: another one is asked where that helps, and only the
-    /// refused request is repeated where waiting does.
+    /// Handles a master's refusal. Switches to another master if that can help, or retries only the
+    /// refused request if waiting can help.
     fn on_refusal(
         &mut self,
         now: Instant,
@@ -256,7 +256,8 @@ impl Balancer {
         match ErrorCode::from_wire(error.code) {
             Some(ErrorCode::OldEpoch) => {
                 let again_at = match self.registering {
-                    // A later incarnation of this data folder runs: nothing helps but its end.
+                    // A later incarnation of this data folder is running. Retrying fails until it
+                    // stops.
                     Registering::Sent(sent, _) if sent == request => now + PATIENCE,
                     _ => now,
                 };
@@ -273,7 +274,7 @@ impl Balancer {
         }
     }
 
-    /// A request that was refused for now is sent again then.
+    /// Schedules the retry of a temporarily refused request for `at`.
     fn repeat(&mut self, request: RequestId, at: Instant) {
         match self.registering {
             Registering::Sent(sent, _) if sent == request => {
@@ -292,7 +293,8 @@ impl Balancer {
         }
     }
 
-    /// Somebody knows a newer epoch: nothing is dealt until the masters confirm the lease.
+    /// Stops dispatching until the masters confirm the lease, because another node has seen a newer
+    /// epoch.
     pub(super) fn step_down(&mut self, now: Instant) {
         if let Some(seat) = &mut self.seat {
             self.counters.step_downs += u64::from(seat.holds_lease(now));

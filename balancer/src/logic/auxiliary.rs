@@ -1,10 +1,10 @@
-//! A primary's side of the marks: what it tells its auxiliary, and what it must not deal before the
-//! auxiliary knows.
+//! The primary's side of the dispatch limits: sends them to the auxiliary and holds tasks back
+//! until the auxiliary acknowledges.
 //!
-//! An auxiliary is told everything once (*learning*) and is *in step* from then on: nothing is
-//! dealt that it does not know may be dealt. One that does not answer for [`PATIENCE`] is *leaving*
-//! until the masters logged that it is absent; only then the primary goes on without it. How far
-//! the marks go is `marks.rs`' business.
+//! An auxiliary first receives all limits (*learning*) and is then *in sync*: the primary
+//! dispatches only within limits that the auxiliary knows. An auxiliary that does not respond for
+//! [`PATIENCE`] is *leaving*. The primary continues without it only after the masters have logged
+//! it as absent. See `marks.rs` for how the limits are chosen.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -22,22 +22,22 @@ use super::tasks::Tasks;
 /// The link to the auxiliary.
 pub(super) const AUXILIARY_LINK: Link = Link(1);
 
-/// How long a mark may stay unacknowledged.
+/// How long a dispatch limit may stay unacknowledged.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// When a mark is sent again: twice before patience ends.
+/// The interval between resends, which allows two before the timeout.
 const REPEAT: Duration = Duration::from_millis(150);
 
-/// How long one that did not answer is left alone.
+/// The delay before reconnecting to an unresponsive auxiliary.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a link may take until the other side has answered.
+/// The timeout for opening the link.
 const OPENING: Duration = Duration::from_secs(2);
 
-/// Marks of one message: 32 KiB.
+/// The maximum number of dispatch limits in one message (32 KiB).
 const BOUNDS: usize = 1_000;
 
-/// Who the auxiliary is.
+/// The identity and address of the auxiliary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Place {
     node: NodeId,
@@ -45,21 +45,21 @@ struct Place {
     address: String,
 }
 
-/// How far the auxiliary is.
+/// The auxiliary's synchronization state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
-    /// It is told nothing, and nothing waits for it.
+    /// The auxiliary receives nothing, and dispatching does not wait for it.
     #[default]
     Absent,
-    /// It is being told everything, and what is dealt waits for it already.
+    /// The auxiliary is receiving all limits. Dispatching already waits for it.
     Learning,
-    /// It knows everything, and the masters are told so.
+    /// The auxiliary knows all limits. The primary reports this to the masters.
     InStep,
-    /// It does not answer, and the masters are told so.
+    /// The auxiliary is unresponsive. The primary reports this to the masters.
     Leaving,
 }
 
-/// The message that was not acknowledged yet.
+/// The message that awaits acknowledgement.
 #[derive(Clone, Debug)]
 struct UnderWay {
     bounds: Vec<Bound>,
@@ -68,46 +68,47 @@ struct UnderWay {
     repeat_at: Instant,
 }
 
-/// What the primary does for its auxiliary under one epoch.
+/// The primary's state for its auxiliary during one epoch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Auxiliary {
     place: Option<Place>,
     epoch: Epoch,
     phase: Phase,
-    /// The last request before it was found that it does not answer: what the masters say to that
-    /// or an earlier one may be older than the note that it is in step.
+    /// The last request sent before the auxiliary timed out. The masters' reply to this or an
+    /// earlier request may predate the report that the auxiliary is in sync.
     left_after: RequestId,
-    /// Whom the masters may have logged as in step under `epoch`, until they say otherwise.
+    /// The auxiliary that the masters may have logged as in sync under `epoch`, until they report
+    /// otherwise.
     claimed: Option<(NodeId, Incarnation)>,
-    /// How the masters last said that it stands.
+    /// The auxiliary's state as the masters last reported it.
     shown: Option<AuxiliaryState>,
     is_connected: bool,
-    /// When the link is opened, or opened anew unless the other side answers.
+    /// When to open the link, or to reopen it if the other side has not answered.
     open_at: Instant,
     is_open: bool,
-    /// Number of the last mark under `epoch`: an auxiliary that is told everything again takes no
-    /// number for news that it knows.
+    /// The number of the last message under `epoch`. It keeps counting when synchronization
+    /// restarts, so that the auxiliary does not mistake a new message for an old one.
     last_mark: u64,
     under_way: Option<UnderWay>,
-    /// What is still to be told of everything.
+    /// The limits that the initial synchronization has yet to send.
     rest: VecDeque<Bound>,
 }
 
-/// What a message of marks says beside them.
+/// The primary's state that accompanies the dispatch limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Primary {
     pub(super) group: u64,
-    /// How far its feed goes; unknown while it is read anew: then the auxiliary must not take a job
-    /// that it does not know for one that ended.
+    /// How far the primary has read the feed, or `None` while it rereads the feed. In that case the
+    /// auxiliary must not assume that an unknown job has ended.
     pub(super) feed: Option<LogIndex>,
-    /// Slots of its workers.
+    /// The total number of slots of the primary's workers.
     pub(super) slot_count: u32,
-    /// What it last asked the masters.
+    /// The primary's last request to the masters.
     pub(super) last_request: RequestId,
 }
 
 impl Auxiliary {
-    /// What the masters are told with a renewal: how it stands, and whom that is about.
+    /// Returns the auxiliary's state and incarnation, for the next lease renewal.
     pub(super) fn state(&self) -> (AuxiliaryState, Incarnation) {
         let state = match self.phase {
             Phase::InStep => AuxiliaryState::InStep,
@@ -119,19 +120,19 @@ impl Auxiliary {
         (state, incarnation)
     }
 
-    /// True where the masters should hear at once how it stands.
+    /// Returns true if the masters should learn the auxiliary's state immediately.
     pub(super) fn is_news(&self) -> bool {
         let (state, _) = self.state();
         state != AuxiliaryState::Unknown && self.shown != Some(state)
     }
 
-    /// True where it knows everything, as far as this primary can tell.
+    /// Returns true if the auxiliary is in sync, as far as this primary knows.
     pub(super) fn is_in_step(&self) -> bool {
         self.phase == Phase::InStep
     }
 
-    /// True where the masters may still have it that it is in step, and it is not: whoever is
-    /// promoted now takes what is dealt from now on for not dealt.
+    /// Returns true if the masters may wrongly consider the auxiliary in sync. If it were promoted,
+    /// it would treat the tasks dispatched from now on as not dispatched.
     pub(super) fn forbids_dealing(&self) -> bool {
         self.phase == Phase::Absent && self.is_claimed()
     }
@@ -144,14 +145,14 @@ impl Auxiliary {
         self.place.as_ref().map(|place| (place.node, place.incarnation))
     }
 
-    /// This balancer is not the primary, or not under the same epoch.
+    /// Drops the auxiliary, because this balancer is not the primary or the epoch changed.
     pub(super) fn dismiss(&mut self, tasks: &mut Tasks, effects: &mut Vec<NetworkEffect>) {
         self.let_go(tasks, effects);
         let (epoch, last_mark, claimed) = (self.epoch, self.last_mark, self.claimed);
         *self = Auxiliary { epoch, last_mark, claimed, ..Auxiliary::default() };
     }
 
-    /// Nothing waits for it any more.
+    /// Stops waiting for the auxiliary.
     fn let_go(&mut self, tasks: &mut Tasks, effects: &mut Vec<NetworkEffect>) {
         self.phase = Phase::Absent;
         self.under_way = None;
@@ -163,7 +164,7 @@ impl Auxiliary {
         self.is_connected = false;
     }
 
-    /// The masters say who the auxiliary is and how the log has it, in answer to a renewal.
+    /// Handles the auxiliary's identity and logged state from the reply to a lease renewal.
     pub(super) fn told(
         &mut self,
         now: Instant,
@@ -180,7 +181,7 @@ impl Auxiliary {
         });
         let epoch = Epoch(reply.epoch);
         if (&place, epoch) != (&self.place, self.epoch) {
-            // The log knows of nobody else that it is in step.
+            // The log does not list any other auxiliary as in sync.
             self.dismiss(tasks, effects);
             if epoch != self.epoch {
                 (self.epoch, self.last_mark, self.claimed) = (epoch, 0, None);
@@ -200,7 +201,7 @@ impl Auxiliary {
         }
     }
 
-    /// The other side accepted the link, or accepted it again.
+    /// Handles a link that the other side accepted, for the first time or again.
     pub(super) fn connected(
         &mut self,
         now: Instant,
@@ -219,7 +220,7 @@ impl Auxiliary {
         }
     }
 
-    /// The other side refuses the link.
+    /// Handles a link that the other side refused.
     pub(super) fn refused(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         self.close(now, effects);
     }
@@ -232,7 +233,7 @@ impl Auxiliary {
         }
     }
 
-    /// It acknowledges marks. Returns true where more tasks may be dealt now.
+    /// Handles an acknowledgement of dispatch limits. Returns true if more tasks may be dispatched.
     pub(super) fn acknowledged(&mut self, reply: &DealMarkReply, tasks: &mut Tasks) -> bool {
         let of = (Epoch(reply.epoch), Incarnation(reply.auxiliary_incarnation));
         let is_meant = |place: &Place| (self.epoch, place.incarnation) == of;
@@ -246,7 +247,8 @@ impl Auxiliary {
         tasks.admit(&under_way.bounds)
     }
 
-    /// What is due at its time: the link, marks without answer, the next marks.
+    /// Does the work that is due: opens the link, resends unacknowledged limits and sends the next
+    /// ones.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -257,7 +259,7 @@ impl Auxiliary {
         if let Some(under_way) = &mut self.under_way {
             if now >= under_way.sent_at + PATIENCE {
                 match self.phase {
-                    // The masters were not told that it is in step.
+                    // The primary has not yet reported the auxiliary as in sync.
                     Phase::Learning => self.let_go(tasks, effects),
                     _ => {
                         (self.phase, self.left_after) = (Phase::Leaving, primary.last_request);
@@ -291,7 +293,7 @@ impl Auxiliary {
         effects: &mut Vec<NetworkEffect>,
     ) {
         match self.phase {
-            // What is in doubt would make it take far too much for dealt.
+            // Tasks in doubt would make the auxiliary treat far too many tasks as dispatched.
             Phase::Absent => {
                 let is_settled = tasks.doubt.is_none() && !tasks.has_questions();
                 if is_settled && self.shown == Some(AuxiliaryState::Absent) {
@@ -352,7 +354,7 @@ impl Auxiliary {
         self.under_way = Some(UnderWay { bounds, record, sent_at: now, repeat_at });
     }
 
-    /// Panics where tasks wait for this auxiliary and nothing is done about it.
+    /// Panics if tasks wait for the auxiliary although no message for them is pending.
     pub(super) fn check_invariants(&self, tasks: &Tasks) {
         assert_eq!(tasks.is_bound, self.phase != Phase::Absent, "bound by nobody");
         if matches!(self.phase, Phase::Learning | Phase::InStep) {
@@ -362,7 +364,7 @@ impl Auxiliary {
         }
     }
 
-    /// When [`Auxiliary::tick`] has something to do.
+    /// Returns when [`Auxiliary::tick`] next has work to do.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let under_way = self.under_way.as_ref().map(|under_way| {
             let patience = under_way.sent_at + PATIENCE;

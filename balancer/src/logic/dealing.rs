@@ -1,5 +1,6 @@
-//! Deals and recalls: carries out what `plan.rs` decides, and only as far as an event can have
-//! changed it.
+//! Dispatches and recalls tasks as `plan.rs` decides.
+//!
+//! After an event, only the workers that it can have affected are planned for again.
 
 use std::ops::Range;
 
@@ -16,30 +17,30 @@ use super::plan::{JobView, Needs, WorkerView, plan};
 use super::tasks::{JobTasks, Meant, run_of};
 use super::{Balancer, Dealt, Stage};
 
-/// Jobs that one plan looks at: the highest priority first, then the oldest. A worker's window has
-/// room for a few.
+/// The maximum number of jobs in one plan, taken by priority and then by age. A worker's prefetch
+/// window only has room for a few.
 const PLANNED_JOBS: usize = 256;
 
-/// How often it is looked for tasks to take back: looking costs a visit to every worker.
+/// The minimum interval between searches for tasks to recall. Each search visits every worker.
 const RECALL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Which tasks a plan deals.
+/// The tasks that a plan may dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Only {
-    /// Of jobs of which it is known where their inputs are, those that a worker is near to.
+    /// For jobs with known input locations, only tasks whose inputs are on the worker's machine.
     Near,
-    /// All.
+    /// All tasks.
     All,
 }
 
-/// Whose share may have changed since the last plan.
+/// The workers whose share may have changed since the last plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Replan {
-    /// Nobody's.
+    /// No worker.
     Nothing,
-    /// One worker's.
+    /// One worker.
     Worker(NodeId),
-    /// Perhaps everybody's.
+    /// Possibly all workers.
     Everyone,
 }
 
@@ -54,12 +55,13 @@ impl Replan {
 }
 
 impl Balancer {
-    /// Deals what changed, and takes back what idles behind a busy slot elsewhere.
+    /// Dispatches tasks to the affected workers, and recalls queued tasks if another worker has a
+    /// free slot.
     pub(super) fn deal(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         if self.locality_due.take_if(|due| now >= *due).is_some() {
             self.replan = Replan::Everyone;
         }
-        // A task that ends on one worker makes room under a limit for every worker.
+        // When a limited task ends on one worker, any worker may get the next one.
         if self.replan != Replan::Nothing && !self.tasks.limits.jobs.is_empty() {
             self.replan = Replan::Everyone;
         }
@@ -70,8 +72,8 @@ impl Balancer {
         };
         if !nodes.is_empty() && !self.tasks.is_drained() {
             self.ask_where_inputs_are(now, effects);
-            // First each worker gets what is near to it, then everybody what is left: a slot never waits
-            // for a task that would be nearer.
+            // Each worker first gets the tasks with local inputs, then the rest is distributed. A
+            // slot never stays idle to wait for a task with better locality.
             let is_near_known = self.knows_where_inputs_are();
             for only in is_near_known.then_some(Only::Near).into_iter().chain([Only::All]) {
                 let workers = self.views(&nodes);
@@ -98,7 +100,7 @@ impl Balancer {
         views.collect()
     }
 
-    /// Asks workers on which machines the inputs of jobs are that are dealt next.
+    /// Asks workers which machines hold the inputs of the next jobs to dispatch.
     fn ask_where_inputs_are(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         if !self.workers.has_several_machines() {
             return;
@@ -123,13 +125,13 @@ impl Balancer {
         }
     }
 
-    /// True where it is known of a job that is dealt next.
+    /// Returns true if input locations are known for one of the next jobs to dispatch.
     fn knows_where_inputs_are(&self) -> bool {
         let mut first = self.tasks.waiting().take(PLANNED_JOBS);
         self.workers.has_several_machines() && first.any(|(_, job)| job.near.is_known())
     }
 
-    /// A worker says where inputs are.
+    /// Handles a worker's reply with input locations.
     pub(super) fn on_locality(&mut self, reply: &LocalityReply, runs: &[NearRun]) {
         let Some(job) = self.tasks.jobs.get_mut(&reply.job_uuid.into()) else { return };
         let range = |first: u64, count: u64| first..first.saturating_add(count);
@@ -140,7 +142,7 @@ impl Balancer {
         }
     }
 
-    /// The jobs that a plan for these workers looks at.
+    /// Returns the jobs that a plan for these workers considers.
     fn planned_jobs(&mut self, now: Instant, workers: &[WorkerView], only: Only) -> Vec<JobView> {
         let mut rooms: Vec<Needs> = workers.iter().map(|worker| worker.room).collect();
         rooms.sort_unstable();
@@ -165,7 +167,7 @@ impl Balancer {
             |job: &JobTasks| workers.iter().all(|it| job.refused_by.contains(&it.worker));
         let planned =
             waiting.filter(|(_, job)| fits(&job.needs) && !is_refused(job) && !is_held(job));
-        // Jobs that share a limit get its room in their order.
+        // Jobs that share a limit take its remaining room in queue order.
         let mut usage = self.tasks.usage();
         let planned = planned.filter_map(|(id, job)| {
             let count = job.open_count().min(usage.room(job));
@@ -182,7 +184,8 @@ impl Balancer {
                 near: near(job),
                 busy_count: job.busy_count(),
                 served: job.served(),
-                // A limited task that waited at a worker would keep another one from running.
+                // Do not prefetch limited tasks: one that waits at a worker would keep another from
+                // running.
                 mean_us: job.mean_us().filter(|_| job.at_most.is_empty()),
                 refused_by: job.refused_by.clone(),
             })
@@ -198,8 +201,8 @@ impl Balancer {
         let meant = Meant { machine: worker.machine, is_only_near: deal.is_only_near };
         let mut left = deal.task_count;
         while left > 0 {
-            // What was moved here has attempts of another group, under epochs that may be higher
-            // than this one's.
+            // Moved tasks have attempts from another group, whose epochs may be higher than this
+            // group's.
             let entry = |tasks: &Range<u64>, locality: Locality, moved: Epoch| Dealt {
                 end: tasks.end,
                 attempt: (seat.epoch.max(moved).0 << 32) | sequence,
@@ -236,22 +239,23 @@ impl Balancer {
         }
     }
 
-    /// The number of the next attempt within its epoch: higher than that of any task that waits
-    /// was. It is the same for what was moved here: a later epoch is higher than the number of the
-    /// move as well.
+    /// Returns the sequence number for the next attempt in this epoch. It is higher than that of
+    /// any earlier attempt of a waiting task. This also holds for moved tasks, because a later
+    /// epoch is higher than the move number too.
     fn attempt_sequence(&mut self) -> u64 {
         let Some(seat) = &self.seat else { return 0 };
         if self.attempt_epoch != seat.epoch {
             (self.attempt_epoch, self.attempt_sequence) = (seat.epoch, 0);
         }
         if self.tasks.take_requeued() || self.attempt_sequence == 0 {
-            // At a requeue every millisecond it takes fifty days; a restart brings a new epoch.
+            // Saturates after fifty days at one requeue per millisecond. A restart brings a new
+            // epoch.
             self.attempt_sequence = self.attempt_sequence.saturating_add(1);
         }
         u64::from(self.attempt_sequence)
     }
 
-    /// Takes back what the busiest worker has not begun where another has nothing to do.
+    /// Recalls tasks that the busiest worker has not started, if another worker has a free slot.
     fn recall(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let Some(seat) = &self.seat else { return };
         let views = self.views(&self.workers.nodes());
@@ -264,7 +268,7 @@ impl Balancer {
         let mut runs = Vec::new();
         let mut held = self.tasks.held_by(busiest.worker);
         held.retain(|(job, _, dealt)| {
-            // What no idle worker has room for would only come back here.
+            // A task that fits no idle worker would only return to the same worker.
             let Some(job) = self.tasks.job(*job) else { return false };
             let takes = |view: &&WorkerView| {
                 let is_fit = view.room.holds(&job.needs) && !job.refused_by.contains(&view.worker);
@@ -283,7 +287,7 @@ impl Balancer {
         }
         let Some(worker) = self.workers.get(busiest.worker) else { return };
         if runs.is_empty() {
-            // Another group's tasks keep it busy: others are asked meanwhile.
+            // Another group's tasks keep this worker busy. Recall from other workers for a while.
             self.workers.recall(now, busiest.worker);
             return;
         }
@@ -295,12 +299,13 @@ impl Balancer {
     }
 }
 
-/// True where a worker could begin something at once.
+/// Returns true if the worker could start a task immediately.
 fn has_room(view: &WorkerView) -> bool {
     view.idle_slots() > 0
 }
 
-/// A deal of a job that came as a `job_submit` record; `None` where the masters sent garbage.
+/// Encodes a dispatch from the job's `job_submit` record. Returns `None` if the record is
+/// malformed.
 fn request_of(record: &[u8], request: WorkerRequest) -> Option<Vec<u8>> {
     let record = Records::of(record).next()?.ok()?;
     let (submit, [program, inputs, description]) = record.open::<JobSubmit, 3>().ok()?;

@@ -1,7 +1,7 @@
-//! Why tasks are where they are: for `remuda explain`, and for whoever reads a failed simulation.
+//! Explains why tasks are not finished, for `remuda explain` and for debugging failed simulations.
 //!
-//! Tasks that are dealt are told of with their worker, which knows more; of tasks that wait, all is
-//! told that would have to change before one of them is dealt.
+//! For a dispatched task, the explanation names the worker, which knows more. For a waiting task,
+//! it lists everything that must change before the task can be dispatched.
 
 use std::fmt;
 
@@ -21,72 +21,73 @@ use super::tasks::{JobTasks, Place};
 use super::workers::Standing;
 use super::{Balancer, Stage};
 
-/// Why a task is not done yet, as far as a balancer can tell.
+/// The reason why a task is not finished, as far as a balancer knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Explanation {
-    /// The masters named no such job to this group, or it ended.
+    /// The job was never granted to this group, or it has ended.
     UnknownJob,
-    /// The group was not granted the task (yet).
+    /// The task has not been granted to this group.
     NotGranted,
-    /// It has its outcome.
+    /// The task has an outcome.
     Settled,
-    /// A worker has it, waiting or running.
+    /// The task is queued or running on a worker.
     Dealt {
         /// The worker.
         worker: NodeId,
         /// The attempt.
         attempt: u64,
     },
-    /// It ended; the worker has not said yet that the masters recorded its outcome.
+    /// The task has ended, but the worker has not yet reported that the masters recorded its
+    /// outcome.
     Ended {
         /// The worker.
         worker: NodeId,
         /// The attempt.
         attempt: u64,
     },
-    /// Its worker no longer has it; the masters are asked whether it has an outcome.
+    /// The worker no longer has the task. The balancer is asking the masters if it has an outcome.
     Asked {
-        /// The worker that had it.
+        /// The worker that had the task.
         worker: NodeId,
         /// The attempt.
         attempt: u64,
-        /// What the masters are told of that attempt.
+        /// The state that the balancer reports to the masters for the attempt.
         state: TaskState,
     },
-    /// It waits.
+    /// The task waits at the balancer.
     Waiting(Reason),
 }
 
-/// What a task waits for.
+/// The reason why a task waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The balancer has no seat in a group yet: it reaches no master.
+    /// The balancer is not in a group yet, because it cannot reach a master.
     NoSeat,
-    /// The balancer does not hold the lease: it follows, or reaches no leader.
+    /// The balancer does not hold the lease: it is the auxiliary, or cannot reach the leader.
     NoLease,
-    /// The balancer does not know yet what an earlier primary was granted.
+    /// The balancer has not yet read the grants of an earlier primary.
     FeedBehind,
     /// The job is held until it is released.
     Held,
-    /// An earlier primary, or the group that was granted it first, may have dealt it: the workers
-    /// get their time to say so.
+    /// An earlier primary, or the group that first had the grant, may have dispatched the task.
+    /// Workers get a grace period to report it.
     Grace {
-        /// Jobs granted up to here are held back.
+        /// Jobs granted up to this log index are held back.
         up_to: LogIndex,
     },
-    /// No worker was heard of lately.
+    /// No worker has sent anything recently.
     NoWorker,
-    /// No worker that takes tasks is large enough for one.
+    /// No worker that accepts tasks is large enough.
     TooLarge,
-    /// Every worker that is large enough has enough to do.
+    /// Every worker that is large enough is busy.
     Busy {
-        /// Tasks that wait of jobs with a higher priority.
+        /// The number of waiting tasks of jobs with a higher priority.
         before: u64,
     },
 }
 
 impl Balancer {
-    /// Answers why a task is not done.
+    /// Explains why a task is not finished.
     #[must_use]
     pub fn explain(&self, now: Instant, job: JobId, task: TaskIndex) -> Explanation {
         let Some(known) = self.tasks.job(job) else {
@@ -137,7 +138,7 @@ impl Balancer {
         Reason::Busy { before: self.count_before(id, job) }
     }
 
-    /// Jobs that have tasks to be dealt, and a worker that could take one.
+    /// Returns the other jobs with dispatchable tasks that fit at least one worker.
     fn rivals(&self, id: JobId) -> impl Iterator<Item = &JobTasks> {
         let is_rival = move |(other, job): &(JobId, &JobTasks)| {
             *other != id && self.workers.rooms().any(|(_, _, room)| room.holds(&job.needs))
@@ -145,14 +146,14 @@ impl Balancer {
         self.tasks.waiting().filter(is_rival).map(|(_, job)| job)
     }
 
-    /// Tasks of other jobs that wait and come first. Jobs of the same priority take turns,
-    /// whichever is older.
+    /// Counts the waiting tasks of jobs with a higher priority. Jobs of equal priority take turns
+    /// regardless of age.
     fn count_before(&self, id: JobId, job: &JobTasks) -> u64 {
         let first = self.rivals(id).filter(|other| other.priority > job.priority);
         first.fold(0u64, |sum, other| sum.saturating_add(other.open_count()))
     }
 
-    /// The answer to `explain_query`, from whichever seat.
+    /// Builds the reply to an `explain_query`. Both the primary and the auxiliary answer.
     pub(super) fn explain_reply(
         &self,
         now: Instant,
@@ -167,8 +168,8 @@ impl Balancer {
         Ok(reply)
     }
 
-    /// Why a task of a job is where it is, or all tasks of it that were granted here and have no
-    /// outcome, those of one reason together. Nothing is said of a job that is not known here.
+    /// Explains one task, or all of the job's unfinished tasks that were granted here, grouped by
+    /// reason. Returns an empty list for an unknown job.
     #[must_use]
     pub fn explain_tasks(&self, now: Instant, id: JobId, task: Option<TaskIndex>) -> Vec<Why> {
         let Some(job) = self.tasks.job(id) else { return Vec::new() };
@@ -206,7 +207,7 @@ impl Balancer {
                 }
             }
         }
-        // Where there are many workers, those with the most tasks are told of.
+        // List the workers with the most tasks first, in case there are too many to report.
         whys.sort_by_key(|why| std::cmp::Reverse(why.task_count));
         let mut all = Vec::new();
         for is_doubtful in [true, false] {
@@ -224,7 +225,7 @@ impl Balancer {
         all
     }
 
-    /// What keeps waiting tasks from being dealt; `next` says which tasks these are.
+    /// Explains why waiting tasks are not dispatched. `next` identifies the tasks.
     fn explain_waiting(
         &self,
         now: Instant,
@@ -266,7 +267,7 @@ impl Balancer {
         self.explain_workers(seat, id, job, next)
     }
 
-    /// What of the workers keeps waiting tasks from being dealt.
+    /// Explains why no worker can take the waiting tasks.
     fn explain_workers(&self, seat: &Seat, id: JobId, job: &JobTasks, next: &Why) -> Vec<Why> {
         let with = |reason| Why { reason, ..next.clone() };
         let key = |(_, _, room): &(NodeId, Standing, Needs)| (room.cpu_milli, room.memory_bytes);
@@ -334,7 +335,7 @@ impl Balancer {
     }
 }
 
-/// What is said of tasks that are dealt.
+/// Returns the reason to report for dispatched tasks in this stage.
 fn reason_of(stage: Stage) -> WireReason {
     match stage {
         Stage::Busy => WireReason::AtWorker,
@@ -395,7 +396,8 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The end of the sentence about a task that fits no worker; empty if it names no resources.
+/// Returns the suffix that lists a job's named resources when its tasks fit no worker. Empty if the
+/// job needs none.
 fn resources_of(job: &JobTasks) -> String {
     let record = Record::first(&job.record).and_then(|it| it.open::<JobSubmit, 3>());
     let description = record.ok().and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());

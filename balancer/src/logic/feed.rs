@@ -1,8 +1,7 @@
-//! The masters' feed of a group: what was pulled, what is pulled next.
+//! Pulls the group's feed from the masters and tracks how far it has been read.
 //!
-//! One pull is always outstanding; the masters park it until there is something new. It
-//! acknowledges everything before it. A batch that answers no pull of ours, or repeats what is
-//! known, changes nothing.
+//! One pull is always outstanding. It is a long poll, and it acknowledges all earlier items. The
+//! balancer ignores batches that it did not request and items that it already knows.
 
 use proto::description::{DEFAULT_CPU_MILLI, FullDescription, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
@@ -16,84 +15,85 @@ use super::amounts::Amounts;
 use super::plan::Needs;
 use super::tasks::{Granted, GrantedJob, Tasks};
 
-/// How long a pull may stay unanswered after the leader told that there is something to pull.
+/// How long a pull may stay unanswered if the leader reports that the feed has new items.
 const OVERDUE: Duration = Duration::from_millis(1_000);
 
-/// The pull that is under way.
+/// The outstanding pull.
 #[derive(Clone, Copy, Debug)]
 struct Pull {
     request: RequestId,
     sent_at: Instant,
 }
 
-/// How far the feed has been read.
+/// The read position in the feed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Feed {
-    /// Everything up to here is known.
+    /// The log index up to which all items are known.
     after: LogIndex,
-    /// Where a complete feed goes on.
+    /// The position of the next page of a complete feed.
     resume: Option<(JobId, u64)>,
-    /// What the pages of the complete feed that is being read contain for certain: the oldest
-    /// state of any, because they may come from several masters.
+    /// The log index that all pages of the current complete feed cover. Pages may come from
+    /// different masters, so this is the lowest of their indices.
     complete_to: LogIndex,
-    /// A complete feed was read to its end.
+    /// True if a complete feed has been read to its end.
     is_ready: bool,
     under_way: Option<Pull>,
-    /// The next pull waits until then.
+    /// The earliest time for the next pull.
     due: Instant,
 }
 
 impl Feed {
-    /// True once everything that was granted up to `index` is known.
+    /// Returns true if all grants up to `index` are known.
     pub(super) fn reaches(&self, index: LogIndex) -> bool {
         self.is_ready && self.after >= index
     }
 
-    /// True where no complete feed is being read.
+    /// Returns true if no complete feed is being read.
     pub(super) fn is_ready(&self) -> bool {
         self.is_ready
     }
 
-    /// Everything up to here is known, but for what a complete feed that is being read still brings.
+    /// Returns the log index up to which all items are known, except for the remaining pages of a
+    /// complete feed.
     pub(super) fn after(&self) -> LogIndex {
         self.after
     }
 
-    /// The pull under way will not be answered.
+    /// Abandons the outstanding pull after the connection was lost.
     pub(super) fn disconnected(&mut self) {
         self.under_way = None;
         self.due = Instant(0);
     }
 
-    /// The masters refused the pull; it is repeated then.
+    /// Schedules the retry of a refused pull for `again_at`.
     pub(super) fn refused(&mut self, again_at: Instant) {
         self.under_way = None;
         self.due = again_at;
     }
 
-    /// True where this is the request of the pull under way.
+    /// Returns true if `request` is the outstanding pull.
     pub(super) fn is_pulled_by(&self, request: RequestId) -> bool {
         self.under_way.is_some_and(|pull| pull.request == request)
     }
 
-    /// The leader says how far the feed goes: a pull that should have been answered was lost.
+    /// Handles the leader's report that the feed reaches `index`. Treats an overdue pull as lost.
     pub(super) fn goes_to(&mut self, now: Instant, index: LogIndex) {
         if index > self.after && self.under_way.is_some_and(|pull| now >= pull.sent_at + OVERDUE) {
             self.under_way = None;
         }
     }
 
-    /// True where a batch begins a complete feed: what was known before is void.
+    /// Returns true if the batch starts a complete feed, which replaces all earlier state.
     pub(super) fn begins_anew(&self, batch: &FeedBatch) -> bool {
         batch.is_complete == 1 && self.resume.is_none()
     }
 
-    /// True where an item of the batch is news.
+    /// Returns true if the item has not been applied yet.
     pub(super) fn is_new(&self, batch: &FeedBatch, item: &FeedItem) -> bool {
         batch.is_complete == 1 || LogIndex(item.index) > self.after
     }
 
-    /// Takes note of a batch whose items were taken in.
+    /// Advances the position past a batch whose items have been applied.
     pub(super) fn advance(&mut self, batch: &FeedBatch) {
         self.under_way = None;
         let up_to = LogIndex(batch.up_to_index);
@@ -106,17 +106,17 @@ impl Feed {
         self.resume = (!next.is_nil()).then_some((next, batch.next_task));
         self.is_ready = self.resume.is_none();
         if self.is_ready {
-            // What changed while the pages were read comes again, and changes nothing twice.
+            // Changes made while the pages were read arrive again. Applying them twice is harmless.
             self.after = self.complete_to;
         }
     }
 
-    /// When the next pull is to be sent.
+    /// Returns when the next pull is due.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.under_way.is_none().then_some(self.due)
     }
 
-    /// Asks for what follows, unless that was asked already.
+    /// Returns the next pull if it is due and none is outstanding.
     pub(super) fn pull(
         &mut self,
         now: Instant,
@@ -132,7 +132,7 @@ impl Feed {
         let pull = FeedPull {
             group,
             incarnation: incarnation.0,
-            // A page of a complete feed goes on with it, whatever was known before it began.
+            // A later page continues the complete feed, regardless of the earlier position.
             after_index: if self.resume.is_some() { 0 } else { self.after.0 },
             resume_job_uuid: job.to_wire(),
             resume_task: task,
@@ -144,8 +144,8 @@ impl Feed {
     }
 }
 
-/// Takes a granted range into the tasks. One that cannot be read is passed over: the masters
-/// checked the job when they accepted it.
+/// Adds a granted range to `tasks`. Skips a malformed grant; the masters validated the job when
+/// they accepted it.
 pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut Tasks) {
     let offset = usize::try_from(item.job_offset).unwrap_or(usize::MAX);
     let Some(records) = jobs.get(offset..) else {
@@ -157,7 +157,7 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
     let Ok((submit, [_, _, description])) = record.open::<JobSubmit, 3>() else {
         return;
     };
-    // A job in the given form has no description; what cannot be read is the worker's to refuse.
+    // A job in the given form has no description. The worker refuses a malformed one.
     let full = FullDescription::decode(description);
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
     let (needs, has_inputs) = match full {
@@ -168,7 +168,7 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
             let resources = Amounts::of(resources.map(|(name, it)| ResourceAmount::new(name, *it)));
             let needs =
                 Needs { cpu_milli, memory_bytes: description.memory_bytes, resources, time };
-            // What stands in a file may name inputs.
+            // A description that is stored in a file may name inputs.
             let is_stored = matches!(description.runtime, Runtime::Stored { .. });
             let has_inputs = !description.inputs.is_empty() || !description.registers.is_empty();
             (needs, has_inputs || is_stored)

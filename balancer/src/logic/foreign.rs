@@ -1,9 +1,9 @@
-//! What a worker executes that is not of this group: another one dealt it before the worker was
-//! moved here. It keeps slots, and to stop it is the other group's matter.
+//! Tracks foreign tasks, which another group dispatched before their worker moved to this group.
 //!
-//! That group may be gone, and the job may have ended before its range came here or this balancer
-//! heard of it: then nobody else is left to say so. The masters are therefore asked once what became
-//! of runs of jobs that are not known here, and what has its outcome, or whose job ended, is killed.
+//! Such a task occupies a slot, and normally the other group stops it. But that group may be gone,
+//! and the job may have ended before this balancer learned of it. The balancer therefore asks the
+//! masters once about each run of an unknown job. It kills the tasks that have an outcome or whose
+//! job has ended.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,32 +24,32 @@ fn key(run: &TaskRun) -> (JobId, u64) {
     (run.job_uuid.into(), run.attempt)
 }
 
-/// The runs of one worker that are not of this group.
+/// The runs on one worker that belong to another group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Foreign {
-    /// What it listed last.
+    /// The runs in the worker's last inventory.
     runs: Vec<TaskRun>,
-    /// What of that the masters are to be asked about.
+    /// The parts of `runs` that the masters have not answered for yet.
     unasked: Vec<TaskRun>,
-    /// What had no outcome when the masters were asked: the group that dealt it is there, or its
-    /// range comes here. That the job ended is in the feed then.
+    /// The tasks that had no outcome according to the masters. Either their group still exists, or
+    /// their range moves here and the feed reports the end of the job.
     open: Attempts,
-    /// What has its outcome, or is of a job that ended.
+    /// The tasks that have an outcome or whose job has ended.
     over: Attempts,
 }
 
 impl Foreign {
-    /// Number of tasks.
+    /// Returns the number of foreign tasks.
     pub(super) fn task_count(&self) -> u64 {
         self.runs.iter().fold(0, |sum, run| sum.saturating_add(run.task_count))
     }
 
-    /// What the masters said, without the runs, which the worker lists anew.
+    /// Returns a copy with only the masters' answers. The worker lists the runs again.
     pub(super) fn judged(&self) -> Foreign {
         Foreign { open: self.open.clone(), over: self.over.clone(), ..Foreign::default() }
     }
 
-    /// The worker lists these. Returns those that it must kill.
+    /// Replaces the runs with those that the worker lists. Returns the runs that it must kill.
     pub(super) fn list(
         &mut self,
         runs: Vec<TaskRun>,
@@ -63,43 +63,44 @@ impl Foreign {
         self.runs.iter().flat_map(|run| pieces(run, &within(&self.over, run))).collect()
     }
 
-    /// The parts of a run of which the masters said nothing yet.
+    /// Returns the parts of a run that the masters have not answered for.
     fn unjudged(&self, run: &TaskRun) -> Vec<TaskRun> {
         let judged = [within(&self.open, run), within(&self.over, run)].concat();
         pieces(run, &without(range_of(run), &judged))
     }
 
-    /// What the masters are to be asked about, at most `limit` runs.
+    /// Returns at most `limit` runs to ask the masters about.
     pub(super) fn questions(&self, limit: usize) -> Vec<TaskRun> {
         let returned = TaskState::Returned.to_wire();
         let asked = self.unasked.iter().take(limit);
         asked.map(|run| TaskRun { state: returned, ..*run }).collect()
     }
 
-    /// True where there is something to ask.
+    /// Returns true if there are runs to ask the masters about.
     pub(super) fn has_questions(&self) -> bool {
         !self.unasked.is_empty()
     }
 
-    /// Nothing is asked any more: the worker is silent.
+    /// Drops the pending queries, because the worker is unresponsive.
     pub(super) fn drop_questions(&mut self) {
         self.unasked.clear();
     }
 
-    /// The masters said what became of a run.
+    /// Records the masters' answer for a run.
     pub(super) fn judge(&mut self, run: &TaskRun, is_over: bool) {
         let judged = if is_over { &mut self.over } else { &mut self.open };
         judged.entry(key(run)).or_default().insert(range_of(run));
         cut(&mut self.unasked, run);
     }
 
-    /// The feed is read anew, which says nothing of jobs that ended: what had no outcome is asked
-    /// about again.
+    /// Forgets which tasks had no outcome, so that they are queried again. This is needed when the
+    /// feed is reread, because a complete feed omits ended jobs.
     pub(super) fn doubt(&mut self) {
         self.open.clear();
     }
 
-    /// A job ended. Returns what the worker must kill of it, at once and when it lists it again.
+    /// Records that a job has ended. Returns the runs that the worker must kill, now and whenever
+    /// it lists them again.
     pub(super) fn end_job(&mut self, job: JobId) -> Vec<TaskRun> {
         let of_job = |run: &&TaskRun| JobId::from(run.job_uuid) == job;
         let runs: Vec<TaskRun> = self.runs.iter().filter(of_job).copied().collect();
@@ -107,19 +108,19 @@ impl Foreign {
         runs
     }
 
-    /// Tasks of the worker ended.
+    /// Removes tasks that have ended on the worker.
     pub(super) fn ended(&mut self, run: &TaskRun) {
         cut(&mut self.runs, run);
         cut(&mut self.unasked, run);
     }
 }
 
-/// The parts of a run that are among those judged.
+/// Returns the parts of `run` that are in `judged`.
 fn within(judged: &Attempts, run: &TaskRun) -> Vec<Range<u64>> {
     judged.get(&key(run)).map_or_else(Vec::new, |ranges| ranges.within(&range_of(run)))
 }
 
-/// What was judged of these runs.
+/// Returns the entries of `judged` that overlap `runs`.
 fn of_these(judged: &Attempts, runs: &[TaskRun]) -> Attempts {
     let mut kept = Attempts::new();
     for run in runs {
@@ -130,13 +131,13 @@ fn of_these(judged: &Attempts, runs: &[TaskRun]) -> Attempts {
     kept
 }
 
-/// Parts of a run as runs.
+/// Converts ranges within `run` to runs of the same attempt.
 fn pieces(run: &TaskRun, parts: &[Range<u64>]) -> Vec<TaskRun> {
     let (job, attempt) = key(run);
     parts.iter().map(|tasks| run_of(job, tasks, attempt)).collect()
 }
 
-/// Takes the tasks of `run` out of runs of the same attempt.
+/// Removes the tasks of `run` from the runs of the same attempt.
 fn cut(runs: &mut Vec<TaskRun>, run: &TaskRun) {
     let rest = |known: TaskRun| match key(&known) == key(run) {
         false => vec![known],

@@ -1,7 +1,7 @@
-//! Which dealt runs each worker has, and how much of them keeps a slot: so that a worker's
-//! heartbeat or death costs what that worker holds, not what the whole group was dealt.
+//! Indexes the dispatched runs by worker and counts the tasks that occupy slots.
 //!
-//! An index over `tasks.rs` and nothing else: it decides nothing and knows nothing by itself.
+//! With this index, handling a worker's heartbeat or failure takes time proportional to that
+//! worker's runs, not the whole group's. All of its data derives from `tasks.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,49 +10,49 @@ use proto::status::TaskState;
 
 use super::near::Locality;
 
-/// Where a dealt run stands.
+/// The state of a dispatched run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It waits at its worker, is on its way there, or runs.
+    /// The run is in transit to its worker, queued there, or running.
     Busy,
-    /// It ended; the outcome is on its way to the masters.
+    /// The run has ended, and its outcome is on the way to the masters.
     Free,
-    /// Its worker does not have it (any more): the masters are asked what became of it. The state
-    /// is what they are told, *lost* or *returned*.
+    /// The worker does not have the run, so the balancer asks the masters for its outcome. Holds
+    /// the state to report: *lost* or *returned*.
     Asked(TaskState),
 }
 
-/// Consecutive tasks dealt together and not settled.
+/// Consecutive tasks that were dispatched together and are not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dealt {
-    /// Index behind the last task; the first is the key.
+    /// The index after the last task. The first task is the key in the map.
     pub end: u64,
     /// The attempt.
     pub attempt: u64,
-    /// Who has them.
+    /// The worker that holds the tasks.
     pub worker: NodeId,
-    /// Number of the deal on the worker's connection; 0 for one of an earlier connection, or one
-    /// that this balancer did not deal itself.
+    /// The dispatch's sequence number on the worker's connection. 0 if the dispatch was sent on an
+    /// earlier connection or by another balancer.
     pub deal: u64,
-    /// Where they stand.
+    /// The state of the tasks.
     pub stage: Stage,
-    /// Whether they were placed where their inputs are.
+    /// The location of the tasks' inputs relative to the worker.
     pub locality: Locality,
 }
 
 impl Dealt {
-    /// True where `other` says the same of other tasks.
+    /// Returns true if `other` differs only in its range of tasks.
     pub(super) fn is_like(&self, other: &Dealt) -> bool {
         Dealt { end: 0, ..*self } == Dealt { end: 0, ..*other }
     }
 }
 
-/// The dealt runs by worker.
+/// The dispatched runs by worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HeldIndex {
     runs: BTreeMap<NodeId, BTreeSet<(JobId, u64)>>,
     asked: BTreeSet<(NodeId, JobId, u64)>,
-    /// Tasks that keep a slot.
+    /// The number of tasks that occupy or wait for a slot, by worker and job.
     busy: BTreeMap<NodeId, BTreeMap<JobId, u64>>,
 }
 
@@ -98,22 +98,22 @@ impl HeldIndex {
         }
     }
 
-    /// The first tasks of a worker's runs, in the order of jobs and tasks.
+    /// Returns the first task of each of a worker's runs, ordered by job and task.
     pub(super) fn runs_of(&self, worker: NodeId) -> impl Iterator<Item = (JobId, u64)> + '_ {
         self.runs.get(&worker).into_iter().flatten().copied()
     }
 
-    /// The runs whose fate is to be asked, worker by worker.
+    /// Returns the runs to ask the masters about, ordered by worker.
     pub(super) fn asked(&self) -> impl Iterator<Item = (NodeId, JobId, u64)> + '_ {
         self.asked.iter().copied()
     }
 
-    /// Tasks that keep a slot of a worker, by job.
+    /// Returns the number of a worker's busy tasks for each job.
     pub(super) fn busy_of(&self, worker: NodeId) -> impl Iterator<Item = (JobId, u64)> + '_ {
         self.busy.get(&worker).into_iter().flatten().map(|(&job, &count)| (job, count))
     }
 
-    /// True where no task keeps a slot anywhere.
+    /// Returns true if no worker has a busy task.
     pub(super) fn is_idle(&self) -> bool {
         self.busy.is_empty()
     }

@@ -1,7 +1,8 @@
-//! What the workers say: what they hold, what ended, what comes back.
+//! Handles messages from workers: inventories, ended tasks and returned tasks.
 //!
-//! A worker's inventory is believed: what it has and this balancer does not know is taken over,
-//! what it was dealt and does not list was lost on its way. What is *final* only masters know.
+//! The balancer trusts a worker's inventory. It adopts listed tasks that it did not know about, and
+//! treats dispatched tasks that are missing as lost in transit. Only the masters know if an outcome
+//! is *final*.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ use super::workers::Heard;
 use super::{Balancer, Dealt, Stage, range_of, refuse};
 use proto::messages::task::WorkerResources;
 
-/// Kill orders of one answer: about 64 KiB; the next heartbeat gets the rest.
+/// The maximum number of kill orders in one reply (about 64 KiB). The reply to the next heartbeat
+/// carries the rest.
 const ORDERS: usize = 1_000;
 
 impl Balancer {
@@ -72,8 +74,8 @@ impl Balancer {
             TaskReturned::TYPE => {
                 let (_, [runs]) = record.open::<TaskReturned, 1>()?;
                 if !self.workers.recall_answered(now, worker) {
-                    // It did not want what it was dealt; its next heartbeat says why. Until then
-                    // the same tasks would only travel to and fro.
+                    // The worker rejected the tasks, and its next heartbeat gives the reason. Pause
+                    // it until then, or the same tasks would bounce back and forth.
                     self.workers.pause(worker);
                 }
                 items_of::<TaskRun>(runs).unwrap_or_default().iter().for_each(|run| {
@@ -87,7 +89,8 @@ impl Balancer {
             ErrorReply::TYPE => {
                 let (error, _) = record.open::<ErrorReply, 2>()?;
                 if ErrorCode::from_wire(error.code) == Some(ErrorCode::OldEpoch) {
-                    // It obeys a newer epoch. What was refused is missing in its next inventory.
+                    // The worker has seen a newer epoch. Its next inventory omits the refused
+                    // tasks.
                     self.step_down(now);
                 }
                 self.workers.pause(worker);
@@ -116,13 +119,12 @@ impl Balancer {
         match self.workers.take_heartbeat(now, worker, peer, heartbeat) {
             Heard::Refused => return,
             Heard::Known => {}
-            // Nothing that was sent on the connection before can arrive behind this heartbeat.
+            // No message from the previous connection can arrive after this heartbeat.
             Heard::NewConnection => self.tasks.forget_deals(worker),
             Heard::Restarted => self.give_up(worker),
         }
         self.replan = self.replan.and_worker(worker);
-        // What a worker of another group holds is none of this balancer's business, and the epoch
-        // of this one none of the worker's.
+        // Ignore the inventory of another group's worker, and do not send it this group's epoch.
         let knows_group = self.workers.knows_group(worker);
         let mut orders = Vec::new();
         if knows_group {
@@ -154,8 +156,8 @@ impl Balancer {
         effects.push(NetworkEffect::Send { to: sender.peer, record });
     }
 
-    /// Takes over what a worker lists: what this group dealt it, and what of the tasks that
-    /// another one dealt it was moved here. Returns that by job and attempt, and what it must kill.
+    /// Adopts the runs that a worker lists: this group's runs, and foreign runs whose range has
+    /// moved here. Returns the listed tasks by job and attempt, and the kill orders.
     fn take_inventory(
         &mut self,
         now: Instant,
@@ -185,7 +187,7 @@ impl Balancer {
                 let held = Dealt { end, attempt, worker, deal: 0, stage, locality: Locality::Any };
                 superseded.append(&mut self.tasks.adopt(job, &piece, held));
             }
-            // What ended stays: whether its outcome is the first is for the masters to judge.
+            // Do not kill ended tasks: the masters decide which outcome came first.
             if may_order && stage == Stage::Busy && orders.len() < ORDERS {
                 orders.extend(superseded.iter().map(|piece| TaskRun {
                     state: Order::Kill.to_wire(),
@@ -204,8 +206,8 @@ impl Balancer {
         (listed, orders)
     }
 
-    /// What a worker was dealt up to the deal that it echoes, and does not list, was lost on its
-    /// way there (or what it said of it was lost on its way back).
+    /// Finds tasks that were dispatched up to sequence number `echo` but are not listed, and queues
+    /// them for a query to the masters. Either the dispatch or the worker's report was lost.
     fn miss(&mut self, worker: NodeId, echo: u64, listed: &BTreeMap<(JobId, u64), Ranges>) {
         for (job, tasks, dealt) in self.tasks.held_by(worker) {
             if dealt.deal > echo || matches!(dealt.stage, Stage::Asked(_)) {
@@ -220,7 +222,8 @@ impl Balancer {
         }
     }
 
-    /// A worker is silent or was restarted: what it held is lost, unless the masters know better.
+    /// Treats all tasks of an unresponsive or restarted worker as lost, unless the masters have
+    /// their outcomes.
     pub(super) fn give_up(&mut self, worker: NodeId) {
         self.tasks.limits.listed(worker, |_| 0);
         for (job, tasks, dealt) in self.tasks.held_by(worker) {
@@ -247,7 +250,7 @@ impl Balancer {
                 is_measure = false;
             }
         }
-        // All runs of one record are of one job.
+        // All runs in one record belong to the same job.
         if let Some(run) = runs.first().filter(|_| is_measure)
             && self.tasks.measure(run.job_uuid.into(), free.busy_us as f64 / total as f64)
         {
@@ -256,7 +259,7 @@ impl Balancer {
     }
 }
 
-/// True if a listed run has a slot, or waits for one.
+/// Returns true if a listed run occupies or waits for a slot.
 fn is_busy(run: &TaskRun) -> bool {
     matches!(TaskState::from_wire(run.state), Some(TaskState::Queued | TaskState::Running))
 }

@@ -1,7 +1,8 @@
 //! Counts the tasks that `--at-most` limits.
 //!
-//! A task counts from its dispatch until its worker reports a free slot. Tasks in doubt count too, so a
-//! new primary waits for the workers' lists. So do the tasks of an ended job during their grace time.
+//! A task counts from its dispatch until its worker reports a free slot. Tasks in doubt count too,
+//! so a new primary waits for the workers' inventories. The tasks of an ended job count during
+//! their grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +10,20 @@ use proto::ids::{JobId, NodeId};
 
 use super::tasks::{JobTasks, Tasks};
 
-/// The most ended jobs whose names are remembered.
+/// The maximum number of ended jobs whose limit names are remembered.
 const ENDED: usize = 4_096;
 
 /// The limited jobs of a group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Limits {
     pub(super) jobs: BTreeSet<JobId>,
-    /// The names of ended jobs, and the tasks that each worker has yet to stop.
+    /// For each ended job, its limit names and the number of tasks that each worker has yet to
+    /// stop.
     ending: BTreeMap<JobId, (Vec<String>, BTreeMap<NodeId, u64>)>,
 }
 
 impl Limits {
-    /// Notes that a job has ended with these tasks on workers.
+    /// Records that a job has ended while workers still have `busy` tasks of it.
     pub(super) fn end(&mut self, id: JobId, job: &JobTasks, busy: BTreeMap<NodeId, u64>) {
         let names: Vec<String> = job.at_most.iter().map(|(name, _)| name.clone()).collect();
         if self.jobs.remove(&id) && !busy.is_empty() && self.ending.len() < ENDED {
@@ -29,7 +31,7 @@ impl Limits {
         }
     }
 
-    /// Takes a worker's count of the busy tasks of each ended job.
+    /// Updates a worker's count of busy tasks for each ended job.
     pub(super) fn listed(&mut self, worker: NodeId, count_of: impl Fn(JobId) -> u64) {
         self.ending.retain(|id, (_, busy)| {
             match count_of(*id) {
@@ -41,12 +43,12 @@ impl Limits {
     }
 }
 
-/// The tasks in use under each name, during one plan.
+/// The number of tasks that count against each limit name, during one plan.
 #[derive(Debug, Default)]
 pub(super) struct Usage<'a>(BTreeMap<&'a str, u64>);
 
 impl Tasks {
-    /// Counts the tasks under each name.
+    /// Counts the tasks under each limit name.
     pub(super) fn usage(&self) -> Usage<'_> {
         let mut usage = Usage::default();
         for job in self.limits.jobs.iter().filter_map(|id| self.jobs.get(id)) {
@@ -62,14 +64,14 @@ impl Tasks {
 }
 
 impl<'a> Usage<'a> {
-    /// Counts more tasks of a job.
+    /// Adds `count` tasks to each of the job's limits.
     pub(super) fn add(&mut self, job: &'a JobTasks, count: u64) {
         for (name, _) in &job.at_most {
             *self.0.entry(name).or_default() += count;
         }
     }
 
-    /// The limit of a job with the least room: its name, its number, and the tasks in use.
+    /// Returns the job's limit with the least room, as its name, maximum and current count.
     pub(super) fn tightest<'b>(&self, job: &'b JobTasks) -> Option<(&'b str, u64, u64)> {
         let limits = job.at_most.iter().map(|(name, most)| match name.as_str() {
             "" => ("", *most, job.counted()),
@@ -78,7 +80,7 @@ impl<'a> Usage<'a> {
         limits.min_by_key(|(_, most, used)| most.saturating_sub(*used))
     }
 
-    /// The number of tasks of a job that may be dispatched now.
+    /// Returns how many tasks of a job may be dispatched now.
     pub(super) fn room(&self, job: &JobTasks) -> u64 {
         self.tightest(job).map_or(u64::MAX, |(_, most, used)| most.saturating_sub(used))
     }

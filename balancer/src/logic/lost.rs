@@ -1,9 +1,11 @@
-//! Tasks whose fate only the masters can tell: their worker is silent, or a deal was lost on its
-//! way; or another group dealt them, of a job that is not known here. One question is under way at a
-//! time and is repeated until it is answered.
+//! Asks the masters for the outcomes of tasks that the balancer has lost track of.
 //!
-//! Which tasks those are stands in `tasks.rs` and `foreign.rs`, so none can be forgotten here. Only
-//! the primary asks; an auxiliary keeps its questions for the day on which it becomes one.
+//! This happens if a worker is unresponsive, if a dispatch was lost in transit, or if another group
+//! dispatched tasks of a job that is unknown here. One query is outstanding at a time and is resent
+//! until it is answered.
+//!
+//! `tasks.rs` and `foreign.rs` own the lists of such tasks, so this module cannot lose any. Only
+//! the primary sends queries; an auxiliary keeps them until it is promoted.
 
 use proto::ids::{Epoch, JobId, NodeId, RequestId};
 use proto::messages::node::RunsLost;
@@ -14,34 +16,34 @@ use proto::wire::bytes_of;
 
 use super::ranges::Ranges;
 
-/// Runs of one question: about 64 KiB.
+/// The maximum number of runs in one query (about 64 KiB).
 const RUNS: usize = 1_000;
 
-/// When a question is repeated.
+/// The interval between resends of a query.
 const REPEAT: Duration = Duration::from_millis(1_000);
 
-/// A question.
+/// A query about the runs of one worker.
 #[derive(Clone, Debug)]
 struct Question {
     request: RequestId,
     worker: NodeId,
     runs: Vec<TaskRun>,
-    /// When it is repeated; at once where it was not sent on this connection.
+    /// When to resend the query. Due immediately if it was not sent on this connection.
     repeat_at: Instant,
 }
 
-/// The question that is under way.
+/// The outstanding query, if any.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lost {
     under_way: Option<Question>,
 }
 
-/// What the masters say of a run that they were asked about.
+/// The masters' answer for one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It has its outcome.
+    /// The run has an outcome.
     Final(TaskRun),
-    /// It has none.
+    /// The run has no outcome.
     Unfinished(TaskRun),
 }
 
@@ -50,19 +52,20 @@ impl Lost {
         self.repeat_at(Instant(0));
     }
 
-    /// The question under way is repeated then.
+    /// Schedules the resend of the outstanding query for `at`.
     pub(super) fn repeat_at(&mut self, at: Instant) {
         if let Some(question) = &mut self.under_way {
             question.repeat_at = at;
         }
     }
 
-    /// True where this is the request of the question under way.
+    /// Returns true if `request` is the outstanding query.
     pub(super) fn is_asked_by(&self, request: RequestId) -> bool {
         self.under_way.as_ref().is_some_and(|question| question.request == request)
     }
 
-    /// When there is something to send; `has_questions` says whether there is more to ask.
+    /// Returns when the next query is due. `has_questions` is true if more runs are waiting for a
+    /// query.
     pub(super) fn next_deadline(&self, has_questions: bool) -> Option<Instant> {
         match &self.under_way {
             Some(question) => Some(question.repeat_at),
@@ -70,8 +73,8 @@ impl Lost {
         }
     }
 
-    /// The question that is due, as a record: the one under way again, or the next under `request`,
-    /// which is that about so many runs at most of one worker.
+    /// Returns the encoded query that is due: the outstanding one again, or a new one with the ID
+    /// `request`. `next` takes a maximum number of runs and returns the runs of one worker.
     pub(super) fn ask(
         &mut self,
         now: Instant,
@@ -99,9 +102,10 @@ impl Lost {
         Some(record)
     }
 
-    /// What became of the runs of an answered question, and at which worker they were. `again` are
-    /// those without outcome, of which only what was asked counts; an answer to another question
-    /// says nothing.
+    /// Handles the reply to the outstanding query. Returns the worker and the answer for each run,
+    /// or `None` if the reply is for another query.
+    ///
+    /// `again` lists the runs without an outcome. Tasks in it that were not queried are ignored.
     pub(super) fn answered(
         &mut self,
         request: RequestId,
