@@ -1,19 +1,20 @@
-//! What a balancer decides: which tasks it deals to whom, and what it asks the masters.
+//! The balancer's state machine: decides which worker gets which tasks, and what to ask the
+//! masters.
 //!
-//! Pure: no sockets, clock, threads or randomness of its own. Everything in it is soft state: lease
-//! and grants come from the masters, what is dealt from the workers' inventories.
+//! It has no sockets, clock, threads or randomness of its own. All of its state is soft: the
+//! masters supply the lease and the grants, and the workers' inventories show the dispatched tasks.
 //!
-//! - [`tasks`]: where each granted task is; `held.rs`: the same by worker
-//! - `feed.rs`, `seat.rs`, `lost.rs`: grants, lease, and questions about tasks that vanished;
-//!   `answers.rs`: what the masters say to them
-//! - [`marks`]: how far tasks may have been dealt; `auxiliary.rs`: what a primary tells its auxiliary
-//!   of it, `followed.rs`: what the auxiliary takes; `moved.rs`: ranges that were another group's
-//! - `workers.rs`, `inventory.rs`: who is there, and what the workers say; `foreign.rs`: what they
-//!   execute of other groups
-//! - [`plan`]: who gets what, a pure function; `dealing.rs`: deals and recalls; [`near`]: on which
-//!   machines the inputs of tasks are
-//! - `limits.rs`: the counts for `--at-most`
-//! - [`explain`]: why a task is where it is
+//! - `seat.rs`, `feed.rs` and `lost.rs` request the lease, the grants and the outcomes of lost
+//!   tasks from the masters. `answers.rs` handles the replies.
+//! - [`tasks`] tracks each granted task, and `held.rs` indexes the tasks by worker. `moved.rs`
+//!   tracks ranges that came from another group, and `limits.rs` counts tasks for `--at-most`.
+//! - `workers.rs` tracks the workers, and `inventory.rs` handles their messages. `foreign.rs`
+//!   tracks their tasks from other groups.
+//! - [`plan`] assigns tasks to workers, using input locations from [`near`]. `dealing.rs` sends the
+//!   dispatches and recalls.
+//! - [`marks`] computes the dispatch limits. `auxiliary.rs` sends them to the auxiliary, which
+//!   receives them in `followed.rs`.
+//! - [`explain`] reports why a task is not finished.
 
 pub mod amounts;
 mod answers;
@@ -70,58 +71,58 @@ use self::workers::Workers;
 /// The link to a master.
 pub const MASTER_LINK: Link = Link(0);
 
-/// How long a registration may stay unanswered before another master is asked.
+/// How long a registration may stay unanswered before the balancer tries another master.
 const REGISTER_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// Jobs that a renewal names: the largest ones.
+/// The maximum number of jobs in a lease renewal. Jobs with the most running tasks come first.
 const RUNNING_JOBS: usize = 4_096;
 
-/// What a balancer is.
+/// A balancer's identity and addresses.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Its UUID.
+    /// The balancer's UUID.
     pub node: NodeId,
-    /// How often its data folder was started.
+    /// The number of times that the balancer was started with its data folder.
     pub incarnation: Incarnation,
-    /// Addresses of the masters.
+    /// The addresses of the masters.
     pub masters: Vec<String>,
-    /// Where workers reach it.
+    /// The address that workers connect to.
     pub address: String,
-    /// Where its telemetry is published; empty where it is not.
+    /// The address on which telemetry is published, or empty if there is none.
     pub telemetry_address: String,
-    /// Its failure zone.
+    /// The balancer's failure zone.
     pub zone: String,
 }
 
-/// What happened.
+/// An input to the state machine.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// Something on the network.
+    /// A network event.
     Network(NetworkEvent<'a>),
     /// A deadline passed.
     Tick,
 }
 
-/// The registration with the masters.
+/// The state of the registration with the masters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Registering {
-    /// It is sent then.
+    /// The registration is due at this time.
     Due(Instant),
-    /// It was sent; another master is asked then.
+    /// The registration was sent. The balancer tries another master at this time.
     Sent(RequestId, Instant),
-    /// It was answered on this connection.
+    /// The registration was answered on this connection.
     Done,
 }
 
-/// A balancer.
+/// The state machine of a balancer.
 #[derive(Debug)]
 pub struct Balancer {
     setting: Setting,
     masters: Rotation,
     registering: Registering,
-    /// When the masters last answered anything but "not now".
+    /// When the masters last sent a reply other than a temporary refusal.
     answered_at: Instant,
-    /// Before this, a master that names another one is not followed.
+    /// The earliest time to follow another redirect to the leader.
     follow_from: Instant,
     last_request: RequestId,
     seat: Option<Seat>,
@@ -129,52 +130,52 @@ pub struct Balancer {
     tasks: Tasks,
     workers: Workers,
     lost: Lost,
-    /// As primary: what it does for its auxiliary.
+    /// The primary's state for its auxiliary.
     auxiliary: Auxiliary,
-    /// As auxiliary: what its primary told it.
+    /// The auxiliary's state from its primary.
     followed: Followed,
-    /// Sequence of the attempts dealt under `attempt_epoch`.
+    /// The current sequence number for attempts dispatched under `attempt_epoch`.
     attempt_sequence: u32,
     attempt_epoch: Epoch,
     replan: Replan,
-    /// True while the last event left it allowed to deal.
+    /// True if dispatching was allowed after the last event.
     was_dealing: bool,
-    /// A worker has an empty slot: it is looked for tasks to take back from another one, not
-    /// before `recall_from`.
+    /// True if a worker has a free slot, so tasks should be recalled from another worker. The
+    /// search waits until `recall_from`.
     wants_recall: bool,
     recall_from: Instant,
-    /// Tasks that wait to be told where their inputs are wait no longer then.
+    /// When tasks stop waiting for the locations of their inputs.
     locality_due: Option<Instant>,
     counters: Counters,
 }
 
-/// What a balancer did since its start.
+/// Event counts since the balancer started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
-    /// Tasks dealt.
+    /// Tasks dispatched.
     pub dealt: u64,
-    /// Of those, tasks to a worker on the machine that has most of the bytes of their inputs.
+    /// Tasks dispatched to the machine that has most of their input bytes.
     pub dealt_near: u64,
-    /// As above, where no such worker had a free slot.
+    /// Tasks dispatched to another machine, because the best one had no free slot.
     pub dealt_far: u64,
-    /// Tasks that went back to the queue, whatever the reason.
+    /// Tasks that returned to the queue for any reason.
     pub requeued: u64,
-    /// Tasks whose worker fell silent or was restarted, or whose deal was lost on its way.
+    /// Tasks whose worker became unresponsive or restarted, or whose dispatch was lost in transit.
     pub asked: u64,
-    /// Workers that fell silent.
+    /// Workers that became unresponsive.
     pub silent_workers: u64,
-    /// Runs that workers were told to kill.
+    /// Runs that the balancer ordered workers to kill.
     pub kill_orders: u64,
     /// Recalls sent.
     pub recalls: u64,
     /// Leases lost to a newer epoch.
     pub step_downs: u64,
-    /// Epochs under which it became the primary.
+    /// Epochs in which this balancer became the primary.
     pub promotions: u64,
 }
 
 impl Balancer {
-    /// A balancer that knows nobody yet. `random` spreads its retries.
+    /// Creates a balancer that is not connected yet. `random` adds jitter to its retries.
     #[must_use]
     pub fn new(setting: Setting, random: Rng) -> Balancer {
         let masters = Rotation::new(MASTER_LINK, setting.masters.clone(), random);
@@ -203,7 +204,7 @@ impl Balancer {
         }
     }
 
-    /// Decides what to do about one event.
+    /// Handles one event and appends the resulting effects.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<NetworkEffect>) {
         if let Event::Network(event) = event {
             self.on_network(now, event, effects);
@@ -220,7 +221,7 @@ impl Balancer {
         self.tick_auxiliary(now, effects);
     }
 
-    /// When to call [`Balancer::handle`] with [`Event::Tick`] if nothing else happens.
+    /// Returns when to call [`Balancer::handle`] with [`Event::Tick`] if no other event arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let silence = self.workers.next_deadline();
@@ -248,62 +249,61 @@ impl Balancer {
         deadlines.into_iter().flatten().min()
     }
 
-    /// True while this balancer holds the group's lease.
+    /// Returns true while this balancer holds the group's lease.
     #[must_use]
     pub fn is_primary(&self, now: Instant) -> bool {
         self.seat.as_ref().is_some_and(|seat| seat.holds_lease(now))
     }
 
-    /// The group that it belongs to and the newest epoch of it that is known here, once it is
-    /// registered.
+    /// Returns the balancer's group and the newest known epoch, or `None` before registration.
     #[must_use]
     pub fn group(&self) -> Option<(u64, Epoch)> {
         self.seat.as_ref().map(|seat| (seat.group, seat.epoch))
     }
 
-    /// The jobs whose tasks it deals.
+    /// Returns the jobs and tasks of the group.
     #[must_use]
     pub fn tasks(&self) -> &Tasks {
         &self.tasks
     }
 
-    /// Number of workers of its group that it knows.
+    /// Returns the number of known workers in the group.
     #[must_use]
     pub fn worker_count(&self) -> usize {
         self.workers.count()
     }
 
-    /// Number of workers that were heard of within the worker timeout.
+    /// Returns the number of workers that sent a message within the worker timeout.
     #[must_use]
     pub fn reachable_count(&self) -> usize {
         self.workers.reachable_count()
     }
 
-    /// Slots of the workers that can be reached.
+    /// Returns the total number of slots of the reachable workers.
     #[must_use]
     pub fn slot_count(&self) -> u32 {
         self.workers.slot_count()
     }
 
-    /// What it did since its start.
+    /// Returns the event counts since the start.
     #[must_use]
     pub fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// Addresses of the masters, as far as they are known here.
+    /// Returns the known addresses of the masters.
     #[must_use]
     pub fn masters(&self) -> &[String] {
         self.masters.addresses()
     }
 
-    /// True where this primary's auxiliary knows how far it may have dealt.
+    /// Returns true if this primary's auxiliary is in sync.
     #[must_use]
     pub fn has_auxiliary_in_step(&self) -> bool {
         self.auxiliary.is_in_step()
     }
 
-    /// Walks the whole state and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         self.tasks.check_invariants();
         self.auxiliary.check_invariants(&self.tasks);
@@ -314,16 +314,17 @@ impl Balancer {
         );
     }
 
-    /// True where tasks may be dealt, recalled and killed, and the masters asked for their fate:
-    /// the lease holds, everything is known that an earlier primary can have dealt, and no successor
-    /// would rely on marks that this one does not keep.
+    /// Returns true if the balancer may dispatch, recall and kill tasks, and query their outcomes.
+    ///
+    /// It must hold the lease and know every grant that an earlier primary may have dispatched
+    /// from. Also, no successor may rely on dispatch limits that this balancer does not observe.
     fn may_deal(&self, now: Instant) -> bool {
         let holder = self.seat.as_ref().filter(|seat| seat.holds_lease(now));
         let knows_all = holder.is_some_and(|seat| self.feed.reaches(seat.known_from()));
         knows_all && !self.auxiliary.forbids_dealing()
     }
 
-    /// As primary: sends the auxiliary what it must know.
+    /// Sends pending updates to the auxiliary, if this balancer is the primary.
     fn tick_auxiliary(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let Some(seat) = self.seat.as_mut().filter(|seat| seat.is_primary()) else { return };
         let slot_count = self.workers.slot_count();
@@ -368,7 +369,7 @@ impl Balancer {
             NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
             NetworkEvent::Refused { link: MASTER_LINK, .. } => self.masters.fail(now, effects),
             NetworkEvent::Record { sender, record } => {
-                // A record whose parts do not fit is treated as if it had been lost on the way.
+                // Treat a malformed record as lost in transit.
                 let _ = self.on_record(now, &sender, &record, effects);
             }
             NetworkEvent::Gone { sender } => self.workers.disconnected(sender.node, sender.peer),
@@ -417,7 +418,7 @@ impl Balancer {
         }
     }
 
-    /// What is due at its time: links, registration, lease, feed, questions, silent workers.
+    /// Does the work that is due: links, registration, lease, feed, queries and worker timeouts.
     fn tick(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         for worker in self.workers.fall_silent(now) {
             self.counters.silent_workers += u64::from(self.workers.is_ours(worker));
@@ -466,7 +467,7 @@ impl Balancer {
         self.send_master(encode(&register, &parts), request, effects);
     }
 
-    /// Asks the masters what is due: the lease, the feed, the fate of tasks.
+    /// Sends the requests that are due to the masters: lease renewal, feed pull and outcome query.
     fn ask(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let request = self.next_request();
         let may_deal = self.may_deal(now);
@@ -493,7 +494,7 @@ impl Balancer {
         }
     }
 
-    /// Tells the masters of workers that are gone.
+    /// Reports workers that are gone to the masters.
     fn tell_gone(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let gone = self.workers.take_gone(now);
         let Some(seat) = self.seat.as_ref().filter(|_| !gone.is_empty()) else { return };
@@ -545,7 +546,7 @@ impl Balancer {
     }
 }
 
-/// Answers a record that is not for a balancer.
+/// Sends an error reply for a record that balancers do not handle.
 fn refuse(sender: &Sender, record: &Record<'_>, effects: &mut Vec<NetworkEffect>) {
     if record.message_type() == ErrorReply::TYPE {
         return;
@@ -561,7 +562,7 @@ fn refuse(sender: &Sender, record: &Record<'_>, effects: &mut Vec<NetworkEffect>
     effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
 }
 
-/// The tasks of a run.
+/// Returns the task indices of a run.
 fn range_of(run: &TaskRun) -> Range<u64> {
     run.first_task..run.first_task.saturating_add(run.task_count)
 }

@@ -1,8 +1,10 @@
-//! Ranges that were another group's before: under which numbers their attempts go, and until when
-//! workers of that group have their time to list what they execute of them.
+//! Tracks ranges that moved here from another group.
 //!
-//! All of such a range may have been dealt, whatever marks that group had. The auxiliary takes it
-//! for dealt as well, so that nothing need be told of it.
+//! Each range has a move number, which is the minimum epoch of its attempts. It also has a grace
+//! period in which the other group's workers can list the tasks that they hold.
+//!
+//! Any task in such a range may have been dispatched, regardless of the other group's dispatch
+//! limits. The auxiliary assumes this too, so the primary does not have to report the range.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -16,20 +18,20 @@ use super::tasks::Tasks;
 /// The moved ranges of a job.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Moves {
-    /// By the number of their move.
+    /// The ranges by move number.
     ranges: BTreeMap<Epoch, Ranges>,
-    /// What workers may still list.
+    /// The tasks that are still in their grace period.
     pub(super) recent: Ranges,
 }
 
 impl Moves {
-    /// A range was moved here under this number.
+    /// Records that a range moved here under this move number.
     pub(super) fn note(&mut self, number: Epoch, range: Range<u64>) {
         self.ranges.entry(number).or_default().insert(range);
     }
 
-    /// The first tasks of `range` that were moved under one number, and that number; 0 for what
-    /// was granted here at first.
+    /// Returns the longest prefix of `range` that has a single move number, and that number. The
+    /// number is 0 for tasks that were granted here first.
     pub(super) fn first_of(&self, range: Range<u64>) -> (Range<u64>, Epoch) {
         let (mut end, mut number) = (range.end, Epoch(0));
         for (&of, ranges) in &self.ranges {
@@ -46,19 +48,19 @@ impl Moves {
     }
 }
 
-/// Moved ranges that were read together.
+/// Moved ranges that were read from the feed together.
 #[derive(Clone, Debug)]
 struct Read {
-    /// Workers have their time to list them until then.
+    /// The end of their grace period.
     until: Instant,
     ranges: Vec<(JobId, Range<u64>)>,
 }
 
-/// The moved ranges that workers may still list.
+/// The moved ranges that are still in their grace period.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recent {
     read: VecDeque<Read>,
-    /// Read just now.
+    /// The ranges that were just read and have no deadline yet.
     new: Vec<(JobId, Range<u64>)>,
 }
 
@@ -69,7 +71,7 @@ impl Recent {
 }
 
 impl Tasks {
-    /// Workers have until then to list what was read of moved ranges since this was last called.
+    /// Sets the end of the grace period for the moved ranges that were read since the last call.
     pub fn date_moved(&mut self, until: Instant) {
         let ranges = std::mem::take(&mut self.recent.new);
         if !ranges.is_empty() {
@@ -77,14 +79,14 @@ impl Tasks {
         }
     }
 
-    /// When [`Tasks::end_moved`] has something to do.
+    /// Returns when [`Tasks::end_moved`] next has work to do.
     #[must_use]
     pub fn moved_deadline(&self) -> Option<Instant> {
         self.recent.read.front().map(|read| read.until)
     }
 
-    /// Nobody listed what is left of moved ranges by now: a primary asks the masters what became
-    /// of it before it is dealt. Returns true where there was anything.
+    /// Ends the grace periods that have expired, and returns true if there were any. A primary asks
+    /// the masters about unlisted tasks before it dispatches them.
     pub fn end_moved(&mut self, now: Instant, is_primary: bool) -> bool {
         let mut is_any = false;
         while let Some(read) = self.recent.read.pop_front_if(|read| now >= read.until) {
@@ -102,7 +104,7 @@ impl Tasks {
         let Some(mut dealing) = self.dealing(id) else { return };
         dealing.job.moves.recent.remove(range.clone());
         if has_doubt {
-            // An earlier primary of this group may have dealt it as well.
+            // An earlier primary of this group may also have dispatched the range.
             return;
         }
         for piece in dealing.job.waiting.take_doubtful(range) {
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deal_ends_where_another_number_begins() {
+    fn a_dispatch_ends_where_the_move_number_changes() {
         let mut moves = Moves::default();
         assert_eq!(moves.first_of(3..9), (3..9, Epoch(0)));
         moves.note(Epoch(7), 10..20);

@@ -1,9 +1,8 @@
-//! Which waiting tasks of a job have most of the bytes of their inputs on which machine, as a worker
-//! says that was asked.
+//! Tracks which machine holds most of the input bytes of each waiting task.
 //!
-//! Soft and bounded: a window of tasks is known, and the next one is asked about when it runs low, so
-//! that changes of the ring are followed. Deliberately not here: which worker gets tasks (`plan.rs`),
-//! and what inputs there are.
+//! The balancer asks a worker about one window of tasks at a time, and about the next window when
+//! few tasks are left. This bounds the state and picks up ring changes. See `plan.rs` for how tasks
+//! are assigned to workers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,54 +13,54 @@ use proto::time::{Duration, Instant};
 use super::ranges::Ranges;
 use super::waiting::Waiting;
 
-/// Tasks that are asked about at a time.
+/// The number of tasks in one query.
 pub const WINDOW_TASKS: u64 = 1_024;
 
-/// The next window is asked about when fewer tasks than this are left of the last one.
+/// The next window is queried when fewer tasks than this remain.
 const FEW: u64 = 256;
 
-/// How long the first tasks of a job wait for the answer: no slot idles longer for it. An answer takes
-/// some round trips to storage.
+/// How long a job's first tasks wait for the reply, and so the longest that a slot idles for it. A
+/// reply takes a few round trips to storage.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// How long an answer may take until another worker is asked.
+/// How long a query may stay unanswered before the balancer tries another worker.
 const UNANSWERED: Duration = Duration::from_secs(5);
 
-/// Where most of the bytes of a task's inputs are, seen from the worker that has it.
+/// The location of most of a task's input bytes, relative to the task's worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locality {
-    /// Nobody knows, or it does not matter.
+    /// Unknown or irrelevant.
     Any,
-    /// On the same machine.
+    /// On the worker's machine.
     Here,
-    /// On others, none of which had a free slot.
+    /// On other machines, none of which had a free slot.
     Elsewhere,
 }
 
-/// A question under way.
+/// An outstanding query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Asked {
     first: u64,
-    /// Then another worker is asked.
+    /// When to try another worker.
     until: Instant,
 }
 
-/// What is known of one job's tasks.
+/// The known input locations of one job's tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Near {
-    /// The tasks by machine. Those that do not wait any more are taken out when they are met.
+    /// The tasks by their best machine. Tasks that no longer wait are removed lazily.
     machines: BTreeMap<MachineId, Ranges>,
-    /// Tasks before this one were asked about.
+    /// The index after the last task that a reply has covered.
     asked_to: u64,
     asked: Option<Asked>,
-    /// Nothing is dealt before, where the first answer has not come.
+    /// The job is not dispatched before this time, unless the first reply arrives.
     held_until: Option<Instant>,
-    /// No machine is better than another for its tasks, or nobody can tell.
+    /// True if all machines are equally good for the job, or if the locations cannot be determined.
     is_over: bool,
 }
 
 impl Near {
-    /// The tasks that a worker is to be asked about now, of a job with so many tasks.
+    /// Returns the tasks to ask a worker about now, if any. `task_count` is the size of the job.
     pub(super) fn question(
         &mut self,
         now: Instant,
@@ -81,12 +80,13 @@ impl Near {
         Some(tasks)
     }
 
-    /// Until when nothing of the job is dealt.
+    /// Returns the time until which the job waits for the first reply.
     pub(super) fn held_until(&self, now: Instant) -> Option<Instant> {
         self.held_until.filter(|until| now < *until && self.asked_to == 0 && !self.is_over)
     }
 
-    /// A worker answered for `tasks`. False where nobody asked that.
+    /// Records a worker's reply for `tasks`. Returns false if it does not match the outstanding
+    /// query.
     pub(super) fn answered(
         &mut self,
         tasks: &Range<u64>,
@@ -106,17 +106,18 @@ impl Near {
         true
     }
 
-    /// True where it is known of some tasks which machine is the best for them.
+    /// Returns true if the best machine is known for some tasks.
     pub(super) fn is_known(&self) -> bool {
         !self.machines.is_empty()
     }
 
-    /// How many waiting tasks a machine is the best for, at most; `None` where nothing is known of any.
+    /// Returns an upper bound on the number of waiting tasks that are best placed on `machine`.
+    /// Returns `None` if no locations are known.
     pub(super) fn count(&self, machine: MachineId) -> Option<u64> {
         self.is_known().then(|| self.machines.get(&machine).map_or(0, Ranges::count))
     }
 
-    /// Takes waiting tasks out that this machine is the best for.
+    /// Takes waiting tasks that are best placed on `machine`.
     pub(super) fn take_here(
         &mut self,
         machine: MachineId,
@@ -130,8 +131,8 @@ impl Near {
         taken
     }
 
-    /// Takes waiting tasks out that another machine is the best for: the one with most of them, so that
-    /// it has some left for as long as possible.
+    /// Takes waiting tasks that are best placed on another machine. Picks the machine with the most
+    /// tasks, so that it keeps some for as long as possible.
     pub(super) fn take_elsewhere(
         &mut self,
         waiting: &mut Waiting,
@@ -148,7 +149,8 @@ impl Near {
     }
 }
 
-/// Takes the first of `tasks` that wait out of both, at most `limit`; those before them wait no more.
+/// Removes the first waiting tasks of `tasks`, at most `limit`, from both sets. Also drops the
+/// earlier entries of `tasks`, which no longer wait.
 fn take_waiting(tasks: &mut Ranges, waiting: &mut Waiting, limit: u64) -> Option<Range<u64>> {
     while let Some(run) = tasks.first() {
         let Some(open) = waiting.first_open_within(&run) else {
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn each_machine_gets_its_own_tasks_and_then_those_of_who_has_most_left() {
+    fn a_machine_gets_its_local_tasks_then_those_of_the_longest_backlog() {
         let (mut near, mut waiting) = (Near::default(), waiting(0..20));
         assert_eq!(near.question(Instant(5), &waiting, 20), Some(0..20));
         assert_eq!(near.question(Instant(6), &waiting, 20), None, "it is asked");
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_window_is_asked_about_when_one_runs_low() {
+    fn the_next_window_is_queried_when_the_current_one_runs_low() {
         let (mut near, mut waiting) = (Near::default(), waiting(0..5_000));
         assert_eq!(near.question(Instant(1), &waiting, 5_000), Some(0..1_024));
         let late = Instant(1) + UNANSWERED;
@@ -211,7 +213,7 @@ mod tests {
         assert_eq!(near.take_here(HERE, &mut waiting, 800), Some(0..800));
         assert_eq!(near.question(late, &waiting, 5_000), Some(1_024..2_048));
         assert_eq!(near.held_until(late), None, "dealing goes on meanwhile");
-        // Where the machine does not matter, nobody is asked again.
+        // If the machine does not matter, no further query is sent.
         assert!(near.answered(&(1_024..2_048), std::iter::empty()));
         assert_eq!(near.take_here(HERE, &mut waiting, 800), Some(800..1_024));
         assert_eq!(near.question(late, &waiting, 5_000), None);

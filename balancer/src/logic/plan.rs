@@ -1,8 +1,9 @@
-//! Who gets how many tasks of which job: a pure function of a view, with nothing to tune.
+//! Decides how many tasks of which job each worker gets, as a pure function without tunable
+//! parameters.
 //!
-//! Prefetch is measured in time. A worker gets about [`WINDOW`] of work at the job's measured rate, and
-//! as much as the way to it takes, so that its slots never wait for a round trip, and no more, so that a
-//! late joiner still finds work. While the rate is unknown it gets one task for each free slot.
+//! Prefetch is measured in time. A worker gets about [`WINDOW`] of work at the job's measured rate,
+//! plus enough to cover a round trip. Its slots then never wait for the network, and a worker that
+//! joins late still finds work. While the rate is unknown, a worker gets one task per free slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,14 @@ use proto::time::Duration;
 
 use super::amounts::Amounts;
 
-/// Work that a worker holds ahead: some hundred round trips, and short enough that a recall is rare.
+/// The prefetch window. It spans a few hundred round trips, and is short enough to make recalls
+/// rare.
 pub const WINDOW: Duration = Duration::from_millis(50);
 
-/// Most tasks that one worker holds of one job, however short they are.
+/// The maximum number of tasks that a worker prefetches, however short they are.
 pub const WINDOW_TASKS: u64 = 65_536;
 
-/// What tasks use of a machine.
+/// The resources that tasks use or that a machine offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Needs {
     /// Thousandths of a CPU.
@@ -27,23 +29,23 @@ pub struct Needs {
     pub memory_bytes: u64,
     /// Named resources.
     pub resources: Amounts,
-    /// The time that a task asks for, or that a worker has left; zero if none is set.
+    /// The time that a task requests, or that a worker has left. Zero if unset.
     pub time: Duration,
 }
 
 impl Needs {
-    /// CPUs and memory without named resources.
+    /// Creates a value with CPUs and memory but no named resources.
     #[must_use]
     pub fn new(cpu_milli: u64, memory_bytes: u64) -> Needs {
         Needs { cpu_milli, memory_bytes, resources: Amounts::default(), time: Duration::ZERO }
     }
 
-    /// The thousandths of a CPU that `task` takes on a machine of this size.
+    /// Returns the thousandths of a CPU that `task` takes on a machine of this size.
     fn cpu_of(&self, task: &Needs) -> u64 {
         if task.cpu_milli == u64::from(ALL_CPUS) { self.cpu_milli } else { task.cpu_milli }
     }
 
-    /// True where a machine of this size can execute one task that needs `task`.
+    /// Returns true if a machine of this size can run one task that needs `task`.
     #[must_use]
     pub fn holds(&self, task: &Needs) -> bool {
         self.cpu_of(task) <= self.cpu_milli
@@ -52,7 +54,7 @@ impl Needs {
             && (self.time == Duration::ZERO || task.time <= self.time)
     }
 
-    /// What `count` tasks use together.
+    /// Returns the total needs of `count` such tasks.
     #[must_use]
     pub fn times(&self, count: u64) -> Needs {
         Needs {
@@ -63,7 +65,7 @@ impl Needs {
         }
     }
 
-    /// What both use together.
+    /// Returns the sum of `self` and `other`.
     #[must_use]
     pub fn plus(&self, other: &Needs) -> Needs {
         Needs {
@@ -75,40 +77,40 @@ impl Needs {
     }
 }
 
-/// A worker that takes tasks.
+/// The planner's view of a worker that accepts tasks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorkerView {
     /// The worker.
     pub worker: NodeId,
-    /// The machine that it is on; nil where that is not known.
+    /// The worker's machine, or nil if unknown.
     pub machine: MachineId,
-    /// Its slots.
+    /// The number of slots.
     pub slot_count: u64,
-    /// What its tasks may use together.
+    /// The total resources available to tasks.
     pub room: Needs,
-    /// What the tasks that it holds use together.
+    /// The total resources of the tasks that the worker holds.
     pub used: Needs,
-    /// Tasks that it holds and that keep, or will keep, a slot.
+    /// The number of tasks on the worker that occupy or wait for a slot.
     pub busy_count: u64,
-    /// Time that those will take all its slots together, as far as the jobs' rates are known, less what
-    /// its slots execute during a round trip; it may be negative.
+    /// The estimated slot time of those tasks in microseconds, minus the work that the slots do
+    /// during one round trip. May be negative.
     pub busy_us: f64,
 }
 
 impl WorkerView {
-    /// Slots without a task.
+    /// Returns the number of slots without a task.
     #[must_use]
     pub fn idle_slots(&self) -> u64 {
         self.slot_count.saturating_sub(self.busy_count)
     }
 
-    /// Tasks beyond its slots.
+    /// Returns the number of tasks in excess of the slots.
     #[must_use]
     pub fn surplus(&self) -> u64 {
         self.busy_count.saturating_sub(self.slot_count)
     }
 
-    /// Tasks of these needs that it could begin at once.
+    /// Returns how many tasks with these needs the worker could start immediately.
     #[must_use]
     pub fn free_lanes(&self, needs: &Needs) -> u64 {
         let lanes = |room: u64, used: u64, need: u64| {
@@ -120,52 +122,54 @@ impl WorkerView {
         self.idle_slots().min(cpu).min(memory).min(resources)
     }
 
-    /// How much of its window is filled.
+    /// Returns the fraction of the prefetch window that is filled.
     fn filled(&self) -> f64 {
         self.busy_us / window_us(self)
     }
 }
 
-/// A job with waiting tasks; in the view, highest priority first, then the oldest.
+/// The planner's view of a job with waiting tasks. Jobs are ordered by priority, then by age.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobView {
     /// The job.
     pub job: JobId,
-    /// Its priority.
+    /// The job's priority.
     pub priority: i32,
-    /// What one task uses.
+    /// The needs of one task.
     pub needs: Needs,
-    /// Tasks that wait.
+    /// The number of waiting tasks.
     pub pending_count: u64,
-    /// How many of them, at most, have most of their inputs on which machine, where only these are to be
-    /// dealt.
+    /// For each machine, an upper bound on the waiting tasks that have most of their inputs there.
+    /// If set, only these tasks are dispatched.
     pub near: Option<BTreeMap<MachineId, u64>>,
-    /// Tasks that are dealt.
+    /// The number of dispatched tasks that occupy or wait for a slot.
     pub busy_count: u64,
-    /// When it was dealt from last; a later deal has a higher number.
+    /// The number of the job's last dispatch. Later dispatches have higher numbers.
     pub served: u64,
-    /// Mean time that one keeps its slot, in microseconds; unknown until one ended.
+    /// The mean time that a task occupies its slot, in microseconds. `None` until a task has ended.
     pub mean_us: Option<f64>,
-    /// Workers that cannot run it.
+    /// The workers that cannot run the job.
     pub refused_by: BTreeSet<NodeId>,
 }
 
-/// One decision.
+/// A decision to dispatch tasks of one job to one worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deal {
-    /// To whom.
+    /// The worker.
     pub worker: NodeId,
-    /// Of which job.
+    /// The job.
     pub job: JobId,
-    /// How many tasks.
+    /// The number of tasks.
     pub task_count: u64,
-    /// Whether only such tasks are meant that have most of their inputs on the worker's machine.
+    /// True if only tasks with most of their inputs on the worker's machine may be dispatched.
     pub is_only_near: bool,
 }
 
-/// Decides what to deal. Among jobs of the same priority the one with the fewest dealt tasks comes
-/// first, then the one that was passed over longest, so that a small job beside a huge one finishes
-/// promptly; among workers the one with the least to do.
+/// Decides which tasks to dispatch.
+///
+/// The least loaded worker is served first. Among jobs of equal priority, the job with the fewest
+/// dispatched tasks comes first, then the least recently served. A small job therefore finishes
+/// promptly next to a huge one.
 #[must_use]
 pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
     let mut workers: Vec<WorkerView> =
@@ -181,11 +185,11 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
         };
         let machine = workers[at].machine;
         let near = job.near.as_ref().map(|near| near.get(&machine).copied().unwrap_or(0));
-        // Where nothing of the job that comes first is near, what is left goes to this worker in a plan
-        // of its own, behind all that are nearer.
+        // If the first job has no local tasks, a separate plan serves this worker after the workers
+        // with better locality.
         let task_count = share(&workers[at], job).min(near.unwrap_or(u64::MAX));
         if task_count == 0 {
-            // The job comes first and has no room now: what is narrower waits, or it never got any.
+            // The first job does not fit now. Smaller tasks must wait too, or they would starve it.
             workers.swap_remove(at);
             continue;
         }
@@ -205,8 +209,8 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
     deals
 }
 
-/// Of the jobs whose tasks fit the worker and that have the highest priority of those, the one with
-/// the fewest dealt tasks.
+/// Returns the next job that fits the worker: highest priority first, then fewest dispatched tasks,
+/// then least recently served.
 fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut JobView> {
     let order = |job: &JobView| (std::cmp::Reverse(job.priority), job.busy_count, job.served);
     let fits =
@@ -214,13 +218,13 @@ fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut 
     jobs.iter_mut().filter(|job| fits(job)).min_by_key(|job| order(job))
 }
 
-/// Time that all slots of a worker offer within the window.
+/// Returns the slot time of a worker's whole prefetch window, in microseconds.
 fn window_us(worker: &WorkerView) -> f64 {
     WINDOW.as_micros() as f64 * worker.slot_count as f64
 }
 
-/// The worker with the least to do for its slots, of those that need something: a slot is empty,
-/// or less than half of the window is left.
+/// Returns the least loaded worker that needs tasks. A worker needs tasks if it has a free slot or
+/// its prefetch window is less than half full.
 fn neediest(workers: &[WorkerView]) -> Option<usize> {
     let load = |worker: &WorkerView| (worker.idle_slots() == 0, worker.filled());
     let in_need = workers.iter().enumerate().filter(|(_, worker)| {
@@ -232,14 +236,15 @@ fn neediest(workers: &[WorkerView]) -> Option<usize> {
     in_need.min_by(|(_, left), (_, right)| order(left, right)).map(|(at, _)| at)
 }
 
-/// How many tasks of a job a worker gets: one for each free slot, and where the job's rate is known
-/// what fills the window.
+/// Returns how many tasks of a job a worker gets: one per free slot, or enough to fill the prefetch
+/// window if the job's rate is known.
 fn share(worker: &WorkerView, job: &JobView) -> u64 {
     let free = worker.free_lanes(&job.needs);
     let ahead = match job.mean_us {
         Some(mean_us) if worker.filled() < 0.5 => {
             let left_us = (window_us(worker) - worker.busy_us).max(0.0);
-            // Shorter than a microsecond is as good as a microsecond: the window is full of tasks.
+            // Count tasks shorter than a microsecond as one microsecond. The task count limits the
+            // window then.
             let by_time = (left_us / mean_us.max(1.0)) as u64;
             by_time.min(WINDOW_TASKS.saturating_sub(worker.busy_count))
         }
@@ -293,13 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn long_tasks_are_not_hoarded() {
+    fn long_tasks_are_not_prefetched() {
         let deals = plan(&[worker(1, 4, 0, 0.0)], &[job(9, 100, 0, Some(10e6))]);
         assert_eq!(of(&deals, 9), 4);
     }
 
     #[test]
-    fn endless_short_tasks_are_bounded() {
+    fn prefetch_of_very_short_tasks_is_bounded() {
         let deals = plan(&[worker(1, 2, 0, 0.0)], &[job(9, u64::MAX, 0, Some(0.0))]);
         assert_eq!(of(&deals, 9), WINDOW_TASKS);
     }
@@ -314,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_priority_is_dealt_first() {
+    fn a_higher_priority_is_dispatched_first() {
         let urgent = JobView { priority: 5, ..job(2, 2, 50, None) };
         let deals = plan(&[worker(1, 2, 0, 0.0)], &[urgent, job(1, 10, 0, None)]);
         assert_eq!(of(&deals, 2), 2);
@@ -342,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_goes_to_the_free_worker_that_is_near_to_its_inputs() {
+    fn a_task_goes_to_the_free_worker_that_has_its_inputs() {
         let near = Some(BTreeMap::from([(MachineId(3), 1), (MachineId(4), 1)]));
         let workers: Vec<_> = (1..=4).map(|id| worker(id, 2, 0, 0.0)).collect();
         let deals = plan(&workers, &[JobView { near, ..job(9, 2, 0, None) }]);

@@ -1,57 +1,57 @@
-//! A set of task indices as ranges: what is granted, what waits to be dealt.
+//! A set of task indices stored as ranges, used for granted and waiting tasks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use node::logic::ranges::gaps;
 
-/// Ranges that neither overlap nor touch.
+/// A set of indices, stored as ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranges {
-    /// First index → index behind the last.
+    /// A map from the start of each range to its exclusive end.
     runs: BTreeMap<u64, u64>,
-    /// Number of indices.
+    /// The number of indices.
     count: u64,
 }
 
 impl Ranges {
-    /// Number of indices in the set.
+    /// Returns the number of indices in the set.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// True where the set is empty.
+    /// Returns true if the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The ranges in order.
+    /// Returns the ranges in order.
     pub fn iter(&self) -> impl Iterator<Item = Range<u64>> + '_ {
         self.runs.iter().map(|(&first, &end)| first..end)
     }
 
-    /// The first range.
+    /// Returns the first range.
     #[must_use]
     pub fn first(&self) -> Option<Range<u64>> {
         self.runs.first_key_value().map(|(&first, &end)| first..end)
     }
 
-    /// The range in which `index` is.
+    /// Returns the range that contains `index`.
     #[must_use]
     pub fn containing(&self, index: u64) -> Option<Range<u64>> {
         let (&first, &end) = self.runs.range(..=index).next_back()?;
         (index < end).then_some(first..end)
     }
 
-    /// True where `index` is in the set.
+    /// Returns true if `index` is in the set.
     #[must_use]
     pub fn contains(&self, index: u64) -> bool {
         self.containing(index).is_some()
     }
 
-    /// The pieces of `range` that are in the set.
+    /// Returns the parts of `range` that are in the set.
     #[must_use]
     pub fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
         let mut pieces = Vec::new();
@@ -65,7 +65,7 @@ impl Ranges {
         pieces
     }
 
-    /// The first of the pieces of `range` that are in the set.
+    /// Returns the first part of `range` that is in the set.
     #[must_use]
     pub fn first_within(&self, range: &Range<u64>) -> Option<Range<u64>> {
         if range.is_empty() {
@@ -77,7 +77,7 @@ impl Ranges {
         Some(first.start..first.end.min(range.end))
     }
 
-    /// The pieces of `range` that are not in the set.
+    /// Returns the parts of `range` that are not in the set.
     #[must_use]
     pub fn missing(&self, range: &Range<u64>) -> Vec<Range<u64>> {
         gaps(range.clone(), self.within(range))
@@ -102,7 +102,7 @@ impl Ranges {
         self.runs.insert(first, end);
     }
 
-    /// Takes all of `range` away.
+    /// Removes all of `range`.
     pub fn remove(&mut self, range: Range<u64>) {
         for piece in self.within(&range) {
             let before = self.runs.range(..=piece.start).next_back();
@@ -120,7 +120,7 @@ impl Ranges {
         }
     }
 
-    /// Takes the lowest run away, at most `limit` indices of it.
+    /// Removes and returns at most `limit` indices from the start of the first range.
     pub fn take_first(&mut self, limit: u64) -> Option<Range<u64>> {
         let (&first, &end) = self.runs.first_key_value()?;
         let taken = first..end.min(first.saturating_add(limit));
@@ -163,7 +163,7 @@ mod tests {
         }
 
         #[test]
-        fn taking_the_first_takes_each_index_once(
+        fn take_first_returns_each_index_once(
             runs in prop::collection::vec((0u64..200, 1u64..20), 1..10),
             limit in 1u64..7,
         ) {

@@ -1,7 +1,8 @@
-//! The seat in the group: primary or auxiliary, under which epoch, and until when the lease holds.
+//! Tracks the balancer's seat: its group, its role as primary or auxiliary, the epoch and the
+//! lease.
 //!
-//! Everything is counted from before it was asked for, on this process's clock. What may be done
-//! under the lease is decided in `mod.rs`.
+//! A lease is measured on this process's clock from the time when it was requested. See `mod.rs`
+//! for the actions that need the lease.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,75 +13,79 @@ use proto::time::{Duration, Instant};
 use super::marks::Doubt;
 use super::workers::WORKER_TIMEOUT;
 
-/// How often the lease is renewed.
+/// The interval between lease renewals.
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Taken off the end of a lease, for the time that an answer may be held up in this process.
+/// The safety margin subtracted from a lease, for the time that a reply may be delayed in this
+/// process.
 const LEASE_MARGIN: Duration = Duration::from_millis(100);
 
-/// How long a renewal may stay unanswered before another master is asked.
+/// How long a renewal may stay unanswered before the balancer tries another master.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// The first epoch of a cluster: nobody dealt anything before it.
+/// The first epoch of a cluster. No task was dispatched before it.
 const FIRST_EPOCH: Epoch = Epoch(1);
 
-/// Tasks that an earlier primary may have dealt are not dealt before the workers had their time to
-/// list them, or all of them did.
+/// A grace period in which workers can list tasks that an earlier primary may have dispatched.
+/// Those tasks are held back until it expires or all workers have sent their inventories.
 #[derive(Clone, Debug)]
 pub(super) struct Grace {
-    /// From when it counts; unknown until all is known that was granted up to `index`.
+    /// The start of the grace period. `None` until all grants up to `index` are known.
     known_at: Option<Instant>,
-    /// Jobs that were granted up to here are held back.
+    /// Jobs granted up to this log index are held back.
     index: LogIndex,
-    /// A worker that has seen this epoch takes nothing any more of what is in doubt: somebody else
-    /// dealt it, under lower ones. None where this process may have dealt it itself.
+    /// A worker that has seen this epoch refuses late dispatches of tasks in doubt, because another
+    /// primary sent them under lower epochs. `None` if this process may have dispatched them
+    /// itself.
     barrier: Option<Epoch>,
-    /// Workers that listed what they hold, and had seen that epoch.
+    /// The workers that sent an inventory after seeing the `barrier` epoch.
     listed: BTreeSet<NodeId>,
 }
 
-/// What the answer to a renewal changes.
+/// The change caused by the reply to a lease renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Renewed {
-    /// Nothing like it was asked.
+    /// The reply matches no outstanding renewal.
     NotAsked,
-    /// Nothing but the lease.
+    /// The role is unchanged.
     Held,
-    /// This balancer is the primary under an epoch in which it was not before. An earlier primary
-    /// may have dealt what is in doubt, if anything is.
+    /// This balancer became the primary in a new epoch. Holds the tasks that an earlier primary may
+    /// have dispatched, if any.
     Began(Option<Doubt>),
-    /// It is no primary any more.
+    /// This balancer is no longer the primary.
     Ended,
 }
 
-/// The seat in the group.
+/// The balancer's membership and role in its group.
 #[derive(Clone, Debug)]
 pub(super) struct Seat {
     pub(super) group: u64,
     pub(super) epoch: Epoch,
-    /// Number of the log entry that gave it.
+    /// The index of the log entry that assigned the seat.
     pub(super) number: LogIndex,
     is_primary: bool,
-    /// The lease is over then.
+    /// When the lease expires.
     until: Instant,
-    /// The epoch of the last lease that was held, and how far the feed went when it began: an
-    /// earlier primary cannot have dealt what was granted later.
+    /// The epoch of the last lease held, and the feed index when that lease began. An earlier
+    /// primary cannot have dispatched later grants.
     held: Option<(Epoch, LogIndex)>,
-    /// The last epoch under which this process held a lease, whatever became of it.
+    /// The last epoch in which this process held a lease, even if it has lost the lease since.
     last_held: Epoch,
     grace: Option<Grace>,
-    /// The most workers that the group had under this epoch, as the masters told; 0 where they told
-    /// none.
+    /// The highest worker count that the masters reported for the group in this epoch, or 0 if they
+    /// reported none.
     worker_count: u64,
     renew_due: Instant,
-    /// Renewals without answer, and when they were sent.
+    /// The unanswered renewals and their send times.
     asked: VecDeque<(RequestId, Instant)>,
 }
 
 impl Seat {
-    /// The seat that the masters gave. A lease of an earlier seat under the same epoch goes on; a
-    /// newer seat stays, because a master that lags behind may answer. The lease of a seat that was
-    /// given by an earlier entry is void.
+    /// Creates the seat that the masters assigned.
+    ///
+    /// The lease from `before` continues if the seat and epoch are the same. If `before` is newer,
+    /// it is kept, because the reply may come from a lagging master. The lease of a seat from an
+    /// earlier log entry is void.
     pub(super) fn given(now: Instant, registered: &NodeRegistered, before: Option<&Seat>) -> Seat {
         let (group, epoch) = (registered.group, Epoch(registered.epoch));
         let (number, is_primary) = (LogIndex(registered.index), registered.is_primary == 1);
@@ -98,7 +103,7 @@ impl Seat {
             asked: VecDeque::new(),
         };
         match before {
-            // What was in doubt is not any more where the seat is another one.
+            // A different seat starts without tasks in doubt.
             Some(before) if before.number < number => seat,
             Some(before) if before.number == number && is_primary && before.epoch == epoch => {
                 let Seat { until, held, worker_count, .. } = *before;
@@ -111,40 +116,41 @@ impl Seat {
         }
     }
 
-    /// True while this balancer holds the group's lease.
+    /// Returns true while this balancer holds the group's lease.
     pub(super) fn holds_lease(&self, now: Instant) -> bool {
         self.is_primary && now < self.until
     }
 
-    /// True where the masters gave it the primary's seat, whether or not the lease holds.
+    /// Returns true if the masters made this balancer the primary, even if its lease has expired.
     pub(super) fn is_primary(&self) -> bool {
         self.is_primary
     }
 
-    /// How far the feed must be known before anything may be dealt or killed under this lease.
+    /// Returns the feed index that the balancer must reach before it dispatches or kills tasks
+    /// under this lease.
     pub(super) fn known_from(&self) -> LogIndex {
         self.held.map_or(LogIndex(u64::MAX), |(_, index)| index)
     }
 
-    /// Nothing is dealt until the lease is renewed.
+    /// Gives up the lease until the next renewal.
     pub(super) fn step_down(&mut self, now: Instant) {
         self.until = Instant(0);
         self.renew_due = now;
-        // What was asked before the doubt arose does not settle it.
+        // The reply to an earlier renewal cannot confirm the lease.
         self.asked.clear();
     }
 
-    /// What is under way will not be answered.
+    /// Abandons the outstanding renewals after the connection was lost.
     pub(super) fn disconnected(&mut self) {
         self.asked.clear();
     }
 
-    /// True where a renewal was not answered in time.
+    /// Returns true if a renewal has timed out.
     pub(super) fn is_unanswered(&self, now: Instant) -> bool {
         self.asked.front().is_some_and(|&(_, at)| now >= at + RENEW_TIMEOUT)
     }
 
-    /// True where the lease is to be renewed now; it is taken as asked under `request`.
+    /// Returns true if a renewal is due, and records it as sent with the ID `request`.
     pub(super) fn renew(&mut self, now: Instant, request: RequestId) -> bool {
         if now < self.renew_due {
             return false;
@@ -154,14 +160,16 @@ impl Seat {
         true
     }
 
-    /// True where this is the request of a renewal; it counts as answered from now on.
+    /// Removes the renewal `request` and all earlier ones. Returns its send time, or `None` if it
+    /// is not outstanding.
     fn take_asked(&mut self, request: RequestId) -> Option<Instant> {
         let at = self.asked.iter().position(|&(asked, _)| asked == request)?;
         let answered = self.asked.drain(..=at).next_back();
         answered.map(|(_, asked_at)| asked_at)
     }
 
-    /// A renewal was refused for now. False where this is not the request of one.
+    /// Schedules the retry of a temporarily refused renewal. Returns false if `request` is not a
+    /// renewal.
     pub(super) fn refused(&mut self, request: RequestId, again_at: Instant) -> bool {
         let is_it = self.take_asked(request).is_some();
         if is_it {
@@ -170,12 +178,12 @@ impl Seat {
         is_it
     }
 
-    /// The epoch under which a renewal is asked: 0 from an auxiliary.
+    /// Returns the epoch to send in a renewal, which is 0 for an auxiliary.
     pub(super) fn asked_epoch(&self) -> u64 {
         if self.is_primary { self.epoch.0 } else { 0 }
     }
 
-    /// A renewal was answered.
+    /// Handles the reply to a renewal.
     pub(super) fn renewed(&mut self, request: RequestId, reply: &LeaseReply) -> Renewed {
         let Some(asked_at) = self.take_asked(request) else {
             return Renewed::NotAsked;
@@ -187,7 +195,8 @@ impl Seat {
         self.epoch = epoch;
         let was_primary = std::mem::replace(&mut self.is_primary, reply.is_primary == 1);
         if !self.is_primary {
-            // Primary again, even under the same epoch, it begins anew: its doubts are gone.
+            // If promoted again, even in the same epoch, start over: the tasks in doubt have been
+            // dropped.
             (self.until, self.held, self.grace) = (Instant(0), None, None);
             return if was_primary { Renewed::Ended } else { Renewed::Held };
         }
@@ -212,32 +221,36 @@ impl Seat {
         Renewed::Began(Some(Doubt { index, is_all: reply.is_all_dealt == 1 }))
     }
 
-    /// The lease is renewed at once: there is something to tell.
+    /// Makes the next renewal due immediately, to deliver an update to the masters.
     pub(super) fn hurry(&mut self, now: Instant) {
         self.renew_due = now;
     }
 
-    /// What was granted up to `index` may be held by workers that have not listed it yet, also what
-    /// this process dealt.
+    /// Starts a grace period for the grants up to `index`. Workers may hold such tasks without
+    /// having listed them yet, including tasks that this process dispatched.
     pub(super) fn begin_grace(&mut self, index: LogIndex) {
         let listed = BTreeSet::new();
         self.grace = Some(Grace { known_at: None, index, barrier: None, listed });
     }
 
-    /// A worker of the group that has seen this epoch listed what it holds.
+    /// Records that a worker of the group sent its inventory after seeing `epoch`.
     pub(super) fn listed(&mut self, now: Instant, worker: NodeId, epoch: Epoch) {
         let Some(grace) = &mut self.grace else { return };
         let is_barred = grace.barrier.is_some_and(|barrier| epoch >= barrier);
-        // What is listed of jobs that are not known yet is lost.
+        // An earlier inventory does not count, because its runs of unknown jobs were discarded.
         if is_barred && grace.known_at.is_some_and(|at| now > at) {
             grace.listed.insert(worker);
         }
     }
 
-    /// True where the grace ended by now: all workers of the group listed, as many as the log has and
-    /// each of `known`, those that were heard of lately; or it took long enough. It is counted from
-    /// when everything `is_known` that it is about: what workers list of jobs that are not known here
-    /// is lost.
+    /// Ends the grace period if it is over, and returns true in that case.
+    ///
+    /// It is over after the worker timeout, or when all workers have sent their inventories. That
+    /// means at least as many workers as the log has, including each recently seen worker in
+    /// `known`.
+    ///
+    /// The period only runs while `is_known` is true, that is, while all affected grants are known.
+    /// Before that, the balancer discards listed runs of unknown jobs.
     pub(super) fn end_grace(
         &mut self,
         now: Instant,
@@ -252,25 +265,26 @@ impl Seat {
             return false;
         }
         let until = *grace.known_at.get_or_insert(now) + WORKER_TIMEOUT;
-        // One that came just now does not stand in for one that is cut off.
+        // A worker that just joined must not count in place of one that is cut off.
         let have_all_listed = worker_count > 0
             && grace.listed.len() as u64 >= worker_count
             && known.all(|worker| grace.listed.contains(&worker));
         self.grace.take_if(|_| have_all_listed || now >= until).is_some()
     }
 
-    /// Jobs granted up to here are held back.
+    /// Returns the log index up to which granted jobs are held back.
     pub(super) fn held_back(&self) -> LogIndex {
         self.grace.as_ref().map_or(LogIndex(0), |grace| grace.index)
     }
 
-    /// When something is due that needs a master.
+    /// Returns when the next renewal is due or an outstanding one times out.
     pub(super) fn renew_deadline(&self) -> Instant {
         let timeout = self.asked.front().map(|&(_, at)| at + RENEW_TIMEOUT);
         timeout.map_or(self.renew_due, |timeout| timeout.min(self.renew_due))
     }
 
-    /// When something is due that needs nobody.
+    /// Returns when the grace period expires. This deadline also applies without a connection to a
+    /// master.
     pub(super) fn grace_deadline(&self) -> Option<Instant> {
         let known_at = self.grace.as_ref().and_then(|grace| grace.known_at);
         known_at.map(|at| at + WORKER_TIMEOUT)

@@ -1,8 +1,7 @@
-//! What a balancer knows of the tasks that its group was granted. Each is in one of three places:
-//! it waits, it is dealt (to whom, under which attempt, how far), or it has its outcome.
+//! Tracks the tasks granted to the group. Each task is waiting, dispatched or settled.
 //!
-//! Soft state: it is rebuilt from the masters' feed and the workers' inventories. It decides
-//! nothing; `plan.rs` does.
+//! This is soft state, rebuilt from the masters' feed and the workers' inventories. See `plan.rs`
+//! for the dispatch decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,96 +20,96 @@ use super::plan::{Needs, WINDOW};
 use super::ranges::Ranges;
 use super::waiting::Waiting;
 
-/// A job as a grant names it.
+/// The job data that comes with a grant.
 #[derive(Clone, Copy, Debug)]
 pub struct GrantedJob<'a> {
     /// The job.
     pub job: JobId,
-    /// Its `job_submit` record.
+    /// The job's `job_submit` record.
     pub record: &'a [u8],
-    /// Number of its tasks.
+    /// The number of tasks in the job.
     pub task_count: u64,
-    /// Higher is dealt first.
+    /// The priority. Jobs with higher values are dispatched first.
     pub priority: i32,
-    /// True where none of its tasks is dealt until it is released.
+    /// True if the job is held: none of its tasks is dispatched until it is released.
     pub is_held: bool,
-    /// What one task uses.
+    /// The needs of one task.
     pub needs: Needs,
-    /// Whether its tasks see inputs from storage, or use registers there.
+    /// True if the tasks read inputs from storage or use registers.
     pub has_inputs: bool,
-    /// Attempts of the range go under this number at least: it was another group's before. 0 where
-    /// it was not.
+    /// The minimum epoch for attempts of a range that moved here from another group. 0 if the range
+    /// did not move.
     pub move_number: Epoch,
-    /// Its limits of running tasks.
+    /// The job's `--at-most` limits.
     pub at_most: &'a [(String, u64)],
 }
 
-/// A job of which the group was granted tasks.
+/// The state of a job that has tasks granted to this group.
 #[derive(Clone, Debug)]
 pub struct JobTasks {
     /// The `job_submit` record.
     pub record: Vec<u8>,
-    /// Number of its tasks, those of other groups included.
+    /// The number of tasks in the job, including those of other groups.
     pub task_count: u64,
-    /// Log index of its first grant: older jobs of equal priority come first.
+    /// The log index of the job's first grant. Among jobs of equal priority, older ones come first.
     pub index: LogIndex,
-    /// Higher is dealt first.
+    /// The priority. Jobs with higher values are dispatched first.
     pub priority: i32,
-    /// True where none of its tasks is dealt until it is released.
+    /// True if the job is held: none of its tasks is dispatched until it is released.
     pub is_held: bool,
-    /// What one task uses.
+    /// The needs of one task.
     pub needs: Needs,
-    /// Whether its tasks see inputs from storage.
+    /// True if the tasks read inputs from storage.
     has_inputs: bool,
-    /// On which machines those are.
+    /// The locations of the inputs.
     pub(super) near: Near,
-    /// Everything that was granted; a grant that arrives again changes nothing.
+    /// All granted tasks. Used to ignore a repeated grant.
     pub(super) granted: Ranges,
-    /// What waits to be dealt.
+    /// The tasks that wait for dispatch.
     pub(super) waiting: Waiting,
-    /// What the grants by themselves say may have been dealt.
+    /// The tasks that may have been dispatched according to the grants alone.
     pub(super) implied: Ranges,
-    /// What the primary told its auxiliary that may have been dealt: at the primary what the
-    /// auxiliary acknowledged, at the auxiliary what it was told.
+    /// The tasks within the dispatch limits: on the primary the acknowledged limits, on the
+    /// auxiliary the received ones.
     pub(super) marked: Ranges,
-    /// What was another group's before.
+    /// The ranges that moved here from another group.
     pub(super) moves: Moves,
-    /// What is dealt and not settled, by first task.
+    /// The dispatched runs that are not settled, by first task.
     dealt: BTreeMap<u64, Dealt>,
-    /// Number of tasks in `dealt` that keep a slot.
+    /// The number of tasks in `dealt` that occupy or wait for a slot.
     busy_count: u64,
-    /// Number of the last deal from it.
+    /// The number of the job's last dispatch.
     served: u64,
-    /// Mean time that a task keeps its slot, in microseconds; unknown until one ended.
+    /// The mean time that a task occupies its slot, in microseconds. `None` until a task has ended.
     mean_us: Option<f64>,
-    /// Its limits of running tasks.
+    /// The job's `--at-most` limits.
     pub(super) at_most: Vec<(String, u64)>,
-    /// Workers that do not see the folder in which its tasks start.
+    /// The workers that cannot access the folder in which the tasks start.
     pub(super) refused_by: BTreeSet<NodeId>,
 }
 
-/// Stands for a worker where none is known to have the tasks.
+/// The placeholder worker for tasks that no worker is known to hold.
 pub(super) const NOBODY: NodeId = NodeId(0);
 
-/// Weight of the newest report in the mean: about the last ten count.
+/// The weight of the newest report in the moving average. About the last ten reports matter.
 const MEAN_WEIGHT: f64 = 0.2;
 
-/// Where one task stands.
+/// The state of one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The group was not granted it.
+    /// The task was not granted to this group.
     Unknown,
-    /// It waits.
+    /// The task waits for dispatch.
     Waiting,
-    /// It is dealt.
+    /// The task is dispatched.
     Dealt(Dealt),
-    /// It has its outcome.
+    /// The task has an outcome.
     Settled,
 }
 
 impl JobTasks {
-    /// Tasks that wait from now on, and did not: where nothing may be dealt without the auxiliary's
-    /// knowledge, only those that it knows of may be dealt at once.
+    /// Adds tasks to the waiting set. If `is_bound`, only those within the dispatch limits can be
+    /// dispatched immediately.
     fn put(&mut self, range: Range<u64>, is_bound: bool) {
         if !is_bound {
             self.waiting.open(range);
@@ -148,51 +147,51 @@ impl JobTasks {
         }
     }
 
-    /// Number of tasks that wait.
+    /// Returns the number of waiting tasks.
     #[must_use]
     pub fn pending_count(&self) -> u64 {
         self.waiting.count()
     }
 
-    /// Number of waiting tasks that may be dealt now, but for the lease and for whether the job is
-    /// held.
+    /// Returns the number of waiting tasks that may be dispatched now, provided that the lease is
+    /// valid and the job is not held.
     #[must_use]
     pub fn open_count(&self) -> u64 {
         self.waiting.open_count()
     }
 
-    /// True where a task waits because an earlier primary may have dealt it: the workers have their
-    /// time to list it.
+    /// Returns true if a task is in doubt: an earlier primary may have dispatched it, and workers
+    /// still have time to list it.
     #[must_use]
     pub fn is_doubtful(&self, task: u64) -> bool {
         self.waiting.is_doubtful(task)
     }
 
-    /// Number of tasks that keep a slot, or wait at a worker.
+    /// Returns the number of tasks that occupy or wait for a slot on a worker.
     #[must_use]
     pub fn busy_count(&self) -> u64 {
         self.busy_count
     }
 
-    /// When it was dealt from last; a later deal has a higher number.
+    /// Returns the number of the job's last dispatch. Later dispatches have higher numbers.
     #[must_use]
     pub fn served(&self) -> u64 {
         self.served
     }
 
-    /// Mean time that a task keeps its slot, in microseconds.
+    /// Returns the mean time that a task occupies its slot, in microseconds.
     #[must_use]
     pub fn mean_us(&self) -> Option<f64> {
         self.mean_us
     }
 
-    /// True where a task may have been dealt, as far as grants and marks tell.
+    /// Returns true if a task may have been dispatched, according to grants and dispatch limits.
     #[must_use]
     pub fn may_be_dealt(&self, task: u64) -> bool {
         self.implied.contains(task) || self.marked.contains(task)
     }
 
-    /// Where a task stands.
+    /// Returns the state of a task.
     #[must_use]
     pub fn place(&self, task: u64) -> Place {
         if let Some((_, dealt)) = self.overlaps(&(task..task.saturating_add(1))).first() {
@@ -205,13 +204,13 @@ impl JobTasks {
         }
     }
 
-    /// Tasks of it that a worker is to be asked about: on which machines their inputs are.
+    /// Returns the tasks whose input locations should be requested from a worker now.
     pub(super) fn question(&mut self, now: Instant) -> Option<Range<u64>> {
         let may_ask = self.has_inputs && !self.is_held;
         may_ask.then(|| self.near.question(now, &self.waiting, self.task_count)).flatten()
     }
 
-    /// Takes tasks that may be dealt.
+    /// Takes up to `limit` dispatchable tasks, preferring those with local inputs.
     fn take_waiting(&mut self, limit: u64, from: Meant) -> Option<(Range<u64>, Locality)> {
         let (near, waiting) = (&mut self.near, &mut self.waiting);
         let Meant { machine, is_only_near } = from;
@@ -227,7 +226,7 @@ impl JobTasks {
         range.start.min(self.task_count)..range.end.min(self.task_count)
     }
 
-    /// The parts of dealt runs that lie in `range`, in order.
+    /// Returns the parts of dispatched runs that overlap `range`, in order.
     pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, Dealt)> {
         let before = self.dealt.range(..range.start).next_back().map(|(&first, _)| first);
         self.dealt
@@ -238,7 +237,7 @@ impl JobTasks {
     }
 }
 
-/// A job with the index in which its dealt runs are noted.
+/// Mutable access to a job's dispatched runs that keeps the index by worker up to date.
 pub(super) struct Dealing<'a> {
     id: JobId,
     pub(super) job: &'a mut JobTasks,
@@ -254,8 +253,8 @@ impl Dealing<'_> {
         self.job.dealt.insert(first, dealt);
     }
 
-    /// Puts tasks in that may have been dealt and that no worker lists: the masters are asked what
-    /// became of them.
+    /// Adds tasks that may have been dispatched but that no worker lists. The balancer then asks
+    /// the masters for their outcomes.
     pub(super) fn put_unlisted(&mut self, tasks: &Range<u64>) {
         let (worker, stage) = (NOBODY, Stage::Asked(TaskState::Returned));
         let (end, locality) = (tasks.end, Locality::Any);
@@ -271,7 +270,7 @@ impl Dealing<'_> {
         Some(dealt)
     }
 
-    /// Takes out exactly `piece`, which lies in one dealt run; what the run has beside it stays.
+    /// Removes `piece`, which must be within one dispatched run, and keeps the rest of that run.
     fn take_piece(&mut self, piece: &Range<u64>) -> Option<Dealt> {
         let (&first, _) = self.job.dealt.range(..=piece.start).next_back()?;
         let whole = self.take(first)?;
@@ -284,7 +283,7 @@ impl Dealing<'_> {
         Some(Dealt { end: piece.end, ..whole })
     }
 
-    /// Puts a run in, joined with one before it that is in the same place.
+    /// Inserts a run, and merges it with the adjacent previous run if their states are equal.
     fn put_joined(&mut self, first: u64, dealt: Dealt) {
         let before = self.job.dealt.range(..first).next_back();
         let joined = before
@@ -307,82 +306,83 @@ impl Dealing<'_> {
 #[derive(Clone, Debug, Default)]
 pub struct Tasks {
     pub(super) jobs: BTreeMap<JobId, JobTasks>,
-    /// Jobs with tasks that may be dealt: highest priority first, then the oldest.
+    /// The jobs with dispatchable tasks, ordered by priority and then by age.
     waiting: BTreeSet<(std::cmp::Reverse<i32>, LogIndex, JobId)>,
     index: HeldIndex,
-    /// Deals so far.
+    /// The number of dispatches so far.
     deal_count: u64,
-    /// A task that was dealt waits again, since this was last asked.
+    /// True if a dispatched task was requeued since the last call of `take_requeued`.
     is_requeued: bool,
-    /// Nothing is dealt that the auxiliary does not know of.
+    /// True if dispatching is restricted to the limits that the auxiliary knows.
     pub(super) is_bound: bool,
-    /// What was granted up to an index may have been dealt by an earlier primary.
+    /// The grants that an earlier primary may have dispatched from, if any.
     pub(super) doubt: Option<Doubt>,
-    /// Jobs whose marks may have to be moved, since that was last looked at.
+    /// The jobs whose dispatch limits may need an update.
     pub(super) touched: BTreeSet<JobId>,
-    /// Marks of jobs that are not known here (yet).
+    /// The dispatch limits of jobs that are not known here yet.
     pub(super) early: BTreeMap<JobId, Ranges>,
-    /// What was moved here lately.
+    /// The ranges that moved here recently.
     pub(super) recent: Recent,
     /// The jobs with `--at-most`.
     pub(super) limits: Limits,
 }
 
-/// Which waiting tasks are dealt first.
+/// The locality preference of a dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Meant {
-    /// Those with their inputs on this machine.
+    /// The machine whose local tasks are dispatched first.
     pub(super) machine: MachineId,
-    /// And no others.
+    /// True if only tasks that are local to `machine` may be dispatched.
     pub(super) is_only_near: bool,
 }
 
-/// How a granted range came.
+/// The form in which a granted range arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Granted {
-    /// As it was granted.
+    /// The whole range, as originally granted.
     Whole,
-    /// What is unfinished of it.
+    /// An unfinished part of the range, from a complete feed.
     Piece,
 }
 
 impl Tasks {
-    /// The jobs with their UUIDs.
+    /// Returns all jobs with their UUIDs.
     pub fn jobs(&self) -> impl Iterator<Item = (JobId, &JobTasks)> {
         self.jobs.iter().map(|(&id, job)| (id, job))
     }
 
-    /// One job.
+    /// Returns the job with this UUID.
     #[must_use]
     pub fn job(&self, id: JobId) -> Option<&JobTasks> {
         self.jobs.get(&id)
     }
 
-    /// Jobs with tasks that may be dealt, highest priority first, then the oldest.
+    /// Returns the jobs with dispatchable tasks, ordered by priority and then by age.
     pub fn waiting(&self) -> impl Iterator<Item = (JobId, &JobTasks)> {
         self.waiting.iter().filter_map(|(_, _, id)| Some((*id, self.jobs.get(id)?)))
     }
 
-    /// Of the first so many jobs with tasks that may be dealt those whose tasks see inputs.
+    /// Returns the jobs with inputs among the first `limit` jobs with dispatchable tasks.
     pub(super) fn with_inputs(&self, limit: usize) -> Vec<JobId> {
         let first = self.waiting().take(limit);
         first.filter(|(_, job)| job.has_inputs).map(|(id, _)| id).collect()
     }
 
-    /// True where no job has tasks that may be dealt.
+    /// Returns true if no job has dispatchable tasks.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// True where no task keeps a slot.
+    /// Returns true if no task occupies or waits for a slot.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.index.is_idle()
     }
 
-    /// True once after a task that was dealt went back to the queue: the next deal needs a higher
-    /// attempt. Tasks that were never dealt may share the number of others, so it grows slowly.
+    /// Returns true if a dispatched task was requeued since the last call. The next dispatch then
+    /// needs a higher attempt number. Tasks that were never dispatched can share a number, so it
+    /// grows slowly.
     pub fn take_requeued(&mut self) -> bool {
         std::mem::take(&mut self.is_requeued)
     }
@@ -392,7 +392,7 @@ impl Tasks {
         Some(Dealing { id, job, index: &mut self.index })
     }
 
-    /// Adds a granted range; what was granted before is passed over.
+    /// Adds a granted range. Skips tasks that were granted before.
     pub fn grant(
         &mut self,
         granted: &GrantedJob<'_>,
@@ -436,14 +436,14 @@ impl Tasks {
         self.note_waiting(id);
     }
 
-    /// The marks of a job may have to be moved.
+    /// Records that a job's dispatch limits may need an update.
     fn touch(&mut self, id: JobId) {
         if self.is_bound {
             self.touched.insert(id);
         }
     }
 
-    /// A job has another priority, or is held, or no longer.
+    /// Updates a job's priority and held flag.
     pub fn change(&mut self, id: JobId, priority: i32, is_held: bool) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         self.waiting.remove(&(std::cmp::Reverse(job.priority), job.index, id));
@@ -451,7 +451,7 @@ impl Tasks {
         self.note_waiting(id);
     }
 
-    /// Forgets a job that is in a final state. Returns what workers still execute of it.
+    /// Forgets a finished job. Returns the runs that workers are still busy with.
     pub fn end_job(&mut self, id: JobId) -> Vec<(NodeId, TaskRun)> {
         self.early.remove(&id);
         self.touched.remove(&id);
@@ -471,9 +471,11 @@ impl Tasks {
         busy
     }
 
-    /// Takes up to `limit` waiting tasks of a job for a deal, `from` those that are meant. `dealt` is
-    /// asked with the tasks, where their inputs are, and the number under which they were moved here, 0
-    /// where they were not.
+    /// Takes up to `limit` waiting tasks of a job, with the preference `from`, and records them as
+    /// dispatched.
+    ///
+    /// `dealt` builds the entry from the tasks, their locality and their move number (0 if they did
+    /// not move).
     pub(super) fn deal(
         &mut self,
         id: JobId,
@@ -497,9 +499,10 @@ impl Tasks {
         Some((range, entry))
     }
 
-    /// Notes that a worker lists tasks: that it still has what it was dealt, or that it has what
-    /// this balancer did not deal (it was restarted, or follows). Returns the pieces that are
-    /// finished or dealt elsewhere, which the worker need not execute.
+    /// Records a run from a worker's inventory. The run either confirms a dispatch, or is new to
+    /// this balancer because it restarted or is the auxiliary.
+    ///
+    /// Returns the parts that are finished or dispatched elsewhere, which the worker need not run.
     pub fn adopt(&mut self, id: JobId, range: &Range<u64>, held: Dealt) -> Vec<Range<u64>> {
         let Some(mut dealing) = self.dealing(id) else {
             return vec![range.clone()];
@@ -515,7 +518,7 @@ impl Tasks {
                     dealing.set_stage(&piece, held.stage);
                 }
             } else if known.attempt >= held.attempt {
-                // One whose own worker lost it is in nobody's hands: whoever has it keeps it.
+                // If the recorded worker lost the tasks, let this worker keep its older attempt.
                 if !matches!(known.stage, Stage::Asked(_)) {
                     superseded.push(piece);
                 }
@@ -542,7 +545,7 @@ impl Tasks {
         superseded
     }
 
-    /// The parts of a range that were granted here, and those that were not.
+    /// Splits a range into the parts that were granted here and the parts that were not.
     #[must_use]
     pub fn granted_of(&self, id: JobId, range: &Range<u64>) -> [Vec<Range<u64>>; 2] {
         match self.jobs.get(&id) {
@@ -551,7 +554,8 @@ impl Tasks {
         }
     }
 
-    /// The tasks' slots are free. Returns how many of them this balancer took for busy.
+    /// Records that the tasks have freed their slots. Returns how many of them were not yet
+    /// recorded as ended.
     pub fn free(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> u64 {
         let Some(mut dealing) = self.dealing(id) else { return 0 };
         let mut freed = 0;
@@ -564,7 +568,7 @@ impl Tasks {
         freed
     }
 
-    /// Takes a measured mean into a job's. Returns true where it is the first.
+    /// Adds a measurement to the job's mean task time. Returns true if it is the first one.
     pub fn measure(&mut self, id: JobId, mean_us: f64) -> bool {
         let Some(job) = self.jobs.get_mut(&id) else { return false };
         let old = job.mean_us.replace(mean_us);
@@ -574,7 +578,7 @@ impl Tasks {
         old.is_none()
     }
 
-    /// The outcome of tasks is recorded.
+    /// Settles tasks whose outcomes the masters have recorded.
     pub fn settle_final(&mut self, id: JobId, range: &Range<u64>) {
         let Some(mut dealing) = self.dealing(id) else { return };
         let range = dealing.job.clip(range);
@@ -582,20 +586,20 @@ impl Tasks {
             dealing.take_piece(&piece);
         }
         dealing.job.waiting.remove(&range);
-        // Of what was not granted yet it is known as well.
+        // Also remember tasks that have not been granted yet, so that they stay settled.
         dealing.job.granted.insert(range);
         self.touch(id);
         self.note_waiting(id);
     }
 
-    /// Tasks of this attempt go back to the queue, unless they are dealt under a later one or have
-    /// their outcome. Returns true where one went back.
+    /// Requeues tasks of this attempt, unless they have a later attempt or an outcome. Returns true
+    /// if any task was requeued.
     pub fn again(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> bool {
         self.requeue(id, range, |dealt| dealt.attempt <= attempt)
     }
 
-    /// Tasks whose fate was asked for under this attempt have no outcome: they go back to the
-    /// queue, but for those that a worker turned out to hold meanwhile.
+    /// Requeues tasks of this attempt for which the masters reported no outcome. Skips tasks that a
+    /// worker has listed since the query.
     pub fn unfinished(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> bool {
         let is_asked = |dealt: &Dealt| matches!(dealt.stage, Stage::Asked(_));
         self.requeue(id, range, |dealt| is_asked(dealt) && dealt.attempt == attempt)
@@ -623,7 +627,8 @@ impl Tasks {
         is_any
     }
 
-    /// A worker does not have these tasks of this attempt: the masters are asked for their fate.
+    /// Records that a worker does not have these tasks of this attempt. The balancer then asks the
+    /// masters for their outcomes.
     pub fn question(
         &mut self,
         worker: NodeId,
@@ -641,8 +646,8 @@ impl Tasks {
         }
     }
 
-    /// Nobody listed what an earlier primary may have dealt: the masters are asked what became of
-    /// it before it is dealt again. What was moved here lately has its own time.
+    /// Ends the grace period for tasks in doubt. The balancer asks the masters about the unlisted
+    /// ones before it dispatches them again. Recently moved ranges have their own grace period.
     pub fn end_doubt(&mut self) {
         self.doubt = None;
         let ids: Vec<JobId> = self.jobs.keys().copied().collect();
@@ -655,7 +660,7 @@ impl Tasks {
         }
     }
 
-    /// Up to `limit` runs of one worker whose fate is to be asked.
+    /// Returns up to `limit` runs of one worker to ask the masters about.
     #[must_use]
     pub fn questions(&self, limit: usize) -> Option<(NodeId, Vec<TaskRun>)> {
         let (worker, _, _) = self.index.asked().next()?;
@@ -669,13 +674,13 @@ impl Tasks {
         Some((worker, runs.collect()))
     }
 
-    /// True where the fate of tasks is to be asked.
+    /// Returns true if there are runs to ask the masters about.
     #[must_use]
     pub fn has_questions(&self) -> bool {
         self.index.asked().next().is_some()
     }
 
-    /// What a worker holds, as far as this balancer knows, in the order of jobs and tasks.
+    /// Returns the runs that a worker is known to hold, ordered by job and task.
     #[must_use]
     pub fn held_by(&self, worker: NodeId) -> Vec<(JobId, Range<u64>, Dealt)> {
         let run = |(id, first): (JobId, u64)| {
@@ -685,7 +690,8 @@ impl Tasks {
         self.index.runs_of(worker).filter_map(run).collect()
     }
 
-    /// A worker's connection is new: deals of the one before are in its next inventory or lost.
+    /// Resets a worker's dispatch sequence numbers after it reconnects. Each dispatch from the old
+    /// connection is either in its next inventory or lost.
     pub fn forget_deals(&mut self, worker: NodeId) {
         let runs: Vec<(JobId, u64)> = self.index.runs_of(worker).collect();
         for (id, first) in runs {
@@ -695,8 +701,8 @@ impl Tasks {
         }
     }
 
-    /// What keeps a worker busy: number of tasks, what they use, and the microseconds that they
-    /// will take one after the other.
+    /// Returns a worker's load: the number of busy tasks, their total needs, and their total
+    /// estimated time in microseconds.
     #[must_use]
     pub fn load_of(&self, worker: NodeId) -> (u64, Needs, f64) {
         let mut load = (0u64, Needs::default(), 0.0);
@@ -704,20 +710,20 @@ impl Tasks {
             let Some(job) = self.jobs.get(&id) else { continue };
             load.0 += count;
             load.1 = load.1.plus(&job.needs.times(count));
-            // One task of unknown length may fill a slot for the whole window.
+            // A task of unknown duration may fill a slot for the whole prefetch window.
             let mean_us = job.mean_us.unwrap_or(WINDOW.as_micros() as f64);
             load.2 += count as f64 * mean_us.max(1.0);
         }
         load
     }
 
-    /// Forgets everything, for a complete feed that follows.
+    /// Forgets all jobs before a complete feed is read.
     pub fn clear(&mut self) {
         let mut early = std::mem::take(&mut self.early);
         for (&id, job) in &mut self.jobs {
             early.insert(id, std::mem::take(&mut job.marked));
         }
-        // What was dealt will wait again, until the workers list it.
+        // Dispatched tasks count as waiting again until the workers list them.
         *self = Tasks {
             is_requeued: true,
             is_bound: self.is_bound,
@@ -739,7 +745,7 @@ impl Tasks {
         }
     }
 
-    /// Walks everything and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         let mut index = HeldIndex::default();
         for (&id, job) in &self.jobs {
@@ -770,7 +776,7 @@ impl Tasks {
     }
 }
 
-/// A run as it travels; its state is for the caller to say.
+/// Builds the wire form of a run. The caller sets its state.
 pub(super) fn run_of(job: JobId, tasks: &Range<u64>, attempt: u64) -> TaskRun {
     TaskRun {
         job_uuid: job.to_wire(),
