@@ -61,7 +61,7 @@ fn check_into<T: DeserializeOwned>(path: &Path, mut settings: Table) -> Vec<Conf
     found
 }
 
-/// The line that an error is about; behind all others where it is about none.
+/// Returns the line of an error, or `usize::MAX` so that errors without a line sort last.
 fn line_of(error: &ConfigError) -> usize {
     match error {
         ConfigError::Value { origin: Origin::File { line, .. }, .. }
