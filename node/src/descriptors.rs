@@ -1,23 +1,25 @@
-//! How many descriptors a process may have open: a daemon takes what the system allows, and knows
-//! what it was started with, for the processes that it starts.
+//! Raises a daemon's limit on open file descriptors and remembers the original limit for child
+//! processes.
 
 use std::sync::OnceLock;
 
 use rustix::io;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// More than any daemon needs. Some systems allow a thousand times as many, and programs that walk
-/// all that might be open take seconds then.
+/// The cap on the raised limit, more than any daemon needs. Some systems allow a thousand times as
+/// many, and programs that iterate over all possible descriptors then take seconds.
 const MOST: u64 = 1 << 20;
 
 /// The soft limit that this process was started with.
 static ORIGINAL: OnceLock<Option<u64>> = OnceLock::new();
 
-/// Raises the soft limit to the hard one. The soft limit is low on most systems for the sake of old
-/// programs that use `select`: they are to have it still, see [`original`].
+/// Raises the soft limit to the hard limit.
+///
+/// Most systems keep the soft limit low for old programs that use `select`. Child processes should
+/// keep that low limit; see [`original`].
 ///
 /// # Errors
-/// As the operating system says; nothing was changed then.
+/// Any OS error. The limit is then unchanged.
 pub fn raise() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     ORIGINAL.get_or_init(|| limit.current);
@@ -30,17 +32,17 @@ pub fn raise() -> io::Result<()> {
     }
 }
 
-/// The soft limit that this process was started with; `None` where nothing raised it, or there was
-/// none.
+/// Returns the soft limit that this process started with, or `None` if it was unlimited or
+/// [`raise`] was not called.
 #[must_use]
 pub fn original() -> Option<u64> {
     ORIGINAL.get().copied().flatten()
 }
 
-/// Lowers the soft limit of this process to this one.
+/// Sets this process's soft limit to `soft_limit`.
 ///
 /// # Errors
-/// As the operating system says.
+/// Any OS error.
 pub fn lower(soft_limit: u64) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(soft_limit), ..limit })

@@ -1,15 +1,15 @@
-//! Where a node without keys may listen.
+//! Decides which addresses a node without keys may listen on.
 //!
-//! Without keys everybody who reaches a socket is let in, so a socket is bound to a loopback
-//! address only, unless the operator says that the network around it is trusted. It looks at the
-//! address as written: a host name other than `localhost` counts as reachable.
+//! Without keys, any peer that reaches a socket is accepted. A node therefore binds only to
+//! loopback, unless the operator declares the network trusted. Host names are not resolved: any
+//! name other than `localhost` counts as reachable from other machines.
 
-// The types of addresses; the sockets of `std::net` are not for us.
+// Only the address types are needed, not the sockets of `std::net`.
 use core::net::{IpAddr, Ipv6Addr};
 
 use crate::network::Exposure;
 
-/// An address at which a node must not listen.
+/// The error for an address that a node must not listen on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "listening at {address} without keys lets in everybody who reaches it: listen on a loopback \
@@ -23,7 +23,7 @@ pub struct Exposed {
 /// Checks an address (`tcp://HOST:PORT`) before it is bound.
 ///
 /// # Errors
-/// [`Exposed`] where other machines reach it and nobody allowed that.
+/// [`Exposed`] if other machines can reach the address and `exposure` forbids that.
 pub fn check(exposure: Exposure, address: &str) -> Result<(), Exposed> {
     if exposure == Exposure::Insecure || is_loopback(address) {
         return Ok(());
@@ -31,8 +31,8 @@ pub fn check(exposure: Exposure, address: &str) -> Result<(), Exposed> {
     Err(Exposed { address: address.to_owned() })
 }
 
-/// True for `ipc:///PATH`, the address of a Unix socket. Lists of addresses have commas between them,
-/// and Linux takes 107 bytes.
+/// Returns true for a valid Unix socket address, `ipc:///PATH`. The path must have no commas, which
+/// separate addresses in lists, and must fit Linux's limit of 107 bytes.
 #[must_use]
 pub fn is_socket_path(address: &str) -> bool {
     let path = address.strip_prefix("ipc://").unwrap_or_default();

@@ -1,8 +1,8 @@
-//! The one trait through which durable state is reached, and the real disk behind it.
+//! The traits for all access to durable state, and their implementation on the real disk.
 //!
-//! The Raft log, the storage index and the volumes use nothing else, so that the simulator's disk
-//! (which forgets what was not synced and tears what was being written) runs under the shipped
-//! code. Everything here blocks: it belongs on a disk thread, never on an event loop.
+//! The Raft log, the storage index and the volumes use only these traits. The simulator can
+//! therefore run the production code on a disk that loses unsynced data and tears writes. All
+//! methods block, so call them on a disk thread, never on an event loop.
 
 use std::fs;
 use std::io;
@@ -10,62 +10,61 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// How a file is opened. All are opened for reading and writing.
+/// The mode for opening a file. Every mode opens it for reading and writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
-    /// It must be there.
+    /// The file must exist.
     Existing,
-    /// It must not be there.
+    /// The file must not exist.
     New,
-    /// Whichever it is; its content is kept.
+    /// The file is created if missing. Existing content is kept.
     Either,
 }
 
-/// A folder tree that keeps files.
+/// A file system.
 pub trait Files: Send + Sync {
-    /// Makes a folder and those above it; does nothing where it is there. Not yet durable: the
-    /// folder above needs [`Files::sync_dir`].
+    /// Creates a folder and its missing parents. The folder is durable only after
+    /// [`Files::sync_dir`] on its parent.
     ///
     /// # Errors
-    /// As the operating system says, with operation and path in the text.
+    /// Any OS error, with the operation and path in the message.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Names (files and folders) in a folder, sorted bytewise.
+    /// Returns the names of the files and folders in a folder, sorted bytewise.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
 
     /// Opens a file.
     ///
     /// # Errors
-    /// As the operating system says; `AlreadyExists` and `NotFound` as [`Open`] asks.
+    /// Any OS error, including `AlreadyExists` or `NotFound` depending on [`Open`].
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>>;
 
-    /// Gives a file another name in one step, replacing what had it. Durable after
-    /// [`Files::sync_dir`] of the folder.
+    /// Atomically renames a file, replacing any file at `to`. The rename is durable after
+    /// [`Files::sync_dir`] on the folder.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file. Durable after [`Files::sync_dir`] of the folder.
+    /// Removes a file. The removal is durable after [`Files::sync_dir`] on the folder.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Makes additions, renames and removals in a folder durable.
     ///
     /// # Errors
-    /// As the operating system says. After an error nothing about the folder may be assumed.
+    /// Any OS error. The state of the folder is then unknown.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Bytes that may still be written to the file system of a folder; `u64::MAX` where that is
-    /// not known.
+    /// Returns the free bytes of the folder's file system, or `u64::MAX` if unknown.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn free_bytes(&self, _folder: &Path) -> io::Result<u64> {
         Ok(u64::MAX)
     }
@@ -74,16 +73,16 @@ pub trait Files: Send + Sync {
 /// An open file.
 #[expect(clippy::len_without_is_empty, reason = "a length in bytes, not a collection")]
 pub trait File: Send + Sync {
-    /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
+    /// Reads `buffer.len()` bytes, or fewer at the end of the file.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Reads up to `length` bytes to the end of `buffer`; fewer only at the end of the file.
+    /// Reads `length` bytes, or fewer at the end of the file, and appends them to `buffer`.
     ///
     /// # Errors
-    /// As the operating system says; `buffer` may have grown.
+    /// Any OS error. `buffer` may have grown.
     fn append_at(&self, buffer: &mut Vec<u8>, length: usize, offset: u64) -> io::Result<()> {
         let begin = buffer.len();
         buffer.resize(begin + length, 0);
@@ -92,36 +91,36 @@ pub trait File: Send + Sync {
         Ok(())
     }
 
-    /// Writes all of `bytes`; visible to readers at once, durable after [`File::sync_data`].
+    /// Writes all of `bytes`. They are visible to readers at once and durable after
+    /// [`File::sync_data`].
     ///
     /// # Errors
-    /// As the operating system says; part may have been written.
+    /// Any OS error. Some bytes may have been written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// fdatasync: when this returns, what was written before it survives a power loss.
+    /// Makes all earlier writes survive a power loss (`fdatasync`).
     ///
     /// # Errors
-    /// As the operating system says. The caller must give up: a second call may succeed without
-    /// having written anything.
+    /// Any OS error. The caller must not retry: a second call may succeed without writing anything.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Length in bytes.
+    /// Returns the length in bytes.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn len(&self) -> io::Result<u64>;
 
-    /// Cuts the file or extends it with zeros.
+    /// Truncates the file or extends it with zeros.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Any OS error.
     fn set_len(&self, length: u64) -> io::Result<()>;
 }
 
 /// Reads a whole file.
 ///
 /// # Errors
-/// As [`Files::open`] and [`File::read_at`].
+/// See [`Files::open`] and [`File::read_at`].
 pub fn read_all(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
     let file = files.open(path, Open::Existing)?;
     let length = usize::try_from(file.len()?).map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -131,14 +130,14 @@ pub fn read_all(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Writes a range of a file again with the bytes that it has, then syncs the file.
+/// Rewrites a range of a file with its current bytes, then syncs the file.
 ///
-/// After a failed sync Linux keeps the pages, marks them clean and reports the error once. The next
-/// process reads them, and its sync succeeds without writing them. So recovery calls this for the
-/// last write of a log before it trusts that write.
+/// After a failed sync, Linux keeps the pages, marks them clean and reports the error once. The
+/// next process reads them, and its sync succeeds without writing them. Recovery therefore calls
+/// this on the last write of a log before it trusts that write.
 ///
 /// # Errors
-/// As the operating system says.
+/// Any OS error.
 pub fn write_again(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     const PIECE_BYTES: usize = 1 << 20;
     let mut piece = Vec::new();
@@ -150,17 +149,19 @@ pub fn write_again(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     file.sync_data()
 }
 
-/// True where an operation failed because there is no room: what was there before is unharmed.
+/// Returns true if an operation failed for lack of disk space or quota. Existing data is then
+/// intact.
 #[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Replaces a file so that after a crash it has the old content or the new, never a mixture:
-/// temporary file beside it, sync, rename, sync of the folder.
+/// Atomically replaces a file, so that after a crash it has either the old or the new content.
+///
+/// Writes a temporary file in the same folder, syncs it, renames it and syncs the folder.
 ///
 /// # Errors
-/// As the steps; the old content is still there then.
+/// The error of the failed step. The old content remains, unless only the final folder sync failed.
 pub fn replace(files: &dyn Files, path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     let mut temporary = path.as_os_str().to_owned();
@@ -175,11 +176,11 @@ pub fn replace(files: &dyn Files, path: &Path, content: &[u8]) -> io::Result<()>
     files.sync_dir(folder)
 }
 
-/// The operating system's files. Relative paths are taken from the working folder.
+/// The real file system. Relative paths start at the working directory.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealFiles;
 
-/// Adds operation and path to an error and keeps its kind.
+/// Adds the operation and path to an error, keeping its kind.
 fn named(operation: &str, path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{operation} {}: {error}", path.display()))
 }
@@ -256,7 +257,7 @@ impl File for RealFile {
         Ok(read)
     }
 
-    // Into memory that nobody filled with zeros before.
+    // Reads into spare capacity to avoid zeroing it first.
     fn append_at(&self, buffer: &mut Vec<u8>, length: usize, offset: u64) -> io::Result<()> {
         let begin = buffer.len();
         buffer.reserve_exact(length);
@@ -268,7 +269,7 @@ impl File for RealFile {
                 Err(error) => return Err(named("read", &self.path, &error.into())),
             }
         }
-        // There may have been more room than was asked for.
+        // The spare capacity may have exceeded `length`.
         buffer.truncate(begin + length);
         Ok(())
     }
@@ -291,10 +292,11 @@ impl File for RealFile {
     }
 }
 
-/// Writes bytes into a new file, and leaves holes for long runs of zeros. The caller sets the file's length.
+/// Writes bytes to a new file, leaving holes for long runs of zeros. The caller must set the file's
+/// length.
 ///
 /// # Errors
-/// As the operating system says.
+/// Any OS error.
 pub fn write_sparse(file: &std::fs::File, bytes: &[u8], offset: u64) -> io::Result<()> {
     static HOLE: [u8; 64 << 10] = [0; 64 << 10];
     let write = |range: std::ops::Range<usize>| {

@@ -1,6 +1,11 @@
-//! How every process of Remuda runs: event loop, sockets, clock, stop, config, log.
+//! The runtime that all Remuda processes share: sockets, clock, shutdown, configuration and
+//! logging.
 //!
-//! It knows how to move records and time, not what they mean: no tier's words occur here.
+//! A [`daemon`] loads its [`config`], locks its [`data_folder`] and listens through [`network`].
+//! Its event loop polls the network until the next deadline of the [`clock`], or until a [`waker`]
+//! or [`stop`] interrupts the poll. [`logic`] holds the state machines without I/O, which the
+//! simulator also runs. [`pubsub`] carries telemetry, and [`files`] abstracts the disk. The crate
+//! moves records without interpreting them and has no tier-specific code.
 
 pub mod bare;
 pub mod clock;

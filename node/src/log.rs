@@ -1,8 +1,8 @@
-//! Where log lines go and which are kept.
+//! Sets up the log's destination and filter.
 //!
-//! Lines are written by `tracing` with fields named by the glossary (`job=`, `task=`, `node=`,
-//! `epoch=`). Which are kept is `REMUDA_LOG`, else the setting. Deliberately without rotation: the
-//! file is opened for appending, so whatever rotates logs may copy and truncate it.
+//! Code logs through `tracing`, with fields named after the glossary (`job=`, `task=`, `node=`,
+//! `epoch=`). `REMUDA_LOG` overrides the configured filter. There is no built-in rotation. The file
+//! is opened for appending, so an external tool can copy and truncate it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal};
@@ -13,23 +13,23 @@ use tracing::Subscriber;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// The variable that decides which lines are kept, before any setting.
+/// The environment variable that overrides the configured log filter.
 pub const VARIABLE: &str = "REMUDA_LOG";
 
-/// Logging that cannot be set up.
+/// An error in setting up logging.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// What says which lines are kept makes no sense.
+    /// The log filter is invalid.
     #[error(
         "{whence}: {filter:?} does not say what to log (a level such as debug, or levels by \
          module such as info,worker=trace)"
     )]
     Filter {
-        /// Where it was set.
+        /// The variable or setting that holds the filter.
         whence: String,
-        /// What was set.
+        /// The invalid filter.
         filter: String,
-        /// What the parser says.
+        /// The parser's error.
         source: tracing_subscriber::filter::ParseError,
     },
     /// The file cannot be opened.
@@ -37,19 +37,21 @@ pub enum LogError {
     Open {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Logging was started before in this process.
+    /// Logging was already started in this process.
     #[error("start logging")]
     Started {
-        /// What the library says.
+        /// The error from `tracing`.
         source: tracing::subscriber::SetGlobalDefaultError,
     },
 }
 
-/// Starts logging for the whole process: to `file`, or to standard error, with colours where that
-/// is a terminal and `NO_COLOR` is not set. `setting` is what [`VARIABLE`] covers.
+/// Starts logging for the whole process, to `file` or else to standard error.
+///
+/// Output is coloured on a terminal unless `NO_COLOR` is set. A non-empty [`VARIABLE`] overrides
+/// the filter `setting`.
 ///
 /// # Errors
 /// [`LogError`].
@@ -66,8 +68,7 @@ pub fn start(setting: &str, file: Option<&Path>) -> Result<(), LogError> {
     started.map_err(|source| LogError::Started { source })
 }
 
-/// An empty variable counts as none.
-/// An error and all that lies behind it, in one line.
+/// Formats an error and all its sources as one line.
 #[must_use]
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -104,8 +105,8 @@ where
         .with_env_filter(filter)
         .with_writer(writer)
         .with_ansi(colours)
-        // A line that finds no room on a full disk is lost. To complain of it on standard error,
-        // which is on the same disk, would end the process.
+        // Drop lines that do not fit on a full disk. Reporting that on standard error, which is on
+        // the same disk, would end the process.
         .log_internal_errors(false)
         .finish()
 }
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_covers_the_setting() {
+    fn the_variable_overrides_the_setting() {
         assert!(logged(Some("debug"), "error").contains("second"));
         assert!(logged(Some(""), "debug").contains("second"));
         let by_module = logged(Some("error,elsewhere=trace"), "error");
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_and_names_its_source() {
+    fn an_invalid_filter_is_refused_and_names_its_source() {
         let error = filter(Some("node=loud"), "info").unwrap_err();
         assert!(error.to_string().starts_with("REMUDA_LOG: \"node=loud\" does not say"), "{error}");
         let error = filter(None, "node=loud").unwrap_err();

@@ -1,4 +1,4 @@
-//! One daemon per folder, of one tier and one cluster, started ever anew.
+//! Tests a data folder's lock, tier and cluster checks, and incarnation counter.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -20,7 +20,7 @@ fn refused(path: &Path, tier: Role, cluster: Option<ClusterId>) -> String {
 }
 
 #[test]
-fn who_it_is_stays_and_the_incarnation_grows() {
+fn identity_persists_and_the_incarnation_grows() {
     let folder = folder();
     let path = folder.path().join("made/on/the/way");
     let first = DataFolder::open(&path, Role::Worker, None).unwrap();
@@ -49,12 +49,12 @@ fn a_second_open_is_refused_and_names_the_process() {
         format!("data folder HERE is in use by process {pid}: each daemon needs one of its own")
     );
     drop(open);
-    // The refused one was not counted.
+    // The rejected open did not increment the incarnation.
     let next = DataFolder::open(folder.path(), Role::Storage, None).unwrap();
     assert_eq!(next.incarnation(), Incarnation(2));
 }
 
-/// Set for the process that the test below starts: the folder to open.
+/// The variable that gives the helper process below the folder to open.
 const FOLDER: &str = "REMUDA_TEST_FOLDER";
 
 #[test]
@@ -69,7 +69,7 @@ fn process_that_holds_a_folder() {
 }
 
 #[test]
-fn a_killed_process_gives_the_folder_back_and_its_incarnation_is_never_used_again() {
+fn a_killed_process_releases_the_folder_and_its_incarnation_is_not_reused() {
     let folder = folder();
     let mut process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "data_folder::tests::process_that_holds_a_folder"])
@@ -127,7 +127,7 @@ fn a_folder_joins_one_cluster_and_stays_there() {
 }
 
 #[test]
-fn an_identity_that_was_cut_or_changed_anywhere_is_refused() {
+fn a_truncated_or_corrupt_identity_is_refused() {
     let folder = folder();
     drop(DataFolder::open(folder.path(), Role::Worker, Some(ONE)).unwrap());
     let path = folder.path().join(identity::NAME);
@@ -151,7 +151,7 @@ fn an_identity_that_was_cut_or_changed_anywhere_is_refused() {
 }
 
 #[test]
-fn an_identity_of_a_later_version_is_not_called_torn() {
+fn an_identity_of_a_later_version_is_not_reported_as_torn() {
     let folder = folder();
     let path = folder.path().join(identity::NAME);
     let write = |content: &str| {
@@ -175,7 +175,7 @@ fn an_identity_of_a_later_version_is_not_called_torn() {
 }
 
 #[test]
-fn somebody_elses_folder_is_refused() {
+fn a_folder_with_unrelated_files_is_refused() {
     let folder = folder();
     fs::write(folder.path().join("worker.toml"), "").unwrap();
     fs::write(folder.path().join("worker.log"), "").unwrap();
@@ -190,7 +190,7 @@ fn somebody_elses_folder_is_refused() {
     DataFolder::open(folder.path(), Role::Worker, None).unwrap();
 }
 
-/// The real disk, and what was asked of it in which order.
+/// A wrapper around the real disk that records operations in order.
 struct Recorded(Arc<Mutex<Vec<String>>>);
 
 impl Recorded {
@@ -247,7 +247,7 @@ impl File for RecordedFile {
 }
 
 #[test]
-fn the_start_is_counted_on_disk_before_it_counts() {
+fn identity_changes_are_synced_before_they_take_effect() {
     let outer = folder();
     let path = outer.path().join("data");
     fs::create_dir(&path).unwrap();
@@ -262,7 +262,7 @@ fn the_start_is_counted_on_disk_before_it_counts() {
 }
 
 #[test]
-fn a_file_system_without_locks_is_named_with_the_ways_out() {
+fn the_error_for_missing_lock_support_gives_advice() {
     use rustix::io::Errno;
     for error in [Errno::NOLCK, Errno::NOSYS, Errno::OPNOTSUPP] {
         assert!(lock_error(error).to_string().contains("mount Lustre with -o flock"));

@@ -1,19 +1,19 @@
-//! How long to wait before the next attempt: exponential, with full jitter, capped.
+//! Capped exponential backoff with full jitter.
 
 use proto::time::Duration;
 
-/// The waits between attempts. With full jitter (a wait is drawn evenly between zero and its bound)
-/// many that failed at the same moment do not come back at the same moment.
+/// A backoff policy. Each wait is uniformly random between zero and its bound, so callers that
+/// failed together do not retry together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    /// Bound of the first wait; each next bound is twice as long.
+    /// The bound of the first wait. The bound doubles with each failure.
     pub first: Duration,
-    /// The longest bound.
+    /// The cap on the bound.
     pub longest: Duration,
 }
 
 impl Backoff {
-    /// Longest wait after this many failures in a row; zero after none.
+    /// Returns the longest wait after `failures` consecutive failures, or zero if there were none.
     #[must_use]
     pub fn bound(&self, failures: u32) -> Duration {
         let Some(doublings) = failures.checked_sub(1) else { return Duration::ZERO };
@@ -21,7 +21,7 @@ impl Backoff {
         self.first.times(factor).min(self.longest)
     }
 
-    /// A wait after this many failures in a row.
+    /// Returns a random wait after `failures` consecutive failures.
     #[must_use]
     pub fn wait(&self, failures: u32, random: &mut fastrand::Rng) -> Duration {
         Duration::from_micros(random.u64(0..=self.bound(failures).as_micros()))
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_fill_the_whole_span_evenly() {
+    fn waits_are_uniform_up_to_the_bound() {
         let mut random = fastrand::Rng::with_seed(1);
         for failures in [1, 3, 6, 100] {
             let bound = BACKOFF.bound(failures).as_micros();
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_waits_the_same() {
+    fn the_same_seed_gives_the_same_waits() {
         let draw = |seed| {
             let mut random = fastrand::Rng::with_seed(seed);
             (1..20).map(|n| BACKOFF.wait(n, &mut random)).collect::<Vec<_>>()

@@ -1,8 +1,8 @@
-//! Requests that are asked again until they are answered: the zguide's Lazy Pirate, as logic.
+//! Retries requests until they are answered (the ZeroMQ guide's Lazy Pirate pattern), without I/O.
 //!
-//! Responsible for which requests are in flight on which line, for time limits, new sockets, waits
-//! and giving up. A request keeps its id through all attempts, so that whoever serves it can tell
-//! a repetition. Deliberately not for what replies say: the caller reads them.
+//! This module tracks the requests in flight on each link and handles timeouts, reconnects, backoff
+//! and giving up. A request keeps its ID across attempts, so the server can detect duplicates. The
+//! caller interprets the replies.
 
 #[cfg(test)]
 mod tests;
@@ -19,49 +19,49 @@ use super::backoff::Backoff;
 use super::network::{Link, NetworkEffect, NetworkEvent, Peer};
 use super::refusal::Refusal;
 
-/// How patiently a request is asked.
+/// The timeouts and retry limit of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallPolicy {
-    /// How long one attempt waits for its reply before the socket is taken for broken.
+    /// The time that one attempt waits for a reply before the socket counts as broken.
     pub timeout: Duration,
-    /// Attempts altogether.
+    /// The maximum number of attempts.
     pub attempts: u32,
-    /// Time altogether, from the call.
+    /// The overall timeout, measured from the call.
     pub patience: Duration,
 }
 
-/// Bounds of the table of requests.
+/// Limits on the requests in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallLimits {
-    /// Requests in flight.
+    /// The maximum number of requests in flight.
     pub calls: usize,
-    /// Bytes of their records, which are kept until they are answered.
+    /// The maximum total size of their records, which are kept until they are answered.
     pub bytes: usize,
 }
 
-/// Why a request ended without its reply.
+/// The reason why a request ended without a reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// As many requests are in flight as may be; nothing was sent.
+    /// The limit on requests in flight is reached. Nothing was sent.
     #[error("too many requests are in flight")]
     TooMany,
-    /// The line has no address to ask at; nothing was sent.
+    /// The link has no address. Nothing was sent.
     #[error("no address to ask at is known")]
     NoAddress,
-    /// Nobody answered. A request that changes something may have had its effect.
+    /// The request ran out of time or attempts. It may still have taken effect.
     #[error("no answer after {attempts} attempts in {waited}{}", last_of(.last))]
     GaveUp {
-        /// How often it was sent.
+        /// The number of times it was sent.
         attempts: u32,
-        /// Time since the call.
+        /// The time since the call.
         waited: Duration,
-        /// The last refusal, where there was one.
+        /// The last refusal, if any.
         last: Option<Refusal>,
     },
-    /// It was refused, and asking again does not help.
+    /// The request was refused, and a retry would not help.
     #[error("{}: {}", .0.code, .0.text)]
     Refused(Refusal),
-    /// The line was removed.
+    /// The request's link was removed.
     #[error("the line that it was asked on was removed")]
     Removed,
 }
@@ -71,31 +71,31 @@ fn last_of(last: &Option<Refusal>) -> String {
         .map_or(String::new(), |it| format!("; the last refusal was {}: {}", it.code, it.text))
 }
 
-/// A request that ended without its reply.
+/// A request that ended without a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedCall {
     /// The request.
     pub request: RequestId,
-    /// Why.
+    /// The reason.
     pub error: CallError,
 }
 
-/// What an event was to the requests in flight.
+/// The result of [`Calls::handle`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handled {
-    /// Nothing of theirs; the logic looks at it.
+    /// The caller must handle the event.
     NotOurs,
-    /// A reply to the request; the logic reads it and says [`Calls::answered`] when it was the
-    /// last one.
+    /// The event is a reply to this request. The caller reads it and calls [`Calls::answered`]
+    /// after the last reply.
     Reply(RequestId),
-    /// It was acted upon, or dropped and counted as late; there is nothing left to do.
+    /// The event was handled, or dropped and counted as late.
     Done,
 }
 
-/// What came of all requests so far.
+/// Request totals since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallCounters {
-    /// Requests asked.
+    /// Requests started.
     pub called: u64,
     /// Requests answered.
     pub answered: u64,
@@ -103,24 +103,24 @@ pub struct CallCounters {
     pub failed: u64,
     /// Attempts after the first.
     pub repeated: u64,
-    /// Sockets given up for a new one.
+    /// Sockets closed in order to reconnect.
     pub reset: u64,
-    /// Replies to requests that are not in flight any more.
+    /// Replies to requests that were no longer in flight.
     pub late: u64,
 }
 
-/// A link and the addresses that it may lead to.
+/// A link and the addresses that it can connect to.
 #[derive(Debug)]
 struct Line {
     addresses: Vec<String>,
-    /// Which of them is, or will be next, connected.
+    /// The index of the address that is connected or will be tried next.
     at: usize,
-    /// Where a node that does not lead sent us; overrides `at` until the line fails.
+    /// The address that a non-leader redirected us to. It overrides `at` until the link fails.
     instead: Option<String>,
     state: LineState,
-    /// In a row.
+    /// The number of consecutive failures.
     failures: u32,
-    /// Requests in flight on it.
+    /// The number of requests in flight on this link.
     calls: usize,
 }
 
@@ -128,7 +128,7 @@ struct Line {
 enum LineState {
     Closed,
     Open,
-    /// Closed after a failure, to be opened at the instant if anything is to be asked.
+    /// Closed after a failure. It reopens at `until` if requests are waiting.
     Waiting {
         until: Instant,
     },
@@ -154,19 +154,19 @@ struct Call {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CallState {
-    /// Waits for its line to be opened.
+    /// Waiting for its link to open.
     Held,
     Sent {
         until: Instant,
     },
-    /// Refused for now; sent again at the instant.
+    /// Refused with a retryable error, and resent at `until`.
     Waiting {
         until: Instant,
     },
 }
 
 impl Call {
-    /// When something must be done about it if nothing happens.
+    /// Returns the request's next deadline.
     fn due(&self) -> Instant {
         let end = self.began + self.policy.patience;
         match self.state {
@@ -181,10 +181,10 @@ impl Call {
     }
 }
 
-/// Requests in flight.
+/// The table of requests in flight.
 ///
-/// The driver hands every network event to [`Calls::handle`] and calls [`Calls::tick`] at
-/// [`Calls::next_deadline`]; effects go to the network as they are.
+/// The driver passes every network event to [`Calls::handle`], calls [`Calls::tick`] at
+/// [`Calls::next_deadline`], and passes the effects unchanged to the network.
 #[derive(Debug)]
 pub struct Calls {
     backoff: Backoff,
@@ -198,7 +198,7 @@ pub struct Calls {
 }
 
 impl Calls {
-    /// No requests yet. `random` draws the waits.
+    /// Creates an empty table. `random` supplies the backoff jitter.
     #[must_use]
     pub fn new(backoff: Backoff, limits: CallLimits, random: fastrand::Rng) -> Calls {
         Calls {
@@ -213,32 +213,32 @@ impl Calls {
         }
     }
 
-    /// Totals since the start.
+    /// Returns the totals since the start.
     #[must_use]
     pub fn counters(&self) -> &CallCounters {
         &self.counters
     }
 
-    /// Requests in flight.
+    /// Returns the number of requests in flight.
     #[must_use]
     pub fn len(&self) -> usize {
         self.calls.len()
     }
 
-    /// True where no request is in flight.
+    /// Returns true if no request is in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.calls.is_empty()
     }
 
-    /// True while a request is in flight.
+    /// Returns true if `request` is in flight.
     #[must_use]
     pub fn is_waiting(&self, request: RequestId) -> bool {
         self.calls.contains_key(&request)
     }
 
-    /// Says to which addresses a link may lead; they are tried in turn. An open connection to one
-    /// of them, or to the node that one of them named instead, goes on.
+    /// Sets the addresses that a link tries in turn. An open connection to one of them, or to a
+    /// redirect target, stays open.
     pub fn set_line(&mut self, link: Link, addresses: Vec<String>) {
         let line = self.lines.entry(link).or_insert_with(|| Line {
             addresses: Vec::new(),
@@ -253,13 +253,13 @@ impl Calls {
         line.addresses = addresses;
     }
 
-    /// The address that a line leads to, or is going to lead to.
+    /// Returns the address that a link is connected to or will try next.
     #[must_use]
     pub fn address(&self, link: Link) -> Option<String> {
         self.lines.get(&link).and_then(Line::address)
     }
 
-    /// Closes a line; what is in flight on it fails.
+    /// Closes and removes a link, and fails its requests in flight.
     pub fn remove_line(
         &mut self,
         link: Link,
@@ -272,11 +272,13 @@ impl Calls {
         }
     }
 
-    /// Asks. The record gets the id, which must not be in flight; whoever asks chooses it. The line
-    /// is opened where it is not.
+    /// Sends a request, opening the link if needed.
+    ///
+    /// The caller chooses the ID `request`, which must not be in flight. It is written into the
+    /// record.
     ///
     /// # Errors
-    /// [`CallError::TooMany`] and [`CallError::NoAddress`]; then nothing was sent.
+    /// [`CallError::TooMany`] and [`CallError::NoAddress`]. Nothing is sent on error.
     pub fn call(
         &mut self,
         now: Instant,
@@ -318,14 +320,14 @@ impl Calls {
         Ok(())
     }
 
-    /// The last reply to a request came, or nobody wants it any more. True where it was in flight.
+    /// Ends a request after its last reply, or cancels it. Returns true if it was in flight.
     pub fn answered(&mut self, request: RequestId) -> bool {
         let known = self.remove(request).is_some();
         self.counters.answered += u64::from(known);
         known
     }
 
-    /// Acts upon what the network says.
+    /// Handles a network event.
     pub fn handle(
         &mut self,
         now: Instant,
@@ -338,7 +340,7 @@ impl Calls {
                 let Peer::Link(link) = sender.peer else { return Handled::NotOurs };
                 self.record(now, link, record, effects, failed)
             }
-            // The requests that the restarted node has not answered it does not know either.
+            // The peer restarted and lost all unanswered requests.
             NetworkEvent::Connected { link, again: true, .. } => {
                 let sent = |call: &Call| matches!(call.state, CallState::Sent { .. });
                 for request in self.on_line(*link, sent) {
@@ -393,7 +395,7 @@ impl Calls {
         if record.message_type() != ErrorReply::TYPE {
             return Handled::Reply(request);
         }
-        // Parts that do not fit are as good as no reply: the time limit deals with it.
+        // Treat a malformed refusal as no reply and let the request time out.
         let Ok(refusal) = Refusal::from_record(record) else { return Handled::Done };
         if refusal.code.is_retryable() {
             self.refused_for_now(now, link, request, refusal, effects, failed);
@@ -428,7 +430,8 @@ impl Calls {
         let is_other = line.address().as_ref() != Some(&instead);
         if elsewhere && !instead.is_empty() && is_other {
             line.instead = Some(instead);
-            // The first time there is no reason to wait; two that point at each other are slowed.
+            // Follow the first redirect at once. Back off on later ones, in case two nodes redirect
+            // to each other.
             let until = if refusals == 1 { now } else { now + wait };
             self.close_line(link, until, effects);
             self.open_due_lines(now, effects);
@@ -441,7 +444,8 @@ impl Calls {
         }
     }
 
-    /// Ends what ran out of time, replaces sockets on which nothing comes, sends what has waited.
+    /// Fails expired requests, replaces unresponsive sockets and resends requests whose backoff is
+    /// over.
     pub fn tick(
         &mut self,
         now: Instant,
@@ -458,7 +462,7 @@ impl Calls {
             if is_over || (is_last && !matches!(state, CallState::Waiting { .. })) {
                 let error = call.gave_up(now);
                 self.fail(request, error, failed);
-                // A socket that was silent for a whole time limit is not trusted by the next.
+                // Do not reuse a socket that was unresponsive for a whole timeout.
                 if let CallState::Sent { until } = state
                     && until <= now
                 {
@@ -488,7 +492,7 @@ impl Calls {
         }
     }
 
-    /// When to call [`Calls::tick`] if nothing else happens.
+    /// Returns the time at which [`Calls::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let calls = self.due.first().map(|(due, _)| *due);
@@ -499,7 +503,7 @@ impl Calls {
         lines.chain(calls).min()
     }
 
-    /// Gives the socket of a line up and goes on at its next address after a wait.
+    /// Closes a link's socket and schedules its next address after a backoff.
     fn reset_line(&mut self, now: Instant, link: Link, effects: &mut Vec<NetworkEffect>) {
         let Some(line) = self.lines.get_mut(&link) else { return };
         line.failures = line.failures.saturating_add(1);
@@ -519,7 +523,7 @@ impl Calls {
         }
     }
 
-    /// A request that was sent as often as it may be is not held for another socket.
+    /// Fails the requests that wait for a new socket but have no attempts left.
     fn give_up_exhausted(&mut self, now: Instant, link: Link, failed: &mut Vec<FailedCall>) {
         let is_exhausted =
             |call: &Call| call.state == CallState::Held && call.attempts >= call.policy.attempts;
@@ -604,7 +608,7 @@ impl Calls {
         }
     }
 
-    /// Walks the whole state and panics where it contradicts itself.
+    /// Panics if the state is inconsistent.
     pub fn check_invariants(&self) {
         assert_eq!(self.due.len(), self.calls.len(), "every call has one due time");
         let bytes: usize = self.calls.values().map(|call| call.record.len()).sum();

@@ -1,4 +1,4 @@
-//! What a node's network has done and refused, as plain numbers for metrics and tests.
+//! Counters of a node's network traffic and errors, for metrics and tests.
 
 use proto::record::RecordError;
 
@@ -11,22 +11,21 @@ pub struct Counters {
     pub records_delivered: u64,
     /// Frames handed out for sending.
     pub frames_sent: u64,
-    /// Records queued for sending, those of the sessions themselves included.
+    /// Records queued for sending, including session messages.
     pub records_queued: u64,
-    /// Malformed records, by what is wrong with them.
+    /// Malformed records, by kind.
     pub malformed: Malformed,
-    /// Records left unread behind too many malformed ones of their frame (counted as one each
-    /// time).
+    /// Frames whose remainder was skipped after too many malformed records.
     pub abandoned_frames: u64,
-    /// Records of an earlier connection, dropped.
+    /// Records dropped because they belong to an earlier connection.
     pub old_generation: u64,
-    /// Records whose sequence number had been seen, dropped.
+    /// Records dropped because their sequence number was a duplicate.
     pub repeated: u64,
-    /// Sequence numbers that never came: lost at a disconnect or at the high-water mark.
+    /// Sequence numbers that never arrived, lost at a disconnect or at the high-water mark.
     pub missing: u64,
-    /// Records of a peer that has not said `hello`.
+    /// Records from a peer that has not sent `hello`.
     pub without_hello: u64,
-    /// Records that claim another node than the `hello` of their connection.
+    /// Records whose node differs from that in the connection's `hello`.
     pub other_node: u64,
     /// `hello`s refused by this node.
     pub hellos_refused: u64,
@@ -34,12 +33,12 @@ pub struct Counters {
     pub overflowed: u64,
     /// Records and frames dropped because their peer is gone.
     pub unroutable: u64,
-    /// Peers forgotten because there were too many.
+    /// Peers evicted because there were too many.
     pub forgotten: u64,
 }
 
 impl Counters {
-    /// Counts a gap, whose length is whatever the peer's numbers claim.
+    /// Counts a gap. The sum saturates because the peer controls the gap's length.
     pub(super) fn note_missing(&mut self, missing: u64) {
         self.missing = self.missing.saturating_add(missing);
     }
@@ -48,22 +47,21 @@ impl Counters {
 /// Malformed records by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Malformed {
-    /// Fewer bytes than a generic message.
+    /// Records shorter than a generic message.
     pub too_short: u64,
-    /// A `header_length` that the type never had.
+    /// Records with a `header_length` that no version of their type has.
     pub header_length: u64,
-    /// Longer than the frame.
+    /// Records longer than their frame.
     pub truncated: u64,
-    /// Longer than the limit.
+    /// Records longer than the limit.
     pub too_long: u64,
-    /// A type that this version does not know.
+    /// Records of a type that this version does not know.
     pub unknown_type: u64,
-    /// A variable part or a value that does not fit.
+    /// Records with an invalid variable part or value.
     pub content: u64,
 }
 
 impl Malformed {
-    /// Counts one.
     pub(super) fn count(&mut self, error: RecordError) {
         let counter = match error {
             RecordError::TooShort { .. } => &mut self.too_short,
@@ -78,7 +76,7 @@ impl Malformed {
         *counter += 1;
     }
 
-    /// All kinds together.
+    /// Returns the sum over all kinds.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.too_short

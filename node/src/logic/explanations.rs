@@ -1,7 +1,7 @@
-//! `explain_reply` as values: what a node of any tier says of why tasks are where they are.
+//! Builds `explain_reply` records, in which a node explains the state of a job's tasks.
 //!
-//! Responsible for the record and its bounds. Which reasons hold is each tier's matter, and the
-//! words that people read are those of whoever asks.
+//! This module encodes the record and enforces its limits. Each tier decides which reasons apply,
+//! and the requester turns them into text.
 
 use std::fmt;
 
@@ -12,28 +12,28 @@ use proto::record::encode;
 use proto::status::Reason;
 use proto::wire::bytes_of;
 
-/// Explanations of one reply.
+/// The maximum number of explanations in one reply.
 const EXPLANATIONS: usize = 64;
 
-/// Why some tasks of a job are where they are.
+/// An explanation for the state of some tasks of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Why {
-    /// Why.
+    /// The reason.
     pub reason: Reason,
-    /// The first of the tasks.
+    /// The index of the first task.
     pub first_task: u64,
-    /// Number of the tasks.
+    /// The number of tasks.
     pub task_count: u64,
-    /// The node that the reason speaks of; nil for none.
+    /// The node that the reason refers to, or nil.
     pub subject: NodeId,
-    /// What it counts is the reason's matter.
+    /// A number whose meaning depends on the reason.
     pub number: u64,
-    /// What is said beside; cut at [`limits::ERROR_TEXT_BYTES`].
+    /// Additional text, truncated to [`limits::ERROR_TEXT_BYTES`].
     pub text: String,
 }
 
 impl Why {
-    /// A reason for `task_count` tasks from `first_task` on, with nothing beside.
+    /// Creates an explanation without details for `task_count` tasks starting at `first_task`.
     #[must_use]
     pub fn new(reason: Reason, first_task: u64, task_count: u64) -> Why {
         let (subject, number, text) = (NodeId(0), 0, String::new());
@@ -41,7 +41,8 @@ impl Why {
     }
 }
 
-/// The record, without its request id; what is beyond its bounds is left out.
+/// Encodes an `explain_reply` without a request ID. Explanations and text beyond the limits are
+/// dropped.
 #[must_use]
 pub fn explain_reply(index: LogIndex, group: u64, whys: &[Why]) -> Vec<u8> {
     let mut texts = String::new();
@@ -55,7 +56,7 @@ pub fn explain_reply(index: LogIndex, group: u64, whys: &[Why]) -> Vec<u8> {
             task_count: why.task_count,
             subject_uuid: why.subject.to_wire(),
             number: why.number,
-            // Shorter than the bound that it was cut at.
+            // The text was truncated above, so its length fits.
             text_length: u32::try_from(text.len()).unwrap_or(0),
         });
     }
@@ -63,7 +64,7 @@ pub fn explain_reply(index: LogIndex, group: u64, whys: &[Why]) -> Vec<u8> {
     encode(&reply, &[bytes_of(&explanations), texts.as_bytes()])
 }
 
-/// What a machine offers its tasks, in words.
+/// The resources that a machine offers to tasks, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
     /// Thousandths of a CPU.
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_told_in_words() {
+    fn capacity_is_displayed_with_units() {
         let room = Room { cpu_milli: 2_500, memory_bytes: 8 << 30 };
         assert_eq!(room.to_string(), "2.5 CPUs and 8.0 GiB of memory");
         let small = Room { cpu_milli: 1_000, memory_bytes: 1 << 29 };

@@ -1,8 +1,8 @@
-//! Which nodes are followed, and over which link each is asked for a snapshot.
+//! Tracks the nodes whose telemetry is followed and the link for requesting each node's snapshot.
 //!
-//! Ties [`super::updates`] to the network: a followed node is a link to its ordinary port, which
-//! says who it is as soon as it is connected. Deliberately not here: the subscription itself, which
-//! has no answer and no state; see [`crate::pubsub`].
+//! This module connects [`super::updates`] to the network. Each followed node has a link to its
+//! regular port, and connecting reveals the node's ID. See [`crate::pubsub`] for the subscription
+//! itself, which has no replies and no state.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use proto::time::Instant;
 use super::network::{Link, NetworkEffect, NetworkEvent, Peer};
 use super::updates::{Update, UpdateEffect, Updates};
 
-/// What following nodes wants done.
+/// An effect of [`Following`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowingEffect {
-    /// For the network.
+    /// An effect for the network.
     Network(NetworkEffect),
-    /// Hand this on.
+    /// An update to deliver to the caller.
     Deliver(Update),
 }
 
@@ -28,26 +28,26 @@ pub enum FollowingEffect {
 #[derive(Debug, Default)]
 pub struct Following {
     updates: Updates,
-    /// The links that belong to us, and who was found behind each.
+    /// Our links, each with the node that it is connected to.
     links: BTreeMap<Link, Option<NodeId>>,
     nodes: BTreeMap<NodeId, Link>,
 }
 
 impl Following {
-    /// Nobody yet.
+    /// Creates an instance that follows no nodes.
     #[must_use]
     pub fn new() -> Following {
         Following::default()
     }
 
-    /// Follows the node whose ordinary port is `address`, over a link of the caller's choice that
-    /// is used for nothing else.
+    /// Follows the node whose regular port is at `address`. The caller must not use `link` for
+    /// anything else.
     pub fn follow(&mut self, link: Link, address: String, effects: &mut Vec<FollowingEffect>) {
         self.links.insert(link, None);
         effects.push(FollowingEffect::Network(NetworkEffect::Open { link, address }));
     }
 
-    /// Follows the node behind a link no longer and forgets it.
+    /// Stops following the node on `link` and drops its state.
     pub fn forget(&mut self, link: Link, effects: &mut Vec<FollowingEffect>) {
         let Some(node) = self.links.remove(&link) else {
             return;
@@ -61,10 +61,10 @@ impl Following {
         }
     }
 
-    /// A publication arrived.
+    /// Handles a publication.
     ///
     /// # Errors
-    /// [`RecordError`] where it is none.
+    /// [`RecordError`] if the record is not a valid publication.
     pub fn publication(
         &mut self,
         now: Instant,
@@ -77,11 +77,11 @@ impl Following {
         taken
     }
 
-    /// Something came from the network. True where it belongs to a link of ours, so that nobody
-    /// else need look at it.
+    /// Handles a network event. Returns true if it belongs to one of our links, so the caller can
+    /// ignore it.
     ///
     /// # Errors
-    /// [`RecordError`] where a snapshot is none of the node behind its link.
+    /// [`RecordError`] if a snapshot is invalid or does not come from the node on its link.
     pub fn network(
         &mut self,
         now: Instant,
@@ -116,7 +116,7 @@ impl Following {
                 if !self.links.contains_key(&link) {
                     return Ok(false);
                 }
-                // What else may come is a refusal of the request, which is repeated anyway.
+                // Any other record is a refusal of the request, which is retried anyway.
                 if record.message_type() == TelemetrySnapshot::NUMBER {
                     taken = if record.node() == sender.node {
                         self.updates.snapshot(record, &mut wanted)
@@ -132,29 +132,29 @@ impl Following {
         taken.map(|()| true)
     }
 
-    /// Time has passed.
+    /// Repeats the snapshot requests that are due.
     pub fn tick(&mut self, now: Instant, effects: &mut Vec<FollowingEffect>) {
         let mut wanted = Vec::new();
         self.updates.tick(now, &mut wanted);
         self.perform(wanted, effects);
     }
 
-    /// When [`Following::tick`] wants to be called.
+    /// Returns the time at which [`Following::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.updates.next_deadline()
     }
 
-    /// Numbers, gaps and requests so far.
+    /// Returns the state of sequence numbers, gaps and requests.
     #[must_use]
     pub fn updates(&self) -> &Updates {
         &self.updates
     }
 
-    /// Asserts what holds between two calls.
+    /// Checks the state for consistency.
     ///
     /// # Panics
-    /// Where it does not: a bug.
+    /// If the state is inconsistent, which is a bug.
     pub fn check_invariants(&self) {
         self.updates.check_invariants();
         for (node, link) in &self.nodes {
@@ -166,7 +166,7 @@ impl Following {
         for effect in wanted {
             match effect {
                 UpdateEffect::Deliver(update) => effects.push(FollowingEffect::Deliver(update)),
-                // One that is not connected yet is asked as soon as it is.
+                // A node that is not connected yet gets its request once it connects.
                 UpdateEffect::Ask(node) => {
                     if let Some(&link) = self.nodes.get(&node) {
                         let record = record::encode(&TelemetrySnapshotRequest::default(), &[]);
@@ -217,7 +217,7 @@ mod tests {
         (status, snapshot)
     }
 
-    /// What came of an event: whose it was, and where requests went.
+    /// Handles an event and returns the result and the effects.
     fn heard(
         following: &mut Following,
         event: &NetworkEvent<'_>,
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn links_of_others_are_left_alone() {
+    fn events_on_other_links_are_ignored() {
         let mut following = following();
         assert_eq!(heard(&mut following, &connected(Link(4), 7)), (Ok(false), vec![]));
         let (_, snapshot) = status(7);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_asked_as_soon_as_it_is_connected_and_not_before() {
+    fn a_snapshot_is_requested_only_once_the_node_is_connected() {
         let mut following = following();
         let mut publications = Publications::new(NodeId(7), Role::Worker, Incarnation(1));
         publications.status(b"lost");
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_counts_only_from_the_node_behind_the_link() {
+    fn a_snapshot_is_accepted_only_from_the_node_on_the_link() {
         let mut following = following();
         assert_eq!(heard(&mut following, &connected(LINK, 7)).0, Ok(true));
         let (_, foreign) = status(8);
@@ -275,12 +275,12 @@ mod tests {
     }
 
     #[test]
-    fn another_node_at_the_address_takes_the_place_of_the_former() {
+    fn a_new_node_at_an_address_replaces_the_old_one() {
         let mut following = following();
         assert_eq!(heard(&mut following, &connected(LINK, 7)).0, Ok(true));
         let (_, effects) = heard(&mut following, &connected(LINK, 8));
         assert!(asks(&effects, LINK), "{effects:?}");
-        // Node 8 is now found under another address, too: the newest link counts.
+        // Node 8 also appears at another address. The newest link wins.
         following.follow(Link(5), "tcp://b:1".into(), &mut Vec::new());
         let (_, effects) = heard(&mut following, &connected(Link(5), 8));
         assert!(asks(&effects, Link(5)), "{effects:?}");

@@ -1,4 +1,9 @@
-//! Decisions without sockets, clock or threads, the same under the simulator.
+//! State machines without sockets, clocks or threads, which run unchanged in the simulator.
+//!
+//! [`network`] defines the effects and events that a tier exchanges with the network. [`sessions`]
+//! implements them, packs records with `outgoing` and updates [`counters`]. [`calls`] retries
+//! requests with [`backoff`] and interprets each [`refusal`]. [`updates`] and [`following`] publish
+//! and follow telemetry. The remaining modules are helpers that several tiers share.
 
 pub mod backoff;
 pub mod calls;

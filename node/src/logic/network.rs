@@ -1,7 +1,7 @@
-//! What a tier's logic says to the network and hears from it: links, peers, effects, events.
+//! The interface between a tier's logic and the network: links, peers, effects and events.
 //!
-//! Responsible for the vocabulary that logic, real sockets and simulator share. How connections
-//! begin, how records are packed and what is refused is [`super::sessions`]'s matter.
+//! The logic, the real sockets and the simulator share these types. See [`super::sessions`] for
+//! handshakes, packing and validation.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::record::Record;
 use proto::status::{ErrorCode, Role};
 
-/// A connection that this node opens; the tier's logic chooses the number and may open it again
-/// after it was closed.
+/// The handle of an outgoing connection. The tier's logic chooses the number and may reuse it after
+/// closing the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Link(pub u32);
 
-/// A peer that connected to this node. Each connection gets a number of its own, never used again,
-/// so that what was meant for an earlier connection cannot reach a later one.
+/// The handle of an incoming connection. Numbers are never reused, so a record for an earlier
+/// connection cannot reach a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Inbound(pub(super) u64);
 
-/// Whom records go to and come from.
+/// The source or destination of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Peer {
     /// The node at the other end of a link.
@@ -28,149 +28,151 @@ pub enum Peer {
     Inbound(Inbound),
 }
 
-/// Who sent a record.
+/// The sender of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// Where an answer goes.
+    /// The destination for replies.
     pub peer: Peer,
-    /// The node as its `hello` (or `hello_reply`) said; for a foreign client without `hello`, as
-    /// the record says.
+    /// The node ID from the `hello` or `hello_reply`. For a third-party client without `hello`, it
+    /// is taken from the record.
     pub node: NodeId,
-    /// Its tier; [`Role::Client`] for a foreign client without `hello`.
+    /// The sender's tier, or [`Role::Client`] for a third-party client without `hello`.
     pub role: Role,
-    /// How often its data folder was started; 0 for clients.
+    /// The sender's incarnation, or 0 for a client.
     pub incarnation: Incarnation,
 }
 
-/// What a logic wants from the network.
+/// An operation for the network to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetworkEffect {
-    /// Open a link. One that is open is closed first and what was queued on it is lost. Records
-    /// may be sent at once; they queue behind the `hello`.
+    /// Opens a link. If it is already open, it is closed first and its queued records are lost.
+    /// Records may be sent at once; they are queued after the `hello`.
     Open {
-        /// The number under which it is known from now on.
+        /// The handle for the new link.
         link: Link,
-        /// Where to: `tcp://HOST:PORT`.
+        /// The address to connect to, `tcp://HOST:PORT`.
         address: String,
     },
-    /// Close a link; its queued records are given a moment to leave.
+    /// Closes a link. Its queued records get a short time to be sent.
     Close {
-        /// The link; nothing happens where it is not open.
+        /// The link. Nothing happens if it is not open.
         link: Link,
     },
-    /// Send an encoded record; it is stamped on the way. To a peer that is gone it is dropped and
-    /// counted.
+    /// Sends an encoded record and fills in its envelope. If the peer is gone, the record is
+    /// dropped and counted.
     Send {
-        /// Whom to.
+        /// The recipient.
         to: Peer,
-        /// One record as [`proto::record::encode`] makes it.
+        /// One record, as returned by [`proto::record::encode`].
         record: Vec<u8>,
     },
 }
 
-/// What the network tells a logic.
+/// An event that the network reports to the logic.
 #[derive(Clone, Debug)]
 pub enum NetworkEvent<'a> {
     /// The node at the other end of a link accepted the `hello`.
     Connected {
         /// The link.
         link: Link,
-        /// Who answers there.
+        /// The node at the other end.
         sender: Sender,
-        /// Its cluster.
+        /// That node's cluster.
         cluster: ClusterId,
-        /// Log index that a master has applied; 0 from other tiers.
+        /// The log index that a master has applied, or 0 for other tiers.
         applied_index: LogIndex,
-        /// How many requests may be in flight.
+        /// The maximum number of requests in flight.
         window: u32,
-        /// Addresses of the masters, separated by commas.
+        /// The masters' addresses, separated by commas.
         masters: String,
-        /// True where the link was connected before: the other end forgot this node (it was
-        /// restarted), and requests that it has not answered are lost.
+        /// True if the link was already connected. The other end restarted and lost this session
+        /// and all unanswered requests.
         again: bool,
     },
-    /// The node at the other end of a link, which is connected already, names the masters again:
-    /// one more is known.
+    /// The node on a connected link sent a new list of masters because it learned of another one.
     Masters {
         /// The link.
         link: Link,
-        /// Addresses of the masters, separated by commas.
+        /// The masters' addresses, separated by commas.
         masters: String,
     },
-    /// The node at the other end of a link refused the `hello`. The link stays open and mute until
-    /// it is opened again.
+    /// The node at the other end of a link refused the `hello`. The link stays open but carries
+    /// nothing until it is reopened.
     Refused {
         /// The link.
         link: Link,
-        /// Why.
+        /// The reason.
         code: ErrorCode,
-        /// A sentence for people: why, and which side to change.
+        /// A human-readable explanation, including which side to change.
         text: String,
     },
-    /// A peer said `hello` and was accepted.
+    /// A peer's `hello` was accepted.
     Joined {
-        /// The peer, by a handle that it did not have before.
+        /// The peer, with a new handle.
         sender: Sender,
-        /// Where it can be reached; empty for a client.
+        /// The peer's address, or empty for a client.
         address: String,
-        /// Version of its program, for people.
+        /// The peer's program version, for display.
         version: String,
     },
-    /// A peer's session ended: it connected anew (its next `Joined` follows), or was forgotten
-    /// because too many others came. Records to its handle are dropped from now on. A peer that
-    /// merely falls silent is not reported: whoever needs to know uses heartbeats.
+    /// A peer's session ended because it reconnected (a `Joined` follows) or was evicted by too
+    /// many other peers.
+    ///
+    /// Further records to its handle are dropped. Unresponsive peers are not reported; use
+    /// heartbeats to detect them.
     Gone {
-        /// The peer as it was known.
+        /// The peer, with its old handle.
         sender: Sender,
     },
-    /// Records to a peer were dropped because its queue is full. Reported once until it drains.
+    /// Records to a peer were dropped because its queue is full. This is reported once until the
+    /// queue drains.
     Overflowing {
         /// The peer.
         peer: Peer,
     },
-    /// A record.
+    /// A record arrived.
     Record {
-        /// Who sent it.
+        /// The sender.
         sender: Sender,
-        /// The record; it borrows the frame in which it came.
+        /// The record, which borrows from its frame.
         record: Record<'a>,
     },
 }
 
-/// Who this node is to its peers.
+/// The identity that a node presents to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Its UUID; a node has one bound socket at most, and at most one link to any other.
+    /// The node's UUID. A node has at most one bound socket and at most one link to any other node.
     pub node: NodeId,
-    /// Its tier.
+    /// The node's tier.
     pub role: Role,
-    /// The cluster that it belongs to; nil while it does not know it.
+    /// The node's cluster, or nil until it is known.
     pub cluster: ClusterId,
-    /// How often its data folder was started; 0 for a client.
+    /// The node's incarnation, or 0 for a client.
     pub incarnation: Incarnation,
-    /// Version of its program.
+    /// The node's program version.
     pub version: String,
-    /// Where it can be reached; empty for a client.
+    /// The node's address, or empty for a client.
     pub address: String,
 }
 
-/// What a tier tells each peer that says `hello`.
+/// The values that a tier sends in reply to each `hello`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
-    /// Log index that a master has applied; 0 from other tiers.
+    /// The log index that a master has applied, or 0 for other tiers.
     pub applied_index: LogIndex,
-    /// Requests that the peer may have in flight.
+    /// The maximum number of requests that the peer may have in flight.
     pub window: u32,
-    /// Addresses of the masters, separated by commas, the leader first where it is known.
+    /// The masters' addresses, separated by commas, with the leader first if known.
     pub masters: String,
 }
 
-/// A peer's name on the bound socket: 1 to 255 bytes.
+/// A peer's ZeroMQ routing ID on the bound socket, 1 to 255 bytes long.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RoutingId(Arc<[u8]>);
 
 impl RoutingId {
-    /// The name that a node of ours takes: `R` and its UUID, most significant byte first.
+    /// Returns the routing ID of a Remuda node: `R` followed by its big-endian UUID.
     #[must_use]
     pub fn of(node: NodeId) -> RoutingId {
         let mut bytes = [b'R'; 17];
@@ -180,13 +182,13 @@ impl RoutingId {
         RoutingId(Arc::from(bytes))
     }
 
-    /// The name under which the socket delivered a frame.
+    /// Wraps the routing ID with which the socket delivered a frame.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> RoutingId {
         RoutingId(Arc::from(bytes))
     }
 
-    /// The bytes.
+    /// Returns the ID's bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -199,17 +201,17 @@ impl std::borrow::Borrow<[u8]> for RoutingId {
     }
 }
 
-/// The bounds of a node's network.
+/// The limits of a node's network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkLimits {
-    /// Peers that are remembered; beyond it the client that was silent longest is forgotten.
+    /// The maximum number of peers. Beyond it, the longest-idle client is evicted.
     pub peers: usize,
-    /// Bytes queued for one peer; beyond it records to it are dropped.
+    /// The maximum bytes queued for one peer. Beyond it, records to that peer are dropped.
     pub queued_bytes: usize,
 }
 
 impl NetworkLimits {
-    /// For a daemon: ten thousand workers and as many clients (about 500 bytes each), and queues
-    /// that hold a few of the largest records.
+    /// The limits for a daemon: ten thousand workers and as many clients (about 500 bytes each),
+    /// and queues that hold a few of the largest records.
     pub const NODE: NetworkLimits = NetworkLimits { peers: 20_000, queued_bytes: 64 << 20 };
 }

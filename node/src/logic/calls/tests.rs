@@ -1,4 +1,4 @@
-//! Requests against scripted peers: time-outs, new sockets, late answers, refusals, bounds.
+//! Tests requests against scripted peers: timeouts, reconnects, late replies, refusals and limits.
 
 use proto::ids::NodeId;
 use proto::messages::node::{RingQuery, RingReply};
@@ -19,7 +19,7 @@ const POLICY: CallPolicy = CallPolicy {
     patience: Duration::from_secs(10),
 };
 
-/// Requests in virtual time, and what was asked of the network.
+/// A [`Calls`] in virtual time, with the effects and failures that it produced.
 struct Asker {
     now: Instant,
     calls: Calls,
@@ -67,7 +67,7 @@ impl Asker {
         self.hear(&refusal.to_record(RequestId(request)))
     }
 
-    /// Goes to the next deadline; returns how long that was.
+    /// Advances to the next deadline and returns the elapsed time.
     fn wait(&mut self) -> Duration {
         let due = self.calls.next_deadline().unwrap();
         let waited = due.since(self.now);
@@ -77,7 +77,7 @@ impl Asker {
         waited
     }
 
-    /// The effects since the last look, in short.
+    /// Drains the effects and returns them as short strings.
     fn done(&mut self) -> Vec<String> {
         let effects = self.effects.drain(..).map(|effect| match effect {
             NetworkEffect::Open { address, .. } => format!("open {address}"),
@@ -109,13 +109,13 @@ fn an_answer_ends_a_request_and_a_second_one_is_late() {
     assert_eq!(asker.calls.next_deadline(), None);
     let counters = *asker.calls.counters();
     assert_eq!((counters.called, counters.answered, counters.late), (1, 1, 1));
-    // The line stays open for the next.
+    // The link stays open for the next request.
     asker.call(2).unwrap();
     assert_eq!(asker.done(), ["send 2"]);
 }
 
 #[test]
-fn silence_resets_the_socket_goes_on_at_the_next_address_and_gives_up() {
+fn a_timeout_reconnects_to_the_next_address_until_attempts_run_out() {
     let mut asker = Asker::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.call(2).unwrap();
@@ -138,7 +138,7 @@ fn silence_resets_the_socket_goes_on_at_the_next_address_and_gives_up() {
 }
 
 #[test]
-fn waits_between_sockets_grow_up_to_the_cap_and_an_answer_resets_them() {
+fn reconnect_backoff_grows_to_the_cap_and_a_reply_resets_it() {
     let mut asker = Asker::new(&["a"]);
     let patient = CallPolicy { attempts: u32::MAX, patience: Duration::from_secs(9999), ..POLICY };
     asker.call_with(1, patient).unwrap();
@@ -149,7 +149,7 @@ fn waits_between_sockets_grow_up_to_the_cap_and_an_answer_resets_them() {
         assert!(wait <= BACKOFF.bound(failures), "{wait} after {failures} failures");
         waits.push(wait.as_micros());
     }
-    // Drawn, not fixed; and once capped, over the whole span.
+    // The capped waits are random and cover the whole range.
     let capped = &waits[10..];
     let mean = capped.iter().sum::<u64>() / capped.len() as u64;
     assert!((40_000..60_000).contains(&mean), "{mean}");
@@ -161,16 +161,16 @@ fn waits_between_sockets_grow_up_to_the_cap_and_an_answer_resets_them() {
 }
 
 #[test]
-fn the_answer_to_a_repeated_request_counts_whichever_attempt_it_belongs_to() {
+fn a_reply_to_an_earlier_attempt_is_accepted() {
     let mut asker = Asker::new(&["a"]);
     asker.call(1).unwrap();
     asker.wait();
-    // The request is held for its next socket; an answer that got through all the same is good.
+    // The request is waiting for a new socket, but a reply that still arrives is valid.
     assert_eq!(asker.hear(&reply(1)), Handled::Reply(RequestId(1)));
     assert!(asker.calls.answered(RequestId(1)));
     asker.done();
     assert_eq!(asker.calls.next_deadline(), None);
-    // The line is not opened for nobody, but for the next request, without its old wait.
+    // The link reopens only for the next request, and without the old backoff.
     asker.now += Duration::from_secs(1);
     asker.call(2).unwrap();
     while asker.done() != ["open a", "send 2"] {
@@ -179,7 +179,7 @@ fn the_answer_to_a_repeated_request_counts_whichever_attempt_it_belongs_to() {
 }
 
 #[test]
-fn patience_ends_a_request_in_whatever_state_it_is() {
+fn the_overall_timeout_ends_a_request_in_any_state() {
     let short = CallPolicy { patience: Duration::from_millis(60), attempts: 100, ..POLICY };
     for code in [None, Some(ErrorCode::Busy)] {
         let mut asker = Asker::new(&["a"]);
@@ -198,7 +198,7 @@ fn patience_ends_a_request_in_whatever_state_it_is() {
 }
 
 #[test]
-fn a_refusal_that_is_final_ends_the_request_and_no_other() {
+fn a_final_refusal_fails_only_its_own_request() {
     let mut asker = Asker::new(&["a"]);
     asker.call(1).unwrap();
     asker.call(2).unwrap();
@@ -213,7 +213,7 @@ fn a_refusal_that_is_final_ends_the_request_and_no_other() {
 }
 
 #[test]
-fn busy_waits_as_long_as_it_says_on_the_same_socket() {
+fn busy_is_retried_on_the_same_socket_after_retry_after() {
     let mut asker = Asker::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.done();
@@ -225,18 +225,18 @@ fn busy_waits_as_long_as_it_says_on_the_same_socket() {
 }
 
 #[test]
-fn the_leader_that_is_named_is_asked_at_once() {
+fn a_redirect_to_the_leader_is_followed_at_once() {
     let mut asker = Asker::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.done();
     asker.refuse(1, ErrorCode::NotLeader, "leader");
     assert_eq!(asker.done(), ["close", "open leader", "send 1"]);
-    // It does not lead either and names the first: now there is a wait.
+    // A second redirect, back to the first node, causes a backoff.
     asker.refuse(1, ErrorCode::NotLeader, "a");
     assert_eq!(asker.done(), ["close"]);
     asker.wait();
     assert_eq!(asker.done(), ["open a", "send 1"]);
-    // Without a name, the next of the list.
+    // Without a redirect address, the next address in the list is tried.
     asker.refuse(1, ErrorCode::NoLeader, "");
     asker.wait();
     assert_eq!(asker.done(), ["close", "open b", "send 1"]);
@@ -248,7 +248,7 @@ fn the_leader_that_is_named_is_asked_at_once() {
 }
 
 #[test]
-fn a_node_that_forgot_this_one_is_asked_again_at_once() {
+fn requests_are_resent_at_once_to_a_restarted_peer() {
     let mut asker = Asker::new(&["a"]);
     asker.call(1).unwrap();
     asker.done();
@@ -275,7 +275,7 @@ fn a_node_that_forgot_this_one_is_asked_again_at_once() {
 }
 
 #[test]
-fn a_refused_hello_is_final_only_where_there_is_nobody_else() {
+fn a_refused_hello_is_final_only_without_other_addresses() {
     let refused = NetworkEvent::Refused {
         link: LINE,
         code: ErrorCode::OtherCluster,
@@ -315,7 +315,7 @@ fn the_table_is_bounded_and_needs_an_address() {
 }
 
 #[test]
-fn a_removed_line_fails_what_is_in_flight_on_it() {
+fn removing_a_link_fails_its_requests() {
     let mut asker = Asker::new(&["a"]);
     asker.call(1).unwrap();
     asker.done();
