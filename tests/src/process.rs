@@ -1,8 +1,7 @@
-//! The processes of a simulated cluster: shipped logic and, around it, what its service does.
+//! Simulated processes: each wraps a tier's production logic in a stand-in for its service.
 //!
-//! A process is handed events and asks the world for things; both are the same for every tier. The
-//! glue of a tier (its file below this one) performs effects in the order in which the logic gave
-//! them and decides nothing.
+//! Every process receives `Event`s from the world and returns `Request`s. The submodule of a tier
+//! performs the logic's effects in order and makes no decisions of its own.
 
 mod balancer;
 pub(crate) mod client;
@@ -55,94 +54,95 @@ use crate::process::storage::StorageProcess;
 use crate::process::worker::WorkerProcess;
 use crate::report::{Happening, Report};
 
-/// Which machine of the world.
+/// The index of a machine in the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProcessId(pub(crate) usize);
 
-/// How a process is started, each time anew.
+/// The parameters with which a process is started and restarted.
 #[derive(Clone, Debug)]
 pub(crate) enum Recipe {
-    /// A member of the replicated bank: its place among the members.
+    /// A member of the replicated bank.
     Member {
-        /// From 0.
+        /// The zero-based index among the members.
         place: usize,
     },
     /// A client of the bank.
     Client {
-        /// From 0.
+        /// The zero-based index among the bank's clients.
         place: usize,
-        /// What it does.
+        /// The client's workload.
         plan: Plan,
     },
     /// A master.
     Master {
-        /// From 0.
+        /// The zero-based index among the masters.
         place: usize,
     },
     /// A balancer.
     Balancer {
-        /// From 0.
+        /// The zero-based index among the balancers.
         place: usize,
     },
     /// A worker.
     Worker {
-        /// From 0.
+        /// The zero-based index among the workers.
         place: usize,
-        /// Tasks that it executes at a time.
+        /// The number of tasks that the worker runs at once.
         slot_count: u32,
-        /// Whether something is wrong with it, so that every task fails there.
+        /// True if the worker is faulty, so that every task fails on it.
         is_ill: bool,
     },
     /// A storage node.
     Storage {
-        /// From 0.
+        /// The zero-based index among the storage nodes.
         place: usize,
-        /// When it is started for the first time.
+        /// The time of the first start.
         after: Duration,
     },
     /// A client that changes the ring of storage nodes.
     RingClient {
-        /// From 0.
+        /// The zero-based index among the ring clients.
         place: usize,
-        /// What it orders, one after the other.
+        /// The ring changes to request, in order.
         orders: Vec<Order>,
     },
     /// A client that submits jobs and waits for them.
     JobClient {
-        /// From 0.
+        /// The zero-based index among the job clients.
         place: usize,
-        /// Its jobs.
+        /// The jobs to submit.
         jobs: Vec<JobPlan>,
-        /// Whether it asks the masters everything else, too.
+        /// True if the client also sends the masters the requests that its jobs do not need.
         is_curious: bool,
     },
-    /// A client that puts files and reads them.
+    /// A client that stores and reads files.
     FileClient {
-        /// From 0.
+        /// The zero-based index among the file clients.
         place: usize,
-        /// Its files.
+        /// The files to store.
         files: Vec<FileWish>,
     },
-    /// A client that writes one key again and again.
+    /// A client that repeatedly writes one key.
     KeyClient {
-        /// From 0.
+        /// The zero-based index among the key clients.
         place: usize,
-        /// When it begins after its start.
+        /// The delay before the first write.
         after: Duration,
-        /// How long it rests between two writes.
+        /// The pause between two writes.
         pause: Duration,
-        /// How often.
+        /// The number of writes.
         count: u64,
-        /// So many segments are to be folded, which it sets first; 0 for the default.
+        /// The number of segments that triggers a merge, which the client sets first. 0 keeps the
+        /// default.
         fold_at: u64,
     },
     /// A client that reads the same files without the client library.
     ForeignClient {
-        /// From 0.
+        /// The zero-based index among the clients of this kind.
         place: usize,
-        /// Files that somebody else puts.
+        /// The files that another client stores.
         files: Vec<FileWish>,
-        /// Number of storage nodes.
+        /// The number of storage nodes.
         node_count: usize,
     },
 }
@@ -164,7 +164,7 @@ impl Recipe {
         }
     }
 
-    /// Where others reach it; empty for one that nobody connects to.
+    /// Returns the address on which the process listens, or "" if it does not listen.
     pub(crate) fn address(&self) -> String {
         match self {
             Recipe::Client { .. }
@@ -177,96 +177,96 @@ impl Recipe {
         }
     }
 
-    /// Whether what the process promises stands on its disk.
+    /// Returns true if the guarantees of the process depend on its disk.
     pub(crate) fn has_disk(&self) -> bool {
         matches!(self, Recipe::Member { .. } | Recipe::Master { .. } | Recipe::Storage { .. })
     }
 }
 
-/// Where the storage node of a place is reached.
+/// Returns the address of the storage node with index `place`.
 pub(crate) fn storage_address(place: usize) -> String {
     Recipe::Storage { place, after: Duration::ZERO }.address()
 }
 
-/// Number of a process within the run: its kind's letter, its place from 1, its life. People read
-/// it in the trace.
+/// Builds a node ID from the letter of the process's kind, its one-based index and its start count,
+/// so that traces are readable.
 pub(crate) fn node_id(kind: u8, place: usize, life: u64) -> NodeId {
     NodeId(u128::from(kind) << 64 | (place as u128 + 1) << 32 | u128::from(life))
 }
 
-/// The place of a node of such a number.
+/// Returns the zero-based index encoded in a node ID.
 pub(crate) fn place_of(node: NodeId) -> usize {
     ((node.0 >> 32) as u32 as usize).saturating_sub(1)
 }
 
-/// The process that a routing id means, as `m2.1` for the first life of the second member.
+/// Returns the name for a routing id, such as `m2.1` for the first start of the second member.
 pub(crate) fn name_of(routing_id: &[u8]) -> String {
     let id = routing_id.iter().skip(1).fold(0_u128, |id, &byte| id << 8 | u128::from(byte));
     let kind = char::from((id >> 64) as u8);
     format!("{kind}{}.{}", (id >> 32) as u32, id as u32)
 }
 
-/// What a starting process finds.
+/// The environment of a starting process.
 pub(crate) struct Start<'a> {
-    /// Its own clock.
+    /// The time on the process's own clock.
     pub(crate) now: Instant,
-    /// Its machine's disk.
+    /// The machine's disk.
     pub(crate) files: &'a SimFiles,
-    /// How often it was started, this time included.
+    /// The number of starts, including this one.
     pub(crate) life: u64,
-    /// For its generator.
+    /// The seed of the process's random number generator.
     pub(crate) seed: u64,
-    /// How many members the cluster has.
+    /// The number of members in the cluster.
     pub(crate) member_count: usize,
-    /// Bounds of its connections.
+    /// The limits of the process's connections.
     pub(crate) limits: NetworkLimits,
-    /// How members behave.
+    /// The consensus settings of the members.
     pub(crate) tuning: Tuning,
-    /// Whether a process of this machine made its folder before.
+    /// True if an earlier process on this machine created the data folder.
     pub(crate) has_folder: bool,
-    /// Whether it begins the cluster where it has no folder.
+    /// True if the process bootstraps the cluster when it has no data folder.
     pub(crate) is_founder: bool,
-    /// Disks that its machine lost before this one.
+    /// The number of disks that the machine lost before this one.
     pub(crate) disk: u64,
-    /// Bounds of a storage node's work.
+    /// The limits of a storage node.
     pub(crate) storage: StorageLimits,
-    /// How long masters wait for a silent member of the ring.
+    /// How long masters wait for an unresponsive ring member.
     pub(crate) grace: Duration,
-    /// Files that a client was told are stored.
+    /// The files that were acknowledged to a client.
     pub(crate) stored_files: &'a BTreeSet<FileId>,
-    /// The mistake that is built in.
+    /// The injected bug, if any.
     pub(crate) planted: Option<Planted>,
 }
 
-/// Something that a process keeps waiting, against the bound that is stated for it.
+/// The length of one of a process's queues and its stated bound.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Queue {
-    /// What waits.
+    /// A description of the queue's content.
     pub(crate) name: &'static str,
-    /// How much.
+    /// The current length.
     pub(crate) length: usize,
-    /// How much at most.
+    /// The maximum allowed length.
     pub(crate) bound: usize,
 }
 
-/// What happens to a process.
+/// An event that the world delivers to a process.
 pub(crate) enum Event<'a> {
-    /// Its deadline has come.
+    /// The process's deadline has passed.
     Tick,
-    /// A frame came.
+    /// A frame arrived.
     Arrived {
-        /// From whom.
+        /// The sender.
         source: Source,
-        /// Its bytes.
+        /// The bytes of the frame.
         frame: &'a [u8],
     },
-    /// Its disk thread is done with a job.
+    /// The disk thread has finished a batch of jobs.
     Worked(Done),
-    /// Users want nothing more.
+    /// The workload is ending: clients should finish their work and start no more.
     Finish,
 }
 
-/// What a process asks of the world.
+/// A request from a process to the world.
 #[derive(Debug)]
 pub(crate) enum Request {
     /// Open a link's socket.
@@ -275,106 +275,106 @@ pub(crate) enum Request {
     Close { link: u32, last_frames: Vec<Vec<u8>> },
     /// Hand a job to the disk thread.
     Work(Job),
-    /// Tell the checkers.
+    /// Pass an observation to the checkers.
     Note(Note),
-    /// The process ends itself.
+    /// The process exits with an error.
     GiveUp {
-        /// Why.
+        /// The error message.
         reason: String,
-        /// Whether its disk failed it.
+        /// True if a disk error is the cause.
         is_disk: bool,
     },
 }
 
-/// What the checkers are told.
+/// An observation for the checkers.
 #[derive(Debug)]
 pub(crate) enum Note {
     /// A member applied an entry.
     Applied(Applied),
-    /// A member took over a state from a snapshot.
+    /// A member restored its state from a snapshot.
     Restored {
-        /// Index of the snapshot.
+        /// The log index of the snapshot.
         index: u64,
-        /// Digest of the state.
+        /// The digest of the state.
         state: u64,
     },
-    /// A member leads.
+    /// A member became the leader.
     Leads {
-        /// In this term.
+        /// The term that it leads.
         term: u64,
     },
-    /// A member is in the configuration as a voter.
+    /// A member sees a complete configuration in which all members are voters.
     Votes,
     /// A client sends a request for the first time.
     Sent(Transfer),
-    /// A client got an answer.
+    /// A client received a reply.
     Acknowledged {
-        /// Which request.
+        /// The request.
         transfer: Transfer,
-        /// The answer.
+        /// The reply.
         answer: Answer,
     },
-    /// A client asks for the sum.
+    /// A client requests the sum of all accounts.
     AuditSent {
         /// The client.
         client: u64,
     },
-    /// A client was told the sum.
+    /// A client received the sum.
     Audited {
         /// The client.
         client: u64,
-        /// Newest command that the sum contains.
+        /// The log index of the newest command included in the sum.
         index: u64,
         /// The sum.
         sum: u64,
     },
     /// A master has applied more of the log.
     State(Box<Cluster>),
-    /// A client was told that its job is committed.
+    /// A submission was acknowledged to a client.
     Accepted {
         /// The job.
         job: JobId,
-        /// Log index of its entry.
+        /// The log index of the job's entry.
         index: u64,
     },
-    /// A client was told a job's state.
+    /// A client received a job's status.
     Told {
-        /// The client: a new one with each life.
+        /// The client's node ID, which changes with each restart.
         client: NodeId,
-        /// The state.
+        /// The status.
         summary: Box<JobSummary>,
     },
-    /// A client was told that a file is stored.
+    /// A file was acknowledged to a client as stored.
     Stored {
         /// The file.
         file: FileId,
         /// All of its blocks.
         blocks: Vec<BlockId>,
     },
-    /// The process saw a promise broken.
+    /// The process detected a violation.
     Broken(Violation),
-    /// A file that is stored was not found, or could not be read although everything is mended.
+    /// A stored file was not found, or could not be read after all faults had ended.
     Unreadable {
         /// The file.
         file: FileId,
-        /// What the client was told.
+        /// The error that the client received.
         why: String,
     },
-    /// A client asks one storage node for a file.
+    /// A client requests a file from a single storage node.
     Asked {
         /// The file.
         file: FileId,
     },
-    /// That node answered that there is no such file.
+    /// The storage node replied that there is no such file.
     NotFound {
         /// The file.
         file: FileId,
     },
-    /// A master's state names segments that it did not name before.
+    /// A master's state names new segments.
     Segments(Vec<FileId>),
-    /// A balancer deals.
+    /// A balancer dispatches tasks.
     Dealt(Deal),
-    /// A worker begins tasks.
+    /// A worker starts tasks.
     Begins {
         /// Their job.
         job: JobId,
@@ -383,23 +383,23 @@ pub(crate) enum Note {
         /// The attempt.
         attempt: u64,
     },
-    /// Something to count.
+    /// An increment of a counter in the report.
     Count(Happening, u64),
 }
 
 /// A job of a disk thread.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Of a member.
+    /// A job of a bank member.
     Member(member::Job),
-    /// Of a master.
+    /// A job of a master.
     Master(master::Job),
-    /// Of a storage node.
+    /// A job of a storage node.
     Storage(storage::Job),
 }
 
 impl Job {
-    /// Blocks that a storage node deletes with it.
+    /// Returns the blocks that the job deletes from a storage node.
     pub(crate) fn deleted(&self) -> Vec<BlockId> {
         match self {
             Job::Storage(job) => job.deleted(),
@@ -408,12 +408,12 @@ impl Job {
     }
 }
 
-/// What came of the jobs that a disk thread did together.
+/// The results of one batch of a disk thread.
 #[derive(Debug)]
 pub(crate) enum Done {
-    /// Of a member or master.
+    /// The results for a bank member or a master.
     Member(Vec<member::Done>),
-    /// Of a storage node.
+    /// The results for a storage node.
     Storage(storage::Done),
 }
 
@@ -421,26 +421,26 @@ pub(crate) enum Done {
 pub(crate) enum Process {
     /// A member of the replicated bank.
     Member(Box<MemberProcess>),
-    /// A client of it.
+    /// A client of the bank.
     Client(Box<ClientProcess>),
     /// A process of the pipeline.
     Tier(Box<dyn Tier>),
 }
 
-/// A process of the pipeline: a tier's shipped logic and what its service does around it.
+/// A process of the pipeline: a tier's production logic with a stand-in for its service.
 pub(crate) trait Tier {
-    /// Its connections.
+    /// Returns the process's connections.
     fn edge(&mut self) -> &mut Edge;
 
-    /// Those of a client that is part of the process.
+    /// Returns the connections of a client embedded in the process, if any.
     fn second_edge(&mut self) -> Option<&mut Edge> {
         None
     }
 
-    /// Hands an event to the logic and carries out what it wants.
+    /// Passes an event to the logic and performs the resulting effects.
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>);
 
-    /// What its disk thread does with the jobs that wait.
+    /// Executes a batch of jobs on the disk thread.
     fn work(&mut self, _jobs: Vec<Job>) -> Done {
         unreachable!("a process without a disk thread gives it no jobs")
     }
@@ -449,47 +449,47 @@ pub(crate) trait Tier {
 
     fn check_invariants(&self);
 
-    /// Shows each of its queues that may have grown in the last step.
+    /// Calls `each` for every queue that may have grown in the last step.
     fn queues(&self, each: &mut dyn FnMut(Queue));
 
-    /// Adds what the logic counted in this life.
+    /// Adds the logic's counters since the process started to the report.
     fn report(&self, _report: &mut Report) {}
 
-    /// The first of these blocks that is not on its disk.
+    /// Returns the first of `blocks` that is not on the process's disk.
     fn missing(&self, _blocks: &[BlockId]) -> Option<BlockId> {
         None
     }
 
-    /// The version of the ring under which a storage node has ended a pass and nothing is left to
-    /// be done.
+    /// Returns the ring version of a storage node's last replica check, if no work remains.
     fn passed(&self) -> Option<RingVersion> {
         None
     }
 
-    /// Whether it has nothing left to do.
+    /// Returns true if the process has nothing left to do.
     fn is_settled(&self) -> bool {
         true
     }
 
-    /// What a master has applied.
+    /// Returns a master's applied state.
     fn cluster(&self) -> Option<&Cluster> {
         None
     }
 
-    /// True for a master that leads, as it believes itself.
+    /// Returns true if the process is a master that believes it is the leader.
     fn leads(&self) -> bool {
         false
     }
 
-    /// What it is at present, in a few words.
+    /// Describes the current state in a few words.
     fn describe(&self) -> String;
 
-    /// Why a task is where it is, as far as this process knows.
+    /// Explains a task's state as far as this process knows it.
     fn explain(&self, job: JobId, task: TaskIndex) -> String;
 }
 
 impl Process {
-    /// Starts a process from its disk. An error is what a real one would say before it ends.
+    /// Starts a process from its disk. The error is the message with which a real process would
+    /// exit.
     pub(crate) fn start(
         recipe: &Recipe,
         start: &Start<'_>,
@@ -543,7 +543,7 @@ impl Process {
         }
     }
 
-    /// Does something with each of its groups of connections, most processes have one.
+    /// Calls `each` for every set of connections. Most processes have one.
     pub(crate) fn with_edges(&mut self, mut each: impl FnMut(&mut Edge)) {
         match self {
             Process::Member(member) => each(member.edge()),
@@ -555,7 +555,7 @@ impl Process {
         }
     }
 
-    /// What the disk thread does with the jobs that wait; blocks in real life.
+    /// Executes a batch of jobs on the disk thread. In a real process, this work blocks.
     pub(crate) fn work(&mut self, jobs: impl Iterator<Item = Job>) -> Done {
         match self {
             Process::Member(member) => {
@@ -586,7 +586,7 @@ impl Process {
         }
     }
 
-    /// Shows each of its queues that may have grown in the last step.
+    /// Calls `each` for every queue that may have grown in the last step.
     pub(crate) fn queues(&self, each: &mut dyn FnMut(Queue)) {
         match self {
             Process::Member(member) => member.queues(each),
@@ -595,7 +595,7 @@ impl Process {
         }
     }
 
-    /// Adds what was counted in this life.
+    /// Adds the counters since the process started to the report.
     pub(crate) fn report(&mut self, report: &mut Report) {
         self.with_edges(|edge| edge.report(report));
         if let Process::Tier(tier) = self {
@@ -603,7 +603,7 @@ impl Process {
         }
     }
 
-    /// The first of these blocks that is not on its disk.
+    /// Returns the first of `blocks` that is not on the process's disk.
     pub(crate) fn missing(&self, blocks: &[BlockId]) -> Option<BlockId> {
         match self {
             Process::Tier(tier) => tier.missing(blocks),
@@ -611,7 +611,7 @@ impl Process {
         }
     }
 
-    /// The version of the ring under which a storage node has nothing left to do.
+    /// Returns the ring version of a storage node's last replica check, if no work remains.
     pub(crate) fn passed(&self) -> Option<RingVersion> {
         match self {
             Process::Tier(tier) => tier.passed(),
@@ -619,8 +619,8 @@ impl Process {
         }
     }
 
-    /// True for a process that has nothing left to do: a client without open requests, a member
-    /// that applied up to the given index and has that state.
+    /// Returns true if the process has nothing left to do. A bank client must have no pending
+    /// requests, and a member must have reached the index and digest in `wanted`.
     pub(crate) fn is_settled(&self, wanted: (u64, u64)) -> bool {
         match self {
             Process::Member(member) => member.has_reached(wanted),
@@ -629,7 +629,7 @@ impl Process {
         }
     }
 
-    /// What a master has applied.
+    /// Returns a master's applied state.
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match self {
             Process::Tier(tier) => tier.cluster(),
@@ -637,12 +637,12 @@ impl Process {
         }
     }
 
-    /// True for a master that leads, as it believes itself.
+    /// Returns true if the process is a master that believes it is the leader.
     pub(crate) fn leads(&self) -> bool {
         matches!(self, Process::Tier(tier) if tier.leads())
     }
 
-    /// Role and epoch for the trace, and what it waits for.
+    /// Describes the process's role, epoch and pending work for the trace.
     pub(crate) fn describe(&self) -> String {
         match self {
             Process::Member(member) => member.describe(),
@@ -651,7 +651,7 @@ impl Process {
         }
     }
 
-    /// Why a task is where it is, for who reads a failed run.
+    /// Explains a task's state for the report of a failed run.
     pub(crate) fn explain(&self, job: JobId, task: TaskIndex) -> String {
         match self {
             Process::Tier(tier) => tier.explain(job, task),

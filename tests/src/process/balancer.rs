@@ -1,4 +1,4 @@
-//! A balancer of the pipeline: the shipped logic and what its service does around it.
+//! A simulated balancer: the production logic with a stand-in for its service.
 
 use std::cell::Cell;
 
@@ -18,7 +18,7 @@ use crate::checkers::deals::Deal;
 use crate::pipeline::{cluster_of, masters};
 use crate::report::{Happening, Report};
 
-/// How often all tasks are looked through: at each step it would be a sixth of a run.
+/// The interval between full invariant checks. Checking at every step would take a sixth of a run.
 const CHECK: Duration = Duration::from_millis(20);
 
 /// A running balancer.
@@ -28,7 +28,7 @@ pub(crate) struct BalancerProcess {
     mistakes: Mistakes,
     own: (NodeId, Incarnation),
     now: Instant,
-    /// When all its tasks were looked through last.
+    /// The time of the last full invariant check.
     checked_at: Cell<Instant>,
 }
 
@@ -68,7 +68,7 @@ impl BalancerProcess {
         process
     }
 
-    /// Hears what nobody said, where a mistake is planted.
+    /// Feeds the logic a forged reply, as part of an injected bug.
     fn hear_early(&mut self, now: Instant, peer: Peer, heard: &[u8], requests: &mut Vec<Request>) {
         let Some(Ok(record)) = Records::of(heard).next() else { return };
         let (node, role, incarnation) = (record.node(), Role::Balancer, Incarnation(0));
@@ -81,7 +81,7 @@ impl BalancerProcess {
         }
     }
 
-    /// What a record deals.
+    /// Returns the dispatch that a record contains, if any.
     fn deal(&self, record: &[u8]) -> Option<Deal> {
         if record.first() != Some(&WorkerRequest::TYPE) {
             return None;
@@ -97,7 +97,7 @@ impl BalancerProcess {
         })
     }
 
-    /// A master accepted this node.
+    /// Joins the cluster once a master has accepted this node.
     fn join(&mut self, cluster: ClusterId) {
         self.edge.set_cluster(cluster);
         self.edge.set_greeting(Greeting {

@@ -1,8 +1,8 @@
-//! A client of the replicated bank: asks, waits, asks again elsewhere under the same number.
+//! A client of the replicated bank.
 //!
-//! It has one link at a time. Where no answer comes it opens the link to the next member (another
-//! generation) and repeats everything that is open: this is where duplicates come from. Each start
-//! is a new client with numbers of its own.
+//! The client has one link at a time. If no reply arrives, it reopens the link to the next member
+//! with a new generation and resends all pending requests under the same numbers, which creates
+//! duplicates. Each restart is a new client with its own request numbers.
 
 use std::collections::BTreeMap;
 
@@ -22,26 +22,26 @@ use crate::random::{chance, interval};
 use crate::report::Happening;
 use crate::workload;
 
-/// The one link of a client.
+/// The client's only link.
 const LINK: Link = Link(0);
 
-/// Request id of a client's audits: a client has one at a time.
+/// The request id of audits. A client has at most one pending audit.
 const AUDIT: RequestId = RequestId(u64::MAX);
 
-/// How many of a client's wishes are audits, per mille.
+/// The probability, per mille, that a round of requests includes an audit.
 const AUDITS: u32 = 150;
 
-/// How long a client waits for an answer before it asks elsewhere.
+/// How long a client waits for a reply before it tries another member.
 const TIMEOUT: Duration = Duration::from_millis(600);
 
-/// What a client does all day.
+/// The workload of a client.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// Requests that it has open at most.
+    /// The maximum number of pending requests.
     pub(crate) window: u64,
-    /// How long it thinks between two wishes, on average.
+    /// The mean pause between two requests.
     pub(crate) pause: Duration,
-    /// The largest amount that it moves.
+    /// The largest amount to transfer.
     pub(crate) largest: u64,
 }
 
@@ -54,12 +54,12 @@ pub(crate) struct ClientProcess {
     member_count: usize,
     target: usize,
     open: BTreeMap<u64, Transfer>,
-    /// Whether an audit is open.
+    /// True while an audit is pending.
     is_auditing: bool,
     next_number: u64,
-    /// When the next wish comes; none once it shall come to an end.
+    /// The time of the next request, or `None` once the client is finishing.
     wish_at: Option<Instant>,
-    /// When to give up waiting and ask elsewhere.
+    /// The time at which to retry with another member.
     retry_at: Option<Instant>,
 }
 
@@ -71,7 +71,7 @@ impl ClientProcess {
         requests: &mut Vec<Request>,
     ) -> ClientProcess {
         let mut rng = Rng::with_seed(start.seed);
-        // Each start is another client, also where two of them run at the same time.
+        // Each start gets a unique client ID, even if two clients run at the same time.
         let node = node_id(b'c', place, start.life);
         let client = node.0 as u64;
         let identity = Identity {
@@ -135,7 +135,7 @@ impl ClientProcess {
         }
     }
 
-    /// An answer came. A second one to a request that was repeated says nothing new.
+    /// Handles a reply. A duplicate reply to a resent request is ignored.
     fn answered(&mut self, now: Instant, reply: Reply, requests: &mut Vec<Request>) {
         let client = self.client;
         match reply {
@@ -155,7 +155,7 @@ impl ClientProcess {
     }
 
     fn tick(&mut self, now: Instant, requests: &mut Vec<Request>) {
-        // A link that overflows or is refused shows as a missing answer.
+        // An overflowing or refused link shows up as a missing reply.
         self.edge.hear(now, &Event::Tick, |_| ());
         if self.wish_at.is_some_and(|at| at <= now) {
             self.wish_at = Some(now + interval(&mut self.rng, self.plan.pause));
@@ -193,8 +193,8 @@ impl ClientProcess {
         }
     }
 
-    /// Commands of the bank travel as the bytes of a keyspace transaction: to everything below the
-    /// state machine they are opaque, as those of the masters are.
+    /// Sends a transfer as the bytes of a keyspace transaction. Like the masters' commands, it is
+    /// opaque to everything below the state machine.
     fn ask(&mut self, now: Instant, transfer: &Transfer, requests: &mut Vec<Request>) {
         let mut record = encode(&KeyTransaction::default(), &[&[], &[], &transfer.encode()]);
         set_request_id(&mut record, RequestId(transfer.number));

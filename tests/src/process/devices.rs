@@ -1,4 +1,4 @@
-//! The GPUs of a simulated worker, and the check that none has two tasks.
+//! The GPUs of a simulated worker, and the check that no GPU runs two tasks at once.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::planted::Planted;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
-/// One or two GPUs. Every worker has some, so a job ends whichever workers are lost.
+/// Offers one or two GPUs. Every worker has some, so a job finishes whichever workers are lost.
 pub(super) fn offer(place: usize) -> Offer {
     let devices = Resource::Devices((0..=place % 2).map(|it| it.to_string()).collect());
     Offer {
@@ -19,7 +19,7 @@ pub(super) fn offer(place: usize) -> Offer {
     }
 }
 
-/// The GPU of each slot's latest piece.
+/// The GPU of the latest task in each slot.
 #[derive(Debug)]
 pub(super) struct Devices {
     by_slot: BTreeMap<u32, String>,
@@ -31,7 +31,8 @@ impl Devices {
         Devices { by_slot: BTreeMap::new(), planted }
     }
 
-    /// Notes the GPU of a piece that begins. `is_busy` says which other slots have one.
+    /// Records the GPU of a starting task. `is_busy` returns true for the slots that still run a
+    /// task.
     pub(super) fn begin(
         &mut self,
         slot: u32,

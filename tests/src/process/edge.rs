@@ -1,4 +1,5 @@
-//! The sockets' side of a process: the shipped `Sessions` and what a socket owner does around it.
+//! The network side of a simulated process: the production `Sessions` with a stand-in for the
+//! socket owner.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,14 +19,14 @@ use crate::report::{Happening, Report};
 /// The connections of one process.
 pub(crate) struct Edge {
     sessions: Sessions,
-    /// Peers whose socket took no more, by the route on which that showed.
+    /// The peers whose socket is full, by socket.
     blocked: BTreeMap<Vec<u8>, Peer>,
     repeated_hellos: u64,
-    /// Bytes that may wait for one peer.
+    /// The maximum number of bytes queued for one peer.
     queued_bytes: usize,
-    /// Bytes of the longest record that was sent.
+    /// The size of the longest record sent so far, in bytes.
     longest: usize,
-    /// Peers to which something was sent since the queues were last shown.
+    /// The peers that were sent something since the last check of the queues.
     grown: RefCell<BTreeSet<Peer>>,
 }
 
@@ -41,7 +42,7 @@ impl Edge {
         }
     }
 
-    /// Carries out what the logic wants of the network.
+    /// Performs a network effect of the logic.
     pub(crate) fn perform(
         &mut self,
         now: Instant,
@@ -50,7 +51,7 @@ impl Edge {
     ) {
         if let NetworkEffect::Send { to, record } = &effect {
             self.grown.get_mut().insert(*to);
-            // A queue that is empty takes any record, however long.
+            // An empty queue accepts a record of any length.
             self.longest = self.longest.max(record.len());
         }
         match self.sessions.perform(now, effect) {
@@ -70,8 +71,7 @@ impl Edge {
         }
     }
 
-    /// Hands the network's part of an event to the sessions: a frame that came, or what is due.
-    /// What they make of it goes to `deliver`.
+    /// Passes an arrived frame or a due tick to the sessions, and their events to `deliver`.
     pub(crate) fn hear(
         &mut self,
         now: Instant,
@@ -115,13 +115,13 @@ impl Edge {
         self.sessions.take_frame()
     }
 
-    /// A socket did not take a frame now.
+    /// Requeues a frame that a full socket refused.
     pub(crate) fn put_back(&mut self, route: &Route, frame: Vec<u8>) {
         self.blocked.insert(socket_of(route), route.peer());
         self.sessions.put_back(route, frame);
     }
 
-    /// A socket takes frames again.
+    /// Resumes sending on a socket that accepts frames again.
     pub(crate) fn unblock(&mut self, socket: &Source) {
         let key = match socket {
             Source::Link { link, .. } => link.to_le_bytes().to_vec(),
@@ -136,12 +136,12 @@ impl Edge {
         self.sessions.unreachable(route);
     }
 
-    /// What peers that say `hello` are told from now on.
+    /// Sets the greeting with which `hello` messages are answered.
     pub(crate) fn set_greeting(&mut self, greeting: Greeting) {
         self.sessions.set_greeting(greeting);
     }
 
-    /// The process belongs to this cluster from now on.
+    /// Sets the cluster that the process belongs to.
     pub(crate) fn set_cluster(&mut self, cluster: ClusterId) {
         self.sessions.set_cluster(cluster);
     }
@@ -150,7 +150,7 @@ impl Edge {
         self.sessions.check_invariants();
     }
 
-    /// Shows the queues to which something was added.
+    /// Calls `each` for every queue that has grown.
     pub(crate) fn queues(&self, each: &mut dyn FnMut(Queue)) {
         let bound = self.queued_bytes + self.longest.max(limits::PACKED_FRAME_BYTES);
         for peer in std::mem::take(&mut *self.grown.borrow_mut()) {
@@ -159,7 +159,7 @@ impl Edge {
         }
     }
 
-    /// Adds what the sessions counted in this life.
+    /// Adds the sessions' counters since the process started to the report.
     pub(crate) fn report(&self, report: &mut Report) {
         let counters = self.sessions.counters();
         report.add(Happening::StaleRecords, counters.old_generation);

@@ -1,8 +1,8 @@
-//! A client that puts files through the shipped client logic and reads them again and again.
+//! A client that stores files through the production client logic and reads them repeatedly.
 //!
-//! It knows from its seed what each file holds. What was acknowledged the world remembers for its
-//! next life, which never puts such a file again: that would mend what was lost. Once it is to come
-//! to an end it reads every file as a whole.
+//! File contents derive from seeds. The world remembers acknowledged files across restarts, so that
+//! the client never stores one again, which would hide a loss. At the end of the run, the client
+//! reads every file in full.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,29 +22,29 @@ use crate::pipeline::masters;
 use crate::random::interval;
 use crate::report::Happening;
 
-/// How long a transfer tries before the client hears that it failed.
+/// The timeout of a transfer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long a client waits after a failure before it tries again.
+/// The delay before a retry.
 const REST: Duration = Duration::from_millis(500);
 
-/// How often it reads something, on average.
+/// The mean interval between reads.
 const READ: Duration = Duration::from_millis(1_500);
 
-/// How long a file may stay unreadable when all is mended.
+/// How long a file may stay unreadable after all faults have ended.
 const LAST_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Longest file that is read as a whole while things go wrong.
+/// The maximum length of a read while faults are active. Shorter files are read in full.
 const WHOLE: u64 = 64 << 10;
 
-/// A file that a client wants kept.
+/// A file that a client will store.
 #[derive(Clone, Debug)]
 pub(crate) struct FileWish {
-    /// When it is put after the client's start.
+    /// The delay between the client's start and the upload.
     pub(crate) after: Duration,
-    /// What it holds.
+    /// The seed of the content.
     pub(crate) seed: u64,
-    /// Its bytes.
+    /// The length in bytes.
     pub(crate) length: usize,
 }
 
@@ -55,7 +55,7 @@ impl FileWish {
         content
     }
 
-    /// What it is called and what it holds.
+    /// Returns the file's UUID and content.
     pub(super) fn named(&self) -> (FileId, Vec<u8>) {
         let content = self.content();
         (FilePlanner::plan(&content).expect("the files of a run are short").file, content)
@@ -64,22 +64,22 @@ impl FileWish {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// To be put from then on.
+    /// To be uploaded at this time.
     Due(Instant),
     Putting(PutId),
     Stored,
-    /// Read as a whole after everything was mended.
+    /// Read in full after all faults had ended.
     Settled,
 }
 
-/// A file, what it holds and how far it is.
+/// A file with its content and progress.
 struct Kept {
     content: Vec<u8>,
     plan: FilePlan,
     stage: Stage,
 }
 
-/// A read that is under way.
+/// A read in progress.
 struct Reading {
     file: usize,
     wanted: Range<u64>,
@@ -94,12 +94,12 @@ pub(crate) struct FileClient {
     node: NodeId,
     place: usize,
     limits: NetworkLimits,
-    /// Nodes that this process has been.
+    /// The number of node identities that this process has used.
     nodes: u64,
     files: Vec<Kept>,
     readings: BTreeMap<GetId, Reading>,
     read_at: Instant,
-    /// Since when it is to come to an end.
+    /// The time at which the client was asked to finish.
     finishing: Option<Instant>,
     now: Instant,
 }
@@ -140,7 +140,7 @@ impl FileClient {
         process
     }
 
-    /// Begins whatever is to be begun now.
+    /// Starts the uploads and reads that are due.
     fn begin(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         for kept in &mut self.files {
             let Stage::Due(due) = kept.stage else { continue };
@@ -307,7 +307,7 @@ impl FileClient {
     }
 }
 
-/// A file was read with other bytes, or another length, from there on.
+/// Reports that a read returned wrong bytes at `offset`, or a wrong length.
 pub(super) fn other_bytes(file: FileId, offset: u64) -> Request {
     Request::Note(Note::Broken(Violation {
         promise: "invariant 4: a file UUID always yields the same bytes or an error",

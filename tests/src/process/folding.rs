@@ -1,8 +1,9 @@
-//! What folds segments beside a worker: the shipped client logic in the place of its client library.
+//! Merges segments for a simulated worker, with the production client logic in place of the client
+//! library.
 //!
-//! Reads what the masters list for a fold, keeps of each task what counts, stores that as one segment
-//! and tells the masters. Deliberately not here: the shipped runtime's own way of merging, which goes
-//! through files on a real disk (`worker/src/runtime/fold.rs`).
+//! A merge reads the segments that the masters list and keeps the accepted result of each task. It
+//! stores these as one segment and reports that segment to the masters. See
+//! `worker/src/runtime/fold.rs` for the production merge, which uses files on a real disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -27,32 +28,32 @@ use super::{Edge, Event, Note, Queue, Request, Start, node_id};
 use crate::pipeline::masters;
 use crate::report::Happening;
 
-/// Links of the client, none of which the worker's own logic uses.
+/// The client's links. The worker's own logic uses none of them.
 const LINKS: Range<u32> = 0x1_0000..0x1_0010;
 
-/// How long one call or transfer may take before the fold fails.
+/// The timeout of one call or transfer, after which the merge fails.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// True for a link of the client.
+/// Returns true if the link belongs to the client.
 pub(super) fn is_own(link: u32) -> bool {
     LINKS.contains(&link)
 }
 
-/// What a fold waits for.
+/// The step that a merge is waiting for.
 enum Step {
-    /// A page of its segments.
+    /// Listing a page of the segments to merge.
     List(Option<CallId>),
-    /// The content of one of them.
+    /// Reading one of the segments.
     Read(Option<GetId>, Vec<u8>),
-    /// That the new one is durable.
+    /// Storing the merged segment.
     Store(Option<PutId>, Vec<u8>, FilePlan),
-    /// That the masters know of it, or that nothing came of the fold.
+    /// Reporting the new segment, or a merge without a result, to the masters.
     Tell(Option<CallId>, FileId, u64, i32),
-    /// Nothing: it ended with this exit code.
+    /// Ended with this exit code.
     Ended(i32),
 }
 
-/// A fold in a slot.
+/// A merge that occupies a slot.
 struct Fold {
     slot: u32,
     task: CrashedTask,
@@ -60,20 +61,20 @@ struct Fold {
     is_cancelled: bool,
     job: JobId,
     number: u64,
-    /// In whose name the masters are told.
+    /// The worker on whose behalf the merge is reported.
     worker: (NodeId, Incarnation),
-    /// Where the list goes on.
+    /// The position at which the listing continues.
     after: u64,
-    /// Its segments and what counts of each.
+    /// The segments to merge, with the accepted tasks of each.
     listed: Vec<(FileId, Vec<Range<u64>>)>,
     read_count: usize,
     found: BTreeMap<u64, (AccountingEntry, Vec<Output>)>,
     step: Step,
-    /// Whether its segment took the place of the others.
+    /// True if the masters replaced the old segments with the merged one.
     is_listed: bool,
 }
 
-/// The client and what it is to fold, one fold at a time.
+/// The client and its queue of merges, which it runs one at a time.
 pub(super) struct Folder {
     edge: Edge,
     logic: Client,
@@ -82,7 +83,7 @@ pub(super) struct Folder {
     worker: (NodeId, Incarnation),
     place: usize,
     limits: NetworkLimits,
-    /// Nodes that this process has been.
+    /// The number of node identities that this process has used.
     nodes: u64,
     folds: VecDeque<Fold>,
     now: Instant,
@@ -112,7 +113,7 @@ impl Folder {
         &mut self.edge
     }
 
-    /// Begins a fold in a slot.
+    /// Queues a merge for a slot.
     pub(super) fn begin(&mut self, slot: u32, task: CrashedTask, (job, number): (JobId, u64)) {
         self.folds.push_back(Fold {
             slot,
@@ -136,12 +137,12 @@ impl Folder {
         of_slot.for_each(|fold| fold.is_cancelled = true);
     }
 
-    /// What is told of the folds if the worker dies.
+    /// Returns the merges to report as crashed tasks if the worker dies.
     pub(super) fn marks(&self) -> impl Iterator<Item = CrashedTask> {
         self.folds.iter().map(|fold| fold.task)
     }
 
-    /// Hands an event to the client and goes on with the folds. Returns those that ended.
+    /// Passes an event to the client and advances the merges. Returns the merges that ended.
     pub(super) fn handle(
         &mut self,
         now: Instant,
@@ -184,7 +185,7 @@ impl Folder {
         ends
     }
 
-    /// What the logic did, after everything that is to be asked was asked.
+    /// Returns the logic's next result. If there is none, first advances the merges.
     fn next_done(
         &mut self,
         now: Instant,
@@ -234,7 +235,7 @@ impl Fold {
         }
     }
 
-    /// Nothing came of it, which the masters are told.
+    /// Fails the merge and reports that to the masters, unless the report itself failed.
     fn fail(&mut self) {
         self.step = match self.step {
             Step::Tell(..) => Step::Ended(1),
@@ -327,7 +328,8 @@ impl Fold {
         }
     }
 
-    /// Keeps what counts of a segment: of several attempts of a task the last one.
+    /// Collects the accepted tasks of a segment. Keeps the last attempt of each task, preferring
+    /// attempts with outputs.
     fn gather(&mut self, bytes: &[u8]) {
         let (_, counted) = &self.listed[self.read_count];
         let segment = Segment::open(bytes).expect("what was read was verified");
@@ -351,7 +353,7 @@ impl Fold {
         }
     }
 
-    /// What was gathered, as one segment.
+    /// Encodes the collected results as one segment and returns the next step.
     fn merged(&mut self) -> Step {
         if self.found.is_empty() {
             return Step::Tell(None, FileId(0), self.listed.len() as u64, 0);
@@ -369,7 +371,7 @@ impl Fold {
         Step::Store(None, content, plan)
     }
 
-    /// Asks for what it waits for next.
+    /// Starts the request of the current step, unless it is pending.
     fn go_on(&mut self, now: Instant, logic: &mut Client, effects: &mut Vec<NetworkEffect>) {
         if self.is_waiting() {
             return;
@@ -414,7 +416,7 @@ impl Fold {
         }
     }
 
-    /// How it ended, where it did.
+    /// Returns the result of the merge if it has ended.
     fn end(&self, now: Instant) -> Option<TaskEnd> {
         let (state, exit_code, cause) = match self.step {
             _ if self.is_cancelled => (TaskState::Lost, 0, Cause::Cancelled),

@@ -1,7 +1,7 @@
-//! A client without the client library, as a program of somebody else: asks one storage node after
-//! the other for whole files, and how much room there is.
+//! A third-party client that does not use the client library.
 //!
-//! It knows from the seed what each file holds, not which of them are stored already.
+//! It requests whole files and the free space from one storage node at a time. It knows each file's
+//! content from the seed, but not which files are stored yet.
 
 use fastrand::Rng;
 use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, Peer};
@@ -17,27 +17,27 @@ use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id, storage_add
 use crate::random::interval;
 use crate::report::Happening;
 
-/// Its one link.
+/// The client's only link.
 const LINK: Link = Link(0);
 
-/// How often it asks, on average.
+/// The mean interval between requests.
 const ASK: Duration = Duration::from_millis(4_000);
 
-/// A running foreign client.
+/// A running third-party client.
 pub(crate) struct ForeignClient {
     edge: Edge,
     rng: Rng,
     questions: Questions,
-    /// Storage nodes of the cluster.
+    /// The number of storage nodes in the cluster.
     node_count: usize,
     ask_at: Instant,
 }
 
-/// What it may ask for, and the last question.
+/// The files that the client can request, and its last request.
 struct Questions {
     files: Vec<(FileId, Vec<u8>)>,
     last_request: RequestId,
-    /// The file that was asked for last, until it is answered.
+    /// The index of the last requested file, until the reply arrives.
     asked: Option<usize>,
 }
 
@@ -68,7 +68,7 @@ impl ForeignClient {
         }
     }
 
-    /// Asks some node for some file. What was not answered by now is not waited for any more.
+    /// Requests a random file from a random node. Abandons any unanswered request.
     fn ask(&mut self, now: Instant, requests: &mut Vec<Request>) {
         self.ask_at = now + interval(&mut self.rng, ASK);
         let place = self.rng.usize(0..self.node_count);

@@ -1,5 +1,4 @@
-//! Reads back what a finished job's tasks wrote, and compares all of it with what the job's seed
-//! says.
+//! Reads the outputs of a finished job and compares them with those expected from the job's seed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,29 +16,29 @@ use super::{Note, Request};
 use crate::checkers::{Violation, check};
 use crate::report::Happening;
 
-/// How long to wait after a failure.
+/// The delay before a retry.
 const REST: Duration = Duration::from_millis(500);
 
-/// Segments that are read at a time.
+/// The maximum number of segments read at once.
 const AT_ONCE: usize = 4;
 
-/// How long a segment may stay unreadable when all is mended.
+/// How long a segment may stay unreadable after all faults have ended.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A promise about what tasks wrote.
+/// The guarantee that this module checks.
 const PROMISE: &str = "invariant 7: what tasks wrote is there once they are finished";
 
-/// How far a finished job's results are read.
+/// The progress of reading a finished job's results.
 pub(super) struct Gather {
     plan: JobPlan,
-    /// Whether every task of it has its outcome.
+    /// True if every task of the job has an outcome.
     is_whole: bool,
-    /// The next page of the list of segments; `None` where all are listed.
+    /// The next page of the segment list, or `None` once the list is complete.
     page: Option<u64>,
-    /// Tasks accepted from each segment that is not read.
+    /// The accepted tasks of each unread segment.
     wanted: BTreeMap<FileId, Vec<Range<u64>>>,
     readings: BTreeMap<GetId, (FileId, Vec<u8>)>,
-    /// Tasks whose results were found, or lost with a single disk.
+    /// For each task, true if its result was found or was in an unreadable segment.
     seen: Vec<bool>,
     rest_until: Instant,
 }
@@ -51,12 +50,12 @@ impl Gather {
         Gather { plan, is_whole, page: Some(0), wanted, readings, seen, rest_until: Instant(0) }
     }
 
-    /// The page of the job's segments to ask for.
+    /// Returns the next page of the segment list to request.
     pub(super) fn next_page(&self) -> Option<u64> {
         self.page
     }
 
-    /// Where a list of the job's segments goes on, and the tasks accepted from each.
+    /// Records a page of the segment list: the accepted tasks of each segment, and the next page.
     pub(super) fn listed(
         &mut self,
         ranges: impl Iterator<Item = (FileId, Range<u64>)>,
@@ -73,13 +72,13 @@ impl Gather {
         self.page.is_none() && self.wanted.is_empty()
     }
 
-    /// When to call [`Gather::read`] if nothing else happens.
+    /// Returns when to call [`Gather::read`] if nothing else happens.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let is_waiting = self.readings.is_empty() && !self.wanted.is_empty();
         is_waiting.then_some(self.rest_until)
     }
 
-    /// Begins to read what is listed, a few segments at a time.
+    /// Starts reading the listed segments, a few at a time.
     pub(super) fn read(
         &mut self,
         now: Instant,
@@ -102,7 +101,7 @@ impl Gather {
         }
     }
 
-    /// Takes what a transfer brought. `mended` is since when nothing goes wrong any more.
+    /// Handles the output of a transfer. `mended` is the time at which all faults ended.
     pub(super) fn transferred(
         &mut self,
         now: Instant,
@@ -152,7 +151,7 @@ impl Gather {
         }
     }
 
-    /// Compares what a segment has of the tasks that were accepted from it.
+    /// Checks the accounting and outputs of the tasks that were accepted from a segment.
     fn compare(
         &mut self,
         file: FileId,
@@ -184,7 +183,7 @@ impl Gather {
         Ok(())
     }
 
-    /// Tasks that wrote something have a segment; a crash may cost accounting alone.
+    /// Checks that every task with output has a segment. A crash may lose only accounting.
     fn complete(&self) -> Result<(), Violation> {
         let missing = self.seen.iter().position(|seen| !seen);
         let may_lack = !self.is_whole || self.plan.noop.output_bytes == 0;
