@@ -1,8 +1,8 @@
-//! A client that submits jobs through the shipped client logic, waits until they are final and reads
-//! back what their tasks wrote.
+//! A client that submits jobs through the production client logic, waits for them and reads their
+//! outputs.
 //!
-//! Whatever comes back but an answer, it asks again under the same job UUID; so does the next life
-//! of its machine, which knows the same jobs. Each life is another client node.
+//! A submission that gets no answer is repeated under the same job UUID. After a restart the client
+//! has a new node ID and submits the same jobs again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,46 +26,46 @@ use crate::pipeline::masters;
 use crate::planted::Planted;
 use crate::report::Happening;
 
-/// How long one call may take before the client begins anew.
+/// The timeout of one call, after which the client repeats it.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How often a client looks at a job that is not final, beside waiting for its end.
+/// The interval at which the client polls an unfinished job, in addition to waiting for its end.
 const LOOK: Duration = Duration::from_millis(700);
 
 /// Links that the client logic may use.
 pub(super) const LINKS: std::ops::Range<u32> = 0..16;
 
-/// A job that a client wants done.
+/// A job that a client will submit.
 #[derive(Clone, Debug)]
 pub(crate) struct JobPlan {
-    /// Its UUID, the same in each life.
+    /// The job's UUID, which stays the same across restarts.
     pub(crate) job: JobId,
-    /// When it is submitted after the client's start.
+    /// The delay between the client's start and the submission.
     pub(crate) after: Duration,
-    /// What its tasks do.
+    /// The behaviour of the tasks.
     pub(crate) noop: Noop,
-    /// How often a task is tried again after a failure.
+    /// The number of retries of a failed task.
     pub(crate) retries: u32,
-    /// Number of tasks.
+    /// The number of tasks.
     pub(crate) task_count: u64,
-    /// When it is cancelled after it was accepted.
+    /// The delay between the job's acceptance and its cancellation, if any.
     pub(crate) cancel_after: Option<Duration>,
-    /// What else is changed of it, and when after it was accepted; what holds it also releases it.
+    /// Other changes, each with its delay after acceptance. Every hold is followed by a release.
     pub(crate) changes: Vec<(Duration, Change)>,
-    /// Whether it is forgotten when its results were read.
+    /// True if the client has the job forgotten after reading its results.
     pub(crate) is_forgotten: bool,
-    /// GPUs of a task.
+    /// The number of GPUs per task.
     pub(crate) gpus: u64,
-    /// Whether its tasks lend their slots, as calls do that wait for calls.
+    /// True if the tasks lend their slots, as calls do that wait for other calls.
     pub(crate) lends: bool,
-    /// The job of the same client whose end it waits for.
+    /// A job of the same client that must end before this one starts.
     pub(crate) awaits: Option<JobId>,
-    /// How many of its tasks may run at once.
+    /// The maximum number of tasks that may run at once.
     pub(crate) at_most: Option<u64>,
 }
 
 impl JobPlan {
-    /// A job that is submitted, and nothing else.
+    /// Creates a plan that only submits the job.
     pub(crate) fn new(job: JobId, after: Duration, noop: Noop, task_count: u64) -> JobPlan {
         JobPlan {
             job,
@@ -86,7 +86,7 @@ impl JobPlan {
     fn submission(&self) -> Submission {
         let description = JobDescription {
             retries: self.retries,
-            // Workers die as often as a run's faults want.
+            // Faults may kill workers any number of times.
             max_crashes: 1_000,
             resources: (self.gpus > 0).then(|| ("gpu".to_owned(), self.gpus)).into_iter().collect(),
             environment: self.lends.then(|| ("LENDS".into(), String::new())).into_iter().collect(),
@@ -101,7 +101,7 @@ impl JobPlan {
         Submission { description, ..plain.expect(short) }
     }
 
-    /// The plan that a client with a planted mistake follows.
+    /// Returns the plan as altered by an injected bug.
     fn mistaken(&self, planted: Option<Planted>) -> JobPlan {
         JobPlan {
             awaits: self.awaits.filter(|_| planted != Some(Planted::LostDependency)),
@@ -115,28 +115,28 @@ impl JobPlan {
 enum Stage {
     Planned,
     Accepted,
-    /// What its tasks wrote is being read back.
+    /// The job is final, and its outputs are being read.
     Final,
     Gathered,
-    /// It was forgotten, and is submitted once more, which must be refused.
+    /// The job was forgotten and is being submitted again, which must be refused.
     Forgotten,
-    /// It was refused.
+    /// The repeated submission was refused.
     Over,
 }
 
-/// A job and how far it is.
+/// A job and its progress.
 struct Wish {
     plan: JobPlan,
-    /// When it is submitted.
+    /// The time of the submission.
     due: Instant,
     stage: Stage,
-    /// When it is cancelled.
+    /// The time of the cancellation.
     cancel_at: Option<Instant>,
-    /// What is changed of it, and when.
+    /// The remaining changes, with their times.
     changes: VecDeque<(Instant, Change)>,
 }
 
-/// What a call is about.
+/// The purpose of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Submit,
@@ -146,7 +146,7 @@ enum Purpose {
     Change,
     Forget,
     List,
-    /// One of the client's other questions.
+    /// One of the client's extra requests.
     Ask,
 }
 
@@ -158,17 +158,17 @@ pub(crate) struct JobClient {
     node: NodeId,
     place: usize,
     limits: NetworkLimits,
-    /// Nodes that this process has been.
+    /// The number of node identities that this process has used.
     nodes: u64,
     jobs: Vec<Wish>,
     calls: BTreeMap<CallId, (usize, Purpose)>,
-    /// Jobs that are final and what is read back of them.
+    /// The progress of reading the results of each final job.
     gathers: BTreeMap<usize, Gather>,
-    /// The first of its jobs that prints, by its place, and the watch of it.
+    /// The index of the first job with output, and its watch.
     watcher: Option<(usize, Watcher)>,
-    /// What it still wants to know beside its jobs, the last one first.
+    /// The remaining extra requests, sent from last to first.
     questions: Vec<Question>,
-    /// Since when it is to come to an end.
+    /// The time at which the client was asked to finish.
     finishing: Option<Instant>,
     look_at: Instant,
     now: Instant,
@@ -179,7 +179,7 @@ pub(super) fn edge_of(node: NodeId, nodes: u64, limits: NetworkLimits) -> Edge {
         node,
         role: Role::Client,
         cluster: ClusterId(0),
-        // Generations of one life never repeat, whatever node it is.
+        // Keeps generations unique within a process, across its node identities.
         incarnation: Incarnation(nodes),
         version: "simulated".to_owned(),
         address: String::new(),
@@ -187,7 +187,7 @@ pub(super) fn edge_of(node: NodeId, nodes: u64, limits: NetworkLimits) -> Edge {
     Edge::new(identity, limits)
 }
 
-/// Everything that the masters answer beside what jobs need.
+/// Returns the extra requests: the kinds of request that running a job does not need.
 fn questions(job: JobId) -> Vec<Question> {
     let (prefix, key) = (b"simulated/".to_vec(), b"simulated/key".to_vec());
     let writes = vec![Write { key, value: Some(b"value".to_vec()) }];
@@ -252,18 +252,19 @@ impl JobClient {
         self.calls.values().any(|&it| it == (job, purpose))
     }
 
-    /// A job can name only a job that exists.
+    /// Returns true once the job's dependency is accepted. A job can depend only on an existing
+    /// job.
     fn may_submit(&self, plan: &JobPlan) -> bool {
         !self.jobs.iter().any(|it| Some(it.plan.job) == plan.awaits && it.stage == Stage::Planned)
     }
 
-    /// Asks whatever is to be asked now.
+    /// Starts all calls that are due.
     fn ask(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let is_looking = self.look_at <= now;
         if is_looking {
             self.look_at = now + LOOK;
         }
-        // About a job that is over, so that every question has an answer.
+        // Use a finished job, so that every request can be answered.
         if is_looking
             && self.jobs[0].stage == Stage::Gathered
             && let Some(question) = self.questions.last()
@@ -301,7 +302,7 @@ impl JobClient {
                     let list = |after| (Purpose::List, Question::Segments { job, after, fold: 0 });
                     wanted.extend(after.map(list));
                 }
-                // What was read as cancelled stays so.
+                // Check that a cancelled job's status does not change.
                 Stage::Gathered
                     if is_looking && plan.cancel_after.is_some() && !plan.is_forgotten =>
                 {
@@ -328,7 +329,7 @@ impl JobClient {
         }
     }
 
-    /// What the logic did, after everything that is to be read was begun.
+    /// Returns the logic's next result. If there is none, first starts the pending reads.
     fn next_done(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) -> Option<Done> {
         let done = self.logic.next_done(now, effects);
         if done.is_some() {
@@ -382,12 +383,12 @@ impl JobClient {
                 requests.push(Request::Note(Note::Count(Happening::Retries, 1)));
             }
             Err(CallFailure::Refused { code: ErrorCode::Forgotten, .. }) if plan.is_forgotten => {
-                // An earlier life of the client asked for it, or this one just now.
+                // This client asked to forget the job, just now or before a restart.
                 *stage = if purpose == Purpose::Submit { Stage::Over } else { Stage::Forgotten };
                 changes.clear();
                 self.gathers.remove(&place);
             }
-            // It ended before.
+            // The job has already ended.
             Err(CallFailure::Refused { code: ErrorCode::Invalid, .. })
                 if purpose == Purpose::Change =>
             {
@@ -409,7 +410,7 @@ impl JobClient {
 }
 
 impl JobClient {
-    /// A job's state came, and with it that a change was made.
+    /// Handles a job status, which also confirms the change that the call requested.
     fn told(
         &mut self,
         place: usize,
@@ -428,7 +429,7 @@ impl JobClient {
                 changes.pop_front();
                 requests.push(Request::Note(Note::Count(Happening::Changes, 1)));
             }
-            // What an earlier life asked for may be carried out after what this one asked for.
+            // A hold from before a restart may be applied after this process's release.
             _ if summary.is_held && changes.is_empty() => {
                 changes.push_back((self.now, Change::Release));
             }
@@ -444,7 +445,7 @@ impl JobClient {
     }
 }
 
-/// Hands an event to a client's sockets and logic, as its loop does.
+/// Passes an event to a client's sockets and logic, as the real client's loop does.
 pub(super) fn hear_client(
     edge: &mut Edge,
     logic: &mut Client,
@@ -517,7 +518,7 @@ impl Tier for JobClient {
 
     fn next_deadline(&self) -> Option<Instant> {
         let due = |wish: &Wish| match wish.stage {
-            // One that is due already is being submitted.
+            // A job that is already due is being submitted.
             Stage::Planned => (wish.due > self.now).then_some(wish.due),
             Stage::Accepted => {
                 let change_at = wish.changes.front().map(|&(at, _)| at);
@@ -525,7 +526,7 @@ impl Tier for JobClient {
                 due.filter(|&at| at > self.now).chain([self.look_at]).min()
             }
             Stage::Gathered if wish.plan.cancel_after.is_some() => Some(self.look_at),
-            // Where the masters could not be asked at once.
+            // Retry in case the call could not be started at once.
             Stage::Gathered | Stage::Forgotten if wish.plan.is_forgotten => Some(self.look_at),
             Stage::Final | Stage::Gathered | Stage::Forgotten | Stage::Over => None,
         };

@@ -1,7 +1,7 @@
-//! A client that writes a key again and again, each time with the next number.
+//! A client that repeatedly writes increasing numbers to a key.
 //!
-//! Where the outcome of a write is not known it goes on with another key, and so does the next
-//! life: only then no earlier write of that key may come later.
+//! After a write with an unknown result, or a restart, the client switches to a new key. Otherwise
+//! an earlier write could still take effect after a later one.
 
 use ::client::logic::client::{Client, Done};
 use ::client::logic::jobs::{Request as Question, Write};
@@ -17,33 +17,33 @@ use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
 use crate::pipeline::masters;
 use crate::report::Happening;
 
-/// What the keys begin with.
+/// The prefix of the keys.
 pub(crate) const KEYS: &[u8] = b"number/";
 
-/// How long one write may take; the shipped client repeats it meanwhile.
+/// The timeout of one write. The production client retries until then.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A running client.
 pub(crate) struct KeyClient {
     edge: Edge,
     logic: Client,
-    /// When the next write may begin, and how long it rests between two.
+    /// The earliest time of the next write.
     begin_at: Instant,
     pause: Duration,
-    /// What is written next.
+    /// The next number to write.
     next: u64,
     last: u64,
     life: u64,
-    /// Writes whose outcome is not known.
+    /// The number of writes with an unknown result.
     unknown: u64,
     is_writing: bool,
-    /// A setting that is written before anything else; 0 where there is none.
+    /// The merge threshold to write before anything else, or 0 for none.
     fold_at: u64,
     now: Instant,
 }
 
 impl KeyClient {
-    /// A client that writes the numbers from 1 to `last`.
+    /// Starts a client that writes the numbers from 1 to `last`.
     pub(crate) fn start(
         (place, after, pause, last, fold_at): (usize, Duration, Duration, u64, u64),
         start: &Start<'_>,

@@ -1,8 +1,8 @@
-//! A master of the pipeline: the shipped logic, its log on a simulated disk, and what its service
-//! does around them.
+//! A simulated master: the production logic, its log on a simulated disk, and a stand-in for its
+//! service.
 //!
-//! The first master begins the cluster, the others join it through whoever is there, as the logic
-//! itself does it.
+//! The first master bootstraps the cluster. The production logic of the others joins through any
+//! reachable master.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,10 +25,10 @@ use super::{Done, Edge, Event, Note, Queue, Recipe, Request, Start, Tier, node_i
 use crate::pipeline::{CLUSTER, masters};
 use crate::report::{Happening, Report};
 
-/// Where the log is on its machine.
+/// The folder of the log.
 const FOLDER: &str = "/data/consensus";
 
-/// How often the whole state is looked through: all of it at each step would be most of a run.
+/// The interval between checks of the whole state. Checking at every step would take most of a run.
 pub(crate) const TELL: Duration = Duration::from_millis(200);
 
 /// A job of the log's disk thread.
@@ -40,16 +40,16 @@ pub(crate) struct MasterProcess {
     logic: Master,
     disk: Disk,
     member_count: usize,
-    /// What the checkers were told last.
+    /// The applied index of the last state sent to the checkers.
     told: LogIndex,
     told_at: Instant,
     told_job: Option<LogIndex>,
     told_ring: RingVersion,
     told_ended: usize,
-    /// The last segment of each job that the checkers were told of, and what was applied then.
+    /// The last segment of each job that was reported to the checkers, as of index `listed`.
     told_segments: BTreeMap<JobId, u64>,
     listed: LogIndex,
-    /// How far the log was applied, and the newest snapshot, after the last step.
+    /// The applied index after the last step. `snapshot` is the index of the newest snapshot then.
     applied: LogIndex,
     snapshot: LogIndex,
     led: Option<u64>,
@@ -143,12 +143,12 @@ impl MasterProcess {
 
     fn tell_checkers(&mut self, now: Instant, requests: &mut Vec<Request>) {
         let cluster = self.logic.cluster();
-        // A client may be told of a job that is new.
+        // A new job may be about to be acknowledged to a client.
         let newest = cluster.jobs_by_index.get_max().map(|(index, _)| *index);
         let is_new_job = newest != self.told_job;
-        // Storage nodes are about to go by a version that is new.
+        // Storage nodes are about to use a new ring version.
         let ring = cluster.rings.newest();
-        // Jobs that wait for one that has ended are about to begin.
+        // Jobs that depend on a job that has ended are about to start.
         let ended = cluster.jobs.values().filter(|job| job.state.is_final()).count();
         let is_new = is_new_job || ring != self.told_ring || ended != self.told_ended;
         let is_due = now.since(self.told_at) >= TELL || is_new;
@@ -161,7 +161,8 @@ impl MasterProcess {
         self.tell_segments(requests);
         let member = self.logic.member();
         let (applied, snapshot) = (member.applied_index(), member.snapshot_index());
-        // A snapshot of its own is of a state that it had already.
+        // Count only installed snapshots. A master's own snapshots are of states that it already
+        // had.
         if snapshot > self.snapshot && snapshot > self.applied {
             requests.push(Request::Note(Note::Count(Happening::Snapshots, 1)));
         }
@@ -180,7 +181,7 @@ impl MasterProcess {
         self.was_complete = is_complete;
     }
 
-    /// Tells of segments at once, since what they promise must be true when they are committed.
+    /// Reports new segments at once, because they must be durable at the time of the commit.
     fn tell_segments(&mut self, requests: &mut Vec<Request>) {
         let cluster = self.logic.cluster();
         if std::mem::replace(&mut self.listed, cluster.applied) == cluster.applied {
@@ -234,7 +235,7 @@ impl Tier for MasterProcess {
             Event::Worked(Done::Storage(_)) => unreachable!("a master stores no blocks"),
             Event::Arrived { .. } | Event::Finish => {}
         }
-        // Before anything is answered, so that the checkers know what an answer stands on.
+        // Report before replying, so that the checkers know the state on which a reply is based.
         self.tell_checkers(now, requests);
         for effect in effects {
             match effect {

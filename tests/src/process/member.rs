@@ -1,8 +1,8 @@
-//! A member of the replicated bank: the shipped consensus crate and what a service does around it.
+//! A member of the replicated bank: the production consensus crate with a stand-in for a service.
 //!
-//! The folder is made as an operator would (the first member bootstraps, the others join and are
-//! promoted together; one that comes back with an empty disk joins under a new number and replaces
-//! the old one). Effects are carried out in the order in which the member gave them.
+//! Membership changes as an operator would change it. The first member bootstraps, and the others
+//! join and are promoted together. A member that returns with an empty disk joins under a new ID
+//! and replaces the old one. Effects are performed in order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,38 +33,38 @@ use crate::report::Happening;
 /// The cluster that all processes of a run belong to.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x5e1f);
 
-/// Where the member's folder is on its machine.
+/// The member's data folder.
 const FOLDER: &str = "/data/raft";
 
-/// How often a member that has no vote asks for one, and how often a leader looks for such.
+/// The interval at which a non-voter asks to join, and at which the leader checks for learners.
 const MEMBERSHIP: Duration = Duration::from_millis(200);
 
-/// How long another member may be silent before the link to it is opened anew.
+/// How long another member may be unresponsive before the link to it is reopened.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
 /// A job of the member's disk thread.
 pub(crate) type Job = consensus::Job<Bank>;
 
-/// What its disk thread did.
+/// The result of a job of the disk thread.
 pub(crate) type Done = consensus::Done;
 
-/// How members behave in a run.
+/// The consensus settings of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
-    /// Bytes of each log file.
+    /// The size of each log file, in bytes.
     pub(crate) log_file_bytes: u32,
-    /// Bytes of entries after which a snapshot is taken.
+    /// The bytes of log entries after which a snapshot is taken.
     pub(crate) snapshot_after: usize,
-    /// Bytes of entries kept behind a snapshot.
+    /// The bytes of log entries kept from before a snapshot.
     pub(crate) trailing: usize,
 }
 
-/// The bank, watched: what was applied and whether the whole state was replaced.
+/// A bank that records applied entries and restored snapshots for the checkers.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     bank: Bank,
     applied: RefCell<Vec<Applied>>,
-    /// Index and digest of a state that replaced the whole, until the checkers were told.
+    /// The index and digest of a restored snapshot that is not reported to the checkers yet.
     restored: Cell<Option<(u64, u64)>>,
 }
 
@@ -105,11 +105,11 @@ impl StateMachine for Watched {
     }
 }
 
-/// Who waits for a ticket.
+/// The recipient of a ticket's result.
 enum Asker {
     /// A client's command or audit.
     Client(Peer, RequestId),
-    /// Nobody: a change of members, which is asked for again until it is so.
+    /// No recipient. Membership changes are repeated until they take effect.
     Nobody,
 }
 
@@ -122,15 +122,15 @@ pub(crate) struct MemberProcess {
     member: Member<Watched>,
     disk: Disk,
     members: BTreeMap<MemberId, MemberInfo>,
-    /// At which place each member is, from the log and from what it said itself.
+    /// The index of each member's machine, learned from the log and from the member itself.
     places: BTreeMap<MemberId, usize>,
     askers: BTreeMap<Ticket, Asker>,
     next_ticket: u64,
     membership_at: Instant,
-    /// When each other place was heard last, or its link opened.
+    /// For each other machine, the time of its last message or of opening the link to it.
     heard_at: BTreeMap<usize, Instant>,
     leader: String,
-    /// What is there at once for the member.
+    /// The events to pass to the member in the next batch.
     events: Vec<consensus::Event>,
     effects: Vec<Effect<Answer, Bank>>,
 }
@@ -144,13 +144,13 @@ fn address_of(place: usize) -> String {
     Recipe::Member { place }.address()
 }
 
-/// Opens the folder, making it first where the machine never had one.
+/// Opens the data folder, first creating it if the machine never had one.
 fn open(place: usize, start: &Start<'_>) -> Result<(Disk, consensus::Recovered), DiskError> {
     let files: Arc<dyn Files> = Arc::new(start.files.clone());
     let folder = Path::new(FOLDER);
     match Disk::open(&files, folder) {
         Err(DiskError::NotMade(_)) if !start.has_folder => {
-            // Never used again: a machine's lives are counted.
+            // The ID is never reused, because it contains the machine's start count.
             let member = MemberId(node_id(b'm', place, start.life).0 as u64);
             let file_bytes = start.tuning.log_file_bytes;
             let shape = LogShape { seed: start.seed as u32, file_bytes };
@@ -263,7 +263,7 @@ impl MemberProcess {
         self.edge.perform(now, NetworkEffect::Open { link, address }, requests);
     }
 
-    /// Notes who belongs to the cluster and where they are.
+    /// Records the members of the cluster and their machines.
     fn know(&mut self, members: BTreeMap<MemberId, MemberInfo>, requests: &mut Vec<Request>) {
         for (&member, info) in &members {
             if let Some(place) = place_of(&info.address) {
@@ -324,8 +324,9 @@ impl MemberProcess {
         }
     }
 
-    /// A member without a vote asks the others for one. A leader makes learners voters, all that
-    /// wait in one step and only to an odd number, and removes those whose place they take.
+    /// Advances membership changes. A non-voter asks the others to let it join. The leader promotes
+    /// all learners in one step if that gives an odd number of voters, and removes the members that
+    /// they replace.
     fn see_to_membership(&mut self, now: Instant, requests: &mut Vec<Request>) {
         if !self.members.get(&self.own).is_some_and(|info| info.voter) {
             let head = MemberJoin {
@@ -342,7 +343,7 @@ impl MemberProcess {
         if self.member.role() != Role::Leader {
             return;
         }
-        // The newest number at an address is the one that lives there.
+        // The highest ID at an address is the member that runs there now.
         let newest: BTreeMap<&str, MemberId> =
             self.members.iter().map(|(&member, info)| (info.address.as_str(), member)).collect();
         let is_newest = |member: &MemberId, info: &MemberInfo| {
@@ -386,7 +387,7 @@ impl MemberProcess {
         self.edge.perform(now, NetworkEffect::Send { to: peer, record }, requests);
     }
 
-    /// Hands over what there is and carries out what the member wants, in its order.
+    /// Passes the pending events to the member and performs its effects in order.
     fn perform(&mut self, now: Instant, requests: &mut Vec<Request>) {
         self.member.handle_all(now, self.events.drain(..), &mut self.effects);
         self.tell_checkers(requests);
@@ -467,7 +468,7 @@ impl MemberProcess {
         self.edge.perform(now, NetworkEffect::Send { to, record }, requests);
     }
 
-    /// What the disk thread does with the jobs that it found waiting.
+    /// Executes a batch of jobs on the disk thread.
     pub(crate) fn work(&mut self, jobs: Vec<Job>) -> Vec<Done> {
         self.disk.perform::<Watched>(jobs)
     }
@@ -521,7 +522,7 @@ fn code_of(failure: Failure) -> ErrorCode {
     }
 }
 
-/// What a member understands of what its connections bring.
+/// A network event, decoded for the member.
 enum Heard {
     Raft { from: MemberId, to: MemberId, bytes: Vec<u8> },
     Member { address: String, node: NodeId },

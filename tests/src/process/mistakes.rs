@@ -1,6 +1,6 @@
-//! What masters and balancers hear, and say too early, where a mistake is planted.
+//! Injects bugs into masters and balancers by altering incoming records and forging early replies.
 //!
-//! Those of workers are in `witness.rs`, those of disks in the world and in `storage.rs`.
+//! See `witness.rs` for the bugs of workers, and `world` and `storage.rs` for those of disks.
 
 use node::logic::network::Sender;
 use proto::ids::{LogIndex, NodeId};
@@ -15,10 +15,10 @@ use proto::wire::{bytes_of, items_of};
 
 use crate::planted::Planted;
 
-/// The mistake of one process.
+/// The injected bug of one process.
 pub(super) struct Mistakes {
     planted: Option<Planted>,
-    /// Requests that came as if from a client of their own.
+    /// The number of requests that were each given a fake, unique client ID.
     strangers: u128,
 }
 
@@ -27,7 +27,8 @@ impl Mistakes {
         Mistakes { planted, strangers: 0 }
     }
 
-    /// What a master hears instead of a record, and from whom.
+    /// Returns the altered record that a master receives instead of `record`. May also alter
+    /// `sender`.
     pub(super) fn master_hears(
         &mut self,
         sender: &mut Sender,
@@ -55,7 +56,7 @@ impl Mistakes {
         }
     }
 
-    /// What a master answers to a record before it did anything about it.
+    /// Returns the premature reply that a master sends before it handles `record`.
     pub(super) fn master_answers(&self, record: &Record<'_>, applied: LogIndex) -> Option<Vec<u8>> {
         let mut reply = match self.planted? {
             Planted::EarlyAcceptance if record.message_type() == JobSubmit::TYPE => {
@@ -83,7 +84,7 @@ impl Mistakes {
         Some(reply)
     }
 
-    /// What a balancer hears at once after it sent a record.
+    /// Returns the forged reply that a balancer receives right after it sends `record`.
     pub(super) fn balancer_hears_early(&self, record: &[u8]) -> Option<Vec<u8>> {
         if self.planted != Some(Planted::MarkNotAwaited) {
             return None;
@@ -98,7 +99,7 @@ impl Mistakes {
         Some(reply)
     }
 
-    /// What a balancer hears instead of a record.
+    /// Returns the altered record that a balancer receives instead of `record`.
     pub(super) fn balancer_hears(&self, record: &Record<'_>) -> Option<Vec<u8>> {
         match self.planted? {
             Planted::MarkNotAwaited if record.message_type() == DealMark::TYPE => {

@@ -1,8 +1,8 @@
-//! An administrator who changes the ring of storage nodes, as `remuda ring` does it.
+//! An administrator who changes the ring of storage nodes, as `remuda ring` does.
 //!
-//! Each order is repeated until the masters take it on, or refuse it for so long that it makes no
-//! sense any more: a node that is to be drained may be out of the ring by itself. What was drained
-//! or removed is added again in the end, however long that takes.
+//! Each change is retried until the masters accept it or have refused it many times. For example, a
+//! node to be drained may already have left the ring. Drained and removed nodes are always added
+//! back in the end, however long that takes.
 
 use ::client::logic::client::{Client, Done};
 use ::client::logic::jobs::{Request as Question, RingOrder};
@@ -18,30 +18,30 @@ use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
 use crate::pipeline::masters;
 use crate::report::Happening;
 
-/// How long one order may take; the shipped client repeats it meanwhile.
+/// The timeout of one change. The production client retries until then.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long it waits after a refusal.
+/// The delay before a retry.
 const REST: Duration = Duration::from_millis(1_000);
 
-/// So many refusals of one order are taken for an answer.
+/// The number of refusals after which a change is abandoned.
 const REFUSALS: u32 = 15;
 
-/// Something to order.
+/// A ring change to request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Order {
-    /// When, after the start.
+    /// The delay after the client's start.
     pub(crate) after: Duration,
-    /// What is done.
+    /// The kind of change.
     pub(crate) action: RingAction,
-    /// To the storage node of this place, on its first disk; `None` for all.
+    /// The index of the storage node, whose ID is that of its first disk. `None` means all nodes.
     pub(crate) place: Option<usize>,
-    /// Whether an earlier change may be under way.
+    /// True if the change may start while an earlier one is in progress.
     pub(crate) is_forced: bool,
 }
 
 impl Order {
-    /// As the client library has it.
+    /// Converts the change to the client library's type.
     fn wish(&self) -> RingOrder {
         let node = self.place.map(|place| node_id(b's', place, 0));
         RingOrder { is_forced: self.is_forced, ..RingOrder::new(self.action, node) }
@@ -53,7 +53,7 @@ pub(crate) struct RingClient {
     edge: Edge,
     logic: Client,
     orders: Vec<Order>,
-    /// Orders that are done with.
+    /// The number of changes that were accepted or abandoned.
     done: usize,
     begin_at: Instant,
     started: Instant,
@@ -85,7 +85,7 @@ impl RingClient {
         process
     }
 
-    /// When the next order is due.
+    /// Returns the time at which the next change is due.
     fn due(&self) -> Option<Instant> {
         let order = self.orders.get(self.done).filter(|_| !self.is_asking)?;
         Some(self.begin_at.max(self.started + order.after))
@@ -105,7 +105,7 @@ impl RingClient {
         self.refusals = 0;
     }
 
-    /// An order was answered, or not.
+    /// Handles the result of a change request.
     fn ended(&mut self, now: Instant, failure: Option<CallFailure>, requests: &mut Vec<Request>) {
         self.is_asking = false;
         let Some(failure) = failure else {

@@ -1,5 +1,7 @@
-//! A storage node of the pipeline: the shipped logic, its volumes on a simulated disk, and what its
-//! service does around them. One simulated thread stores, reads and hashes.
+//! A simulated storage node: the production logic, its volumes on a simulated disk, and a stand-in
+//! for its service.
+//!
+//! One simulated thread does all storing, reading and hashing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -29,28 +31,28 @@ use crate::pipeline::{cluster_of, masters};
 use crate::planted::Planted;
 use crate::report::{Happening, Report};
 
-/// Where the volumes are on its machine.
+/// The folder of the volumes.
 const FOLDER: &str = "/data/storage";
 
-/// Bytes that a simulated machine has for blocks.
+/// The capacity of a simulated machine for blocks, in bytes.
 const ROOM: u64 = 1 << 30;
 
-/// Blocks that are read to be handed over, to all nodes of a simulated cluster.
+/// The maximum number of blocks read for transfer to all other nodes of a simulated cluster.
 const HANDED_BLOCKS: usize = 64;
 
-/// What the node's threads are given.
+/// A job for the node's threads.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// For the disk thread, taken on by this version of the ring.
+    /// A job for the disk thread, accepted under this ring version.
     Disk(DiskJob, RingVersion),
-    /// To change registers.
+    /// A change of registers.
     Registers(registers::Job),
-    /// To read or hash.
+    /// A read or a hash computation.
     Work(Work),
 }
 
 impl Job {
-    /// Blocks that are deleted.
+    /// Returns the blocks that the job deletes.
     pub(crate) fn deleted(&self) -> Vec<BlockId> {
         match self {
             Job::Disk(DiskJob::Delete { blocks, .. }, _) => blocks.clone(),
@@ -59,16 +61,16 @@ impl Job {
     }
 }
 
-/// What they did.
+/// The results of a batch of jobs.
 #[derive(Debug)]
 pub(crate) struct Done {
     disk: Vec<DiskDone>,
     registers: Vec<registers::JobDone>,
     works: Vec<edge::Done>,
-    /// Blocks that a power loss would leave, with the ring by which they were taken on; version 0
-    /// for those that were there before.
+    /// The blocks that would survive a power loss, with the ring version under which they were
+    /// accepted. The version is 0 for blocks that were already present.
     pub(crate) durable: Vec<(BlockId, RingVersion)>,
-    /// Blocks that the disk durably forgot, and the ring by which that was decided.
+    /// The blocks that were durably deleted, with the ring version under which that was decided.
     pub(crate) deleted: Vec<(BlockId, RingVersion)>,
 }
 
@@ -82,9 +84,9 @@ pub(crate) struct StorageProcess {
     kept: Kept,
     files: SimFiles,
     limits: StorageLimits,
-    /// Whether puts are answered before they are done.
+    /// An injected bug: puts are acknowledged before they are done.
     is_early: bool,
-    /// Whether every answer to an offer is taken for a confirmation.
+    /// An injected bug: every reply to an offer counts as a confirmation.
     is_hasty: bool,
 }
 
@@ -187,7 +189,7 @@ impl StorageProcess {
         }
     }
 
-    /// Stores blocks together, as the disk thread does.
+    /// Stores blocks in one batch, as the disk thread does.
     fn store(&mut self, puts: Vec<(Put, RingVersion)>, done: &mut Done) {
         let stored: Vec<(Ticket, BlockId, RingVersion)> =
             puts.iter().map(|(put, version)| (put.ticket, put.block, *version)).collect();
@@ -201,7 +203,7 @@ impl StorageProcess {
         done.disk.extend(results.into_iter().map(DiskDone::Put));
     }
 
-    /// Those of these blocks that a power loss would leave, and that their reader finds.
+    /// Returns those of `blocks` that are readable and would survive a power loss.
     fn durable(&self, blocks: BTreeSet<BlockId>) -> BTreeSet<BlockId> {
         if blocks.is_empty() {
             return blocks;
@@ -213,7 +215,7 @@ impl StorageProcess {
     }
 }
 
-/// The answer to offers as if all of them were confirmed.
+/// Rewrites a reply to offers so that it confirms all of them.
 fn confirmed(event: &NetworkEvent<'_>) -> Option<Vec<u8>> {
     let NetworkEvent::Record { record, .. } = event else { return None };
     if record.message_type() != BlockOffered::TYPE {
@@ -225,7 +227,7 @@ fn confirmed(event: &NetworkEvent<'_>) -> Option<Vec<u8>> {
     Some(altered)
 }
 
-/// What is worth counting of what it tells others.
+/// Returns the counter increments for an outgoing message.
 fn told(effect: &NetworkEffect) -> Vec<(Happening, u64)> {
     let NetworkEffect::Send { record, .. } = effect else { return Vec::new() };
     let Some(Ok(record)) = Records::of(record).next() else { return Vec::new() };
@@ -348,8 +350,8 @@ impl Tier for StorageProcess {
             }
         }
         self.store(puts, &mut done);
-        // Nobody is told before the end of all of it, and what was deleted behind a put is there no
-        // more.
+        // Results are reported only after the whole batch, and a later job in it may have deleted a
+        // stored block.
         let durable = self.durable(done.durable.iter().map(|&(block, _)| block).collect());
         done.durable.retain(|(block, _)| durable.contains(block));
         self.disk.upkeep();
@@ -370,7 +372,7 @@ impl Tier for StorageProcess {
     }
 
     fn queues(&self, each: &mut dyn FnMut(Queue)) {
-        // A whole file waits in the blocks that it consists of.
+        // A request for a whole file holds one entry for each of its blocks.
         let pieces = limits::WHOLE_FILE_BYTES / limits::BLOCK_BYTES;
         let bound = self.limits.reads.count.max(1) + self.limits.files.count.max(1) * pieces;
         let bound = bound + HANDED_BLOCKS;

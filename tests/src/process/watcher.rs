@@ -1,4 +1,4 @@
-//! A client's `job_watch` of one job, and the check that it tells of every result.
+//! A client's `job_watch` of one job, and the check that the watch reports every result.
 
 use ::client::logic::session::{Exchange, Session};
 use node::logic::network::NetworkEffect;
@@ -12,10 +12,10 @@ use super::jobs::JobPlan;
 use super::{Note, Request};
 use crate::checkers::{Violation, check};
 
-/// Watches a job whose tasks all print something, so that each has a segment.
+/// A watch of a job whose tasks all print something, so that each is in a segment.
 pub(super) struct Watcher {
     known: WatchedJob,
-    /// For each task, whether a segment of it was told.
+    /// For each task, true once the watch has reported a segment with it.
     told: Vec<bool>,
     is_asking: bool,
     pub(super) is_over: bool,
@@ -36,7 +36,7 @@ impl Watcher {
         }
     }
 
-    /// Takes a reply that has come, and asks again.
+    /// Handles a reply if one has arrived, and renews the long poll.
     pub(super) fn go_on(
         &mut self,
         now: Instant,
@@ -65,7 +65,7 @@ impl Watcher {
         for range in items_of::<SegmentRange>(ranges).expect("ranges") {
             self.told[range.first_task as usize..][..range.task_count as usize].fill(true);
         }
-        // A job that is forgotten has none.
+        // A forgotten job has no status.
         let status = Record::first(status).and_then(|it| it.read::<JobStatus>());
         let state = status.ok().and_then(|it| JobState::from_wire(it.state));
         self.is_over = news.is_more == 0 && state.is_none_or(JobState::is_final);

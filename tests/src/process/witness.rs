@@ -1,7 +1,7 @@
-//! What a worker is told, heard beside its logic.
+//! Observes the records that a worker receives, independently of its logic.
 //!
-//! Knows which deals are of an epoch that is over, so that obeying one shows (invariant 6), and
-//! alters what the logic hears or hears early where a mistake is planted.
+//! The witness tracks dispatches from ended epochs to detect a worker that obeys one (invariant 6).
+//! For injected bugs, it also alters incoming records and forges early replies.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -18,15 +18,15 @@ use proto::wire::{bytes_of, items_of};
 use crate::checkers::{Violation, check};
 use crate::planted::Planted;
 
-/// What a worker was told so far in this life.
+/// A summary of the records that a worker has received since it started.
 pub(super) struct Witness {
     incarnation: Incarnation,
     planted: Option<Planted>,
     assignment: u64,
     epoch: Epoch,
-    /// Completions of its own that were not the first of their task.
+    /// The number of the worker's completions that were not the first for their task.
     second_count: u64,
-    /// Deals that came when their epoch was over: job, first task, number of tasks, attempt.
+    /// Dispatches that arrived after their epoch had ended: job, first task, task count, attempt.
     over: BTreeSet<(JobId, u64, u64, u64)>,
 }
 
@@ -42,18 +42,18 @@ impl Witness {
         }
     }
 
-    /// Deals that came when their epoch was over.
+    /// Returns the number of dispatches that arrived after their epoch had ended.
     pub(super) fn over_count(&self) -> u64 {
         self.over.len() as u64
     }
 
-    /// Completions of the worker that the masters refused since they had one.
+    /// Returns the number of the worker's completions that the masters discarded as duplicates.
     pub(super) fn second_count(&self) -> u64 {
         self.second_count
     }
 
-    /// Hears a record before the worker does. Returns what the worker hears instead, where a
-    /// mistake makes that something else.
+    /// Inspects a record before the worker does. Returns a replacement if an injected bug alters
+    /// it.
     pub(super) fn hears(
         &mut self,
         record: &Record<'_>,
@@ -71,7 +71,7 @@ impl Witness {
             }
             WorkerHeartbeatReply::TYPE => {
                 let reply: WorkerHeartbeatReply = record.read().ok()?;
-                // Epochs are compared under one assignment only.
+                // Epochs are comparable only within one assignment.
                 if reply.assignment == self.assignment {
                     self.epoch = self.epoch.max(Epoch(reply.epoch));
                 }
@@ -109,7 +109,7 @@ impl Witness {
             return None;
         }
         let (job, first, count) = (request.job_uuid.into(), request.first_task, request.task_count);
-        // One that was taken in time and is dealt again changes nothing.
+        // Repeating a dispatch that the worker accepted in time changes nothing.
         if !holds(job, &(first..first.saturating_add(count)), request.attempt) {
             self.over.insert((job, first, count, request.attempt));
         }
@@ -120,7 +120,7 @@ impl Witness {
         Some(encode(&request, &parts))
     }
 
-    /// The worker begins tasks.
+    /// Checks that the tasks that the worker starts were not dispatched in an ended epoch.
     pub(super) fn begins(
         &self,
         job: JobId,
@@ -136,7 +136,8 @@ impl Witness {
         })
     }
 
-    /// What the worker hears at once after it sent a record, where a mistake makes it so.
+    /// Passes `tell` a forged reply to a record that the worker just sent, if the injected bug
+    /// calls for one.
     pub(super) fn hears_early(&self, to: Peer, record: &[u8], tell: impl FnOnce(NetworkEvent<'_>)) {
         if self.planted != Some(Planted::EarlyOutcome) || record.first() != Some(&BlockPut::TYPE) {
             return;
