@@ -1,10 +1,9 @@
-//! Asking the workers themselves what they execute and what a running task printed.
+//! Queries workers directly for their running tasks and the output of those tasks.
 //!
-//! Nobody but a worker knows which of its tasks runs at this moment, so whoever looks for one asks
-//! all workers, some at a time. That is coarse with thousands of workers: one look for a task is as
-//! many small requests, and takes as long as the slowest of those who do not answer. So the worker
-//! that has a task is asked alone until it has it no more, and who keeps silent is left alone for a
-//! while.
+//! Only a worker knows which of its tasks are running, so finding a task means querying all
+//! workers, several at a time. With thousands of workers, one search costs thousands of small
+//! requests and lasts until the last unresponsive worker times out. The client therefore polls only
+//! the task's worker until the task is gone, and skips unresponsive workers for a while.
 
 mod attempts;
 mod follow;
@@ -28,49 +27,49 @@ pub use attempts::Attempt;
 pub use follow::{FollowEvent, TaskEnded, TaskFollow};
 pub use recorded::JobLogs;
 
-/// How long what the masters said of the workers is believed.
+/// How long the list of workers is cached.
 const ROSTER: Duration = Duration::from_secs(2);
 
-/// How long a worker that did not answer is left alone, unless it was started again.
+/// How long an unresponsive worker is skipped, unless it restarts.
 const LEFT_ALONE: Duration = Duration::from_secs(10);
 
-/// A worker, as the masters know it.
+/// A worker as the masters list it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerPlace {
     /// The worker.
     pub node: NodeId,
-    /// How often its data folder was started.
+    /// The number of times that the worker was started with its data folder.
     pub incarnation: Incarnation,
-    /// Where it is reached.
+    /// The address of the worker.
     pub address: String,
 }
 
-/// What the workers execute.
+/// The tasks that the workers are running.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activities {
-    /// The tasks, in no order, with their workers.
+    /// The tasks with their workers, in no particular order.
     pub tasks: Vec<(WorkerPlace, Activity)>,
-    /// Workers that did not answer, so that what they execute is missing here.
+    /// The workers that did not reply. Their tasks are missing from `tasks`.
     pub silent: Vec<WorkerPlace>,
 }
 
-/// A conversation with the workers of a cluster.
+/// Direct connections to the workers of a cluster.
 #[derive(Debug)]
 pub struct Workers<'a> {
     client: &'a Client,
     direct: Direct,
     roster: Vec<WorkerPlace>,
     roster_due: Instant,
-    /// Workers that did not answer, until when they are left alone.
+    /// The unresponsive workers, each with the time until which it is skipped.
     silent: BTreeMap<(NodeId, Incarnation), Instant>,
 }
 
 impl Client {
-    /// Begins a conversation with the workers.
+    /// Returns a handle for querying the workers.
     ///
     /// # Errors
-    /// [`ClientError::Network`] and [`ClientError::Start`] where the process gets no socket or no
-    /// randomness.
+    /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket or
+    /// random numbers.
     pub fn workers(&self) -> Result<Workers<'_>, ClientError> {
         Ok(Workers {
             client: self,
@@ -83,17 +82,17 @@ impl Client {
 }
 
 impl Workers<'_> {
-    /// What all workers execute, of one job or of all.
+    /// Returns the running tasks of all workers, for one job or for all jobs.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters do not say which workers there are.
+    /// [`ClientError`] if the masters do not provide the list of workers.
     pub fn activities(&mut self, job: Option<JobId>) -> Result<Activities, ClientError> {
         self.read_roster()?;
         let roster = self.roster.clone();
         let questions = roster.iter().map(|place| (place, activity_query(job))).collect();
         let mut answers: Vec<Option<Vec<Activity>>> = vec![None; roster.len()];
         self.ask(questions, &mut |at, record| {
-            // What cannot be read is as good as silence.
+            // Treat an unreadable reply as a missing reply.
             if let (Ok(read), Some(answer)) = (read_activities(record), answers.get_mut(at)) {
                 *answer = Some(read);
             }
@@ -112,10 +111,10 @@ impl Workers<'_> {
         Ok(all)
     }
 
-    /// The worker that executes a task, in this attempt or a later one.
+    /// Finds the worker that runs a task in attempt `from_attempt` or later.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters do not say which workers there are.
+    /// [`ClientError`] if the masters do not provide the list of workers.
     pub fn find(
         &mut self,
         job: JobId,
@@ -137,9 +136,9 @@ impl Workers<'_> {
         Ok(found.and_then(|at| asked.get(at).cloned()))
     }
 
-    /// What a task printed on its worker from a byte of standard output and one of standard error
-    /// on: `take` gets the answers, and is not called where the worker does not execute it or does
-    /// not answer.
+    /// Fetches a task's standard output and standard error from its worker, starting at the given
+    /// offsets, and passes the chunks to `take`. Does not call `take` if the worker is not running
+    /// the task or does not reply.
     pub fn pull(
         &mut self,
         worker: &WorkerPlace,
@@ -157,7 +156,7 @@ impl Workers<'_> {
         });
     }
 
-    /// Waits, and answers the workers' own questions meanwhile.
+    /// Waits for `span` and meanwhile answers requests from the workers.
     pub fn wait(&mut self, span: Duration) {
         self.direct.wait(span);
     }
@@ -166,7 +165,7 @@ impl Workers<'_> {
         self.direct.now()
     }
 
-    /// A span for each worker that is known.
+    /// Returns `each` times the number of known workers.
     fn pause(&self, each: Duration) -> Duration {
         each.times(self.roster.len() as u64)
     }
@@ -189,8 +188,8 @@ impl Workers<'_> {
         Ok(())
     }
 
-    /// Asks workers, some at a time, and hands each answer to `each` with the number of its
-    /// question, until `each` has enough. A refusal is no answer.
+    /// Queries workers, several at a time. Passes every reply to `each` with the index of its
+    /// request, until `each` returns [`Took::Enough`]. Refusals are not passed on.
     fn ask<T>(
         &mut self,
         questions: Vec<(&WorkerPlace, Vec<u8>)>,

@@ -1,4 +1,4 @@
-//! Single files of this machine to storage and back, for whoever wants to see how far it is.
+//! Uploads and downloads single local files, with progress reports.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,30 +14,30 @@ use crate::logic::transfer::PutReport;
 use crate::partial::Partial;
 use crate::source::{LocalFile, Source, plan_file};
 
-/// How often it is told how far storing is.
+/// The interval between progress reports of an upload.
 const TOLD_EVERY: Duration = Duration::from_millis(100);
 
-/// Something of this machine that was stored.
+/// The result of storing a local file or folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// What it is called there.
+    /// The pointer to the stored data.
     pub pointer: Pointer,
-    /// What of it was there before, and what was sent.
+    /// How much was already stored and how much was sent.
     pub report: PutReport,
 }
 
-/// How far storing or fetching one file is.
+/// The progress of uploading or downloading one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileProgress {
-    /// Bytes that were handled.
+    /// The number of bytes transferred so far.
     pub done: u64,
-    /// Bytes of the file.
+    /// The length of the file in bytes.
     pub whole: u64,
 }
 
 impl Client {
-    /// As [`Client::put_file`], telling how much was sent. What is on storage already is not sent,
-    /// and naming the file, for which it is read a first time, is not told.
+    /// Works like [`Client::put_file`], and reports how much was sent. Blocks that storage already
+    /// has are not sent. The first read of the file, which computes its UUID, reports no progress.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -56,25 +56,25 @@ impl Client {
                 let pointer = Pointer { is_tree: false, file, length: whole };
                 return Ok(Stored { pointer, report: stored? });
             }
-            // Blocks that are sent to several nodes are read for each.
+            // The count can exceed the length, because a block is read once per target node.
             let done = sent.load(Ordering::Relaxed).min(whole);
             progress(FileProgress { done, whole });
         }
     }
 
-    /// Fetches a file into a file of this machine, which is made or replaced in one step when all
-    /// of it is there. Returns its bytes.
+    /// Downloads a file to a local path and returns its length. The local file is created or
+    /// replaced atomically when the download is complete.
     ///
     /// # Errors
-    /// [`ClientError`]; what was there before is there still.
+    /// [`ClientError`]. An existing file at the path is left unchanged.
     pub fn get_file(&self, file: FileId, path: &Path) -> Result<u64, ClientError> {
         self.get_file_with(file, path, &mut |_| {})
     }
 
-    /// As [`Client::get_file`], telling how much has arrived.
+    /// Works like [`Client::get_file`], and reports how much has arrived.
     ///
     /// # Errors
-    /// As [`Client::get_file`].
+    /// See [`Client::get_file`].
     pub fn get_file_with(
         &self,
         file: FileId,
@@ -84,10 +84,10 @@ impl Client {
         self.get_file_as(file, 0o666, path, progress)
     }
 
-    /// As [`Client::get_file_with`]; the file gets these permissions, less the umask.
+    /// Works like [`Client::get_file_with`], and gives the file these permissions minus the umask.
     ///
     /// # Errors
-    /// As [`Client::get_file`].
+    /// See [`Client::get_file`].
     pub fn get_file_as(
         &self,
         file: FileId,
@@ -101,8 +101,8 @@ impl Client {
         Ok(length)
     }
 
-    /// Writes a file into one of this machine, which stands at a path and is empty. Returns its
-    /// bytes.
+    /// Downloads a file into `target`, which must be empty, and returns its length. `path` is for
+    /// error messages.
     pub(crate) fn write_pieces(
         &self,
         file: FileId,
@@ -123,7 +123,7 @@ impl Client {
     }
 }
 
-/// A source that counts what is read of it.
+/// A source that counts the bytes read from it.
 struct Counted<S> {
     source: S,
     read: Arc<AtomicU64>,
@@ -148,7 +148,7 @@ mod tests {
     use crate::source::Memory;
 
     #[test]
-    fn a_counted_source_reads_the_same_and_counts_what_it_gave() {
+    fn a_counted_source_returns_the_same_bytes_and_counts_them() {
         let read = Arc::new(AtomicU64::new(0));
         let memory = Memory(Arc::from(&b"some bytes"[..]));
         let mut source = Counted { source: memory, read: Arc::clone(&read) };

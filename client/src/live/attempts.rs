@@ -21,16 +21,17 @@ pub struct Attempt {
     pub task: TaskIndex,
     /// The value of `$REMUDA_ATTEMPT`.
     pub attempt: u64,
-    /// Counts the task's attempts from 1.
+    /// The position among the task's attempts, starting at 1.
     pub number: u32,
-    /// How it ended.
+    /// How the attempt ended.
     pub ended: TaskEnded,
     job: JobId,
     segment: FileId,
 }
 
 impl Client {
-    /// Lists the attempts of these tasks that do not count and wrote something, by task and attempt.
+    /// Lists the attempts of these tasks that do not count but wrote output, sorted by task and
+    /// attempt.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -47,7 +48,7 @@ impl Client {
             ..AttemptQuery::default()
         };
         let reply = match self.ask(&query, &[]) {
-            // A master of version 0.1.0 keeps none.
+            // Masters of version 0.1.0 do not keep such attempts.
             Err(error) if error.code() == Some(ErrorCode::UnknownType) => return Ok(Vec::new()),
             reply => reply?,
         };
@@ -73,7 +74,7 @@ impl Client {
         Ok(all)
     }
 
-    /// The standard output and standard error of an attempt.
+    /// Returns the standard output and standard error of an attempt.
     ///
     /// # Errors
     /// [`ClientError`].

@@ -1,8 +1,8 @@
-//! Following one task from before its beginning to its end: from its worker while it runs, from
-//! storage when its result is recorded, every byte once.
+//! Follows the output of one task, from before its start to its end, and delivers every byte once.
 //!
-//! How much was shown is [`Position`]'s matter, whom to ask [`Workers`]'. This only takes turns and
-//! waits in between. A watch of the job ends a wait early, and spares the looks while no task runs.
+//! The output comes from the worker while the task runs, and from storage once its result is
+//! recorded. [`Position`] tracks the progress and [`Workers`] finds the worker; this module polls
+//! and pauses. A watch on the job ends a pause early and avoids polling while no task runs.
 
 use std::collections::VecDeque;
 
@@ -17,43 +17,43 @@ use crate::logic::answers::OutcomeRun;
 use crate::logic::live::{Chunk, Position, Shown};
 use crate::watch::{Interest, Watch};
 
-/// The waits between two looks, doubled while nothing comes: the first, the longest for a task that
-/// prints, and the longest for one that is looked for.
+/// The pauses between polls, which double while nothing arrives: the initial value, the maximum for
+/// a running task, and the maximum while searching for the task.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_RUNNING: Duration = Duration::from_millis(200);
 const PAUSE_SEARCHING: Duration = Duration::from_millis(500);
 
-/// The end of a task.
+/// How a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskEnded {
     /// Done, failed or cancelled.
     pub state: TaskState,
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
-    /// Why.
+    /// The cause.
     pub cause: Cause,
 }
 
-/// How often it is looked whether a running task ended, or runs elsewhere, although its worker says
-/// that it goes on: a worker that the masters have given up may not know it.
+/// The interval for checking whether a task has ended or moved although its worker still reports
+/// it. A worker may not know that the masters have given up on it.
 const LOOK_AROUND: Duration = Duration::from_secs(5);
 
-/// Looking for a task means asking all workers. For each of them it is done this much more seldom,
-/// so that a thousand are asked once in a second.
+/// The pause between searches per worker, because a search queries all workers. With a thousand
+/// workers, the client searches once a second.
 const PAUSE_PER_WORKER: Duration = Duration::from_millis(1);
 
-/// What happens to a task that is followed.
+/// An event of a followed task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowEvent {
-    /// An attempt, whose output follows from its beginning, or more of its output.
+    /// The start of an attempt, or more of its output.
     Shown(Shown),
-    /// The task printed more than is kept: the rest of this stream is lost.
+    /// The task printed more than the limit, so the rest of this stream is lost.
     Cut(OutputKind),
-    /// Its result is recorded and all its output was shown.
+    /// The result is recorded and all output was delivered.
     Ended(TaskEnded),
 }
 
-/// A task that is followed.
+/// A follower of one task's output.
 #[derive(Debug)]
 pub struct TaskFollow<'a> {
     workers: Workers<'a>,
@@ -62,28 +62,28 @@ pub struct TaskFollow<'a> {
     position: Position,
     stage: Stage,
     pause: Duration,
-    /// When it is looked around while the task runs.
+    /// The time of the next check whether the running task has ended or moved.
     look_due: Instant,
     watch: Watch<'a>,
-    /// No task of the job runs, by the last news.
+    /// True if no task of the job was running at the last update.
     is_job_idle: bool,
     events: VecDeque<FollowEvent>,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// It does not run, or nobody knows yet where.
+    /// The task is not running, or its worker is not known yet.
     Searching,
-    /// It runs there.
+    /// The task is running on this worker.
     Running(WorkerPlace),
     Ended,
 }
 
 impl Client {
-    /// Follows a task: see [`TaskFollow::next_event`].
+    /// Follows a task; see [`TaskFollow::next_event`].
     ///
     /// # Errors
-    /// As [`Client::workers`].
+    /// See [`Client::workers`].
     pub fn follow_task(&self, job: JobId, task: TaskIndex) -> Result<TaskFollow<'_>, ClientError> {
         Ok(TaskFollow {
             workers: self.workers()?,
@@ -101,12 +101,12 @@ impl Client {
 }
 
 impl TaskFollow<'_> {
-    /// Waits for the next thing that happens to the task, however long that takes; `None` after its
-    /// end.
+    /// Waits without a time limit for the next event of the task. Returns `None` after the task has
+    /// ended.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters or storage do not answer, or there is no such task. The
-    /// call may be repeated.
+    /// [`ClientError`] if the masters or storage do not answer, or the task does not exist. The
+    /// call may be retried.
     pub fn next_event(&mut self) -> Result<Option<FollowEvent>, ClientError> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -119,7 +119,7 @@ impl TaskFollow<'_> {
             };
             match place {
                 Some(_) if self.look_due <= self.workers.now() => {
-                    // Where it runs nowhere in a later attempt, its worker is asked on.
+                    // If the search finds no later attempt, keep polling the same worker.
                     let later = self.position.attempt().map_or(0, |it| it.saturating_add(1));
                     self.search(later)?;
                 }
@@ -133,10 +133,10 @@ impl TaskFollow<'_> {
         }
     }
 
-    /// What the task printed so far, without waiting for anything.
+    /// Returns the output of the task so far, without waiting for more.
     ///
     /// # Errors
-    /// As [`TaskFollow::next_event`].
+    /// See [`TaskFollow::next_event`].
     pub fn so_far(&mut self) -> Result<Vec<FollowEvent>, ClientError> {
         if let Stage::Searching = self.stage {
             self.search(0)?;
@@ -155,7 +155,7 @@ impl TaskFollow<'_> {
         }
     }
 
-    /// The worker that executes it, where that is known.
+    /// Returns the worker that runs the task, if known.
     #[must_use]
     pub fn worker(&self) -> Option<&WorkerPlace> {
         match &self.stage {
@@ -192,11 +192,11 @@ impl TaskFollow<'_> {
         Ok(())
     }
 
-    /// Looks whether it ended, else where it runs in this attempt or a later one. True where one of
-    /// both is known now.
+    /// Checks whether the task has ended, and otherwise searches for its worker in attempt
+    /// `from_attempt` or later. Returns true if the task has ended or was found.
     fn search(&mut self, from_attempt: u64) -> Result<bool, ClientError> {
-        // In this order: a task that ends between the two looks is found at the next one, and a
-        // result that was there at the first is never missed.
+        // The order matters: the next search finds a task that ends between the two queries, and a
+        // result that existed at the first query is never missed.
         let page = self.workers.client.outcomes(self.job, self.task.0, 1)?;
         let run = page.items.into_iter().find(|run| run.tasks.contains(&self.task.0));
         let run = run.ok_or(ClientError::NoTask { job: self.job, task: self.task })?;
@@ -219,7 +219,7 @@ impl TaskFollow<'_> {
             Pulled::More => self.pause = PAUSE,
             Pulled::NoMoreYet => self.wait(PAUSE_RUNNING),
             Pulled::Gone => {
-                // It ended, or its worker did.
+                // The task or its worker has ended.
                 self.stage = Stage::Searching;
                 self.pause = PAUSE;
                 self.wait(PAUSE_SEARCHING);
@@ -248,7 +248,7 @@ impl TaskFollow<'_> {
         let client = self.workers.client;
         let printed = match run.state {
             TaskState::Cancelled => None,
-            // With the result the masters learn where its output is.
+            // The masters record the location of the output together with the result.
             _ => client.outputs(self.job, self.task.0..self.task.0 + 1).next_task()?,
         };
         let (attempt, outputs) = printed.map(|it| (it.attempt, it.outputs)).unwrap_or_default();
@@ -271,11 +271,11 @@ impl TaskFollow<'_> {
     }
 }
 
-/// What came of asking for more.
+/// The result of polling the worker for more output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pulled {
     More,
     NoMoreYet,
-    /// Its worker does not execute it any more, or does not answer.
+    /// The worker is no longer running the task, or did not reply.
     Gone,
 }

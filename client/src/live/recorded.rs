@@ -1,8 +1,7 @@
-//! What the finished tasks of a job printed, in the order of the tasks, again and again as more of
-//! them finish.
+//! Reads the logs of a job's finished tasks in task order, and continues as more tasks finish.
 //!
-//! Which segment holds the result of which task the masters say, and they know it with the result
-//! itself. Deliberately only standard output and standard error: files that tasks wrote are no log.
+//! The masters record the segment of a task together with its result. A log consists of standard
+//! output and standard error only, not of the files that a task wrote.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -17,18 +16,18 @@ use crate::listed::{Listed, Segments};
 use crate::logic::answers::SegmentTasks;
 use crate::outputs::accepted;
 
-/// What finished tasks of a job printed.
+/// A reader of the logs of a job's finished tasks.
 #[derive(Debug)]
 pub struct JobLogs<'a> {
     client: &'a Client,
     listed: Listed,
     segments: Segments<Printed>,
-    /// Runs that were found and not handed out yet, in the order of the tasks.
+    /// The runs that were found but not returned yet, in task order.
     waiting: VecDeque<(Range<u64>, FileId)>,
 }
 
 impl Client {
-    /// What finished tasks of a job printed; see [`JobLogs::next_log`].
+    /// Returns a reader of the logs of a job's finished tasks; see [`JobLogs::next_log`].
     #[must_use]
     pub fn job_logs(&self, job: JobId) -> JobLogs<'_> {
         JobLogs {
@@ -41,13 +40,14 @@ impl Client {
 }
 
 impl JobLogs<'_> {
-    /// What the next task printed whose result is recorded and was not handed out before; `None`
-    /// where there is none at present. Tasks come in their order as far as they are known when the
-    /// list is read, which is when all known ones were handed out. A task that printed nothing is
-    /// passed over.
+    /// Returns the log of the next task with a recorded result, or `None` if no new log is
+    /// available now.
+    ///
+    /// The tasks known at one read of the masters' list come in order. The list is read again after
+    /// all of them were returned. Tasks that printed nothing are skipped.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters or storage do not answer.
+    /// [`ClientError`] if the masters or storage do not answer.
     pub fn next_log(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
         if self.waiting.is_empty() {
             self.waiting.extend(self.listed.read(self.client)?);
@@ -55,16 +55,16 @@ impl JobLogs<'_> {
         self.next_known()
     }
 
-    /// Takes the segments that a [`Watch`](crate::Watch) told, for [`JobLogs::next_known`].
+    /// Adds segments that a [`Watch`](crate::Watch) reported, for [`JobLogs::next_known`].
     pub fn add(&mut self, segments: Vec<SegmentTasks>) {
         self.waiting
             .extend(self.listed.unseen(segments).into_iter().map(|it| (it.tasks, it.segment)));
     }
 
-    /// As [`JobLogs::next_log`], without asking the masters for more.
+    /// Works like [`JobLogs::next_log`], but does not query the masters for more segments.
     ///
     /// # Errors
-    /// [`ClientError`] where storage does not answer.
+    /// [`ClientError`] if storage does not answer.
     pub fn next_known(&mut self) -> Result<Option<TaskOutputs>, ClientError> {
         while let Some((tasks, segment)) = self.waiting.front_mut() {
             let (printed, end) = self.segments.load(self.client, *segment, tasks.start, printed)?;
@@ -81,18 +81,19 @@ impl JobLogs<'_> {
         Ok(None)
     }
 
-    /// Reads the list from its beginning when it is read next. Masters may add a task's result to
-    /// what they listed earlier, so who wants all of a job that ended looks once more.
+    /// Makes the next read start at the beginning of the list. The masters may add a task's result
+    /// to an item that they listed earlier. To get all logs, call this once after the job has
+    /// ended.
     pub fn look_again(&mut self) {
         self.listed.look_again();
     }
 }
 
-/// What the tasks of one job printed according to one segment.
+/// The logs of one job's tasks in one segment.
 type Printed = BTreeMap<u64, TaskOutputs>;
 
 fn printed(sections: &[Section<'_>]) -> Printed {
-    // Which of them count is looked up in the list, task by task.
+    // Accept all tasks here; the caller checks each task against the masters' list.
     let tasks = sections.iter().flat_map(|section| accepted(section, |_| true));
     let streams = tasks.filter_map(|mut task| {
         task.outputs.retain(|it| matches!(it.kind, OutputKind::Stdout | OutputKind::Stderr));
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_segment_tells_what_the_tasks_of_one_job_printed() {
+    fn a_segment_yields_the_logs_of_one_job() {
         let job = JobId(7);
         let entry = |task_index| AccountingEntry { task_index, attempt: 1, ..Default::default() };
         let output = |kind, name: &str| Output {

@@ -1,8 +1,7 @@
-//! What the masters answer, as ordinary Rust values.
+//! Decodes the replies of the masters into ordinary Rust values.
 //!
-//! Responsible for checking every length, count and value of what comes back before anybody uses
-//! it, and for putting the records of a listing together. What is asked is [`super::jobs`]'
-//! matter, when it is asked again [`super::session`]'s.
+//! Checks every length, count and value before use, and assembles the records of a listing. See
+//! [`super::jobs`] for requests and [`super::session`] for retries.
 
 #[cfg(test)]
 #[path = "answers_tests.rs"]
@@ -30,7 +29,7 @@ use super::explain::{self, read_reply};
 use super::jobs::{JobSelector, Request};
 use super::rings::{RingAnswer, RingStanding, read_ring, read_ring_status};
 
-/// Records of one listing; a master sends far fewer at a time.
+/// The maximum number of records in one listing. A master sends far fewer at a time.
 const LISTED_RECORDS: usize = 100_000;
 
 /// A job's state at one log index.
@@ -38,61 +37,63 @@ const LISTED_RECORDS: usize = 100_000;
 pub struct JobSummary {
     /// The job.
     pub job: JobId,
-    /// For people; not unique, may be empty.
+    /// A name for people to read. It need not be unique and may be empty.
     pub name: String,
     /// Its state.
     pub state: JobState,
-    /// Log index of the state that this is read from.
+    /// The log index at which this state was read.
     pub index: LogIndex,
     /// Number of tasks.
     pub task_count: u64,
-    /// Tasks that ended with exit code 0.
+    /// The number of tasks that ended with exit code 0.
     pub done_count: u64,
-    /// Tasks that ended otherwise, for good.
+    /// The number of tasks that failed and will not be attempted again.
     pub failed_count: u64,
-    /// Tasks that run, as the workers told within the last second.
+    /// The number of running tasks, as the workers reported within the last second.
     pub running_count: u64,
-    /// Attempts that were lost and are not counted against the tasks.
+    /// The number of lost attempts, which do not count against the tasks.
     pub lost_attempts: u64,
     /// Log time of the submission.
     pub submitted: Duration,
-    /// How long ago that was, as far as the master could tell: time without a leading master is
-    /// not counted.
+    /// The time since the submission. Periods without a leading master are not counted.
     pub age: Duration,
-    /// Log time of the last outcome; `None` while it is not final.
+    /// The log time of the last outcome, or `None` while the job's state is not final.
     pub finished: Option<Duration>,
-    /// The lowest exit code that is not 0 of a failed task; 0 where none failed.
+    /// The lowest nonzero exit code of a failed task, or 0 if no task failed.
     pub exit_code: i32,
-    /// Segments that are listed for the job.
+    /// The number of segments that are listed for the job.
     pub segment_count: u64,
-    /// Higher is dealt first.
+    /// The priority. Jobs with a higher value are dispatched first.
     pub priority: i32,
-    /// None of its tasks is dealt until it is released.
+    /// True if no task is dispatched until the job is released.
     pub is_held: bool,
-    /// Attempts that took their worker with them.
+    /// The number of attempts that crashed their worker.
     pub crashed_attempts: u64,
-    /// The job whose failed tasks this one tries again.
+    /// The job whose failed tasks this job retries.
     pub retry_of: Option<JobId>,
-    /// Who submitted it, as that client said.
+    /// The submitter, as reported by the submitting client.
     pub owner: String,
 }
 
-/// What a job is.
+/// The definition of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedJob {
     /// The job.
     pub job: JobId,
-    /// Log index of the state that this is read from.
+    /// The log index at which this definition was read.
     pub index: LogIndex,
     /// Number of tasks.
     pub task_count: u64,
-    /// What `program` is.
+    /// The kind of `program`.
     pub program_kind: ProgramKind,
-    /// The script or executable that travelled along; empty where the description names one.
+    /// The script or executable that was sent with the submission. Empty if the description refers
+    /// to the program.
     pub program: Vec<u8>,
-    /// The input files that the submission listed; of one given by name, what it pointed to then.
+    /// The input files of the submission. A name is replaced by its target at the time of
+    /// submission.
     pub input_files: Vec<FileId>,
-    /// Everything else, validated, without names. A long one is a file, which its runtime names.
+    /// The remaining settings, validated and with names resolved. A long description is stored as a
+    /// file, and the runtime refers to that file.
     pub description: JobDescription,
 }
 
@@ -101,13 +102,14 @@ pub struct DescribedJob {
 pub struct OutcomeRun {
     /// The tasks.
     pub tasks: Range<u64>,
-    /// What became of them.
+    /// The state of the tasks.
     pub state: TaskState,
-    /// Why.
+    /// The cause of that state.
     pub cause: Cause,
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the tasks.
     pub exit_code: i32,
-    /// Attempts of each that ended before the one that has the outcome, or at all where none has.
+    /// The number of attempts of each task that ended before the attempt with the outcome. Without
+    /// an outcome, all attempts that have ended.
     pub earlier_attempts: u32,
 }
 
@@ -127,21 +129,21 @@ pub struct NodeSummary {
     pub node: NodeId,
     /// Its tier.
     pub role: Role,
-    /// How often its data folder was started.
+    /// The number of times that the node was started with its data folder.
     pub incarnation: Incarnation,
     /// True for the leading master and for a primary balancer.
     pub leads: bool,
-    /// Balancer group of a worker or balancer; member number of a master.
+    /// The balancer group of a worker or balancer, or the member number of a master.
     pub group: u64,
-    /// Slots of a worker.
+    /// The number of slots of a worker.
     pub slot_count: u32,
     /// Log index of its registration.
     pub index: LogIndex,
-    /// The machine that it is on; nil where that is not known.
+    /// The machine that runs the node, or nil if unknown.
     pub machine: MachineId,
-    /// Where others reach it.
+    /// The address at which other nodes reach it.
     pub address: String,
-    /// Where its PUB socket is bound.
+    /// The address of its PUB socket.
     pub telemetry_address: String,
     /// Its failure zone.
     pub zone: String,
@@ -158,7 +160,7 @@ pub struct KeyValue {
     pub version: LogIndex,
 }
 
-/// What the masters answer.
+/// A reply of the masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The job is committed.
@@ -168,36 +170,36 @@ pub enum Answer {
         /// Log index of its entry.
         index: LogIndex,
     },
-    /// A job's state (also the answer to a cancellation or another change).
+    /// A job's state. This is also the reply to a cancellation or another change.
     Job(JobSummary),
-    /// What a job is.
+    /// The definition of a job.
     Description(Box<DescribedJob>),
-    /// Why tasks are where they are, as far as the masters know.
+    /// The masters' reasons for the current state of tasks.
     Explained(explain::Reply),
     /// Jobs, newest first.
     Jobs {
         /// The jobs.
         jobs: Vec<JobSummary>,
-        /// `before` of the next page; `None` where this was all.
+        /// The `before` of the next page, or `None` on the last page.
         next: Option<LogIndex>,
     },
-    /// Outcomes in the order of the tasks, without gap.
+    /// Outcomes in task order, without gaps.
     Outcomes {
         /// The runs.
         runs: Vec<OutcomeRun>,
-        /// `first_task` of the next page; `None` where this was all.
+        /// The `first_task` of the next page, or `None` on the last page.
         next: Option<u64>,
     },
     /// Segments.
     Segments {
-        /// The ranges accepted from each.
+        /// The runs of tasks that were accepted from each segment.
         ranges: Vec<SegmentTasks>,
-        /// `after` of the next page; `None` where this was all.
+        /// The `after` of the next page, or `None` on the last page.
         next: Option<u64>,
     },
-    /// What became of a fold.
+    /// The result of a segment merge.
     Folded {
-        /// True where the new segment is listed instead of the old ones.
+        /// True if the new segment has replaced the old ones in the list.
         is_listed: bool,
         /// Log index of the entry.
         index: LogIndex,
@@ -209,9 +211,9 @@ pub enum Answer {
         /// Log index of the entry.
         index: LogIndex,
     },
-    /// What became of a transaction.
+    /// The result of a transaction.
     Transaction {
-        /// True where the conditions held and the writes are committed.
+        /// True if the conditions held and the writes are committed.
         is_applied: bool,
         /// Log index of the entry.
         index: LogIndex,
@@ -220,46 +222,47 @@ pub enum Answer {
     Keys {
         /// The keys.
         keys: Vec<KeyValue>,
-        /// True where more keys follow behind the last of these.
+        /// True if more keys follow after the last one.
         is_more: bool,
     },
     /// The ring.
     Ring(RingAnswer),
     /// A change of the ring is in the log.
     RingChanged {
-        /// Version of the ring after it.
+        /// The version of the ring after the change.
         version: RingVersion,
         /// Log index of the entry.
         index: LogIndex,
     },
-    /// How the ring stands.
+    /// The status of the ring.
     RingStatus(RingStanding),
-    /// What the masters refer to.
+    /// A page of roots.
     Roots(RootPage),
-    /// The round has a mark, or it is over.
+    /// The garbage collection round has a live set, or the round is over.
     Marked {
         /// Log index of the entry.
         index: LogIndex,
     },
 }
 
-/// A page of what the masters refer to.
+/// A page of roots, the files that the masters refer to directly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootPage {
-    /// The log index that all pages are of.
+    /// The log index at which all pages are read.
     pub index: LogIndex,
-    /// Roots in all.
+    /// The total number of roots.
     pub total: u64,
-    /// The next ones.
+    /// The roots on this page.
     pub roots: Vec<NamedFile>,
 }
 
-/// Why an answer is not usable.
+/// The reason why a reply is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadAnswer {
-    /// It cannot be read, or is another message than the request asks for.
+    /// The reply is malformed or has the wrong message type.
     Record(RecordError),
-    /// A listing ended with another number of records than arrived: some were lost on the way.
+    /// The count at the end of a listing differs from the number of received records, so some were
+    /// lost.
     Incomplete,
 }
 
@@ -280,7 +283,7 @@ impl From<RecordError> for BadAnswer {
     }
 }
 
-/// What a request waits for.
+/// The kind of reply that a request expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
     Accepted(JobId),
@@ -302,7 +305,7 @@ enum Expected {
     Marked,
 }
 
-/// Puts the records of one answer together.
+/// An assembler for the records of one reply.
 #[derive(Clone, Debug)]
 pub struct AnswerReader {
     expected: Expected,
@@ -312,7 +315,7 @@ pub struct AnswerReader {
 }
 
 impl AnswerReader {
-    /// A reader for the answer to a request.
+    /// Creates a reader for the reply to a request.
     #[must_use]
     pub fn of(request: &Request) -> AnswerReader {
         let expected = match request {
@@ -340,18 +343,18 @@ impl AnswerReader {
         AnswerReader { expected, jobs: Vec::new(), nodes: Vec::new(), keys: Vec::new() }
     }
 
-    /// Forgets the records of a listing that arrived so far, because it is asked again.
+    /// Discards the records received so far, before the request is sent again.
     pub fn restart(&mut self) {
         self.jobs.clear();
         self.nodes.clear();
         self.keys.clear();
     }
 
-    /// Takes the next record of the answer: the whole answer where it is the last one, with the
-    /// log index of the state that it was read from (0 where it tells none).
+    /// Processes the next record of the reply. After the last record, returns the whole reply and
+    /// the log index at which it was read (0 if the reply has no index).
     ///
     /// # Errors
-    /// [`BadAnswer`]; the reader is then as [restarted](AnswerReader::restart).
+    /// [`BadAnswer`]. An error [restarts](AnswerReader::restart) the reader.
     pub fn take(&mut self, record: &Record<'_>) -> Result<Option<(Answer, LogIndex)>, BadAnswer> {
         let taken = self.take_record(record);
         if taken.is_err() {
@@ -508,7 +511,7 @@ fn read_description(
     }
     let files = items_of::<WireUuid>(files).ok_or(wrong("input_files"))?;
     let description = JobDescription::decode(description).map_err(|_| wrong("description"))?;
-    // Whoever shows its inputs relies on their paths staying inside a folder.
+    // Code that lays out the inputs relies on their paths staying inside a folder.
     description.validate().map_err(|_| wrong("description"))?;
     let index = LogIndex(described.index);
     let described = DescribedJob {
@@ -550,7 +553,7 @@ fn read_outcomes(
             earlier_attempts: item.earlier_attempts,
         });
     }
-    // A page that leads back to itself would be asked for ever.
+    // A page that points back to itself would be requested forever.
     let next = Some(page.next_task).filter(|next| *next != 0);
     if next.is_some_and(|next| next <= first_task) {
         return Err(wrong("next_task"));

@@ -1,4 +1,4 @@
-//! What masters answer is read as it was written, and nothing that they could send panics.
+//! Tests that replies of the masters decode correctly and that no reply causes a panic.
 
 use proptest::prelude::*;
 use proto::catalogue::MESSAGES;
@@ -105,7 +105,7 @@ fn a_jobs_state_is_read_and_its_values_are_checked() {
 }
 
 #[test]
-fn listings_are_put_together_and_lost_records_are_noticed() {
+fn listings_are_assembled_and_lost_records_are_detected() {
     let mut reader = AnswerReader::of(&Request::Jobs { before: LogIndex(0), limit: 10 });
     let end = |count, next| encode(&ListEnd { count, next, index: 50, ..Default::default() }, &[]);
     assert_eq!(read(&mut reader, &status(b"a", 0)), Ok(None));
@@ -116,7 +116,7 @@ fn listings_are_put_together_and_lost_records_are_noticed() {
     assert_eq!((jobs.len(), next, index), (2, Some(LogIndex(30)), LogIndex(50)));
     assert_eq!(read(&mut reader, &status(b"c", 0)), Ok(None));
     assert_eq!(read(&mut reader, &end(2, 0)), Err(BadAnswer::Incomplete));
-    // The next attempt begins anew.
+    // The next attempt starts with an empty listing.
     assert_eq!(read(&mut reader, &status(b"c", 0)), Ok(None));
     assert!(matches!(read(&mut reader, &end(1, 0)), Ok(Some(_))));
 }
@@ -153,7 +153,7 @@ fn outcomes_have_neither_gaps_nor_unknown_values() {
 }
 
 #[test]
-fn what_no_master_would_take_is_not_sent() {
+fn invalid_requests_are_not_sent() {
     let submission = |change: fn(&mut Submission)| {
         let Request::Submit(mut submission) = requests().remove(0) else { panic!() };
         change(&mut submission);
@@ -174,7 +174,7 @@ fn what_no_master_would_take_is_not_sent() {
 }
 
 #[test]
-fn requests_carry_the_session_or_what_was_seen() {
+fn requests_carry_the_session_index_or_the_seen_index() {
     let (session, seen) = (LogIndex(11), LogIndex(22));
     for request in requests() {
         let record = request.encode(session, seen).unwrap();
@@ -208,7 +208,7 @@ fn opened<T: Message>(request: &Request) -> T {
     Records::of(&record).next().unwrap().unwrap().read().unwrap()
 }
 
-/// Valid records of every type that answers something, for mutation.
+/// Returns valid records of the reply types, as input for mutation.
 fn examples() -> Vec<Vec<u8>> {
     let outcome = TaskOutcome { first_task: 5, task_count: 1, state: 2, ..Default::default() };
     let outcomes = TaskOutcomes { job_uuid: JOB.to_wire(), ..Default::default() };
@@ -239,7 +239,7 @@ fn described(files: &[FileId], description: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_a_job_is_is_read_and_checked() {
+fn a_job_description_is_read_and_validated() {
     use proto::description::{Input, InputSource, Noop, Runtime};
     let mut description = JobDescription::new(Runtime::Noop(Noop::default()));
     let source = InputSource::Tree { tree: FileId(5), length: 9 };
@@ -263,7 +263,7 @@ fn what_a_job_is_is_read_and_checked() {
 }
 
 #[test]
-fn every_example_is_an_answer_to_something() {
+fn every_example_is_a_valid_reply_to_some_request() {
     for example in examples() {
         let is_read = requests().iter().any(|it| read(&mut AnswerReader::of(it), &example).is_ok());
         assert!(is_read, "{}", proto::catalogue::name(example[0]));
@@ -289,7 +289,7 @@ proptest! {
     }
 
     #[test]
-    fn no_noise_panics(
+    fn random_bytes_do_not_cause_a_panic(
         message_type in 0..MESSAGES.len(),
         fixed in prop::collection::vec(any::<u8>(), 0..300),
         body in prop::collection::vec(any::<u8>(), 0..200),

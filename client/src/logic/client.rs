@@ -1,8 +1,8 @@
-//! Session and transfer together, for whoever has no links to the masters of its own: the client
+//! Combines a session and a transfer for users without their own links to the masters: the client
 //! service and the simulator's clients.
 //!
-//! Deliberately does nothing but pass the ring from one to the other; a worker embeds
-//! [`Transfer`] alone and asks for the ring itself.
+//! Its only job is to pass the ring from the session to the transfer. A worker embeds [`Transfer`]
+//! alone and fetches the ring itself.
 
 use std::ops::Range;
 
@@ -15,32 +15,32 @@ use super::registers;
 use super::session::{CallId, Ended, NotCalled, Session};
 use super::transfer::{Output, Transfer};
 
-/// How long the masters are asked for the ring before they are asked anew.
+/// The timeout of a request for the ring, after which a new request is made.
 const RING_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Something that a [`Client`] needs or has done.
+/// A request or a result that a [`Client`] passes to its event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     /// A call ended.
     Call(Ended),
-    /// A transfer needs or did something; never [`Output::FetchRing`].
+    /// An output of the transfer. Never [`Output::FetchRing`].
     Transfer(Output),
     /// An operation on a register ended.
     Register(registers::Ended),
 }
 
-/// A client of a cluster. The contract with the embedding loop is that of its parts.
+/// A client of a cluster. The event loop drives it in the same way as a session and a transfer.
 #[derive(Debug)]
 pub struct Client {
-    /// The conversation with the masters. Calls go through [`Client::call`].
+    /// The session with the masters. Calls go through [`Client::call`].
     session: Session,
     transfer: Transfer,
     ring_call: Option<CallId>,
 }
 
 impl Client {
-    /// A client that finds its cluster through `addresses` and uses the link numbers of `links`:
-    /// the first two for the masters, the others for storage nodes.
+    /// Creates a client that finds its cluster through `addresses`. It uses the first two numbers
+    /// in `links` for the masters and the rest for storage nodes.
     #[must_use]
     pub fn new(links: Range<u32>, addresses: Vec<String>, random: fastrand::Rng) -> Client {
         let [first, second, others] = [0, 1, 2].map(|at| links.start.saturating_add(at));
@@ -49,29 +49,29 @@ impl Client {
         Client { session, transfer, ring_call: None }
     }
 
-    /// The conversation with the masters.
+    /// Returns the session with the masters.
     #[must_use]
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// The conversation with the masters, for [`Session::ask`] and [`Session::next_replied`].
+    /// Returns the session with the masters, for [`Session::ask`] and [`Session::next_replied`].
     pub fn session_mut(&mut self) -> &mut Session {
         &mut self.session
     }
 
-    /// The transfers.
+    /// Returns the transfers.
     #[must_use]
     pub fn transfer(&self) -> &Transfer {
         &self.transfer
     }
 
-    /// The transfers, to begin some.
+    /// Returns the transfers, so that the caller can start new ones.
     pub fn transfer_mut(&mut self) -> &mut Transfer {
         &mut self.transfer
     }
 
-    /// Asks the masters; see [`Session::call`].
+    /// Sends a request to the masters; see [`Session::call`].
     ///
     /// # Errors
     /// [`NotCalled`].
@@ -85,12 +85,13 @@ impl Client {
         self.session.call(now, request, patience, effects)
     }
 
-    /// Ends a call without an answer; see [`Session::cancel`].
+    /// Ends a call without a reply; see [`Session::cancel`].
     pub fn cancel(&mut self, call: CallId) {
         self.session.cancel(call);
     }
 
-    /// Handles what the network says. False where it is about a link of somebody else.
+    /// Handles a network event. Returns false if the event is for a link that this client does not
+    /// own.
     pub fn handle<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -100,21 +101,20 @@ impl Client {
         self.session.handle(now, event, effects) || self.transfer.handle(now, event, effects)
     }
 
-    /// Does what time asks for.
+    /// Handles expired timers.
     pub fn tick<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
         self.session.tick(now, effects);
         self.transfer.tick(now, effects);
     }
 
-    /// When to call [`Client::tick`] if nothing else happens.
+    /// Returns the time at which [`Client::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let both = [self.session.next_deadline(), self.transfer.next_deadline(now)];
         both.into_iter().flatten().min()
     }
 
-    /// The next thing that is needed or done. Effects that follow from passing the ring on are
-    /// added.
+    /// Returns the next request or result. Appends the effects of passing the ring to the transfer.
     pub fn next_done<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -146,19 +146,19 @@ impl Client {
         None
     }
 
-    /// True where nothing is under way.
+    /// Returns true if no operation is in progress.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.session.is_idle() && self.transfer.is_idle()
     }
 
-    /// True where the owner has to begin a new node; see [`Session::wants_new_node`].
+    /// Returns true if the owner must switch to a new node UUID; see [`Session::wants_new_node`].
     #[must_use]
     pub fn wants_new_node(&self) -> bool {
         self.session.wants_new_node()
     }
 
-    /// Goes on under another node UUID, with none of the old links open.
+    /// Continues under a new node UUID, with all old links closed.
     pub fn begin_as_new_node<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,

@@ -1,7 +1,6 @@
-//! Why tasks are where they are, as nodes tell it, as ordinary Rust values.
+//! Decodes, checks and merges the reasons that nodes give for the current state of tasks.
 //!
-//! Responsible for checking what comes from nodes, and for putting together what several of them
-//! say. Deliberately not for whom to ask, and not for the words that people read.
+//! The caller chooses the nodes to query and formats the reasons.
 
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, ExplainReply, Explanation};
@@ -9,45 +8,45 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{Reason, Role};
 use proto::wire::items_of;
 
-/// The number that stands for the job as a whole where a task is named.
+/// The task index that stands for the whole job.
 const WHOLE_JOB: u64 = u64::MAX;
 
-/// Most explanations of one reply that are read.
+/// The maximum number of explanations that are read from one reply.
 const EXPLANATIONS: usize = 64;
 
-/// Why some tasks are where they are.
+/// The reason for the current state of some tasks, as one node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// The tier of the node that says so.
+    /// The tier of the reporting node.
     pub tier: Role,
-    /// The node that says so.
+    /// The reporting node.
     pub by: NodeId,
-    /// Why.
+    /// The reason.
     pub reason: Reason,
     /// The first of the tasks.
     pub first_task: u64,
     /// Number of the tasks, which need not be consecutive.
     pub task_count: u64,
-    /// The node that the reason speaks of.
+    /// The node that the reason refers to.
     pub subject: Option<NodeId>,
-    /// What it counts is the reason's matter.
+    /// A number whose meaning depends on the reason.
     pub number: u64,
-    /// What is said beside, without control characters; may be empty.
+    /// Additional text without control characters. May be empty.
     pub text: String,
 }
 
-/// What one node knows.
+/// The reply of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Log index of a master's state; 0 from others.
+    /// The log index of a master's state, or 0 for other tiers.
     pub index: LogIndex,
-    /// The balancer group that has the tasks; `None` where that is not known.
+    /// The balancer group that has the tasks, if known.
     pub group: Option<u64>,
-    /// The reasons, the most pressing first.
+    /// The reasons, most important first.
     pub told: Vec<Told>,
 }
 
-/// Asks a node why a task, or a job as a whole, is where it is.
+/// Encodes a request for the reasons of the current state of a task or a whole job.
 #[must_use]
 pub fn explain_query(job: JobId, task: Option<TaskIndex>, seen: LogIndex) -> Vec<u8> {
     let query = ExplainQuery {
@@ -59,10 +58,10 @@ pub fn explain_query(job: JobId, task: Option<TaskIndex>, seen: LogIndex) -> Vec
     encode(&query, &[])
 }
 
-/// What a node of a tier answers. A reason of a later version is passed over.
+/// Decodes the reply of a node of the given tier. Skips reasons that a later version introduced.
 ///
 /// # Errors
-/// Where the record is another message or its parts do not fit.
+/// Fails if the record is a different message or its parts are inconsistent.
 pub fn read_reply(record: &Record<'_>, tier: Role) -> Result<Reply, RecordError> {
     let (reply, [items, mut texts]) = record.open::<ExplainReply, 2>()?;
     let part = |part| RecordError::Part { message_type: ExplainReply::TYPE, part };
@@ -82,7 +81,7 @@ pub fn read_reply(record: &Record<'_>, tier: Role) -> Result<Reply, RecordError>
             task_count: item.task_count,
             subject: Some(NodeId::from(item.subject_uuid)).filter(|node| *node != NodeId(0)),
             number: item.number,
-            // A terminal must not have to believe that there are none.
+            // The text may reach a terminal, so do not trust the sender to omit control characters.
             text: text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect(),
         });
     }
@@ -93,15 +92,15 @@ pub fn read_reply(record: &Record<'_>, tier: Role) -> Result<Reply, RecordError>
     })
 }
 
-/// Puts together what a master, a balancer and workers say of the same tasks: who is nearer to them
-/// knows better, and what two of them say is said once. The most pressing comes first.
+/// Merges the reasons from a master, a balancer and workers for the same tasks, most important
+/// first. Prefers the node that is closer to the tasks and drops duplicates.
 #[must_use]
 pub fn merge(master: Vec<Told>, balancer: Vec<Told>, workers: Vec<Told>) -> Vec<Told> {
     let is_at_worker = |it: &Told| matches!(it.reason, Reason::AtWorker | Reason::Reporting);
     let answers = |node: Option<NodeId>| workers.iter().any(|it| Some(it.by) == node);
     let has = |told: &[Told], reason: Reason| told.iter().any(|it| it.reason == reason);
     let mut all: Vec<Told> = Vec::new();
-    // Of tasks that have their outcome the masters know, and a balancer forgets them.
+    // The masters are the authority on finished tasks; a balancer forgets them.
     let says_finished = has(&master, Reason::Finished) || has(&master, Reason::Cancelled);
     for it in balancer {
         let is_known_better = is_at_worker(&it) && answers(it.subject);
@@ -111,8 +110,8 @@ pub fn merge(master: Vec<Told>, balancer: Vec<Told>, workers: Vec<Told>) -> Vec<
         }
     }
     for it in master {
-        // Only the balancer compares with the workers that it reaches, and knows what runs of a
-        // job that is held.
+        // Prefer the balancer: only it knows which workers are reachable, and which tasks of a held
+        // job are running.
         let is_settled = match it.reason {
             Reason::TooLarge | Reason::NoWorker => {
                 has(&all, Reason::TooLarge) || has(&all, Reason::NoWorker)
@@ -128,7 +127,7 @@ pub fn merge(master: Vec<Told>, balancer: Vec<Told>, workers: Vec<Told>) -> Vec<
             all.push(it);
         }
     }
-    // Where all of them are full, one says why for the balancer, which only counts them.
+    // If all workers are full, the balancer only counts them, so one worker supplies the text.
     for it in workers {
         let full = all
             .iter_mut()
@@ -142,7 +141,7 @@ pub fn merge(master: Vec<Told>, balancer: Vec<Told>, workers: Vec<Told>) -> Vec<
     all
 }
 
-/// The order in which reasons are told: what stops everything first, what is as it should be last.
+/// Returns the sort key of a reason: those that block everything come first, normal states last.
 fn pressing(reason: Reason) -> u8 {
     match reason {
         Reason::NoLeader => 0,
@@ -195,18 +194,18 @@ mod tests {
     }
 
     #[test]
-    fn who_is_nearer_to_a_task_knows_better() {
+    fn the_node_closer_to_a_task_is_preferred() {
         let balancer = |subject| told(BALANCER, Reason::AtWorker, 4, Some(subject));
         let worker = told(WORKER, Reason::Inputs, 4, Some(WORKER));
         let all = merge(Vec::new(), vec![balancer(WORKER)], vec![worker.clone()]);
         assert_eq!(reasons(&all), [(Reason::Inputs, WORKER)]);
-        // A worker that does not answer is spoken for by the balancer.
+        // If the worker does not reply, the balancer's reason stays.
         let all = merge(Vec::new(), vec![balancer(NodeId(9))], vec![worker]);
         assert_eq!(reasons(&all), [(Reason::Inputs, WORKER), (Reason::AtWorker, BALANCER)]);
     }
 
     #[test]
-    fn what_two_tiers_say_is_said_once_and_the_most_pressing_first() {
+    fn duplicate_reasons_are_dropped_and_the_most_important_is_first() {
         let master =
             vec![told(MASTER, Reason::Retried, 0, None), told(MASTER, Reason::TooLarge, 0, None)];
         let balancer = vec![
@@ -223,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_worker_says_why() {
+    fn a_full_worker_supplies_the_text_of_the_reason() {
         let count = Told { number: 2, ..told(BALANCER, Reason::WorkersFull, 0, Some(WORKER)) };
         let why =
             Told { text: "the disk is full".into(), ..told(WORKER, Reason::WorkersFull, 0, None) };
@@ -232,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_say_is_checked() {
+    fn replies_of_nodes_are_validated() {
         let item = |reason: u8, text: &str| Explanation {
             reason,
             first_task: 7,

@@ -1,8 +1,7 @@
-//! Files as blocks: what a file is called, which blocks it consists of and where in its source they
-//! begin.
+//! Computes the UUID of a file, its blocks, and their offsets in the source.
 //!
-//! Responsible for the arithmetic only: whoever has the source reads it, once for naming it and
-//! once more for what the storage nodes lack.
+//! This module does no I/O. The caller reads the source once to compute the UUID, and again for the
+//! blocks that the storage nodes lack.
 
 use proto::digest::{BlockHasher, Digest};
 use proto::ids::FileId;
@@ -17,22 +16,22 @@ use super::transfer::SourceBlock;
 pub struct FilePlan {
     /// The file.
     pub file: FileId,
-    /// Its bytes.
+    /// The length in bytes.
     pub length: u64,
-    /// Its blocks in order, and behind them the manifest where there is one.
+    /// The blocks in order, followed by the manifest if there is one.
     pub blocks: Vec<SourceBlock>,
-    /// The manifest's bytes; `None` for a file of one block.
+    /// The bytes of the manifest, or `None` for a single-block file.
     pub manifest: Option<Vec<u8>>,
 }
 
-/// Where the bytes of a block are.
+/// The location of a block's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockSource<'a> {
     /// In the file's source.
     File {
-        /// The first byte.
+        /// The offset of the first byte.
         offset: u64,
-        /// How many.
+        /// The number of bytes.
         length: u64,
     },
     /// In the plan: the manifest.
@@ -40,7 +39,7 @@ pub enum BlockSource<'a> {
 }
 
 impl FilePlan {
-    /// Where the bytes of a block are; `None` behind the last.
+    /// Returns the location of a block's bytes, or `None` if `index` is past the last block.
     #[must_use]
     pub fn source(&self, index: usize) -> Option<BlockSource<'_>> {
         let block = self.blocks.get(index)?;
@@ -54,7 +53,7 @@ impl FilePlan {
     }
 }
 
-/// Names a file from its bytes, piece by piece.
+/// An incremental builder of a [`FilePlan`] from the bytes of a file.
 #[derive(Debug)]
 pub struct FilePlanner {
     hasher: BlockHasher,
@@ -70,14 +69,14 @@ impl Default for FilePlanner {
 }
 
 impl FilePlanner {
-    /// Nothing read yet.
+    /// Creates a planner that has seen no bytes.
     #[must_use]
     pub fn new() -> FilePlanner {
         let hasher = BlockHasher::new(BlockKind::Content);
         FilePlanner { hasher, in_block: 0, length: 0, digests: Vec::new() }
     }
 
-    /// Takes the next bytes of the file.
+    /// Appends the next bytes of the file.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.in_block == BLOCK_BYTES {
@@ -91,8 +90,8 @@ impl FilePlanner {
         }
     }
 
-    /// Takes a whole block whose digest is known, such as one of a hole. True where it was taken:
-    /// only at the beginning of a block, else its bytes have to come.
+    /// Appends a whole block with a known digest, such as a hole. Returns false if the planner is
+    /// not at a block boundary; the caller must then pass the bytes.
     #[must_use]
     pub fn update_block(&mut self, digest: Digest) -> bool {
         if self.in_block == BLOCK_BYTES {
@@ -112,10 +111,10 @@ impl FilePlanner {
         self.in_block = 0;
     }
 
-    /// The plan, when all bytes were taken.
+    /// Returns the plan after all bytes were appended.
     ///
     /// # Errors
-    /// [`ManifestError::Length`] for a file that is longer than a file may be.
+    /// [`ManifestError::Length`] if the file exceeds the maximum file size.
     pub fn finish(mut self) -> Result<FilePlan, ManifestError> {
         // An empty file has one empty block.
         if self.in_block > 0 || self.digests.is_empty() {
@@ -141,10 +140,10 @@ impl FilePlanner {
         Ok(FilePlan { file: digest.file_id(), length, blocks, manifest: Some(manifest) })
     }
 
-    /// The plan of a file that is in memory.
+    /// Returns the plan of a file in memory.
     ///
     /// # Errors
-    /// As [`FilePlanner::finish`].
+    /// See [`FilePlanner::finish`].
     pub fn plan(content: &[u8]) -> Result<FilePlan, ManifestError> {
         let mut planner = FilePlanner::new();
         planner.update(content);
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_agree_with_the_names_of_files() {
+    fn plans_agree_with_the_uuids_of_files() {
         for length in [0, 1, BLOCK_BYTES, BLOCK_BYTES + 1, 2 * BLOCK_BYTES, 2 * BLOCK_BYTES + 77] {
             let content: Vec<u8> = (0..length).map(|at| (at / 1000) as u8).collect();
             let mut planner = FilePlanner::new();
