@@ -1,8 +1,8 @@
-//! The worker's side of its group: links to primary and auxiliary, heartbeats on both.
+//! Maintains the links to the primary and the auxiliary of the worker's group, and sends heartbeats
+//! on both.
 //!
-//! A worker that was moved to another group keeps its links to the balancers of the one before
-//! while it holds what those dealt and they answer: it tells them what becomes of it, and takes
-//! nothing more from them.
+//! A worker that was moved to another group keeps its links to the former balancers while it holds
+//! their tasks and they respond. It reports on those tasks but accepts no new ones from them.
 
 use node::logic::network::{Link, NetworkEffect, Peer};
 use proto::ids::{Epoch, Incarnation, MachineId};
@@ -15,39 +15,41 @@ use super::capacity::Loans;
 use super::held::Held;
 use super::round_trip::RoundTrip;
 
-/// How often a balancer hears of a worker that has nothing else to say.
+/// The interval between heartbeats when nothing changes.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// How long a balancer may be silent before the link to it is opened anew.
+/// How long a balancer may be unresponsive before its link is reopened.
 const SILENCE: Duration = Duration::from_millis(3_000);
 
-/// The first of the links; the master's is below it.
+/// The number of the first balancer link. Link 0 goes to a master.
 const FIRST_LINK: u32 = 1;
 
-/// Most balancers of a group: primary and auxiliary, and both of the group before for a moment.
+/// The maximum number of balancer links: the primary and the auxiliary, and briefly those of the
+/// former group.
 const MOST: usize = 4;
 
-/// Balancers of a group that is complete.
+/// The number of balancers in a complete group.
 const SEATS: usize = 2;
 
-/// Links from here on are not used for masters and balancers.
+/// The first link number after those for masters and balancers.
 pub(super) const LINKS_END: u32 = FIRST_LINK + MOST as u32;
 
-/// What a worker that belongs to another group by now says of whether it takes tasks.
+/// The value of `refusing` in heartbeats to the balancers of a former group.
 const MOVED: u8 = 3;
 
-/// Where the worker belongs, or belonged.
+/// The worker's current or former membership of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Membership {
     /// The group; 0 before the first registration.
     pub(super) group: u64,
-    /// Number of the log entry that gave this worker to it; 0 before.
+    /// The index of the log entry that assigned the worker to the group; 0 before the first
+    /// registration.
     pub(super) assignment: u64,
-    /// Highest epoch seen under it.
+    /// The highest epoch seen under this assignment.
     pub(super) epoch: Epoch,
 }
 
-/// What a heartbeat says beside the inventory.
+/// The contents of a heartbeat, except for the inventory.
 #[derive(Clone, Debug)]
 pub(super) struct Heartbeat {
     pub(super) incarnation: Incarnation,
@@ -63,42 +65,43 @@ pub(super) struct Heartbeat {
     pub(super) left_us: u64,
 }
 
-/// Where a balancer's link belongs that the worker was moved away from.
+/// The state of a link to a balancer of a former group.
 #[derive(Clone, Copy, Debug)]
 struct Former {
     membership: Membership,
-    /// Until then it is told that the worker was moved, whatever is held.
+    /// The link stays open until this time even if none of the group's tasks is held, so that the
+    /// balancer learns of the move.
     tell_until: Instant,
 }
 
-/// One balancer of the group, or of one before.
+/// A balancer of the current group or of a former one.
 #[derive(Clone, Debug)]
 struct Balancer {
     link: Link,
     address: String,
-    /// Of one that the worker was moved away from.
+    /// Set if the balancer belongs to a former group.
     former: Option<Former>,
     is_connected: bool,
-    /// When the next heartbeat is due.
+    /// The time when the next heartbeat is due.
     heartbeat_due: Instant,
-    /// When the link is opened anew unless something is heard.
+    /// The time when the link is reopened unless a reply arrives first.
     silent_at: Instant,
-    /// The last deal that it says it sent on this connection.
+    /// The number of the last dispatch that the balancer says it sent on this connection.
     last_deal: u64,
-    /// How far away it is: it deals that much more ahead.
+    /// The round-trip time, which the balancer adds to the prefetch window.
     round_trip: RoundTrip,
 }
 
-/// The balancers of the group.
+/// The balancers that the worker has links to.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Balancers {
     balancers: Vec<Balancer>,
-    /// One of them fell silent since this was last asked.
+    /// True if a balancer became unresponsive since the last `take_silent`.
     is_one_silent: bool,
 }
 
 impl Balancers {
-    /// The balancers of the group, without those of groups before.
+    /// Returns the balancers of the current group.
     fn current(&self) -> impl Iterator<Item = &Balancer> {
         self.balancers.iter().filter(|balancer| balancer.former.is_none())
     }
@@ -107,23 +110,23 @@ impl Balancers {
         self.current().next().is_none()
     }
 
-    /// True where a balancer's place is not taken, as far as the masters told.
+    /// Returns true if the masters named fewer balancers than a complete group has.
     pub(super) fn is_short(&self) -> bool {
         self.current().count() < SEATS
     }
 
-    /// True where no balancer of the group is there: the group may be gone.
+    /// Returns true if no balancer of the group is connected. The group may be gone.
     pub(super) fn are_all_gone(&self) -> bool {
         !self.current().any(|balancer| balancer.is_connected)
     }
 
-    /// True once after a balancer fell silent: the masters may know another one.
+    /// Returns true once after a balancer became unresponsive. The masters may know a replacement.
     pub(super) fn take_silent(&mut self) -> bool {
         std::mem::take(&mut self.is_one_silent)
     }
 
-    /// The worker belongs to another group from now on: the balancers up to now are of the one
-    /// `before`. Those that do not answer are left at once.
+    /// Marks the current balancers as belonging to the former membership `before`. Drops
+    /// disconnected balancers immediately.
     pub(super) fn leave(
         &mut self,
         now: Instant,
@@ -143,7 +146,8 @@ impl Balancers {
         });
     }
 
-    /// Takes over the group's addresses: links to those that are new, none to those that are gone.
+    /// Applies the group's list of addresses: opens links to new balancers and closes those to
+    /// removed ones.
     pub(super) fn set_addresses(
         &mut self,
         now: Instant,
@@ -182,7 +186,8 @@ impl Balancers {
         }
     }
 
-    /// A link that is not used; that of the balancer that was left longest ago, where all are.
+    /// Returns an unused link. If all are in use, closes and reuses one from the oldest former
+    /// group.
     fn free_link(&mut self, network: &mut Vec<NetworkEffect>) -> Option<Link> {
         if self.balancers.len() >= MOST {
             let left = self.balancers.iter().enumerate();
@@ -194,12 +199,13 @@ impl Balancers {
         (FIRST_LINK..LINKS_END).find(|link| !is_used(link)).map(Link)
     }
 
-    /// True for the link of a balancer of this group, or of one before.
+    /// Returns true if `link` goes to a balancer of the current or a former group.
     pub(super) fn has(&self, link: Link) -> bool {
         self.balancers.iter().any(|balancer| balancer.link == link)
     }
 
-    /// A balancer accepted the link; one that was restarted numbers its deals from 1 again.
+    /// Records that a balancer accepted the link. A restarted balancer numbers its dispatches from
+    /// 1 again.
     pub(super) fn connected(&mut self, now: Instant, link: Link) {
         if let Some(balancer) = self.of(link) {
             balancer.is_connected = true;
@@ -210,18 +216,18 @@ impl Balancers {
         }
     }
 
-    /// A balancer does not want this worker at present: it is asked again later.
+    /// Closes a link that the balancer refused. It is reopened later.
     pub(super) fn refused(&mut self, now: Instant, link: Link, network: &mut Vec<NetworkEffect>) {
         if let Some(balancer) = self.of(link) {
             balancer.is_connected = false;
             balancer.silent_at = now + SILENCE;
             network.push(NetworkEffect::Close { link });
         }
-        // What was left is not asked again.
+        // Links to former balancers are not reopened.
         self.balancers.retain(|balancer| balancer.link != link || balancer.former.is_none());
     }
 
-    /// A balancer answered a heartbeat.
+    /// Records a reply to a heartbeat.
     pub(super) fn answered(&mut self, now: Instant, link: Link, last_deal: u64) {
         if let Some(balancer) = self.of(link) {
             balancer.silent_at = now + SILENCE;
@@ -230,14 +236,13 @@ impl Balancers {
         }
     }
 
-    /// Where the worker belonged when the balancer behind this link was its own; `None` where it
-    /// is of its group.
+    /// Returns the former membership that `link` belongs to, or `None` for the current group.
     pub(super) fn former(&mut self, link: Link) -> Option<&mut Membership> {
         let former = self.of(link)?.former.as_mut()?;
         Some(&mut former.membership)
     }
 
-    /// Something that they must know changed: no waiting for the next heartbeat.
+    /// Makes all heartbeats due now, after a change that the balancers must know of.
     pub(super) fn hurry(&mut self, now: Instant) {
         self.balancers.iter_mut().for_each(|balancer| balancer.heartbeat_due = now);
     }
@@ -246,7 +251,7 @@ impl Balancers {
         self.balancers.iter_mut().find(|balancer| balancer.link == link)
     }
 
-    /// Sends a record to all that accepted the link.
+    /// Sends a record to all connected balancers.
     pub(super) fn send_all(&self, record: &[u8], network: &mut Vec<NetworkEffect>) {
         let connected = self.balancers.iter().filter(|balancer| balancer.is_connected);
         network.extend(connected.map(|balancer| {
@@ -302,8 +307,8 @@ impl Balancers {
 }
 
 impl Balancer {
-    /// True where it is of a group before, and has nothing more to hear: it was told that the
-    /// worker was moved and what became of all that it dealt, or it does not answer.
+    /// Returns true if the link to a former balancer can be closed: the balancer is unresponsive,
+    /// or it knows of the move and the worker holds none of its tasks.
     fn is_over(&mut self, now: Instant, held: &Held) -> bool {
         let Some(former) = &mut self.former else { return false };
         if now >= self.silent_at {
@@ -320,7 +325,7 @@ impl Balancer {
 }
 
 impl Heartbeat {
-    /// What a balancer is told: one that was left, of the group that was left.
+    /// Encodes the heartbeat for one balancer. A former balancer gets the former membership.
     fn record(&self, balancer: &Balancer, held: &Held) -> Vec<u8> {
         let (membership, refusing) = match balancer.former {
             Some(former) => (former.membership, MOVED),

@@ -1,7 +1,8 @@
-//! The slots, CPUs, memory and named resources of a worker, and the share of each running task.
+//! Tracks the slots, CPUs, memory and named resources of a worker, and the share of each running
+//! task.
 //!
-//! A task that waits for other tasks lends its slot, CPUs and memory to them. It keeps its named
-//! resources, because a device has one task at a time.
+//! A task that waits for other tasks lends them its slot, CPUs and memory. It keeps its named
+//! resources, because a device serves one task at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,21 +10,21 @@ use proto::description::{ALL_CPUS, JobDescription};
 use proto::messages::task::ResourceAmount;
 use serde::{Deserialize, Serialize};
 
-/// The name of the resource whose devices GPU libraries read from a variable of their own.
+/// The name of the GPU resource. Its devices also go into the variable that GPU libraries read.
 pub const GPU: &str = "gpu";
 
-/// The start of the name of each variable that lists a task's devices.
+/// The prefix of the environment variables that list a task's devices.
 pub const DEVICE_VARIABLE: &str = "REMUDA_RESOURCE_";
 
 /// One entry of `[worker.resources]`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(untagged, expecting = "a list of devices such as [\"0\", \"1\"], an amount, or true")]
 pub enum Resource {
-    /// No task uses it up. `false` is the same as no entry.
+    /// A label, which tasks do not use up. `false` is the same as no entry.
     Label(bool),
-    /// Running tasks share this amount.
+    /// An amount that running tasks share.
     Amount(u32),
-    /// Each entry has one task at a time.
+    /// A list of devices. Each entry serves one task at a time.
     Devices(Vec<String>),
 }
 
@@ -40,7 +41,7 @@ impl Resource {
 /// The named resources of a worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offer {
-    /// By name.
+    /// The resources by name.
     pub resources: BTreeMap<String, Resource>,
     /// The variable from which this machine's GPU libraries read their devices.
     pub gpu_variable: &'static str,
@@ -62,15 +63,15 @@ pub(super) struct Loans {
 /// The share of the tasks in one slot.
 #[derive(Clone, Debug)]
 struct Share {
-    /// As in the description: it may be [`ALL_CPUS`].
+    /// The value from the description, which may be [`ALL_CPUS`].
     asked_cpu_milli: u32,
     cpu_milli: u64,
     memory_bytes: u64,
-    /// Of each resource, the amount and the positions of the devices.
+    /// The amount and the device indices of each resource.
     resources: BTreeMap<String, (u64, Vec<usize>)>,
 }
 
-/// The bookkeeping of one worker.
+/// The used and free capacity of a worker.
 #[derive(Clone, Debug)]
 pub(super) struct Capacity {
     slot_count: u32,
@@ -80,12 +81,12 @@ pub(super) struct Capacity {
     shares: BTreeMap<u32, Share>,
     /// Slots whose task waits for other tasks.
     lent: BTreeSet<u32>,
-    /// Slot numbers below `shares.len() + spare.len()` without a task.
+    /// The unused slot numbers below `shares.len() + spare.len()`.
     spare: BTreeSet<u32>,
-    /// Sums over the shares that are not lent.
+    /// The sums over the shares that are not lent.
     cpu_used: u64,
     memory_used: u64,
-    /// True from the end of a loan until the worker fits its tasks again.
+    /// True from the end of a loan until the running tasks fit the worker again.
     is_overbooked: bool,
 }
 
@@ -110,7 +111,7 @@ impl Capacity {
         }
     }
 
-    /// True if a slot has a task.
+    /// Returns true if any slot has a task.
     pub(super) fn is_busy(&self) -> bool {
         !self.shares.is_empty()
     }
@@ -119,7 +120,7 @@ impl Capacity {
         self.slot_count.saturating_sub((self.shares.len() - self.lent.len()) as u32)
     }
 
-    /// The loans, for the heartbeat.
+    /// Returns the current loans, for the heartbeat.
     pub(super) fn loans(&self) -> Loans {
         let lent = self.lent.iter().filter_map(|slot| self.shares.get(slot));
         lent.fold(Loans::default(), |sum, share| Loans {
@@ -129,26 +130,26 @@ impl Capacity {
         })
     }
 
-    /// True if a task of the job needs a resource that a waiting task holds.
+    /// Returns true if a task of the job needs a resource that a lending task holds.
     pub(super) fn needs_lenders_resource(&self, job: &JobDescription) -> bool {
         let mut lent = self.lent.iter().filter_map(|slot| self.shares.get(slot));
         lent.any(|share| share.resources.keys().any(|name| job.resources.contains_key(name)))
     }
 
-    /// The named resources, as balancers get them.
+    /// Returns the named resources in the form sent to balancers.
     pub(super) fn amounts(&self) -> Vec<ResourceAmount> {
         let resources = self.offer.resources.iter();
         resources.map(|(name, it)| ResourceAmount::new(name, it.amount().into())).collect()
     }
 
-    /// True if the idle worker could run one task of the job.
+    /// Returns true if the worker could run one task of the job when idle.
     pub(super) fn holds(&self, job: &JobDescription) -> bool {
         self.cpu_of(job) <= self.cpu_milli
             && job.memory_bytes <= self.memory_bytes
             && job.resources.iter().all(|(name, amount)| *amount <= self.amount_of(name))
     }
 
-    /// The slot for a task of the job, if the task can start now.
+    /// Returns the slot for a task of the job, if the task can start now.
     pub(super) fn slot_for(&self, job: &JobDescription) -> Option<u32> {
         let is_left = |(name, amount): (&String, &u64)| {
             let used: u64 = self.shares_of(name).map(|(amount, _)| amount).sum();
@@ -161,7 +162,7 @@ impl Capacity {
         fits.then(|| self.spare.first().copied().unwrap_or(self.shares.len() as u32))
     }
 
-    /// Books the slot that [`Capacity::slot_for`] named, and picks the task's devices.
+    /// Books the slot that [`Capacity::slot_for`] returned, and picks the task's devices.
     pub(super) fn book(&mut self, slot: u32, job: &JobDescription) -> DeviceVariables {
         let mut variables = DeviceVariables::new();
         let mut resources = BTreeMap::new();
@@ -206,8 +207,10 @@ impl Capacity {
         self.is_overbooked &= !self.fits();
     }
 
-    /// Begins or ends a loan. Returns true if that is a change. A task goes on at once after its loan,
-    /// even if the worker then runs more tasks than it has slots.
+    /// Begins or ends a loan. Returns true if the state changed.
+    ///
+    /// A task resumes immediately after its loan, even if the worker then runs more tasks than it
+    /// has slots.
     pub(super) fn set_lent(&mut self, slot: u32, is_lent: bool) -> bool {
         let Some(share) = self.shares.get(&slot) else { return false };
         if is_lent && self.lent.insert(slot) {
@@ -223,7 +226,7 @@ impl Capacity {
         true
     }
 
-    /// Panics on a broken invariant. `slots` are the slots that have tasks.
+    /// Panics if an invariant is broken. `slots` are the slots that have tasks.
     pub(super) fn check_invariants(&self, slots: impl Iterator<Item = u32>) {
         assert!(slots.eq(self.shares.keys().copied()), "every slot with tasks has a share");
         assert!(self.spare.iter().all(|slot| !self.shares.contains_key(slot)));
@@ -259,7 +262,7 @@ impl Capacity {
         self.shares.values().filter_map(move |share| share.resources.get(name))
     }
 
-    /// The positions of `count` free entries. A task gets different devices as far as there are any.
+    /// Returns the indices of `count` free entries, preferring distinct devices.
     fn free_devices(&self, name: &str, devices: &[String], count: u64) -> Vec<usize> {
         let taken: BTreeSet<&usize> = self.shares_of(name).flat_map(|(_, at)| at).collect();
         let mut free: Vec<usize> = (0..devices.len()).filter(|at| !taken.contains(at)).collect();
@@ -297,7 +300,7 @@ mod tests {
         JobDescription { resources, ..JobDescription::new(Runtime::Noop(Noop::default())) }
     }
 
-    /// The GPUs that a new task sees; `None` if it must wait.
+    /// Starts a task and returns the GPUs that it sees, or `None` if it must wait.
     fn start(capacity: &mut Capacity, job: &JobDescription) -> Option<String> {
         let variables = capacity.book(capacity.slot_for(job)?, job);
         variables.last().map(|(_, devices)| devices.clone())
@@ -317,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_with_all_cpus_is_alone() {
+    fn a_task_that_needs_all_cpus_runs_alone() {
         let (mut capacity, whole) =
             (capacity(4), JobDescription { cpu_milli: ALL_CPUS, ..job(&[]) });
         assert!(start(&mut capacity, &whole).is_some());

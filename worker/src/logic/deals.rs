@@ -1,4 +1,4 @@
-//! What balancers say: deals, recalls, orders; and what is given back to them.
+//! Handles dispatches, recalls and kill orders from balancers, and returns tasks to them.
 
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::refusal::Refusal;
@@ -16,11 +16,11 @@ use super::job::JobSpec;
 use super::results::Outcome;
 use super::{Effect, STOP_PATIENCE, Worker};
 
-/// Exit code of a task whose program could not be started, as shells have it.
+/// The exit code of a task whose program could not be started, as in shells.
 pub const EXIT_NOT_STARTED: i32 = 127;
 
 impl Worker {
-    /// A deal is taken, given back, or refused with a reason and given back.
+    /// Handles a dispatch: queues its tasks, returns them, or refuses them with a reason.
     pub(super) fn on_deal(
         &mut self,
         now: Instant,
@@ -40,7 +40,8 @@ impl Worker {
         };
         let tasks = request.first_task..end;
         let run = task_run(job, &tasks, request.attempt, 0);
-        // Epochs are compared under one assignment only; who knows neither is told about epochs.
+        // Epochs are comparable only within one assignment. A sender with epoch 0 gets the epoch
+        // error regardless of its assignment.
         let is_meant = request.worker_incarnation == self.setting.incarnation.0
             && request.assignment == self.membership.assignment
             && request.group == self.membership.group;
@@ -53,7 +54,7 @@ impl Worker {
         }
         if !is_meant {
             if request.assignment > self.membership.assignment {
-                // The masters moved this worker and their answer is on its way, or was lost.
+                // The masters have moved this worker, and their reply is in flight or was lost.
                 self.register_due = now;
             }
             self.send_returned(link, &[run], network);
@@ -71,7 +72,7 @@ impl Worker {
             }
             Ok(_) => self.send_returned(link, &[run], network),
             Err(error) => {
-                // Dealing it again would not help: every task of it fails here and now.
+                // Dispatching the tasks again would not help, so they all fail now.
                 effects.push(Effect::Warn(format!("job {job} cannot be executed here: {error}")));
                 let state = TaskState::Failed;
                 let (attempt, assignment) = (request.attempt, request.assignment);
@@ -101,7 +102,7 @@ impl Worker {
         }
     }
 
-    /// Tells all balancers that these tasks were not begun and will not be.
+    /// Returns tasks that will not start here to all balancers.
     pub(super) fn return_to_all(&self, runs: &[TaskRun], network: &mut Vec<NetworkEffect>) {
         if !runs.is_empty() {
             self.balancers.send_all(&self.returned(runs), network);
@@ -113,7 +114,7 @@ impl Worker {
         encode(&TaskReturned { worker_incarnation, ..TaskReturned::default() }, &[bytes_of(runs)])
     }
 
-    /// Gives back everything that waits.
+    /// Returns all waiting tasks to the balancers.
     pub(super) fn return_waiting(&mut self, network: &mut Vec<NetworkEffect>) {
         let waiting = self.held.recall_all();
         let run = |run: &WaitingRun| task_run(run.spec.job, &run.tasks, run.attempt, 0);
@@ -121,7 +122,7 @@ impl Worker {
         self.return_to_all(&returned, network);
     }
 
-    /// Gives back what waits of these runs.
+    /// Returns the waiting tasks of these runs to the balancer on `link`.
     pub(super) fn give_back(
         &mut self,
         link: Link,
@@ -137,8 +138,8 @@ impl Worker {
         self.send_returned(link, &returned, network);
     }
 
-    /// Carries out the orders of a heartbeat's answer. What ended and waits for the masters stays:
-    /// its outcome may be the first.
+    /// Executes the kill orders of a heartbeat reply. Finished tasks that await acknowledgement
+    /// stay, because their outcome may be the first.
     pub(super) fn obey(&mut self, orders: &[TaskRun], effects: &mut Vec<Effect>) {
         for run in orders.iter().filter(|run| Order::from_wire(run.state) == Some(Order::Kill)) {
             let (job, tasks) = (run.job_uuid.into(), tasks_of(run));
@@ -148,7 +149,7 @@ impl Worker {
         }
     }
 
-    /// The operator stops the worker.
+    /// Begins the shutdown: returns waiting tasks and cancels running ones.
     pub(super) fn stop(
         &mut self,
         now: Instant,

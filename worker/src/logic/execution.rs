@@ -1,4 +1,4 @@
-//! Which slot executes what, and what follows from how it ended.
+//! Assigns tasks to slots and handles their completion.
 
 use std::ops::Range;
 
@@ -17,26 +17,26 @@ use super::packing::Written;
 use super::results::Outcome;
 use super::{CrashedTask, Effect, MEANS, Means, TaskEnd, Worker};
 
-/// Short tasks are handed to a slot in pieces that take about this long, so that the hand-over
-/// costs little and a recall still finds what has not begun.
+/// The target duration of a piece, the batch of short tasks that a slot gets at once. It is long
+/// enough to make the hand-over cheap, and short enough for a recall to still find unstarted tasks.
 pub const PIECE: Duration = Duration::from_millis(5);
 
-/// How long a task of a piece takes until what stands behind it is taken out of its slot: a few times
-/// what the whole piece was to take, which means a task that is not like those before it.
+/// How long one task may run before the rest of its piece is taken back from the slot. This is
+/// several times [`PIECE`], so the task is unlike its predecessors.
 pub const STALL: Duration = Duration::from_millis(20);
 
-/// How long ends are gathered before the balancers hear of them, while there is enough to do: less
-/// than half of what is dealt ahead, at which they deal more.
+/// How long a busy worker batches completions before it notifies the balancers. This is less than
+/// half the prefetch window, the point at which they dispatch more.
 const GATHERING: Duration = Duration::from_millis(20);
 
-/// Most tasks of a piece.
+/// The maximum number of tasks in a piece.
 const PIECE_TASKS: u64 = 1_024;
 
-/// Bytes of outputs that the tasks of a piece may be expected to make: no slot fills the worker's
-/// memory before it is asked again.
+/// The maximum expected output of a piece in bytes, so that one slot cannot fill the worker's
+/// memory between two checks.
 const PIECE_BYTES: f64 = (1 << 20) as f64;
 
-/// Weight of the newest task in a job's means.
+/// The weight of the newest task in a job's moving averages.
 const MEAN_WEIGHT: f64 = 0.1;
 
 impl Worker {
@@ -46,7 +46,7 @@ impl Worker {
         let job_task_count = started.spec.task_count;
         let description = &started.spec.description;
         debug_assert_eq!(task, end.task.0, "a slot's tasks end in order");
-        // The masters' own jobs are nobody's to account for.
+        // The masters' internal jobs have no accounting.
         let is_internal =
             matches!(description.runtime, Runtime::Fold { .. } | Runtime::Mark { .. });
         let is_call = matches!(description.runtime, Runtime::Calls(_));
@@ -106,8 +106,8 @@ impl Worker {
         }
     }
 
-    /// The masters count it against the task, once, whether they heard before that the attempt was
-    /// lost or not.
+    /// Reports a crash. The masters count it against the task exactly once, even if they already
+    /// know that the attempt was lost.
     pub(super) fn on_crash(&mut self, CrashedTask { job, task, attempt }: CrashedTask) {
         self.results.add(Outcome {
             job,
@@ -122,8 +122,10 @@ impl Worker {
         });
     }
 
-    /// Opens or closes an extra slot. Waiting tasks go back to the balancers when one opens: the tasks
-    /// that the lender waits for have a higher priority, and must not queue behind more lenders.
+    /// Opens or closes an extra slot for a loan.
+    ///
+    /// When one opens, waiting tasks return to the balancers. The tasks that the lender waits for
+    /// have a higher priority and must not queue behind more lenders.
     pub(super) fn on_lent(
         &mut self,
         now: Instant,
@@ -140,14 +142,14 @@ impl Worker {
         self.balancers.hurry(now);
     }
 
-    /// A cancelled slot does not begin what it has left.
+    /// Frees a cancelled slot and requeues the tasks that it did not start.
     pub(super) fn on_given_up(&mut self, slot: u32, network: &mut Vec<NetworkEffect>) {
         let Some((started, wanted)) = self.held.give_up(slot) else { return };
         self.capacity.release(slot);
         self.wait_again(&started, wanted, network);
     }
 
-    /// A slot goes on with the task that it executes and does not begin what stood behind that.
+    /// Requeues the tasks that were taken back from a slot. The slot continues its current task.
     pub(super) fn on_taken_back(
         &mut self,
         slot: u32,
@@ -158,8 +160,8 @@ impl Worker {
         self.wait_again(&started, wanted, network);
     }
 
-    /// What a slot did not begin and nobody ordered to kill waits again, or is given back by a
-    /// worker that stops.
+    /// Requeues the `wanted` tasks that a slot did not start. Returns them to the balancers instead
+    /// if the worker is stopping or its disk is full.
     fn wait_again(
         &mut self,
         started: &Started,
@@ -180,7 +182,7 @@ impl Worker {
         }
     }
 
-    /// Fills the free slots with what waits, in the order in which it was dealt.
+    /// Fills the free slots with waiting tasks, in dispatch order.
     pub(super) fn start_tasks(&mut self, effects: &mut Vec<Effect>) {
         while !self.is_full()
             && let Some(run) = self.held.next()
@@ -190,7 +192,7 @@ impl Worker {
                 let by_time = PIECE.as_micros() as f64 / means.wall_us.max(1.0);
                 by_time.min(PIECE_BYTES / means.output_bytes.max(1.0))
             });
-            // What waits is shared by the free slots before one of them gets much of it.
+            // Share the waiting tasks among all free slots before giving any slot a large piece.
             let share = self.held.waiting_count().div_ceil(self.free_slot_count().into());
             let limit = (piece as u64).clamp(1, PIECE_TASKS).min(share);
             let Some(started) = self.held.start(slot, limit) else { break };
@@ -205,8 +207,8 @@ impl Worker {
         }
     }
 
-    /// Tells balancers what became free, at once unless there is enough to do meanwhile: then a few
-    /// ends are told together, which costs everybody less than telling each.
+    /// Notifies the balancers of finished tasks. If enough work is waiting, batches the
+    /// notifications, which is cheaper for both sides.
     pub(super) fn tell_or_gather_freed(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
         if self.freed.is_empty() {
             return;
@@ -214,7 +216,7 @@ impl Worker {
         let due = *self.free_due.get_or_insert(now + GATHERING);
         let freed: u64 =
             self.freed.values().flat_map(|(_, runs)| runs).map(|run| run.task_count).sum();
-        // As much waits as became free, beyond what is about to begin.
+        // Enough means as many tasks as have finished, on top of those about to start.
         let wanted = freed + u64::from(self.free_slot_count()) + u64::from(self.setting.slot_count);
         let is_busy = self.held.waiting_count() >= wanted;
         let may_wait =
@@ -224,7 +226,7 @@ impl Worker {
         }
     }
 
-    /// Tells the balancers which slots became free, at once: they may have more for them.
+    /// Notifies the balancers of finished tasks immediately, so that they can dispatch more.
     pub(super) fn tell_freed(&mut self, network: &mut Vec<NetworkEffect>) {
         for (_, (busy_us, runs)) in std::mem::take(&mut self.freed) {
             let free = TaskFree {

@@ -1,7 +1,7 @@
-//! Why tasks are where they are on this worker: what runs, what waits and behind what, and what the
-//! masters have not acknowledged.
+//! Explains the state of tasks on this worker: running, queued, or not yet acknowledged by the
+//! masters.
 //!
-//! How far a task is that has a slot only the slots know: that is handed in.
+//! Only the slots know the stage of a running task, so the caller supplies it.
 
 use node::logic::explanations::Why;
 use proto::ids::{JobId, TaskIndex};
@@ -10,20 +10,20 @@ use proto::status::{Reason, TaskState};
 use super::Worker;
 use super::held::tasks_of;
 
-/// How far a task is that has a slot.
+/// The stage of a task that occupies a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunningStage {
-    /// What it reads is brought.
+    /// The task's inputs are being fetched.
     Inputs,
-    /// It is executed.
+    /// The task is executing.
     Executed,
-    /// It ended, and what it wrote is stored.
+    /// The task has ended, and its outputs are being stored.
     Outputs,
 }
 
 impl Worker {
-    /// What this worker knows of a task of a job, or of all that it holds of the job, those of one
-    /// reason together. `stage` tells how far a task is that has a slot, where that is known.
+    /// Explains the state of one task, or of all held tasks of the job, grouped by reason. `stage`
+    /// returns the stage of a running task, if known.
     #[must_use]
     pub fn explain_tasks(
         &self,
@@ -48,8 +48,7 @@ impl Worker {
                 None => whys.push(Why { number, text, ..Why::new(reason, asked.start, count) }),
             }
         };
-        // In this order: first what waits, in the order in which it starts, then what the slots
-        // have, then what ended.
+        // The inventory lists waiting tasks in start order, then running tasks, then finished ones.
         let mut before = 0u64;
         for run in self.held().inventory() {
             let tasks = tasks_of(&run);
@@ -66,7 +65,7 @@ impl Worker {
                     before = before.saturating_add(count);
                 }
                 Some(TaskState::Running) if is_it => {
-                    // A slot executes one task at a time; the others of its piece are next.
+                    // A slot runs one task at a time. The rest of its piece is queued.
                     let current = tasks.start..tasks.start.saturating_add(1);
                     let rest = current.end..tasks.end;
                     match stage(job, TaskIndex(current.start)) {
@@ -102,7 +101,7 @@ impl Worker {
         whys
     }
 
-    /// Why results are still here.
+    /// Returns the reason why results are not delivered yet.
     fn explain_results(&self) -> String {
         if let Some(trouble) = self.storing.trouble() {
             return format!("what tasks wrote cannot be stored: {trouble}");

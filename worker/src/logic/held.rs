@@ -1,7 +1,7 @@
-//! What a worker holds: runs that wait, tasks that run, outcomes that the masters have not
-//! acknowledged. The inventory of every heartbeat is read from here.
+//! Tracks the tasks that a worker holds: waiting, running, or finished but not acknowledged by the
+//! masters.
 //!
-//! It knows nothing of slots' threads or processes, and nothing of messages.
+//! Every heartbeat takes its inventory from here.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
@@ -14,47 +14,47 @@ use proto::status::TaskState;
 
 use super::job::JobSpec;
 
-/// A run that waits, whole or what is left of it.
+/// A waiting run, or the unstarted rest of one.
 #[derive(Clone, Debug)]
 pub struct WaitingRun {
-    /// Its job.
+    /// The job.
     pub spec: Arc<JobSpec>,
     /// The tasks.
     pub tasks: Range<u64>,
-    /// The attempt under which they were dealt.
+    /// The attempt under which the tasks were dispatched.
     pub attempt: u64,
-    /// The assignment under which they were dealt.
+    /// The assignment under which the tasks were dispatched.
     pub assignment: u64,
 }
 
 /// Tasks handed to a slot.
 #[derive(Clone, Debug)]
 pub struct Started {
-    /// Their job.
+    /// The job.
     pub spec: Arc<JobSpec>,
     /// The tasks that have not ended.
     pub tasks: Range<u64>,
     /// The attempt.
     pub attempt: u64,
-    /// The assignment under which they were dealt.
+    /// The assignment under which the tasks were dispatched.
     pub assignment: u64,
-    /// Those of the tasks that a balancer ordered to kill.
+    /// The tasks that a balancer ordered killed.
     killed: Vec<Range<u64>>,
 }
 
-/// Everything that the worker holds.
+/// All tasks that the worker holds.
 #[derive(Clone, Debug, Default)]
 pub struct Held {
     waiting: VecDeque<WaitingRun>,
-    /// By slot.
+    /// The tasks of each slot.
     started: BTreeMap<u32, Started>,
-    /// Ended and not settled: (job, attempt, assignment) → first task → end.
+    /// Finished tasks that are not settled: (job, attempt, assignment) → first task → end.
     ended: BTreeMap<(JobId, u64, u64), BTreeMap<u64, u64>>,
     waiting_count: u64,
     ended_run_count: usize,
 }
 
-/// A run for an inventory or a message.
+/// Builds a `TaskRun` for an inventory or a message.
 pub(super) fn task_run(job: JobId, tasks: &Range<u64>, attempt: u64, state: u8) -> TaskRun {
     TaskRun {
         job_uuid: job.to_wire(),
@@ -65,30 +65,30 @@ pub(super) fn task_run(job: JobId, tasks: &Range<u64>, attempt: u64, state: u8) 
     }
 }
 
-/// The keys of what ended of an attempt of a job, under whatever assignment.
+/// Returns the keys in `Held::ended` for an attempt of a job, under any assignment.
 fn under_any(job: JobId, attempt: u64) -> RangeInclusive<(JobId, u64, u64)> {
     (job, attempt, 0)..=(job, attempt, u64::MAX)
 }
 
-/// The tasks of a run that came in a message.
+/// Returns the task range of a run from a message.
 pub(super) fn tasks_of(run: &TaskRun) -> Range<u64> {
     run.first_task..run.first_task.saturating_add(run.task_count)
 }
 
 impl Held {
-    /// Number of tasks that wait.
+    /// Returns the number of waiting tasks.
     #[must_use]
     pub fn waiting_count(&self) -> u64 {
         self.waiting_count
     }
 
-    /// Number of runs of all kinds: what a heartbeat lists.
+    /// Returns the number of runs in all states, which is the length of a heartbeat's inventory.
     #[must_use]
     pub fn run_count(&self) -> usize {
         self.waiting.len() + self.started.len() + self.ended_run_count
     }
 
-    /// True where some of these tasks are held under this attempt.
+    /// Returns true if any of these tasks is held under this attempt.
     #[must_use]
     pub fn holds(&self, job: JobId, tasks: &Range<u64>, attempt: u64) -> bool {
         let touches = |other: &Range<u64>| other.start < tasks.end && other.end > tasks.start;
@@ -101,8 +101,8 @@ impl Held {
         is_held || ended.any(|(&first, &end)| touches(&(first..end)))
     }
 
-    /// True where something is held that was dealt under this assignment, or under an earlier one: its
-    /// group may have taken that over with the worker.
+    /// Returns true if any held task was dispatched under this assignment or an earlier one. A
+    /// group may have inherited earlier tasks together with the worker.
     #[must_use]
     pub fn holds_up_to(&self, assignment: u64) -> bool {
         self.waiting.iter().any(|run| run.assignment <= assignment)
@@ -110,28 +110,28 @@ impl Held {
             || self.ended.keys().any(|(_, _, of)| *of <= assignment)
     }
 
-    /// Takes a dealt run in.
+    /// Queues a dispatched run.
     pub fn wait(&mut self, run: WaitingRun) {
         self.waiting_count += run.tasks.end - run.tasks.start;
         self.waiting.push_back(run);
     }
 
-    /// Takes a run back in that a slot did not begin: it is the next to start.
+    /// Requeues, at the front, a run that a slot did not start.
     pub fn wait_first(&mut self, run: WaitingRun) {
         self.waiting_count += run.tasks.end - run.tasks.start;
         self.waiting.push_front(run);
     }
 
-    /// The run whose tasks start next.
+    /// Returns the run whose tasks start next.
     #[must_use]
     pub fn next(&self) -> Option<&WaitingRun> {
         self.waiting.front()
     }
 
-    /// Hands the first tasks of the first waiting run, at most `limit`, to a slot.
+    /// Hands up to `limit` tasks from the first waiting run to a slot.
     ///
     /// # Panics
-    /// If the slot has tasks: a bug of ours.
+    /// Panics if the slot already has tasks.
     pub fn start(&mut self, slot: u32, limit: u64) -> Option<Started> {
         let run = self.waiting.front_mut()?;
         let end = run.tasks.end.min(run.tasks.start.saturating_add(limit.max(1)));
@@ -148,18 +148,18 @@ impl Held {
         Some(started)
     }
 
-    /// What runs in a slot.
+    /// Returns the tasks of a slot.
     #[must_use]
     pub fn started(&self, slot: u32) -> Option<&Started> {
         self.started.get(&slot)
     }
 
-    /// The slots with their tasks.
+    /// Returns the busy slots with their tasks.
     pub fn slots(&self) -> impl Iterator<Item = (u32, &Started)> {
         self.started.iter().map(|(&slot, started)| (slot, started))
     }
 
-    /// The first task of a slot ended. Returns true where the slot is free now.
+    /// Records that the first task of a slot has ended. Returns true if the slot is now free.
     pub fn end(&mut self, slot: u32) -> bool {
         let Some(started) = self.started.get_mut(&slot) else { return false };
         let task = started.tasks.start;
@@ -173,8 +173,8 @@ impl Held {
         is_free
     }
 
-    /// A slot goes on with one task and does not begin the others, which are these. Returns what it
-    /// had, and what of them is still wanted.
+    /// Removes the unstarted `tasks` from the end of a slot's piece. Returns the piece as it was,
+    /// and the removed tasks that were not killed.
     pub fn shorten(&mut self, slot: u32, tasks: &Range<u64>) -> Option<(Started, Vec<Range<u64>>)> {
         let started = self.started.get_mut(&slot)?;
         if tasks.start <= started.tasks.start || tasks.end != started.tasks.end {
@@ -186,15 +186,16 @@ impl Held {
         Some((before, wanted))
     }
 
-    /// A slot does not begin what it has left. Returns that, and what of it is still wanted.
+    /// Frees a slot without starting its remaining tasks. Returns all of them, and those that were
+    /// not killed.
     pub fn give_up(&mut self, slot: u32) -> Option<(Started, Vec<Range<u64>>)> {
         let started = self.started.remove(&slot)?;
         let wanted = without(started.tasks.clone(), &started.killed);
         Some((started, wanted))
     }
 
-    /// Adds tasks that ended; they are listed until they are settled. Consecutive ones are one run
-    /// whatever their outcomes, so that a heartbeat stays small.
+    /// Adds finished tasks, which stay listed until they are settled. Consecutive tasks form one
+    /// run regardless of their outcomes, to keep heartbeats small.
     pub fn add_ended(&mut self, job: JobId, tasks: Range<u64>, attempt: u64, assignment: u64) {
         let runs = self.ended.entry((job, attempt, assignment)).or_default();
         if let Some((_, end)) = runs.range_mut(..tasks.start).next_back()
@@ -206,7 +207,7 @@ impl Held {
         }
     }
 
-    /// The masters acknowledged the outcome of these tasks.
+    /// Removes finished tasks whose outcome the masters have acknowledged.
     pub fn settle(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) {
         let mut emptied = Vec::new();
         for (&key, runs) in self.ended.range_mut(under_any(job, attempt)) {
@@ -232,7 +233,7 @@ impl Held {
         emptied.iter().for_each(|key| drop(self.ended.remove(key)));
     }
 
-    /// Takes what waits of these tasks away. Returns the pieces.
+    /// Removes those of `tasks` that are still waiting, and returns their ranges.
     pub fn recall(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) -> Vec<Range<u64>> {
         let mut taken = Vec::new();
         let mut kept = VecDeque::with_capacity(self.waiting.len());
@@ -252,13 +253,13 @@ impl Held {
         taken
     }
 
-    /// Takes everything that waits away.
+    /// Removes and returns all waiting runs.
     pub fn recall_all(&mut self) -> Vec<WaitingRun> {
         self.waiting_count = 0;
         self.waiting.drain(..).collect()
     }
 
-    /// Notes that these tasks are not wanted any more. Returns the slots that have some of them.
+    /// Marks these tasks as killed. Returns the slots that have any of them.
     pub fn kill(&mut self, job: JobId, tasks: &Range<u64>, attempt: u64) -> Vec<u32> {
         let mut slots = Vec::new();
         for (&slot, started) in &mut self.started {
@@ -272,15 +273,15 @@ impl Held {
         slots
     }
 
-    /// Everything that is held. What ended is listed as *done* whatever its outcome: that is the
-    /// masters' to know.
+    /// Returns all held runs. Finished tasks are listed as *done* regardless of their outcome,
+    /// which goes to the masters.
     #[must_use]
     pub fn inventory(&self) -> Vec<TaskRun> {
         self.listed().map(|(_, run)| run).collect()
     }
 
-    /// Everything that is held, for the heartbeat to balancers of an assignment: what was dealt
-    /// under it comes first, and so many runs of others behind it.
+    /// Returns the inventory for the balancers of an assignment, and the number of runs from other
+    /// assignments. Those runs come last.
     #[must_use]
     pub fn inventory_for(&self, assignment: u64) -> (Vec<TaskRun>, u64) {
         let mut runs = Vec::with_capacity(self.run_count());
@@ -293,7 +294,7 @@ impl Held {
         (runs, foreign_count)
     }
 
-    /// Everything that is held, each with the assignment under which it was dealt.
+    /// Returns all held runs, each with the assignment under which it was dispatched.
     fn listed(&self) -> impl Iterator<Item = (u64, TaskRun)> {
         let [queued, running, done] =
             [TaskState::Queued, TaskState::Running, TaskState::Done].map(TaskState::to_wire);
@@ -311,7 +312,7 @@ impl Held {
         waiting.chain(started).chain(ended)
     }
 
-    /// Walks everything and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         let waiting: u64 = self.waiting.iter().map(|run| run.tasks.end - run.tasks.start).sum();
         assert_eq!(waiting, self.waiting_count, "the count of waiting tasks");
@@ -348,7 +349,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_ended_and_is_not_settled_agrees_with_a_plain_array(
+        fn unsettled_tasks_match_a_plain_array_model(
             steps in prop::collection::vec((0u64..60, 1u64..20, any::<bool>()), 1..40),
         ) {
             let mut held = Held::default();

@@ -1,4 +1,4 @@
-//! What a worker knows of a job whose tasks it was dealt.
+//! The job that a dispatch describes.
 
 use std::sync::Arc;
 
@@ -8,31 +8,31 @@ use proto::messages::task::WorkerRequest;
 use proto::status::ProgramKind;
 use proto::wire::{WireUuid, items_of};
 
-/// A job as it was dealt.
+/// A job as received in a dispatch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobSpec {
     /// The job.
     pub job: JobId,
-    /// Number of its tasks.
+    /// The number of tasks in the job.
     pub task_count: u64,
-    /// A script or executable, where the deal carried one.
+    /// The script or executable, if the dispatch carried one.
     pub program: Vec<u8>,
-    /// Input files that the deal named beside the description's.
+    /// The input files that the dispatch lists, separately from the description.
     pub input_files: Vec<FileId>,
-    /// Everything else.
+    /// The job's description.
     pub description: JobDescription,
-    /// The settings of the description.
+    /// The options of the description.
     pub options: Options,
 }
 
-/// A deal that cannot be executed.
+/// The reason why a dispatch cannot be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotAJob {
     /// The program kind does not exist.
     ProgramKind(u8),
-    /// The description cannot be read.
+    /// The description cannot be decoded.
     Description(NotADescription),
-    /// The description makes no sense.
+    /// The description fails validation.
     Invalid(String),
 }
 
@@ -49,10 +49,10 @@ impl std::fmt::Display for NotAJob {
 impl std::error::Error for NotAJob {}
 
 impl JobSpec {
-    /// Reads the job of a deal.
+    /// Decodes the job of a dispatch.
     ///
     /// # Errors
-    /// [`NotAJob`] where the deal names something that does not exist.
+    /// Returns [`NotAJob`] if the program kind is unknown or the description is invalid.
     pub fn of(
         request: &WorkerRequest,
         [program, input_files, description]: [&[u8]; 3],

@@ -1,14 +1,14 @@
-//! What a worker decides: which deals it takes, which slot executes what, what it reports to whom.
+//! The worker's state machine: which dispatches it accepts, which slot runs what, and what it
+//! reports.
 //!
-//! - `deals.rs`: what balancers say: deals, recalls, orders
-//! - `execution.rs`: which slot gets what, and what its ends mean
-//! - `explain.rs`: why tasks are where they are, for whoever asks
-//! - `reports.rs`: status frames to the masters, registration; `storing.rs`: segments to the ring
-//! - `balancers.rs`: heartbeats to the balancers; `round_trip.rs`: how far away each of them is
-//! - [`held`], [`capacity`], [`job`], [`results`], [`accounting`], [`packing`]: what is remembered
+//! `deals.rs` decodes the [`job`] of a dispatch and queues its tasks in [`held`]. `execution.rs`
+//! starts them when [`capacity`] allows. Outcomes wait in [`results`] until `reports.rs` has
+//! delivered them to the masters. [`packing`] and [`accounting`] build segments, which `storing.rs`
+//! sends to the storage nodes. `balancers.rs` sends heartbeats, `round_trip.rs` times them, and
+//! `explain.rs` explains the state of tasks.
 //!
-//! Pure: no sockets, clock, threads or randomness of its own. It does not know how a task is
-//! executed, only when it starts and how it ended.
+//! This module has no sockets, clock, threads or randomness of its own. It knows when a task starts
+//! and how it ends, but not how it is executed.
 
 pub mod accounting;
 mod balancers;
@@ -63,75 +63,75 @@ use self::storing::Storing;
 /// The link to a master.
 const MASTER_LINK: Link = Link(0);
 
-/// Most runs that a worker holds: what a heartbeat lists, less than a megabyte.
+/// The maximum number of runs that a worker holds. It keeps a heartbeat below a megabyte.
 const HELD_RUNS: usize = 20_000;
 
-/// Most jobs whose means are remembered.
+/// The maximum number of jobs whose averages are kept.
 const MEANS: usize = 20_000;
 
-/// How long a stopping worker tries to deliver what it has, after its last task has ended.
+/// How long a stopping worker tries to deliver its results after its last task has ended.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a worker is.
+/// The fixed parameters of a worker.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Its UUID.
+    /// The worker's UUID.
     pub node: NodeId,
-    /// How often its data folder was started.
+    /// The number of times that the worker was started with its data folder.
     pub incarnation: Incarnation,
-    /// The cluster of its data folder; nil for one that has not met its cluster.
+    /// The cluster that the data folder belongs to; nil before the first contact.
     pub cluster: ClusterId,
-    /// Addresses of the masters.
+    /// The addresses of the masters.
     pub masters: Vec<String>,
-    /// Where it listens.
+    /// The address that the worker listens on.
     pub address: String,
-    /// Where its telemetry is published; empty where it is not.
+    /// The address that telemetry is published on, or empty.
     pub telemetry_address: String,
-    /// Its failure zone.
+    /// The failure zone.
     pub zone: String,
-    /// The machine that it is on; nil where that is not known.
+    /// The machine that the worker runs on; nil if unknown.
     pub machine: MachineId,
-    /// Tasks that it executes at a time.
+    /// The number of tasks that run at a time.
     pub slot_count: u32,
-    /// Thousandths of a CPU that tasks may use together.
+    /// The thousandths of a CPU that all tasks together may use.
     pub cpu_milli: u64,
-    /// Bytes of memory that tasks may use together.
+    /// The bytes of memory that all tasks together may use.
     pub memory_bytes: u64,
-    /// Its named resources.
+    /// The named resources.
     pub offer: Offer,
 }
 
-/// How a task ended.
+/// The result of one execution of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEnd {
-    /// The slot that executed it.
+    /// The slot that executed the task.
     pub slot: u32,
     /// The task.
     pub task: TaskIndex,
-    /// Done, failed or lost; returned if this worker does not see the folder of `--in-place`.
+    /// Done, failed or lost; or returned, if this worker cannot see the folder of `--in-place`.
     pub state: TaskState,
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
-    /// Why, where the state alone does not say it.
+    /// The reason, if the state alone does not explain it.
     pub cause: Cause,
-    /// When it began, microseconds since 1970.
+    /// The start time, in microseconds since 1970.
     pub start_unix_us: u64,
-    /// How long it took.
+    /// The run time.
     pub wall: Duration,
-    /// CPU time that it used.
+    /// The CPU time used.
     pub cpu: Duration,
-    /// Largest resident memory that it had, in bytes.
+    /// The peak resident memory, in bytes.
     pub peak_memory_bytes: u64,
-    /// What it wrote: packed within the limits of one task, or durable on storage already.
+    /// The outputs: either packed, within the limits for one task, or already durable in storage.
     pub outputs: Vec<Output>,
-    /// Lowest sweep round that what is durable is stamped with; the highest number where nothing is.
+    /// The lowest stamp of the durable outputs; `u64::MAX` if there are none.
     pub stored_round: u64,
 }
 
-/// An attempt that ran when an earlier incarnation of this worker died.
+/// An attempt that was running when an earlier incarnation of this worker died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashedTask {
-    /// Its job.
+    /// The job.
     pub job: JobId,
     /// The task.
     pub task: TaskIndex,
@@ -139,144 +139,145 @@ pub struct CrashedTask {
     pub attempt: u64,
 }
 
-/// What happened.
+/// An input to the state machine.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// Something on the network.
+    /// A network event.
     Network(NetworkEvent<'a>),
-    /// Tasks ended; those of one slot in the order of their indices.
+    /// Tasks have ended. The tasks of each slot are in index order.
     Ended {
-        /// How.
+        /// The results of the tasks.
         ends: Vec<TaskEnd>,
-        /// Slots that were cancelled and do not begin what they have left beside these.
+        /// The cancelled slots that will not start their remaining tasks.
         given_up: Vec<u32>,
     },
-    /// A task of a piece takes much longer than those before it: what stands behind it was taken out
-    /// of its slot and will not begin there.
+    /// A task is running much longer than its predecessors, so the rest of its piece was taken back
+    /// from the slot.
     TakenBack {
-        /// The slot, which goes on with the one task.
+        /// The slot, which continues the long task.
         slot: u32,
-        /// The tasks.
+        /// The tasks that were taken back.
         tasks: Range<u64>,
     },
-    /// A task begins or stops waiting for other tasks, which may use its slot meanwhile.
+    /// A task has started or stopped waiting for other tasks, which may use its slot in the
+    /// meantime.
     Lent {
         /// The task's slot.
         slot: u32,
         /// True while the task waits.
         is_lent: bool,
     },
-    /// What an earlier incarnation left is known: evidence of which tasks it died with.
+    /// The worker has found out which tasks were running when earlier incarnations died.
     Crashed {
         /// The tasks, in any order.
         tasks: Vec<CrashedTask>,
     },
-    /// Whether the disk has too little room to begin tasks, where that changed.
+    /// The disk became too full to start tasks, or has room again.
     Room {
-        /// True while it has.
+        /// True if the disk is too full.
         is_short: bool,
     },
-    /// The worker will be stopped at this time.
+    /// The worker has a scheduled stop.
     Leaves {
-        /// When.
+        /// The time of the stop.
         at: Instant,
     },
-    /// A deadline passed.
+    /// A deadline has passed.
     Tick,
-    /// The operator stops the worker: what has not begun is given back, what runs is lost.
+    /// The operator stops the worker. Unstarted tasks are returned, and running tasks are lost.
     Stop,
 }
 
-/// What is to be done.
+/// An action for the I/O code to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// On the network.
+    /// A network action.
     Network(NetworkEffect),
     /// Execute tasks in a slot, one after the other.
     Start {
         /// The slot.
         slot: u32,
-        /// Their job.
+        /// The job.
         spec: Arc<JobSpec>,
         /// The tasks.
         tasks: Range<u64>,
         /// The attempt.
         attempt: u64,
-        /// Their devices.
+        /// The environment variables that name the tasks' devices.
         devices: DeviceVariables,
     },
-    /// End what runs in a slot, as lost, and do not begin the rest of what was handed to it.
+    /// Stop the task in a slot, report it as lost, and skip the slot's remaining tasks.
     Cancel {
         /// The slot.
         slot: u32,
     },
-    /// The data folder belongs to this cluster from now on.
+    /// Record that the data folder belongs to this cluster.
     Join {
         /// The cluster.
         cluster: ClusterId,
     },
-    /// Something that a person should know, in one sentence.
+    /// Log a one-sentence warning for the operator.
     Warn(String),
 }
 
-/// What is expected of a job's next task.
+/// The moving averages over a job's tasks, which predict its next task.
 #[derive(Clone, Copy, Debug)]
 struct Means {
-    /// How long one takes, in microseconds.
+    /// The run time in microseconds.
     wall_us: f64,
-    /// Bytes that what it wrote takes in a segment.
+    /// The bytes that the outputs take in a segment.
     output_bytes: f64,
-    /// When the first one ended here.
+    /// The time when the job's first task ended here.
     since: Instant,
 }
 
-/// A worker.
+/// The state of a worker.
 #[derive(Debug)]
 pub struct Worker {
     setting: Setting,
     masters: Rotation,
-    /// When the registration is sent again, or given up where it is unanswered.
+    /// The time of the next registration, or the timeout of the pending one.
     register_due: Instant,
     is_register_pending: bool,
     membership: Membership,
     balancers: Balancers,
     held: Held,
     capacity: Capacity,
-    /// Of each job's tasks up to now.
+    /// The averages of each job.
     means: BTreeMap<JobId, Means>,
     results: Results,
-    /// When the frame under way is given up; `None` where it is to be sent.
+    /// The timeout of the frame in flight; `None` if a frame is yet to be sent.
     frame_due: Option<Instant>,
-    /// A busy master is not sent the frame before this.
+    /// The earliest time to resend the frame to a busy master.
     frame_not_before: Option<Instant>,
-    /// Since when it executes nothing and has nothing to execute.
+    /// The time since which no task has been running or waiting.
     idle_since: Option<Instant>,
-    /// When the last frame was made.
+    /// The time when the last frame was built.
     last_frame: Option<Instant>,
     accounting: Accounting,
     packing: Packing,
     storing: Storing,
-    /// What became free since the balancers were last told: by job, with the time it took.
+    /// The finished tasks not yet reported to the balancers, by job, with their total run time.
     freed: BTreeMap<JobId, (u64, Vec<TaskRun>)>,
-    /// When they are told at the latest; `None` where nothing became free.
+    /// The deadline for reporting `freed`; `None` if it is empty.
     free_due: Option<Instant>,
-    /// What the balancers were last told of whether this worker takes tasks.
+    /// The value of `refusing` that the balancers last got.
     told_refusing: u8,
     last_request: RequestId,
-    /// What a master refused last, for people.
+    /// The text of the last refusal from a master.
     last_refusal: Option<String>,
-    /// Whether the disk has too little room to begin tasks.
+    /// True if the disk is too full to start tasks.
     is_short_of_room: bool,
-    /// Tasks that ended here.
+    /// The number of tasks that have ended here.
     ended_count: u64,
-    /// When a stopping worker gives up delivering.
+    /// The time when a stopping worker gives up delivering its results.
     stop_at: Option<Instant>,
-    /// When it will be stopped.
+    /// The time of the scheduled stop.
     leaves_at: Option<Instant>,
 }
 
 impl Worker {
-    /// A worker that knows nobody yet. `random` spreads its retries.
+    /// Creates an unconnected worker. `random` adds jitter to its retries.
     #[must_use]
     pub fn new(setting: Setting, random: Rng) -> Worker {
         let masters = Rotation::new(MASTER_LINK, setting.masters.clone(), random);
@@ -312,12 +313,14 @@ impl Worker {
         }
     }
 
-    /// Decides what to do about one event. What it says to a balancer is in an order that never
-    /// shows less than what was said before: ends, then settled runs, then the inventory.
+    /// Handles one event and appends the resulting effects.
+    ///
+    /// A balancer gets completions first, then settled runs, then the inventory. That way no
+    /// message shows an older state than the one before it.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
         let mut network = Vec::new();
         if matches!(event, Event::Network(_)) {
-            // What follows from it may be said to balancers, behind the ends that came before.
+            // The event may cause messages to balancers, and earlier completions must precede them.
             self.tell_freed(&mut network);
         }
         match event {
@@ -340,7 +343,7 @@ impl Worker {
         self.tell_or_gather_freed(now, &mut network);
         self.tick_masters(now, &mut network);
         self.store_segments(now, effects, &mut network);
-        // Behind the segments, which make room for more.
+        // After `store_segments`, which frees memory for more outputs.
         self.start_tasks(effects);
         let next = self.held.next().filter(|_| self.free_slot_count() > 0 && !self.is_full());
         if next.is_some_and(|run| self.capacity.needs_lenders_resource(&run.spec.description)) {
@@ -352,7 +355,8 @@ impl Worker {
         effects.extend(network.into_iter().map(Effect::Network));
     }
 
-    /// When to call [`Worker::handle`] with [`Event::Tick`] if nothing else happens.
+    /// Returns the time at which to call [`Worker::handle`] with [`Event::Tick`] if nothing else
+    /// happens.
     #[must_use]
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let has_master = self.masters.is_connected();
@@ -369,7 +373,7 @@ impl Worker {
         all.into_iter().chain(segments).flatten().min()
     }
 
-    /// True where a stopping worker has nothing left to deliver, or tried for long enough.
+    /// Returns true if a stopping worker has delivered everything or has timed out.
     #[must_use]
     pub fn is_finished(&self, now: Instant) -> bool {
         let is_delivered = self.results.is_empty()
@@ -379,45 +383,45 @@ impl Worker {
         self.stop_at.is_some_and(|stop_at| is_delivered || now >= stop_at)
     }
 
-    /// What this worker holds, for `explain` and telemetry.
+    /// Returns the held tasks, for `explain` and telemetry.
     #[must_use]
     pub fn held(&self) -> &Held {
         &self.held
     }
 
-    /// Its named resources.
+    /// Returns the worker's named resources.
     #[must_use]
     pub fn resources(&self) -> &BTreeMap<String, capacity::Resource> {
         &self.setting.offer.resources
     }
 
-    /// Slots without a task.
+    /// Returns the number of free slots.
     #[must_use]
     pub fn free_slot_count(&self) -> u32 {
         self.capacity.free_slot_count()
     }
 
-    /// Tasks that ended here since the start, whatever their outcome.
+    /// Returns the number of tasks that have ended since startup, with any outcome.
     #[must_use]
     pub fn ended_count(&self) -> u64 {
         self.ended_count
     }
 
-    /// True until the masters acknowledged all that was told of by [`Event::Crashed`].
+    /// Returns true until the masters have acknowledged all tasks from [`Event::Crashed`].
     #[must_use]
     pub fn owes_evidence(&self) -> bool {
         self.results.crash_count() > 0
     }
 
-    /// Bytes of outcomes that are not acknowledged, and of outputs and accounting that are not
-    /// durable.
+    /// Returns the bytes of unacknowledged outcomes, and of outputs and accounting that are not
+    /// durable yet.
     #[must_use]
     pub fn result_bytes(&self) -> usize {
         let segments = self.storing.bytes();
         self.results.bytes() + self.accounting.bytes() + self.packing.bytes() + segments
     }
 
-    /// Why this worker executes nothing more than it does, in one sentence.
+    /// Returns one sentence on why the worker does not run more tasks.
     #[must_use]
     pub fn explain(&self) -> String {
         if self.stop_at.is_some() {
@@ -457,7 +461,7 @@ impl Worker {
         }
     }
 
-    /// Walks the whole state and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         self.held.check_invariants();
         self.results.check_invariants();
@@ -505,8 +509,8 @@ impl Worker {
             }
             NetworkEvent::Refused { link, .. } => self.balancers.refused(now, link, network),
             NetworkEvent::Record { sender, record } => {
-                // A record that cannot be read was counted where it was framed; one whose parts
-                // do not fit is treated as if it had been lost on the way.
+                // Unreadable records were already counted during framing. A record with malformed
+                // parts is treated as lost.
                 let Peer::Link(link) = sender.peer else { return };
                 let _ = if link == MASTER_LINK {
                     self.on_master_record(now, &record, network)
@@ -560,17 +564,17 @@ impl Worker {
                 self.balancers.answered(now, link, reply.last_deal);
                 let membership = self.balancers.former(link).unwrap_or(&mut self.membership);
                 if reply.assignment != membership.assignment {
-                    // Its balancer has a seat in another group, or does not hold the lease.
+                    // The balancer belongs to another group or does not hold the lease.
                     return Ok(());
                 }
                 let is_news = Epoch(reply.epoch) > membership.epoch;
                 membership.epoch = membership.epoch.max(Epoch(reply.epoch));
                 if Epoch(reply.epoch) == membership.epoch {
-                    // One that was replaced, or holds no lease, orders nothing.
+                    // Ignore orders from a balancer that was replaced or holds no lease.
                     self.obey(items_of(runs).unwrap_or_default(), effects);
                 }
                 if is_news {
-                    // The inventory that answers is the barrier: from now on older ones are over.
+                    // The next inventory is the barrier: after it, older epochs are refused.
                     self.balancers.hurry(now);
                 }
             }
@@ -586,7 +590,7 @@ impl Worker {
         Ok(())
     }
 
-    /// True where this worker takes no new tasks at present.
+    /// Returns true if the worker currently accepts no new tasks.
     fn is_refusing(&self) -> bool {
         self.stop_at.is_some()
             || self.is_full()
@@ -594,8 +598,7 @@ impl Worker {
             || self.held.run_count() >= HELD_RUNS
     }
 
-    /// True where what tasks wrote fills its room, or something fills the disk: more tasks would only
-    /// add to it.
+    /// Returns true if the output buffer or the disk is full, so that no task may start.
     fn is_full(&self) -> bool {
         self.is_short_of_room || self.packing.bytes() >= OUTPUT_BYTES
     }
@@ -615,7 +618,7 @@ impl Worker {
             effects.push(Effect::Warn(said.to_owned()));
         }
         if is_short {
-            // Nobody takes back what a worker has too little of to fill its slots.
+            // Balancers do not recall tasks that fit the worker's slots, so return them unasked.
             self.return_waiting(network);
         }
     }
@@ -643,7 +646,7 @@ impl Worker {
             left_us: self.leaves_at.map_or(0, |at| at.since(now).0.max(1)),
         };
         if self.balancers.next_deadline().is_some_and(|due| due <= now) {
-            // The inventory shows these ends.
+            // The inventory shows these completions, so they must be sent first.
             self.tell_freed(network);
         }
         self.balancers.tick(now, &heartbeat, &self.held, network);
