@@ -1,19 +1,21 @@
-//! What tasks wrote, on its way into segments: many tasks share one, so that a million tasks do not
-//! make a million files.
+//! Packs the outputs of tasks into shared segments, so that a million tasks do not create a million
+//! files.
 //!
-//! The outcome of a task that wrote something waits here until the segment with what it wrote and
-//! with its accounting entry is durable; only then is it reported, under the segment's name
-//! (invariant 7). So a task alone must not wait for a timer, and many short tasks must not make a
-//! segment each:
+//! The outcome of a task with outputs waits here until the segment with its outputs and accounting
+//! is durable. Only then is it reported, with the segment's UUID (invariant 7). A lone task must
+//! not wait for a timer, and many short tasks must not get a segment each, so:
 //!
-//! - one segment is under way at a time, and all there is behind it goes into the next one;
-//! - where the worker has nothing else to do, one is made at once: nobody else would fill it. Of a
-//!   job of many tasks a moment later: more of them may be on the way;
-//! - a client waits for the result of a call, so that waits a tenth of the time that its job has run here;
-//! - else a second after the last one was begun, or as soon as a megabyte waits.
+//! - One segment is stored at a time. Tasks that end in the meantime go into the next one.
+//! - An idle worker builds a segment immediately. For a job with many tasks it waits a moment,
+//!   because more may be on the way.
+//! - A client waits for the result of a call, so a call waits only a tenth of the time that its job
+//!   has run here.
+//! - Otherwise a segment is built one second after the previous one, or as soon as a megabyte is
+//!   waiting.
 //!
-//! Deliberately not here: storing segments, and tasks that wrote nothing (`accounting.rs`). What the
-//! masters refuse later stays in its segment unread: readers go by the ranges that masters accepted.
+//! Outputs whose outcome the masters refuse stay in the segment unread, because readers use only
+//! the accepted ranges. See `storing.rs` for storing segments and `accounting.rs` for tasks without
+//! outputs.
 
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -30,67 +32,66 @@ use proto::time::{Duration, Instant};
 use super::results::Outcome;
 use super::storing::NewSegment;
 
-/// How far apart segments are begun by a busy worker: a hundred thousand tasks that print a line
-/// each, at a thousand a second, make two hundred (`docs/decisions/segments.md`).
+/// The interval between the segments of a busy worker. At a thousand tasks per second, 100,000
+/// tasks that print one line each produce 200 segments (`docs/decisions/segments.md`).
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The shortest pause between the segments of a busy worker that runs calls.
+/// The shortest interval between the segments of a busy worker that runs calls.
 const CALL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long a worker must have had nothing to do where the job has many tasks: longer than its
-/// balancer takes to send more.
+/// How long a worker must be idle before it packs the outputs of a job with many tasks. This is
+/// longer than the balancer needs to send more.
 const LULL: Duration = Duration::from_millis(50);
 
-/// Tasks of a job that may make a segment each.
+/// The largest number of tasks for which a job may get one segment per task.
 const FEW: u64 = 64;
 
-/// Bytes that make a segment at once.
+/// The number of waiting bytes that triggers a segment immediately.
 const ENOUGH: usize = 1 << 20;
 
-/// Bytes of what tasks wrote, not durable yet, at which the worker takes no new tasks and starts
-/// none of those that it has.
+/// The bytes of buffered outputs at which the worker stops accepting and starting tasks.
 pub const OUTPUT_BYTES: usize = 32 << 20;
 
-/// A task that ended and wrote something.
+/// A finished task with outputs.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// What became of it: one task with its entry, of no segment yet.
+    /// The outcome of this one task, with its accounting entry and without a segment yet.
     pub outcome: Outcome,
-    /// What it wrote.
+    /// The task's outputs.
     pub outputs: Vec<Output>,
-    /// Tasks of its job.
+    /// The number of tasks in the job.
     pub job_task_count: u64,
     /// For a call, how long its job has run on this worker.
     pub job_age: Option<Duration>,
 }
 
 impl Written {
-    /// Bytes that it takes in a segment, and about what it takes in memory.
+    /// Returns the task's size in a segment, which is about its size in memory.
     fn bytes(&self) -> usize {
         let outputs: usize = self.outputs.iter().map(Output::packed_bytes).sum();
         outputs + size_of::<AccountingEntry>() + size_of::<SegmentSection>()
     }
 }
 
-/// Tasks that wait for their segment, and those of the one that is being stored.
+/// The tasks that wait for a segment, and those in the segment being stored.
 #[derive(Clone, Debug, Default)]
 pub struct Packing {
     waiting: VecDeque<Written>,
     waiting_bytes: usize,
-    /// The outcomes to report when the segment that is being stored is durable; none while no
-    /// segment is.
+    /// The outcomes to report once the segment being stored is durable. Empty if none is being
+    /// stored.
     storing: Vec<Outcome>,
-    /// When the last segment was made.
+    /// The time when the last segment was built.
     made_at: Option<Instant>,
     is_urgent: bool,
-    /// The shortest pause after the last segment that a waiting call allows.
+    /// The shortest interval after the last segment that any waiting call requires.
     call_interval: Option<Duration>,
     /// True if the last segment holds a call.
     has_stored_call: bool,
 }
 
 impl Packing {
-    /// Adds a task that ended.
+    /// Adds a finished task.
     pub fn add(&mut self, written: Written) {
         self.waiting_bytes += written.bytes();
         if let Some(age) = written.job_age {
@@ -100,31 +101,33 @@ impl Packing {
         self.waiting.push_back(written);
     }
 
-    /// From now on nothing waits for more: the worker stops.
+    /// Stops waiting for more tasks from now on, because the worker is shutting down.
     pub fn hurry(&mut self) {
         self.is_urgent = true;
     }
 
-    /// Bytes of what waits for a segment.
+    /// Returns the bytes that wait for a segment.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.waiting_bytes
     }
 
-    /// True where everything is durable.
+    /// Returns true if all outputs are durable.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.storing.is_empty()
     }
 
-    /// Tasks whose outcome is not reported yet.
+    /// Returns the number of tasks whose outputs are not durable yet.
     #[must_use]
     pub fn task_count(&self) -> usize {
         self.waiting.len() + self.storing.len()
     }
 
-    /// The segment to store now, if it is time for one; answered by [`Packing::stored`].
-    /// `idle_since` says that the worker executes nothing and has nothing to execute.
+    /// Returns the next segment to store, if one is due. Call [`Packing::stored`] when it is
+    /// durable.
+    ///
+    /// `idle_since` is set if no task is running or waiting.
     pub fn next_segment(
         &mut self,
         now: Instant,
@@ -147,8 +150,8 @@ impl Packing {
         while let Some(written) = self.waiting.pop_front() {
             let bytes = written.bytes();
             let tasks = jobs.entry(written.outcome.job).or_default();
-            // Two attempts of one task are in two segments: which of them was accepted is told by
-            // the segment's name alone.
+            // Two attempts of a task go into different segments, because only the segment's UUID
+            // identifies the accepted one.
             match tasks.entry(written.outcome.tasks.start) {
                 Entry::Vacant(place) if bytes <= room => place.insert(written),
                 _ => {
@@ -185,8 +188,8 @@ impl Packing {
         NewSegment { file, content }
     }
 
-    /// The segment is durable, stamped with this sweep round. Returns what is to be reported, in the
-    /// order of jobs and tasks.
+    /// Records that the segment is durable with this stamp. Returns the outcomes to report, ordered
+    /// by job and task.
     pub fn stored(&mut self, stamp: u64) -> Vec<Outcome> {
         let mut outcomes = std::mem::take(&mut self.storing);
         for outcome in &mut outcomes {
@@ -195,13 +198,13 @@ impl Packing {
         outcomes
     }
 
-    /// True if the last segment holds the result of a call.
+    /// Returns true if the last segment holds the result of a call.
     #[must_use]
     pub fn has_stored_call(&self) -> bool {
         self.has_stored_call
     }
 
-    /// Until when what waits is to wait for more; `None` for no time at all.
+    /// Returns the time when the next segment is due, or `None` if it is due immediately.
     fn due(&self, idle_since: Option<Instant>) -> Option<Instant> {
         let is_of_many = |written: &Written| written.job_task_count > FEW;
         let lull = if self.waiting.iter().any(is_of_many) { LULL } else { Duration::ZERO };
@@ -209,14 +212,15 @@ impl Packing {
         Some(idle_since.map_or(interval, |since| interval.min(since + lull)))
     }
 
-    /// When [`Packing::next_segment`] has something if nothing else happens.
+    /// Returns the time at which [`Packing::next_segment`] will have a segment if nothing else
+    /// happens.
     #[must_use]
     pub fn next_deadline(&self, idle_since: Option<Instant>) -> Option<Instant> {
         let waits = self.storing.is_empty() && !self.waiting.is_empty();
         self.due(idle_since).filter(|_| waits)
     }
 
-    /// Walks everything and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         let waiting: usize = self.waiting.iter().map(Written::bytes).sum();
         assert_eq!(waiting, self.waiting_bytes, "the bytes that wait for a segment");
@@ -264,7 +268,7 @@ mod tests {
         packing
     }
 
-    /// The tasks of a segment, with the lengths of what they wrote.
+    /// Returns the job, index and output length of each task in a segment.
     fn tasks(segment: &NewSegment) -> Vec<(u128, u64, usize)> {
         let segment = Segment::open(&segment.content).unwrap();
         let mut tasks = Vec::new();
@@ -279,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_worker_waits_for_nothing_and_a_busy_one_a_second() {
+    fn an_idle_worker_packs_at_once_and_a_busy_one_after_a_second() {
         let now = Instant(5);
         let mut packing = packing([written(1, 0, 1, 20)]);
         assert_eq!(packing.next_deadline(None), None, "the first one waits for nothing");
@@ -308,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_of_many_share_a_segment_also_where_they_come_one_by_one() {
+    fn tasks_of_a_large_job_share_a_segment_even_if_they_end_one_by_one() {
         let of_many = |task| Written { job_task_count: FEW + 1, ..written(1, task, 1, 20) };
         let mut packing = packing([of_many(0)]);
         let (now, soon) = (Instant(5), Instant(5) + Duration::from_millis(7));
@@ -323,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_in_one_segment_which_is_no_longer_than_a_block() {
+    fn each_task_is_in_one_segment_and_no_segment_exceeds_a_block() {
         let length = proto::limits::PACKED_TASK_BYTES - 100;
         let all = (0..40).map(|task| written(u128::from(task % 3), 100 - task, 1, length));
         let mut packing = packing(all);

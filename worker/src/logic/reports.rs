@@ -1,4 +1,4 @@
-//! What the masters are told, and what they answer: registration and status frames.
+//! Talks to the masters: registration, status frames and their replies.
 
 use std::ops::Range;
 
@@ -19,26 +19,26 @@ use super::results::Outcome;
 use super::storing::{SegmentKind, Stored};
 use super::{Effect, Worker};
 
-/// How long a status frame may stay unanswered before another master is asked: what the death of a
-/// leader may cost beside an election. A frame that is told twice counts once.
+/// How long a status frame may go unanswered before the worker tries another master. The death of a
+/// leader costs this much on top of the election. A frame that arrives twice counts once.
 const FRAME_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// How soon a busy worker reports again what is less than a frame: each report is a log entry, and
-/// its masters have more to do than to write one for each process that ended.
+/// The minimum interval between the partly filled frames of a busy worker. Each frame is a log
+/// entry, and one entry per finished process would be too much load for the masters.
 pub(super) const FRAME_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a registration may stay unanswered before another master is asked, and how soon it is
-/// repeated while there is no balancer.
+/// How long a registration may go unanswered before the worker tries another master. Also the
+/// interval between registrations while the group has no balancer.
 const REGISTER_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// How often a registered worker asks again who its balancers are.
+/// The interval at which a registered worker asks for its balancers again.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The same where its group has one balancer: a second one may come at any time, and the first may
-/// die then.
+/// The same interval if the group has only one balancer. A second may join at any time, and the
+/// first may then die.
 const SHORT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a busy master may ask for at most.
+/// The longest delay that a busy master can request.
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
 
 impl Worker {
@@ -59,29 +59,29 @@ impl Worker {
             self.membership = Membership { group, assignment, epoch };
             self.balancers.leave(now, before, network);
         }
-        // Epochs are compared under one assignment only.
+        // Epochs are comparable only within one assignment.
         let is_same = assignment == self.membership.assignment;
         if is_same && epoch > self.membership.epoch {
             self.membership.epoch = epoch;
             self.balancers.hurry(now);
         }
         if is_same {
-            // An older answer, of a master that lags, would lead back to an older group.
+            // A stale reply from a lagging master would lead back to an older group.
             let addresses = String::from_utf8_lossy(balancers);
             self.balancers.set_addresses(now, &addresses, network);
         }
         self.register_due = now
             + match (self.balancers.is_empty(), self.balancers.is_short()) {
                 (true, _) => REGISTER_TIMEOUT,
-                // The group was lost, perhaps: the sooner this worker knows where its tasks
-                // went, the fewer of them are begun elsewhere.
+                // The group may be lost. The sooner the worker finds out which group took over its
+                // tasks, the fewer of them start again elsewhere.
                 _ if is_same && !is_moved && self.balancers.are_all_gone() => REGISTER_TIMEOUT,
                 (false, true) => SHORT_INTERVAL,
                 (false, false) => REGISTER_INTERVAL,
             };
     }
 
-    /// A master refuses: another one is asked, unless it says how long to wait.
+    /// Handles a refusal: waits if the master is busy, and otherwise tries another master.
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
@@ -112,13 +112,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Sends the next status frame where none is under way, or the one under way again where the
-    /// link is new.
+    /// Sends the next status frame if none is in flight, or resends the current one on a new link.
     pub(super) fn send_frame(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
         if self.frame_not_before.is_some_and(|due| now >= due) {
             self.frame_not_before = None;
         }
-        // The masters know frames by the registration.
+        // The masters identify frames by the worker's registration.
         let may_send = self.masters.is_connected() && self.membership.assignment != 0;
         if !may_send || self.frame_due.is_some() || self.frame_not_before.is_some() {
             return;
@@ -141,8 +140,10 @@ impl Worker {
         self.frame_due = Some(now + FRAME_TIMEOUT);
     }
 
-    /// Until when the next frame waits for more of what this worker executes. Who has nothing else to
-    /// execute, or reported nothing lately, reports at once: a single task pays no timer.
+    /// Returns the time until which the next frame waits for more outcomes.
+    ///
+    /// A worker that is idle or has not reported recently reports immediately, so a lone task never
+    /// waits for a timer.
     pub(super) fn frame_pause(&self, now: Instant) -> Option<Instant> {
         let until = self.last_frame? + FRAME_PAUSE;
         let is_busy = self.capacity.is_busy();
@@ -191,7 +192,7 @@ impl Worker {
         self.balancers.send_all(&encode(&message, &[bytes_of(&runs)]), network);
     }
 
-    /// Keeps what the accepted tasks used, for the next segment.
+    /// Queues the accounting of the accepted tasks for the next segment.
     fn account(&mut self, now: Instant, outcome: Outcome, accepted: &[Range<u64>]) {
         if !matches!(outcome.state, TaskState::Done | TaskState::Failed) {
             return;
@@ -207,7 +208,7 @@ impl Worker {
         self.accounting.add(now, outcome.job, entries);
     }
 
-    /// What is due at its time: registration, frames without answer, the link.
+    /// Handles the timers for registration, unanswered frames and the master link.
     pub(super) fn tick_masters(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
         if self.frame_due.is_some_and(|due| now >= due) {
             self.frame_due = None;
@@ -230,8 +231,8 @@ impl Worker {
         self.masters.tick(now, network);
     }
 
-    /// Hands the next segments to the storage nodes, and takes what became of those before: what is
-    /// durable is reported from now on.
+    /// Starts storing the segments that are due, and queues the reports for those that became
+    /// durable.
     pub(super) fn store_segments(
         &mut self,
         now: Instant,
@@ -250,7 +251,8 @@ impl Worker {
                         segment.into_iter().for_each(|segment| self.results.add_segment(segment));
                     }
                     Stored::Durable(SegmentKind::Outputs, stamp) => {
-                        // Segments of calls keep their distance already, so the report does not wait.
+                        // Segments of calls are already rate-limited, so their report need not
+                        // wait.
                         self.last_frame =
                             self.last_frame.filter(|_| !self.packing.has_stored_call());
                         let outcomes = self.packing.stored(stamp);

@@ -1,5 +1,7 @@
-//! Outcomes on their way to the masters: joined into runs of what really ran, sent in numbered
-//! status frames, one unacknowledged at a time, kept until they are acknowledged.
+//! Queues outcomes for the masters until they are acknowledged.
+//!
+//! Equal outcomes of consecutive tasks are merged into runs. They are sent in numbered status
+//! frames, with one frame in flight at a time.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,35 +13,37 @@ use proto::segment::AccountingEntry;
 use proto::status::{Cause, TaskState};
 use proto::wire::bytes_of;
 
-/// Bytes of the records of one status frame; a record that is larger alone has a frame of its own.
+/// The maximum size of the records in a status frame. A single larger record gets its own frame.
 const FRAME_BYTES: usize = 60 << 10;
 
-/// Bytes of unacknowledged outcomes and of outputs and accounting that are not durable at which the
-/// worker takes no new tasks. A task that wrote nothing costs 64 bytes, a run about a hundred: room
-/// for a million tasks without masters.
+/// The bytes of undelivered results at which the worker stops accepting tasks.
+///
+/// This counts unacknowledged outcomes, and outputs and accounting that are not durable. A task
+/// without outputs takes 64 bytes and a run about 100, so a million tasks fit while the masters are
+/// unreachable.
 pub const RESULT_BYTES: usize = 64 << 20;
 
-/// What became of consecutive tasks.
+/// The common outcome of consecutive tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Their job.
+    /// The job.
     pub job: JobId,
     /// The tasks.
     pub tasks: Range<u64>,
     /// The attempt that ran.
     pub attempt: u64,
-    /// Done, failed, crashed or lost.
+    /// Done, failed, crashed, lost or returned.
     pub state: TaskState,
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the tasks.
     pub exit_code: i32,
-    /// Why, where the state alone does not say it.
+    /// The reason, if the state alone does not explain it.
     pub cause: Cause,
-    /// The segment that holds what they wrote; nil where there is none yet.
+    /// The segment that holds the outputs; nil if there is none yet.
     pub segment: FileId,
-    /// Lowest sweep round that the segment and the files that it names are stamped with; the highest
-    /// number where nothing is stored.
+    /// The lowest stamp of the segment and the files that it refers to; `u64::MAX` if nothing is
+    /// stored.
     pub stored_round: u64,
-    /// What they used, in the order of the tasks; none for tasks that could not begin.
+    /// The accounting of each task, in task order. Empty for tasks that could not start.
     pub entries: Vec<AccountingEntry>,
 }
 
@@ -52,14 +56,14 @@ impl Outcome {
     }
 }
 
-/// A durable segment whose tasks were reported before.
+/// A durable segment with the accounting of tasks that were already reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSegment {
     /// The segment.
     pub file: FileId,
-    /// The tasks whose entries it holds.
+    /// The tasks whose entries the segment holds.
     pub runs: Vec<TaskRun>,
-    /// Lowest sweep round that it is stamped with; 0 before it is durable.
+    /// The segment's lowest stamp; 0 until it is durable.
     pub stored_round: u64,
 }
 
@@ -72,28 +76,28 @@ impl StoredSegment {
 /// A status frame that waits for its acknowledgement.
 #[derive(Clone, Debug, Default)]
 pub struct StatusFrame {
-    /// Its number.
+    /// The frame's number.
     pub number: u64,
-    /// The outcomes in it.
+    /// The outcomes in the frame.
     pub outcomes: Vec<Outcome>,
-    /// The segments in it.
+    /// The segments in the frame.
     pub segments: Vec<StoredSegment>,
 }
 
-/// Outcomes that wait, and the frame that is under way.
+/// The waiting outcomes and the frame in flight.
 #[derive(Clone, Debug, Default)]
 pub struct Results {
     waiting: VecDeque<Outcome>,
     segments: VecDeque<StoredSegment>,
     under_way: Option<StatusFrame>,
     last_number: u64,
-    /// Entries of all outcomes that are not acknowledged.
+    /// The number of accounting entries in all unacknowledged outcomes.
     entry_count: usize,
-    /// Tasks of those of them that are crashes.
+    /// The number of crashed tasks in all unacknowledged outcomes.
     crash_count: u64,
 }
 
-/// Tasks that crashed, of an outcome.
+/// Returns the number of crashed tasks in an outcome.
 fn crashes_of(outcome: &Outcome) -> u64 {
     match outcome.state {
         TaskState::Crashed => outcome.tasks.end - outcome.tasks.start,
@@ -102,7 +106,7 @@ fn crashes_of(outcome: &Outcome) -> u64 {
 }
 
 impl Results {
-    /// Adds what became of tasks.
+    /// Queues an outcome.
     pub fn add(&mut self, mut outcome: Outcome) {
         self.entry_count += outcome.entries.len();
         self.crash_count += crashes_of(&outcome);
@@ -116,12 +120,12 @@ impl Results {
         self.waiting.push_back(outcome);
     }
 
-    /// Adds a segment that is durable.
+    /// Queues the report of a durable segment.
     pub fn add_segment(&mut self, segment: StoredSegment) {
         self.segments.push_back(segment);
     }
 
-    /// Bytes of what is not acknowledged.
+    /// Returns the bytes of all unacknowledged results.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let frame = self.under_way.as_ref();
@@ -131,25 +135,25 @@ impl Results {
         outcomes * size_of::<Outcome>() + self.entry_count * size_of::<AccountingEntry>() + segments
     }
 
-    /// True where nothing waits and nothing is under way.
+    /// Returns true if nothing is waiting or in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.segments.is_empty() && self.under_way.is_none()
     }
 
-    /// The frame that is under way.
+    /// Returns the frame in flight.
     #[must_use]
     pub fn under_way(&self) -> Option<&StatusFrame> {
         self.under_way.as_ref()
     }
 
-    /// True where what waits is as much as one frame holds.
+    /// Returns true if the waiting outcomes would fill a frame.
     #[must_use]
     pub fn fills_a_frame(&self) -> bool {
         self.waiting.len() >= FRAME_BYTES / size_of::<WorkerStatus>()
     }
 
-    /// Makes the next frame of what waits, as much as one holds, unless one is under way.
+    /// Builds the next frame from as many waiting results as fit, unless a frame is in flight.
     pub fn next_frame(&mut self) -> Option<&StatusFrame> {
         if self.under_way.is_some() || (self.waiting.is_empty() && self.segments.is_empty()) {
             return None;
@@ -170,7 +174,7 @@ impl Results {
         self.under_way.as_ref()
     }
 
-    /// The masters acknowledged a frame. Returns it where it is the one that is under way.
+    /// Handles an acknowledgement. Returns the frame in flight if it has this number.
     pub fn acknowledge(&mut self, number: u64) -> Option<StatusFrame> {
         let frame = self.under_way.take_if(|frame| frame.number == number)?;
         self.entry_count -=
@@ -179,13 +183,13 @@ impl Results {
         Some(frame)
     }
 
-    /// Tasks whose crash is not acknowledged.
+    /// Returns the number of tasks whose crash is not acknowledged yet.
     #[must_use]
     pub fn crash_count(&self) -> u64 {
         self.crash_count
     }
 
-    /// Walks everything and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         let under_way = self.under_way.iter().flat_map(|frame| &frame.outcomes);
         let all = self.waiting.iter().chain(under_way);
@@ -201,7 +205,7 @@ impl Results {
 }
 
 impl StatusFrame {
-    /// The records of the frame, one after the other.
+    /// Encodes the frame as a sequence of records.
     #[must_use]
     pub fn records(&self, incarnation: Incarnation, request: RequestId) -> Vec<Vec<u8>> {
         let count = self.outcomes.len() + self.segments.len();
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn one_frame_is_under_way_and_kept_until_acknowledged() {
+    fn one_frame_is_in_flight_and_kept_until_acknowledged() {
         let mut results = Results::default();
         results.add(outcome(0..1, 0));
         assert_eq!(results.next_frame().map(|frame| frame.number), Some(1));
@@ -311,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_holds_no_more_than_its_bytes() {
+    fn a_frame_stays_within_its_size_limit() {
         let mut results = Results::default();
         for task in 0..2_000 {
             results.add(outcome(2 * task..2 * task + 1, 0));

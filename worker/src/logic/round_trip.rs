@@ -1,46 +1,46 @@
-//! How far away a balancer is: the time from a heartbeat to its answer.
+//! Measures the round-trip time to a balancer, from a heartbeat to its reply.
 //!
-//! A balancer answers each heartbeat at once, and a connection keeps the order, so counting both tells
-//! which answer is to which heartbeat. One heartbeat is timed at a time: nothing grows where many are
-//! not answered. An answer that was lost makes the way look longer by the pause between two
-//! heartbeats, until the connection is another one.
+//! A balancer answers each heartbeat immediately and a connection preserves order, so counting both
+//! matches replies to heartbeats. Only one heartbeat is timed at a time, so missing replies use no
+//! memory. A lost reply inflates the measurements by one heartbeat interval until the next
+//! connection.
 
 use proto::time::{Duration, Instant};
 
-/// The longest that is believed: what takes longer waits for something else than the way.
+/// The cap on a measurement. A longer delay has some other cause than the network.
 const LONGEST: Duration = Duration::from_secs(2);
 
-/// The part of the newest measurement in the mean is one in so many: about the last two seconds
-/// count (eyeballed).
+/// The newest measurement has weight 1/`NEWEST_IN`, so the mean covers about the last two seconds
+/// (estimated).
 const NEWEST_IN: u64 = 4;
 
-/// The way to one balancer and back.
+/// The round-trip time to one balancer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RoundTrip {
-    /// Heartbeats that were sent on this connection.
+    /// The number of heartbeats sent on this connection.
     sent: u64,
-    /// Those of them that were answered.
+    /// The number of replies received on this connection.
     answered: u64,
-    /// The number of the heartbeat that is timed, and when it was sent.
+    /// The number and send time of the heartbeat being timed.
     timed: Option<(u64, Instant)>,
     mean: Option<Duration>,
 }
 
 impl RoundTrip {
-    /// The connection is new: what was sent on the one before is not answered any more.
+    /// Resets the counters for a new connection, because earlier heartbeats will get no reply.
     pub(super) fn connected(&mut self) {
         *self = RoundTrip { mean: self.mean, ..RoundTrip::default() };
     }
 
-    /// A heartbeat goes out.
+    /// Records that a heartbeat was sent.
     pub(super) fn asked(&mut self, now: Instant) {
         self.sent += 1;
         self.timed.get_or_insert((self.sent, now));
     }
 
-    /// A heartbeat was answered.
+    /// Records a reply to a heartbeat.
     pub(super) fn answered(&mut self, now: Instant) {
-        // A balancer that says more than it was asked for is not far away.
+        // Ignore surplus replies.
         self.answered = (self.answered + 1).min(self.sent);
         let answered = self.answered;
         let Some((_, asked)) = self.timed.take_if(|(number, _)| *number <= answered) else {
@@ -53,7 +53,7 @@ impl RoundTrip {
         });
     }
 
-    /// What it takes in the mean; `None` where nothing was measured.
+    /// Returns the mean round-trip time, or `None` before the first measurement.
     pub(super) fn mean(&self) -> Option<Duration> {
         self.mean
     }
@@ -65,7 +65,8 @@ mod tests {
 
     const MS: u64 = 1_000;
 
-    /// A heartbeat every half second, each answered after so long: the mean after so many answers.
+    /// Returns the mean after `answers` heartbeats, sent every half second and each answered after
+    /// `way`.
     fn measured(way: Duration, answers: u64) -> Option<Duration> {
         let pause = Duration::from_millis(500);
         let asked = (0..answers).map(|n| (Instant(0) + pause.times(n), false));
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_to_the_answer_is_measured_also_where_it_is_longer_than_the_pause() {
+    fn a_round_trip_longer_than_the_heartbeat_interval_is_measured() {
         assert_eq!(RoundTrip::default().mean(), None);
         for way in [0, 1, 100, 499, 501, 800, 1_900].map(Duration::from_millis) {
             assert_eq!(measured(way, 20), Some(way));
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slow_answer_among_quick_ones_is_no_long_way() {
+    fn one_slow_reply_moves_the_mean_only_a_little() {
         let mut round_trip = RoundTrip::default();
         for (asked, took) in [(0, 8), (500, 88), (1_000, 8)] {
             round_trip.asked(Instant(asked * MS));
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_in_a_hurry_are_not_taken_for_one_another() {
+    fn replies_to_rapid_heartbeats_are_matched_in_order() {
         let mut round_trip = RoundTrip::default();
         for at in [0, 10, 20] {
             round_trip.asked(Instant(at * MS));
@@ -108,7 +109,7 @@ mod tests {
             round_trip.answered(Instant(at * MS));
         }
         assert_eq!(round_trip.mean(), Some(Duration(100 * MS)));
-        // This answer was not asked for, and the next heartbeat is timed on its own.
+        // A surplus reply does not affect the timing of the next heartbeat.
         round_trip.answered(Instant(130 * MS));
         round_trip.asked(Instant(500 * MS));
         round_trip.answered(Instant(600 * MS));
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_on_another_connection_is_not_waited_for() {
+    fn heartbeats_of_an_earlier_connection_are_not_awaited() {
         let mut round_trip = RoundTrip::default();
         round_trip.asked(Instant(0));
         round_trip.connected();

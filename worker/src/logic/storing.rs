@@ -1,8 +1,8 @@
-//! Segments on their way to the storage nodes, by the client library's transfers.
+//! Uploads segments to the storage nodes with the client library's `Transfer`.
 //!
-//! Responsible for the segments that are under way, one of each kind, until they are durable, and
-//! for the question about the ring. How many replicas, which nodes and what to do about dead ones is
-//! the transfer's matter; what is in a segment, and when one is made, that of those who fill it.
+//! This module keeps one segment of each kind until it is durable, and requests the ring from the
+//! masters. The transfer chooses the number of replicas and the nodes, and handles dead nodes. See
+//! `packing.rs` and `accounting.rs` for how segments are built.
 
 use client::logic::rings::RingAnswer;
 use client::logic::transfer::{Output, PutId, PutTerms, SourceBlock, Transfer};
@@ -14,31 +14,31 @@ use proto::time::{Duration, Instant};
 
 use super::balancers::LINKS_END;
 
-/// Links to storage nodes: one for each member that a ring may have.
+/// The links to storage nodes, one for each possible member of a ring.
 const LINKS: std::ops::Range<u32> = LINKS_END..LINKS_END + proto::limits::RING_MEMBERS as u32;
 
-/// How long the question about the ring may stay unanswered before it is asked again.
+/// How long a ring query may go unanswered before it is repeated.
 const RING_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// How long to wait after a segment could not be stored, which the transfer tried for long.
+/// The delay before retrying a failed upload. The transfer has already retried for a long time.
 const REST: Duration = Duration::from_secs(1);
 
 /// A segment to be stored: a file of one block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSegment {
-    /// Its name, made from its bytes.
+    /// The UUID, computed from the content.
     pub file: FileId,
-    /// Its bytes.
+    /// The content.
     pub content: Vec<u8>,
 }
 
-/// What a segment holds. One of each kind is under way at a time, so that outcomes never wait for
-/// accounting that is in no hurry.
+/// The kind of a segment. One of each kind can be in flight, so that outcomes never wait for less
+/// urgent accounting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SegmentKind {
-    /// What tasks used that wrote nothing.
+    /// The accounting of tasks without outputs.
     Accounting,
-    /// What tasks wrote and used.
+    /// The outputs of tasks, with their accounting.
     Outputs,
 }
 
@@ -47,30 +47,30 @@ pub(super) enum SegmentKind {
 struct Pending {
     kind: SegmentKind,
     segment: NewSegment,
-    /// The transfer that tries it; `None` while it rests.
+    /// The running upload; `None` while waiting for a retry.
     put: Option<PutId>,
-    /// When it is tried again.
+    /// The time of the next retry.
     again_at: Instant,
 }
 
-/// What became of a segment.
+/// The result of an upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stored {
-    /// It is durable on as many nodes as there are replicas, stamped with this sweep round at least.
+    /// The segment is durable on all its replicas, with at least this stamp.
     Durable(SegmentKind, u64),
-    /// It could not be stored, as a sentence; it is tried again.
+    /// The upload failed with this message and will be retried.
     Failed(String),
 }
 
-/// The segments that are under way, and the links to the storage nodes.
+/// The segments in flight and the links to the storage nodes.
 #[derive(Debug)]
 pub(super) struct Storing {
     transfer: Transfer,
     /// At most one of each kind.
     pending: Vec<Pending>,
-    /// Why the last attempt failed, for people; `None` since one succeeded.
+    /// The message of the last failure; `None` after a success.
     trouble: Option<String>,
-    /// When to ask a master for the ring; `None` while that is not wanted.
+    /// The time to ask a master for the ring; `None` if the ring is not needed.
     ask_at: Option<Instant>,
 }
 
@@ -80,7 +80,7 @@ impl Storing {
         Storing { transfer, pending: Vec::new(), trouble: None, ask_at: None }
     }
 
-    /// Begins to store a segment, of a kind of which none is under way.
+    /// Starts to upload a segment. No other segment of this kind may be in flight.
     pub(super) fn store(
         &mut self,
         now: Instant,
@@ -92,13 +92,13 @@ impl Storing {
         self.begin(now, network);
     }
 
-    /// Begins the transfers that are due.
+    /// Starts the uploads that are due.
     fn begin(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
         for pending in &mut self.pending {
             if pending.put.is_some() || now < pending.again_at {
                 continue;
             }
-            // A file of one block is named as its block is.
+            // A file of one block has the same UUID as its block.
             let source = SourceBlock {
                 block: BlockId(pending.segment.file.0),
                 kind: BlockKind::Content,
@@ -111,18 +111,18 @@ impl Storing {
         }
     }
 
-    /// Bytes of the segments that are not durable.
+    /// Returns the bytes of the segments that are not durable yet.
     pub(super) fn bytes(&self) -> usize {
         self.pending.iter().map(|pending| pending.segment.content.len()).sum()
     }
 
-    /// Why nothing could be stored lately.
+    /// Returns the reason why the last upload failed, if it did.
     pub(super) fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 
-    /// Hands over what the transfer asks for, until there is nothing more or something became of a
-    /// segment.
+    /// Serves the transfer's requests until none is left or an upload finishes. Returns the result
+    /// of that upload.
     pub(super) fn take_stored(
         &mut self,
         now: Instant,
@@ -154,7 +154,7 @@ impl Storing {
                     self.trouble = None;
                     return Some(Stored::Durable(self.pending.remove(at).kind, stamp));
                 }
-                // Nothing is fetched.
+                // This transfer only uploads.
                 Output::Opened { .. }
                 | Output::Piece { .. }
                 | Output::Fetched { .. }
@@ -164,7 +164,7 @@ impl Storing {
         None
     }
 
-    /// Handles what the network says. False where it is not about a storage node.
+    /// Handles a network event. Returns false if it does not concern a storage node.
     pub(super) fn handle(
         &mut self,
         now: Instant,
@@ -176,13 +176,13 @@ impl Storing {
 
     pub(super) fn tick(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
         self.begin(now, network);
-        // Without a transfer nothing is asked of any node, and a tick looks at all of them.
+        // A tick visits every node, and an idle transfer has no requests to time out.
         if !self.transfer.is_idle() {
             self.transfer.tick(now, network);
         }
     }
 
-    /// The question to a master, where it is time for it.
+    /// Returns a ring query for a master, if one is due.
     pub(super) fn ring_query(&mut self, now: Instant) -> Option<RingQuery> {
         if self.ask_at.is_none_or(|at| now < at) {
             return None;
@@ -192,12 +192,12 @@ impl Storing {
         Some(RingQuery { ring_version, ..RingQuery::default() })
     }
 
-    /// Another master is there: what the one before was asked is lost.
+    /// Makes a pending ring query due again, because the previous master will not answer it.
     pub(super) fn master_changed(&mut self, now: Instant) {
         self.ask_at = self.ask_at.map(|_| now);
     }
 
-    /// A master answered; `None` where the answer cannot be read.
+    /// Handles a master's reply to the ring query. `answer` is `None` if the reply is malformed.
     pub(super) fn ring_answered(
         &mut self,
         now: Instant,
@@ -209,12 +209,12 @@ impl Storing {
         }
     }
 
-    /// A master does not tell the ring at present.
+    /// Postpones the ring query after a master refused it.
     pub(super) fn ring_refused(&mut self, again_at: Instant) {
         self.ask_at = self.ask_at.map(|_| again_at);
     }
 
-    /// When to tick; without a master nothing is asked.
+    /// Returns the time of the next tick. The ring query counts only if a master is connected.
     pub(super) fn next_deadline(&self, now: Instant, has_master: bool) -> Option<Instant> {
         let ask_at = self.ask_at.filter(|_| has_master);
         let transfer = match self.transfer.is_idle() {

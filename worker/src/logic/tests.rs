@@ -1,4 +1,4 @@
-//! A worker among scripted masters, balancers and storage nodes.
+//! Tests of the worker's logic against scripted masters, balancers and storage nodes.
 
 mod bench;
 mod explaining;
@@ -27,7 +27,7 @@ use super::*;
 use bench::{ASSIGNMENT, AUXILIARY, Bench, Deal, EPOCH, JOB, PRIMARY, deal, heartbeats};
 
 #[test]
-fn it_registers_joins_its_cluster_and_tells_both_balancers_what_it_holds() {
+fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
     let mut bench = Bench::registered();
     assert_eq!(bench.sent::<NodeRegister>(MASTER_LINK).len(), 1);
     assert!(bench.effects.contains(&Effect::Join { cluster: ClusterId(9) }));
@@ -50,7 +50,7 @@ fn it_registers_joins_its_cluster_and_tells_both_balancers_what_it_holds() {
 }
 
 #[test]
-fn each_balancer_is_told_how_far_away_it_is() {
+fn each_balancer_gets_its_own_round_trip_time() {
     let mut bench = Bench::registered();
     let told = |bench: &mut Bench| {
         [PRIMARY, AUXILIARY].map(|link| {
@@ -65,7 +65,7 @@ fn each_balancer_is_told_how_far_away_it_is() {
     assert_eq!(told(&mut bench), [[40_000], [0]]);
     bench.pass(Duration::from_millis(80));
     bench.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
-    // The connection is new, and a heartbeat goes out at once.
+    // A new connection triggers a heartbeat immediately.
     bench.connect(PRIMARY, "");
     assert_eq!(told(&mut bench), [vec![50_000], vec![]], "the way is the same");
 }
@@ -75,7 +75,7 @@ fn an_older_epoch_is_refused_once_a_newer_one_was_seen() {
     let mut bench = Bench::registered();
     bench.sent::<WorkerHeartbeat>(AUXILIARY);
     bench.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
-    // The barrier: the inventory goes out at once, under the new epoch.
+    // The barrier: the inventory is sent immediately, with the new epoch.
     let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(AUXILIARY));
     assert_eq!(beats.iter().map(|beat| beat.epoch).collect::<Vec<_>>(), [EPOCH + 1]);
     bench.hear(PRIMARY, &deal(0..5).record());
@@ -89,7 +89,7 @@ fn an_older_epoch_is_refused_once_a_newer_one_was_seen() {
 }
 
 #[test]
-fn what_is_meant_for_another_incarnation_or_assignment_is_given_back() {
+fn a_dispatch_for_another_incarnation_or_assignment_is_returned() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &Deal { incarnation: 6, ..deal(0..5) }.record());
     bench.hear(PRIMARY, &Deal { assignment: ASSIGNMENT - 1, epoch: 99, ..deal(5..6) }.record());
@@ -102,14 +102,14 @@ fn what_is_meant_for_another_incarnation_or_assignment_is_given_back() {
         "another assignment's epoch says nothing"
     );
     assert!(bench.started().is_empty());
-    // A later assignment makes it ask where it belongs.
+    // A later assignment makes the worker register again.
     bench.sent::<NodeRegister>(MASTER_LINK);
     bench.hear(PRIMARY, &Deal { assignment: ASSIGNMENT + 1, ..deal(6..7) }.record());
     assert_eq!(bench.sent::<NodeRegister>(MASTER_LINK).len(), 1);
 }
 
 #[test]
-fn senseless_deals_are_refused_and_a_second_one_of_the_same_tasks_is_given_back() {
+fn invalid_dispatches_are_refused_and_duplicates_are_returned() {
     let mut bench = Bench::registered();
     for tasks in [5..5, 999_999..1_000_001] {
         bench.hear(PRIMARY, &deal(tasks).record());
@@ -123,7 +123,7 @@ fn senseless_deals_are_refused_and_a_second_one_of_the_same_tasks_is_given_back(
 }
 
 #[test]
-fn a_job_that_cannot_be_read_fails_and_is_reported() {
+fn a_job_that_cannot_be_decoded_fails_and_is_reported() {
     let mut bench = Bench::registered();
     let mut record = deal(3..9).record();
     *record.last_mut().unwrap() ^= 0xff;
@@ -139,7 +139,7 @@ fn a_job_that_cannot_be_read_fails_and_is_reported() {
 }
 
 #[test]
-fn only_what_has_not_begun_is_recalled() {
+fn only_unstarted_tasks_are_recalled() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..10).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
@@ -154,7 +154,7 @@ fn only_what_has_not_begun_is_recalled() {
 }
 
 #[test]
-fn an_order_to_kill_drops_what_waits_and_cancels_what_runs() {
+fn a_kill_order_drops_waiting_tasks_and_cancels_running_ones() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..10).record());
     bench.started();
@@ -170,7 +170,7 @@ fn an_order_to_kill_drops_what_waits_and_cancels_what_runs() {
 }
 
 #[test]
-fn an_order_of_an_epoch_that_is_over_kills_nothing() {
+fn a_kill_order_from_an_old_epoch_is_ignored() {
     let mut bench = Bench::registered();
     bench.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
     bench.hear(AUXILIARY, &Deal { epoch: EPOCH + 1, ..deal(0..10) }.record());
@@ -186,7 +186,7 @@ fn an_order_of_an_epoch_that_is_over_kills_nothing() {
     assert_eq!(bench.worker.held.waiting_count(), 0);
 }
 
-/// A worker whose slots have a piece of twenty short tasks each.
+/// Returns a worker whose two slots each have a piece of twenty short tasks.
 fn two_pieces() -> Bench {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
@@ -199,7 +199,7 @@ fn two_pieces() -> Bench {
 }
 
 #[test]
-fn a_cancelled_slot_gives_up_its_piece_and_what_nobody_killed_runs_later() {
+fn a_cancelled_slot_requeues_the_tasks_that_were_not_killed() {
     let mut bench = two_pieces();
     let order = task_run(JOB, &(110..115), 9, Order::Kill.to_wire());
     bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[order]);
@@ -211,12 +211,12 @@ fn a_cancelled_slot_gives_up_its_piece_and_what_nobody_killed_runs_later() {
 }
 
 #[test]
-fn what_stands_behind_a_long_task_runs_in_another_slot_or_is_given_back() {
+fn tasks_after_a_long_one_move_to_another_slot_or_are_returned() {
     let mut bench = two_pieces();
     bench.handle(Event::TakenBack { slot: 0, tasks: 103..120 });
     assert!(bench.started().is_empty(), "both slots have tasks");
     assert_eq!(bench.worker.held.waiting_count(), 17);
-    // What ended before it was taken back is told later.
+    // Tasks that ended before the rest was taken back may be reported afterwards.
     bench.end(0, 2, TaskState::Done);
     bench.end(1, 20, TaskState::Done);
     assert_eq!(bench.started(), [(1, 103..120)]);
@@ -224,7 +224,7 @@ fn what_stands_behind_a_long_task_runs_in_another_slot_or_is_given_back() {
     bench.handle(Event::TakenBack { slot: 1, tasks: 104..120 });
     bench.hear(PRIMARY, &encode(&recall, &[bytes_of(&[task_run(JOB, &(110..120), 9, 0)])]));
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(110..120, 9, 0)]);
-    // Nothing of a slot that has something else by now.
+    // Tasks that are not in the slot's current piece are ignored.
     bench.handle(Event::TakenBack { slot: 1, tasks: 200..210 });
     bench.end(1, 1, TaskState::Done);
     assert_eq!(bench.started(), [(1, 104..110)]);
@@ -235,7 +235,7 @@ fn what_stands_behind_a_long_task_runs_in_another_slot_or_is_given_back() {
 }
 
 #[test]
-fn runs_are_split_by_outcome_and_one_frame_is_under_way() {
+fn runs_are_split_by_outcome_and_one_frame_is_in_flight() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
     bench.end(0, 1, TaskState::Done);
@@ -257,7 +257,7 @@ fn runs_are_split_by_outcome_and_one_frame_is_under_way() {
 }
 
 #[test]
-fn a_frame_is_sent_again_to_the_next_master_under_its_number() {
+fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..1).record());
     bench.end(0, 1, TaskState::Done);
@@ -285,14 +285,14 @@ fn a_frame_is_sent_again_to_the_next_master_under_its_number() {
 }
 
 #[test]
-fn a_busy_worker_gathers_what_it_reports_and_an_idle_one_does_not_wait() {
+fn a_busy_worker_batches_reports_and_an_idle_one_does_not_wait() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..3).record());
     bench.end(0, 1, TaskState::Done);
     let (number, _) = bench.frame();
     assert_eq!(number, 1, "nothing was reported lately");
     bench.acknowledge(number, &[]);
-    // Another task runs, and will end soon.
+    // Another task is still running and will end soon.
     bench.end(0, 1, TaskState::Done);
     assert_eq!(bench.frame().0, 0);
     assert_eq!(bench.worker.next_deadline(bench.now), Some(bench.now + FRAME_PAUSE));
@@ -305,7 +305,7 @@ fn a_busy_worker_gathers_what_it_reports_and_an_idle_one_does_not_wait() {
 }
 
 #[test]
-fn a_busy_master_is_given_its_time_and_another_is_followed() {
+fn a_worker_waits_for_a_busy_master_and_follows_a_redirect() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..1).record());
     bench.end(0, 1, TaskState::Done);
@@ -326,7 +326,7 @@ fn a_busy_master_is_given_its_time_and_another_is_followed() {
 }
 
 #[test]
-fn settled_runs_are_final_or_again_before_the_inventory_lacks_them() {
+fn verdicts_reach_the_balancer_before_the_next_inventory() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
     bench.end(0, 1, TaskState::Done);
@@ -353,7 +353,7 @@ fn settled_runs_are_final_or_again_before_the_inventory_lacks_them() {
     let [settled, again] = [Verdict::Final, Verdict::Again].map(Verdict::to_wire);
     let runs = bench.runs::<TaskSettled>(PRIMARY);
     assert_eq!(runs, [(12..15, 9, again), (10..12, 9, settled), (15..20, 9, settled)]);
-    // What is dealt again is another one's to account for.
+    // Tasks that will be dispatched again get their accounting from the next attempt.
     let mut entries = Vec::new();
     bench.now += Duration::from_secs(2);
     if let Some(segment) = bench.worker.accounting.next_segment(bench.now) {
@@ -365,7 +365,7 @@ fn settled_runs_are_final_or_again_before_the_inventory_lacks_them() {
 }
 
 #[test]
-fn at_the_bound_of_its_results_it_takes_no_new_tasks_and_says_so() {
+fn at_the_result_limit_a_worker_refuses_tasks_and_reports_it() {
     let mut bench = Bench::registered();
     bench.sent::<WorkerHeartbeat>(PRIMARY);
     bench.fill_results();
@@ -373,7 +373,7 @@ fn at_the_bound_of_its_results_it_takes_no_new_tasks_and_says_so() {
     assert_eq!(heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
     bench.hear(PRIMARY, &deal(0..5).record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
-    // What is not stored counts as much as what is not acknowledged.
+    // Accounting that is not stored counts like outcomes that are not acknowledged.
     bench.acknowledge(1, &[]);
     bench.hear(PRIMARY, &deal(0..5).record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
@@ -381,7 +381,7 @@ fn at_the_bound_of_its_results_it_takes_no_new_tasks_and_says_so() {
 }
 
 #[test]
-fn it_holds_no_more_runs_than_a_heartbeat_lists() {
+fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
     let mut bench = Bench::registered();
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let spec = Arc::new(JobSpec {
@@ -415,7 +415,7 @@ fn it_holds_no_more_runs_than_a_heartbeat_lists() {
 }
 
 #[test]
-fn a_stopping_worker_gives_back_what_waits_and_ends_when_all_is_delivered() {
+fn a_stopping_worker_returns_waiting_tasks_and_exits_after_delivery() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..10).record());
     bench.sent::<WorkerHeartbeat>(PRIMARY);
@@ -441,7 +441,7 @@ fn a_stopping_worker_gives_back_what_waits_and_ends_when_all_is_delivered() {
     );
 }
 
-/// One step of a random life.
+/// One step of a random scenario.
 #[derive(Clone, Debug)]
 enum Step {
     Deal { first: u64, count: u64, is_old: bool },
@@ -478,7 +478,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the scripted cluster knows of every dealt task, by task and attempt.
+/// The scripted cluster's view of every dispatched task, by task and attempt.
 #[derive(Default)]
 struct Known {
     dealt: BTreeSet<(u64, u64)>,
@@ -556,7 +556,7 @@ fn live(steps: Vec<Step>) {
                 let killed = waiting.flat_map(tasks_of).filter(|task| tasks.contains(task));
                 known.gone.extend(killed.map(|task| (task, attempt)));
                 bench.heartbeat_reply(PRIMARY, EPOCH, 0, &[run]);
-                // What a slot gives up of them later is gone as well.
+                // Killed tasks that a slot gives up later are gone too.
                 let busy = known.busy.values().filter(|(_, of)| *of == attempt);
                 let killed =
                     busy.flat_map(|(of, _)| of.clone()).filter(|task| tasks.contains(task));
@@ -601,7 +601,7 @@ proptest! {
 }
 
 #[test]
-fn ends_are_told_together_while_enough_waits_and_at_once_where_it_does_not() {
+fn completions_are_batched_only_while_enough_tasks_wait() {
     let freed = |bench: &mut Bench| -> u64 {
         let runs = bench.runs::<TaskFree>(PRIMARY);
         runs.into_iter().map(|(tasks, ..)| tasks.end - tasks.start).sum()
@@ -616,11 +616,11 @@ fn ends_are_told_together_while_enough_waits_and_at_once_where_it_does_not() {
     assert_eq!(freed(&mut bench), 0);
     bench.pass(Duration::from_millis(1));
     assert_eq!(freed(&mut bench), 2, "what is gathered does not wait for more");
-    // Whatever may follow from what somebody says comes behind the ends before it.
+    // An incoming message flushes the earlier completions first.
     bench.end(0, 1, TaskState::Done);
     bench.hear(PRIMARY, &Deal { attempt: EPOCH << 32 | 3, ..deal(2_000..2_001) }.record());
     assert_eq!(freed(&mut bench), 1);
-    // Where as much became free as waits, more is wanted.
+    // Once as many tasks have finished as are waiting, the worker needs more.
     let mut rounds = 0;
     while bench.worker.held().waiting_count() > 0 {
         bench.end(rounds % 2, 1, TaskState::Done);

@@ -1,6 +1,6 @@
-//! The scene of the tests: a worker, and what its masters and balancers say and hear.
+//! The test fixture: a worker with scripted masters and balancers.
 //!
-//! What storage nodes say to it stands in `segments.rs`.
+//! See `segments.rs` for the scripted storage node.
 
 use proto::ids::{LogIndex, MachineId};
 use proto::segment::{AccountingEntry, OutputContent};
@@ -15,7 +15,7 @@ pub(super) const AUXILIARY: Link = Link(2);
 pub(super) const ASSIGNMENT: u64 = 40;
 pub(super) const EPOCH: u64 = 3;
 
-/// A deal, with what a good one says.
+/// The fields of a dispatch. `deal` fills in valid ones.
 #[derive(Clone, Debug)]
 pub(super) struct Deal {
     pub(super) tasks: Range<u64>,
@@ -53,7 +53,7 @@ impl Deal {
     }
 }
 
-/// A worker with two slots, and everything that it wanted so far.
+/// A worker with two slots, and the effects that it has produced so far.
 pub(super) struct Bench {
     pub(super) worker: Worker,
     pub(super) now: Instant,
@@ -61,7 +61,7 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    /// Gives the worker as many results without acknowledgement as it may have.
+    /// Fills the worker with unacknowledged results up to its limit.
     pub(super) fn fill_results(&mut self) {
         let count = (RESULT_BYTES / size_of::<AccountingEntry>()) as u64;
         let entry = |task_index| AccountingEntry { task_index, ..AccountingEntry::default() };
@@ -97,7 +97,7 @@ impl Bench {
         Bench { worker, now: Instant(1_000), effects: Vec::new() }
     }
 
-    /// Registered in a group of two balancers that know it.
+    /// Returns a worker that is registered and connected to both balancers of its group.
     pub(super) fn registered() -> Bench {
         let mut bench = Bench::new();
         bench.tick();
@@ -125,7 +125,7 @@ impl Bench {
         self.handle(Event::Tick);
     }
 
-    /// Lets time pass until a moment, deadline by deadline.
+    /// Advances the time by `span`, with a tick at each deadline.
     pub(super) fn pass(&mut self, span: Duration) {
         let until = self.now + span;
         while let Some(due) = self.worker.next_deadline(self.now).filter(|&due| due <= until) {
@@ -169,7 +169,7 @@ impl Bench {
         self.end_with(slot, count, state, 0);
     }
 
-    /// Ends tasks of a slot that printed so many bytes each.
+    /// Ends `count` tasks of a slot, each with `printed` bytes of output.
     pub(super) fn end_with(&mut self, slot: u32, count: u64, state: TaskState, printed: usize) {
         let content = OutputContent::Packed(vec![b'x'; printed]);
         let kind = OutputKind::Stdout;
@@ -193,7 +193,7 @@ impl Bench {
         self.handle(Event::Ended { ends, given_up: Vec::new() });
     }
 
-    /// The records that were sent over a link since the last call, of one type.
+    /// Takes the records of type `T` that were sent over a link since the last call.
     pub(super) fn sent<T: Message>(&mut self, link: Link) -> Vec<Vec<u8>> {
         let mut sent = Vec::new();
         self.effects.retain(|effect| match effect {
@@ -208,7 +208,7 @@ impl Bench {
         sent
     }
 
-    /// Runs of all records of one type that were sent over a link since the last call.
+    /// Like `sent`, but returns the runs in those records.
     pub(super) fn runs<T: Message>(&mut self, link: Link) -> Vec<(Range<u64>, u64, u8)> {
         let records = self.sent::<T>(link);
         let parts = records.iter().flat_map(|record| {
@@ -219,7 +219,7 @@ impl Bench {
         parts.map(|run| (tasks_of(&run), run.attempt, run.state)).collect()
     }
 
-    /// The status frame that was sent last: its number and what became of which tasks.
+    /// Returns the number of the last status frame sent, and its task ranges with their states.
     pub(super) fn frame(&mut self) -> (u64, Vec<(Range<u64>, u8)>) {
         let records = self.sent::<WorkerStatus>(MASTER_LINK);
         let mut number = 0;

@@ -1,11 +1,12 @@
-//! What a worker tells whoever asks why tasks are where they are.
+//! Tests of how a worker explains the state of its tasks.
 
 use node::logic::explanations::Why;
 use proto::status::Reason;
 
 use super::*;
 
-/// Reasons with first task, number of tasks and number, of a task or of the whole job.
+/// Returns the reason, first task, task count and number of each explanation, for one task or the
+/// whole job.
 fn why(
     bench: &Bench,
     task: Option<u64>,
@@ -19,7 +20,7 @@ fn why(
 }
 
 #[test]
-fn it_tells_what_runs_what_waits_behind_what_and_what_ended() {
+fn running_queued_and_finished_tasks_are_explained() {
     let mut bench = Bench::registered();
     assert_eq!(why(&bench, None, None), []);
     bench.hear(PRIMARY, &deal(0..10).record());
@@ -41,7 +42,7 @@ fn it_tells_what_runs_what_waits_behind_what_and_what_ended() {
 }
 
 #[test]
-fn a_full_worker_says_that_it_takes_nothing() {
+fn a_full_worker_explains_that_it_accepts_no_tasks() {
     let mut bench = Bench::registered();
     bench.fill_results();
     assert_eq!(why(&bench, None, None), [(Reason::WorkersFull, 0, 0, 1)]);

@@ -1,12 +1,12 @@
-//! A worker that is moved from one balancer group to another.
+//! Tests of a worker that is moved from one balancer group to another.
 
 use super::*;
 
 const LATER: u64 = ASSIGNMENT + 5;
-/// The link to the balancer of the new group, beside those to the old one's.
+/// The link to the new group's balancer. The old group has links 1 and 2.
 const NEW: Link = Link(3);
 
-/// The place that the masters give a worker in group 2, whose epoch is lower.
+/// Returns a reply that assigns the worker to group 2, which has a lower epoch.
 fn registered(index: u64, balancers: &[u8]) -> Vec<u8> {
     let registered = NodeRegistered { index, group: 2, epoch: 1, ..NodeRegistered::default() };
     encode(&registered, &[balancers])
@@ -21,7 +21,7 @@ fn links(effects: &[Effect]) -> Vec<(Link, String)> {
     effects.iter().filter_map(of_link).collect()
 }
 
-/// With two tasks that run, dealt by the group before.
+/// Returns a moved worker that still runs two tasks of its former group.
 fn moved() -> Bench {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
@@ -32,7 +32,8 @@ fn moved() -> Bench {
     bench
 }
 
-/// What is said to a balancer: assignment, epoch, group, whether it takes tasks, foreign runs.
+/// Returns the assignment, epoch, group, `refusing` and `foreign_count` of each heartbeat on a
+/// link.
 fn said(bench: &mut Bench, link: Link) -> Vec<(u64, u64, u64, u8, u64)> {
     let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(link));
     let of =
@@ -45,7 +46,7 @@ fn new_deal(tasks: Range<u64>) -> Deal {
 }
 
 #[test]
-fn it_goes_on_in_the_new_group_under_that_groups_lower_epoch() {
+fn a_moved_worker_accepts_the_lower_epoch_of_its_new_group() {
     let mut bench = moved();
     assert_eq!(said(&mut bench, NEW), [(LATER, 1, 2, 0, 2)]);
     bench.hear(NEW, &deal(5..6).record());
@@ -58,7 +59,7 @@ fn it_goes_on_in_the_new_group_under_that_groups_lower_epoch() {
 }
 
 #[test]
-fn a_lower_assignment_is_refused_whatever_its_epoch() {
+fn an_older_assignment_is_refused_regardless_of_its_epoch() {
     let mut bench = moved();
     bench.hear(MASTER_LINK, &registered(LATER - 1, b"b9"));
     let known = bench.worker.membership;
@@ -72,13 +73,13 @@ fn a_lower_assignment_is_refused_whatever_its_epoch() {
 }
 
 #[test]
-fn the_old_group_is_told_until_what_it_dealt_is_settled() {
+fn the_old_group_gets_reports_until_its_tasks_are_settled() {
     let mut bench = moved();
     for link in [PRIMARY, AUXILIARY] {
         let told = (ASSIGNMENT, EPOCH, 1, 3, 0);
         assert!(said(&mut bench, link).contains(&told), "it was moved");
     }
-    // It has its say about what it dealt, and nothing more.
+    // The old group controls only the tasks that it dispatched.
     let order = task_run(JOB, &(1..2), EPOCH << 32 | 1, Order::Kill.to_wire());
     bench.heartbeat_reply(PRIMARY, EPOCH + 1, 1, &[order]);
     assert_eq!(bench.worker.membership.epoch, Epoch(1));
@@ -103,10 +104,10 @@ fn the_old_group_is_told_until_what_it_dealt_is_settled() {
 }
 
 #[test]
-fn balancers_of_an_old_group_that_do_not_answer_are_left() {
+fn unresponsive_balancers_of_an_old_group_are_dropped() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
-    // Both fall silent, and are looked for again.
+    // Both balancers time out, and their links are reopened.
     bench.pass(Duration::from_millis(3_100));
     bench.connect(AUXILIARY, "");
     bench.effects.clear();
@@ -122,14 +123,14 @@ fn balancers_of_an_old_group_that_do_not_answer_are_left() {
 }
 
 #[test]
-fn moved_again_it_leaves_the_oldest_group_first_where_links_are_short() {
+fn the_oldest_group_is_dropped_first_if_links_run_out() {
     let mut bench = moved();
     bench.hear(NEW, &new_deal(6..7).record());
     bench.effects.clear();
     bench.hear(MASTER_LINK, &registered(LATER + 1, b"b4,b5"));
     let opened = [(Link(4), "b4".to_owned()), (PRIMARY, String::new()), (PRIMARY, "b5".to_owned())];
     assert_eq!(links(&bench.effects), opened);
-    // And back: the link that is there goes on, as one of its group.
+    // Moved back: the existing link becomes a link of the current group again.
     bench.connect(Link(4), "");
     bench.effects.clear();
     bench.hear(MASTER_LINK, &registered(LATER + 2, b"b3"));
@@ -138,7 +139,7 @@ fn moved_again_it_leaves_the_oldest_group_first_where_links_are_short() {
 }
 
 #[test]
-fn a_worker_whose_balancers_are_all_silent_asks_again_each_second() {
+fn a_worker_without_responsive_balancers_registers_every_second() {
     let mut bench = Bench::registered();
     bench.effects.clear();
     bench.pass(Duration::from_millis(3_100));
