@@ -98,7 +98,7 @@ pub(super) struct Auxiliary {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Primary {
     pub(super) group: u64,
-    /// How far the primary has read the feed, or `None` while it rereads the feed. In that case the
+    /// The primary's position in the feed, or `None` while it rereads the feed. In that case the
     /// auxiliary must not assume that an unknown job has ended.
     pub(super) feed: Option<LogIndex>,
     /// The total number of slots of the primary's workers.

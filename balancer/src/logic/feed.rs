@@ -157,7 +157,7 @@ pub(super) fn take_grant(item: &FeedItem, how: Granted, jobs: &[u8], tasks: &mut
     let Ok((submit, [_, _, description])) = record.open::<JobSubmit, 3>() else {
         return;
     };
-    // A job in the given form has no description. The worker refuses a malformed one.
+    // A job in the simplest form has no description. The worker refuses a malformed one.
     let full = FullDescription::decode(description);
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
     let (needs, has_inputs) = match full {
