@@ -1,4 +1,4 @@
-//! A balancer between scripted masters and workers: each test tells one story.
+//! Scenario tests of a balancer with scripted masters and workers.
 
 mod explaining;
 mod groups;
@@ -38,7 +38,7 @@ fn it_registers_renews_and_pulls_on_each_connection() {
 }
 
 #[test]
-fn tasks_are_dealt_in_order_one_for_each_slot_until_the_rate_is_known() {
+fn tasks_are_dispatched_in_order_one_per_slot_until_the_rate_is_known() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
@@ -46,7 +46,7 @@ fn tasks_are_dealt_in_order_one_for_each_slot_until_the_rate_is_known() {
     let deals = scene.deals();
     assert_eq!(scene::tasks_of(&deals), [(0, 2)]);
     assert_eq!((deals[0].attempt >> 32, deals[0].number), (1, 1));
-    // Two tasks of 10 ms: the window of 50 ms in two slots has room for ten.
+    // The tasks took 10 ms each, so a 50 ms window on two slots holds ten.
     scene.free(&worker, 20_000, &[run(JOB, 0..2, deals[0].attempt)]);
     assert_eq!(scene::tasks_of(&scene.deals()), [(2, 12)]);
     scene.settled(&worker, &[run(JOB, 0..2, deals[0].attempt)], Verdict::Final);
@@ -56,13 +56,13 @@ fn tasks_are_dealt_in_order_one_for_each_slot_until_the_rate_is_known() {
 }
 
 #[test]
-fn a_deal_that_the_worker_does_not_list_after_its_echo_is_dealt_again() {
+fn an_echoed_dispatch_missing_from_the_inventory_is_dispatched_again() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     let first = scene.deals().remove(0);
-    // This heartbeat left before the deal could arrive.
+    // The worker sent this heartbeat before the dispatch arrived.
     scene.heartbeat(&worker, 1, 0, &[]);
     assert!(scene.to_masters::<RunsLost>().is_none());
     scene.heartbeat(&worker, 1, first.number, &[]);
@@ -75,7 +75,7 @@ fn a_deal_that_the_worker_does_not_list_after_its_echo_is_dealt_again() {
 }
 
 #[test]
-fn deals_of_an_earlier_connection_are_missed_on_the_next_one() {
+fn a_dispatch_lost_with_its_connection_is_detected_on_the_next_one() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -88,7 +88,7 @@ fn deals_of_an_earlier_connection_are_missed_on_the_next_one() {
 }
 
 #[test]
-fn what_a_silent_worker_held_is_asked_for_and_dealt_again_but_for_what_is_final() {
+fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     let mut scene = Scene::primary(1);
     let silent = scene.worker(1, 1);
     scene.heartbeat(&silent, 2, 0, &[]);
@@ -110,14 +110,15 @@ fn what_a_silent_worker_held_is_asked_for_and_dealt_again_but_for_what_is_final(
     assert_eq!(deals[0].worker, other.node);
     assert!(deals[0].attempt > first.attempt);
     assert_eq!(scene.explain(JOB, 0), Explanation::Settled);
-    // It was only cut off, and still runs both: one is finished, the other dealt elsewhere.
+    // The worker was only cut off and still runs both tasks. One is finished, and the other was
+    // dispatched elsewhere.
     scene.heartbeat(&silent, 2, 0, &[run(JOB, 0..2, first.attempt)]);
     let orders = scene.orders(&silent);
     assert_eq!(orders.iter().map(|order| order.task_count).sum::<u64>(), 2, "{orders:?}");
 }
 
 #[test]
-fn a_worker_that_comes_back_while_its_tasks_are_asked_for_keeps_them() {
+fn a_worker_that_returns_during_the_outcome_query_keeps_its_tasks() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -145,7 +146,7 @@ fn an_older_attempt_is_not_killed_while_the_newer_one_has_no_worker() {
     scene.heartbeat(&second, 1, 0, &[]);
     scene.fates(request, &runs);
     assert_eq!(scene.deals().len(), 1, "the second attempt");
-    // The second worker dies as well, and the first one comes back: it has the only run there is.
+    // The second worker dies too, and the first one returns with the only remaining run.
     let restarted = scene.worker(2, 2);
     scene.heartbeat(&restarted, 1, 0, &[]);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
@@ -159,7 +160,7 @@ fn an_older_attempt_is_not_killed_while_the_newer_one_has_no_worker() {
 }
 
 #[test]
-fn a_question_is_repeated_under_its_request_until_it_is_answered() {
+fn a_query_is_resent_with_the_same_id_until_it_is_answered() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -179,7 +180,7 @@ fn a_question_is_repeated_under_its_request_until_it_is_answered() {
 }
 
 #[test]
-fn refused_outcomes_and_returned_tasks_are_dealt_again_under_a_later_attempt() {
+fn refused_outcomes_and_returned_tasks_get_a_later_attempt() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
@@ -190,7 +191,7 @@ fn refused_outcomes_and_returned_tasks_are_dealt_again_under_a_later_attempt() {
     let second = scene.deals().remove(0);
     assert_eq!(second.tasks, 0..1);
     assert!(second.attempt > first.attempt);
-    // The same word again is about the earlier attempt.
+    // A duplicate of the verdict refers to the earlier attempt.
     scene.settled(&worker, &[run(JOB, 0..1, first.attempt)], Verdict::Again);
     assert!(scene.deals().is_empty());
     scene.returned(&worker, &[run(JOB, 1..2, first.attempt)]);
@@ -202,7 +203,7 @@ fn refused_outcomes_and_returned_tasks_are_dealt_again_under_a_later_attempt() {
 }
 
 #[test]
-fn a_final_task_is_never_queued_again_by_a_late_word() {
+fn a_late_message_never_requeues_a_settled_task() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -218,7 +219,7 @@ fn a_final_task_is_never_queued_again_by_a_late_word() {
 }
 
 #[test]
-fn workers_of_a_job_that_ended_are_told_at_once_and_again() {
+fn tasks_of_an_ended_job_get_kill_orders_at_once_and_on_heartbeats() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
@@ -241,13 +242,13 @@ fn a_repeated_batch_does_not_bring_an_ended_job_back() {
     scene.feed(20, &[scene::ended(JOB, 20)], &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     assert_eq!(scene.explain(JOB, 0), Explanation::UnknownJob);
-    // A batch that answers no pull of this connection is nobody's.
+    // A batch that matches no pull on this connection is ignored.
     scene.batch(RequestId(9_999), 30, 0, None, &[grant(OTHER, 25, 0..2)], &[job_record(2)]);
     assert_eq!(scene.explain(OTHER, 0), Explanation::UnknownJob);
 }
 
 #[test]
-fn the_oldest_page_of_a_complete_feed_says_how_far_it_goes() {
+fn the_oldest_page_of_a_complete_feed_sets_the_feed_position() {
     let mut scene = Scene::new();
     scene.connect();
     scene.register(1, 1);
@@ -271,7 +272,7 @@ fn the_oldest_page_of_a_complete_feed_says_how_far_it_goes() {
 }
 
 #[test]
-fn a_pull_that_was_lost_is_sent_again_when_the_leader_tells_of_news() {
+fn a_lost_pull_is_resent_when_the_leader_reports_new_items() {
     let mut scene = Scene::primary(1);
     scene.pull();
     scene.wait_renewing(Duration::from_millis(2_000));
@@ -283,7 +284,7 @@ fn a_pull_that_was_lost_is_sent_again_when_the_leader_tells_of_news() {
 }
 
 #[test]
-fn a_new_epoch_waits_for_inventories_before_it_deals_what_was_granted() {
+fn a_new_epoch_waits_for_inventories_before_dispatching_old_grants() {
     let mut scene = Scene::new();
     scene.connect();
     scene.register(2, 1);
@@ -296,7 +297,7 @@ fn a_new_epoch_waits_for_inventories_before_it_deals_what_was_granted() {
     assert!(scene.orders(&worker).is_empty());
     assert!(scene.deals().is_empty());
     assert_eq!(scene.explain(JOB, 1), Explanation::Waiting(Reason::Grace { up_to: LogIndex(6) }));
-    // What was granted after the lease began, no earlier primary can have dealt.
+    // An earlier primary cannot have dispatched tasks granted after this lease began.
     scene.feed(20, &[grant(OTHER, 9, 0..1)], &[job_record(1)]);
     assert_eq!(scene.deals().iter().map(|deal| deal.job).collect::<Vec<_>>(), [OTHER]);
     for _ in 0..7 {
@@ -314,7 +315,7 @@ fn a_new_epoch_waits_for_inventories_before_it_deals_what_was_granted() {
 }
 
 #[test]
-fn an_auxiliary_keeps_books_and_never_acts() {
+fn an_auxiliary_tracks_tasks_but_never_acts() {
     let mut scene = Scene::new();
     scene.connect();
     scene.register(1, 0);
@@ -331,7 +332,7 @@ fn an_auxiliary_keeps_books_and_never_acts() {
     scene.wait_renewing(Duration::from_secs(5));
     assert!(scene.deals().is_empty());
     assert!(scene.to_masters::<RunsLost>().is_none(), "only the primary asks");
-    // The leader promotes it: the questions that it kept are asked now.
+    // After the leader promotes it, the balancer sends the queries that it held back.
     (scene.is_primary, scene.epoch) = (1, 2);
     scene.wait_renewing(Duration::from_millis(500));
     let (_, question, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
@@ -339,7 +340,7 @@ fn an_auxiliary_keeps_books_and_never_acts() {
 }
 
 #[test]
-fn nothing_is_dealt_after_the_lease_and_dealing_goes_on_with_the_next() {
+fn dispatching_stops_when_the_lease_expires_and_resumes_on_renewal() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -356,7 +357,7 @@ fn nothing_is_dealt_after_the_lease_and_dealing_goes_on_with_the_next() {
 }
 
 #[test]
-fn a_lease_counts_from_its_own_request_and_old_answers_count_for_nothing() {
+fn a_lease_counts_from_its_request_and_unmatched_replies_are_ignored() {
     let mut scene = Scene::primary(1);
     let asked_at = scene.now;
     scene.wait(Duration::from_millis(300));
@@ -371,7 +372,7 @@ fn a_lease_counts_from_its_own_request_and_old_answers_count_for_nothing() {
 }
 
 #[test]
-fn a_worker_that_knows_a_newer_epoch_makes_it_ask_first() {
+fn a_worker_with_a_newer_epoch_makes_the_primary_confirm_its_lease() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -383,7 +384,7 @@ fn a_worker_that_knows_a_newer_epoch_makes_it_ask_first() {
     assert_eq!(scene.balancer.counters().step_downs, 1);
     scene.answer_lease();
     assert!(scene.balancer.is_primary(scene.now), "the masters know better than one worker");
-    // Its heartbeat says which epoch it obeys: nothing lower is dealt to it.
+    // The heartbeat carries the worker's epoch. A primary with a lower epoch sends it no tasks.
     let newer = WorkerHeartbeat {
         worker_incarnation: 1,
         epoch: 9,
@@ -398,7 +399,7 @@ fn a_worker_that_knows_a_newer_epoch_makes_it_ask_first() {
 }
 
 #[test]
-fn a_master_without_a_leader_is_waited_for_and_left_after_a_while() {
+fn a_master_without_a_leader_is_retried_and_then_abandoned() {
     let mut scene = Scene::new();
     scene.connect();
     let (request, _) = scene.to_masters::<NodeRegister>().expect("a registration");
@@ -417,7 +418,7 @@ fn a_master_without_a_leader_is_waited_for_and_left_after_a_while() {
 }
 
 #[test]
-fn it_follows_to_the_leader_but_not_to_and_fro() {
+fn it_follows_a_redirect_to_the_leader_but_does_not_bounce() {
     let mut scene = Scene::new();
     scene.connect();
     let (request, _) = scene.to_masters::<NodeRegister>().expect("a registration");
@@ -435,7 +436,7 @@ fn it_follows_to_the_leader_but_not_to_and_fro() {
 }
 
 #[test]
-fn tasks_behind_a_busy_slot_are_recalled_for_an_idle_one() {
+fn queued_tasks_are_recalled_for_an_idle_worker() {
     let mut scene = Scene::primary(1);
     let busy = scene.worker(1, 1);
     scene.heartbeat(&busy, 1, 0, &[]);
@@ -451,7 +452,7 @@ fn tasks_behind_a_busy_slot_are_recalled_for_an_idle_one() {
     assert_eq!(scene.deals().remove(0).tasks, 6..9);
     scene.free(&idle, 30_000, &[run(JOB, 6..9, first.attempt)]);
     scene.settled(&idle, &[run(JOB, 6..9, first.attempt)], Verdict::Final);
-    // Its slot is empty while four tasks wait behind one: half of those come back.
+    // One worker is idle while four tasks are queued on the other, so half of them are recalled.
     scene.wait(Duration::from_millis(30));
     scene.heartbeat(&idle, 1, 1, &[]);
     let (worker, recalled) = scene.recall().expect("a recall");
@@ -483,7 +484,7 @@ fn tasks_that_fit_no_idle_worker_are_not_recalled() {
 }
 
 #[test]
-fn a_small_job_finishes_beside_a_huge_one() {
+fn a_small_job_finishes_while_a_huge_one_runs() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -504,7 +505,7 @@ fn a_small_job_finishes_beside_a_huge_one() {
 }
 
 #[test]
-fn what_is_not_for_a_balancer_is_refused() {
+fn a_message_for_another_role_is_refused() {
     let mut scene = Scene::primary(1);
     let client = scene.client(7);
     let pull = encode(&FeedPull::default(), &[]);
@@ -520,7 +521,7 @@ fn what_is_not_for_a_balancer_is_refused() {
 }
 
 #[test]
-fn a_connection_that_ended_gets_no_deals() {
+fn a_closed_connection_gets_no_dispatches() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -533,7 +534,7 @@ fn a_connection_that_ended_gets_no_deals() {
 }
 
 #[test]
-fn heartbeats_are_answered_with_the_epoch_and_the_last_deal() {
+fn heartbeats_are_answered_with_the_epoch_and_the_last_dispatch() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);

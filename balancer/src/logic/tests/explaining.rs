@@ -1,4 +1,4 @@
-//! What a balancer tells whoever asks why tasks are where they are.
+//! Tests of the balancer's explanations for unfinished tasks.
 
 use node::logic::explanations::Why;
 use proto::ids::TaskIndex;
@@ -11,14 +11,14 @@ use super::scene::{ended, wide_job_record};
 use super::*;
 
 impl Scene {
-    /// Reasons with first task, number of tasks, subject and number.
+    /// Returns each reason with its first task, task count, subject and number.
     fn why(&self, job: JobId, task: Option<u64>) -> Vec<(Wire, u64, u64, u128, u64)> {
         let whys = self.balancer.explain_tasks(self.now, job, task.map(TaskIndex));
         let shown = |it: Why| (it.reason, it.first_task, it.task_count, it.subject.0, it.number);
         whys.into_iter().map(shown).collect()
     }
 
-    /// A worker's heartbeat that says whether it takes tasks.
+    /// Sends a worker heartbeat with the given `refusing` value.
     fn heartbeat_refusing(&mut self, worker: &Sender, refusing: u8) {
         let heartbeat = WorkerHeartbeat {
             worker_incarnation: 1,
@@ -36,7 +36,7 @@ impl Scene {
 }
 
 #[test]
-fn of_a_job_all_is_told_that_holds_tasks_up_and_where_the_others_are() {
+fn a_job_is_explained_by_its_obstacles_and_its_dispatched_tasks() {
     let mut scene = Scene::primary(1);
     assert_eq!(scene.why(JOB, None), [], "nothing is known of it");
     let worker = scene.worker(1, 1);
@@ -50,7 +50,7 @@ fn of_a_job_all_is_told_that_holds_tasks_up_and_where_the_others_are() {
     assert_eq!(scene.why(JOB, Some(1)), [(Wire::AtWorker, 1, 1, node, 0)]);
     assert_eq!(scene.why(JOB, Some(4)), [(Wire::SlotsBusy, 4, 1, 0, 2)]);
     assert_eq!(scene.why(JOB, Some(9)), [], "it was not granted");
-    // A job with a higher priority comes first, a huge one that fits nowhere does not.
+    // A job with a higher priority comes first, unless its tasks fit no worker.
     let urgent = FeedItem { priority: 3, ..grant(OTHER, 12, 0..7) };
     let job_offset = job_record(7).len() as u64;
     let huge = FeedItem { priority: 9, job_offset, ..grant(JobId(0x0d), 13, 0..2) };
@@ -85,7 +85,7 @@ fn workers_whose_results_are_not_stored_are_counted_and_one_is_named() {
 }
 
 #[test]
-fn a_balancer_that_does_not_deal_says_so_to_whoever_asks() {
+fn a_balancer_that_is_not_dispatching_reports_why() {
     let mut scene = Scene::new();
     scene.connect();
     scene.register(2, 1);
@@ -97,7 +97,7 @@ fn a_balancer_that_does_not_deal_says_so_to_whoever_asks() {
     };
     assert!((1..=3_000).contains(&left), "{left} ms");
     scene.wait(Duration::from_secs(2));
-    // Its lease is over, and nobody renewed it.
+    // The lease has expired without a renewal.
     let client = scene.client(1);
     let query =
         ExplainQuery { job_uuid: JOB.to_wire(), task_index: u64::MAX, ..ExplainQuery::default() };

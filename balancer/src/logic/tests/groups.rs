@@ -1,4 +1,4 @@
-//! Several groups: ranges and workers that were another group's, seats in other groups.
+//! Tests with several groups, in which ranges, workers and balancers move between groups.
 
 use node::logic::network::Sender;
 use proto::ids::{JobId, RequestId};
@@ -14,18 +14,18 @@ use super::scene::{Scene, ended, grant, job_record, run, tasks_of};
 
 const JOB: JobId = JobId(0x0b);
 const OTHER: JobId = JobId(0x0c);
-/// An attempt of the group that was lost, under its epoch.
+/// An attempt from the lost group, with that group's epoch.
 const OLD: u64 = 2 << 32 | 7;
-/// The number of the entry that moved its ranges: higher than any epoch before.
+/// The move number of the lost group's ranges, which is higher than every earlier epoch.
 const MOVE: u64 = 4;
 
-/// A range that was another group's.
+/// Returns the grant of a range that moved from another group.
 fn moved(job: JobId, index: u64, tasks: std::ops::Range<u64>) -> FeedItem {
     FeedItem { move_number: MOVE, ..grant(job, index, tasks) }
 }
 
 impl Scene {
-    /// A heartbeat whose last runs were dealt under another assignment.
+    /// Sends a heartbeat that lists the `foreign` runs as dispatched under another assignment.
     fn heartbeat_with(
         &mut self,
         worker: &Sender,
@@ -37,7 +37,7 @@ impl Scene {
         self.worker_says(worker, &encode(&beat, &[bytes_of(&[own, foreign].concat())]));
     }
 
-    /// Time passes; the leader answers, and a worker of the group goes on saying the same.
+    /// Advances time while the leader renews the lease and a worker repeats the same heartbeat.
     fn wait_beating(&mut self, ms: u64, worker: &Sender, own: &[TaskRun], foreign: &[TaskRun]) {
         for _ in 0..ms / 500 {
             self.wait_renewing(Duration::from_millis(500));
@@ -47,8 +47,8 @@ impl Scene {
     }
 }
 
-/// The primary of a group under epoch 3 that is granted tasks, and a moment later gets the range of
-/// a group that is lost, of the same job.
+/// Returns a primary in epoch 3 that was granted tasks and then inherited a range of the same job
+/// from a lost group.
 fn heir() -> (Scene, Sender) {
     let mut scene = Scene::primary(1);
     scene.lease_of(3);
@@ -62,7 +62,7 @@ fn heir() -> (Scene, Sender) {
 }
 
 impl Scene {
-    /// The primary gets a later epoch, and its doubts of the time before are over.
+    /// Moves the primary to a later epoch and waits out its grace period.
     fn lease_of(&mut self, epoch: u64) {
         self.epoch = epoch;
         self.wait_renewing(Duration::from_millis(3_500));
@@ -71,12 +71,12 @@ impl Scene {
 }
 
 #[test]
-fn a_moved_range_is_dealt_after_the_worker_timeout_when_the_masters_say_what_is_unfinished() {
+fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
     let (mut scene, worker) = heir();
     assert!(scene.deals().is_empty(), "whoever has it may list it");
     let place = scene.explain(JOB, 50);
     assert!(matches!(place, Explanation::Waiting(Reason::Grace { .. })), "{place:?}");
-    // What was granted as usual goes on meanwhile.
+    // Ordinary grants are still dispatched in the meantime.
     scene.feed(21, &[grant(OTHER, 21, 0..1)], &[job_record(1)]);
     assert_eq!(tasks_of(&scene.deals()), [(0, 1)]);
     let own = [run(JOB, 0..2, 3 << 32 | 1), run(OTHER, 0..1, 3 << 32 | 1)];
@@ -87,7 +87,7 @@ fn a_moved_range_is_dealt_after_the_worker_timeout_when_the_masters_say_what_is_
     assert_eq!(({ question.epoch }, proto::ids::NodeId::from(question.worker_uuid).0), (3, 0));
     let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count, it.state)).collect();
     assert_eq!(asked, [(50, 4, TaskState::Returned.to_wire())]);
-    // All but one had their outcome.
+    // All tasks but one already have an outcome.
     scene.fates(request, &[run(JOB, 52..53, 0)]);
     let deals = scene.deals();
     assert_eq!(tasks_of(&deals), [(52, 53)]);
@@ -96,7 +96,7 @@ fn a_moved_range_is_dealt_after_the_worker_timeout_when_the_masters_say_what_is_
 }
 
 #[test]
-fn what_a_worker_lists_of_a_moved_range_is_taken_over_and_dealt_to_nobody() {
+fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
     let (mut scene, worker) = heir();
     let moved_here = scene.worker(2, 1);
     let running = [run(JOB, 51..53, OLD)];
@@ -114,7 +114,7 @@ fn what_a_worker_lists_of_a_moved_range_is_taken_over_and_dealt_to_nobody() {
     assert!(scene.orders(&moved_here).is_empty() && scene.deals().is_empty());
     scene.settled(&moved_here, &running, Verdict::Final);
     assert_eq!(scene.explain(JOB, 51), Explanation::Settled);
-    // One that was cut off and lists a task that has its outcome by now is told to stop.
+    // A worker that was cut off lists a task that has an outcome by now, and gets a kill order.
     let late = scene.worker(3, 1);
     let beat = WorkerHeartbeat { assignment: 20, ..scene.beat(&late, 2) };
     scene.heartbeat_with(&late, beat, &[], &[run(JOB, 50..51, OLD)]);
@@ -122,7 +122,7 @@ fn what_a_worker_lists_of_a_moved_range_is_taken_over_and_dealt_to_nobody() {
 }
 
 #[test]
-fn a_moved_range_beside_a_granted_one_is_dealt_under_numbers_of_its_own() {
+fn a_moved_range_next_to_a_granted_one_has_its_own_attempt_numbers() {
     let (mut scene, worker) = heir();
     scene.feed(22, &[grant(JOB, 22, 54..60)], &[job_record(100)]);
     let own = [run(JOB, 0..2, 3 << 32 | 1), run(JOB, 54..56, 3 << 32 | 1)];
@@ -134,7 +134,7 @@ fn a_moved_range_beside_a_granted_one_is_dealt_under_numbers_of_its_own() {
     let deals = scene.deals();
     let numbers: Vec<_> = deals.iter().map(|it| (it.tasks.clone(), it.attempt >> 32)).collect();
     assert_eq!(numbers, [(50..54, MOVE), (56..60, 3)]);
-    // A later epoch is higher than the number of the move, and so is every attempt under it.
+    // A later epoch is higher than the move number, and so are its attempts.
     scene.settled(&worker, &[run(JOB, 50..54, deals[0].attempt)], Verdict::Again);
     let again = scene.deals().remove(0);
     assert!(again.tasks.start == 50 && again.attempt > deals[0].attempt);
@@ -149,9 +149,9 @@ fn a_moved_range_beside_a_granted_one_is_dealt_under_numbers_of_its_own() {
 }
 
 #[test]
-fn doubts_of_a_take_over_and_of_a_move_end_each_at_its_own_time() {
+fn grace_periods_of_a_takeover_and_a_move_end_independently() {
     let (mut scene, worker) = heir();
-    // It is replaced and comes back: all that was granted is in doubt for 3 s from now on.
+    // The primary is replaced and returns, so all grants are in doubt for the next 3 s.
     let own = [run(JOB, 0..2, 3 << 32 | 1)];
     scene.wait_beating(1_000, &worker, &own, &[]);
     scene.epoch = 5;
@@ -175,7 +175,7 @@ fn doubts_of_a_take_over_and_of_a_move_end_each_at_its_own_time() {
 }
 
 #[test]
-fn the_auxiliary_takes_a_moved_range_for_dealt_without_a_word() {
+fn the_auxiliary_assumes_that_a_moved_range_was_dispatched() {
     let mut scene = Scene::auxiliary();
     let primary = scene.primary_node();
     let mark = proto::messages::node::DealMark {
@@ -198,7 +198,8 @@ fn the_auxiliary_takes_a_moved_range_for_dealt_without_a_word() {
     scene.heartbeat(&worker, 4, 0, &[]);
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 5, 10);
     scene.wait_renewing(Duration::from_millis(300));
-    // Above the mark of its grant the other job is dealt at once; of the moved range nothing.
+    // The other job is dispatched immediately above its grant's dispatch limit. The whole moved
+    // range waits.
     let deals = scene.deals();
     assert!(deals.iter().all(|deal| deal.job == OTHER && deal.tasks.start >= 64), "{deals:?}");
     assert!(!deals.is_empty());
@@ -206,7 +207,7 @@ fn the_auxiliary_takes_a_moved_range_for_dealt_without_a_word() {
 }
 
 #[test]
-fn a_primary_in_step_deals_a_moved_range_without_a_mark() {
+fn a_primary_in_sync_dispatches_a_moved_range_without_a_limit() {
     let mut scene = Scene::primary(1);
     scene.lease_of(3);
     scene.auxiliary = (AuxiliaryState::Absent, 1);
@@ -227,7 +228,7 @@ fn a_primary_in_step_deals_a_moved_range_without_a_mark() {
 }
 
 #[test]
-fn runs_of_other_groups_keep_slots_and_are_left_alone() {
+fn runs_of_other_groups_occupy_slots_and_are_left_alone() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     let foreign = [run(JOB, 7..9, OLD), run(OTHER, 0..1, OLD)];
@@ -242,10 +243,10 @@ fn runs_of_other_groups_keep_slots_and_are_left_alone() {
     let deals = scene.deals();
     assert_eq!(tasks_of(&deals), [(0, 1)], "three of four slots are taken");
     assert_eq!(scene.explain(JOB, 7), Explanation::NotGranted);
-    // A slot becomes free by the end of one of them.
+    // A foreign task ends and frees its slot.
     scene.free(&worker, 10, &[run(OTHER, 0..1, OLD)]);
     assert_eq!(tasks_of(&scene.deals()), [(1, 2)]);
-    // Nobody asks for them when the worker falls silent.
+    // The balancer does not query the foreign runs when the worker becomes unresponsive.
     scene.wait_renewing(Duration::from_millis(3_500));
     let (_, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
@@ -267,14 +268,14 @@ fn runs_of_another_group_are_killed_when_their_job_ended() {
 }
 
 impl Scene {
-    /// A worker lists runs of another group. Returns the jobs of what it must kill.
+    /// Sends a heartbeat with runs of another group. Returns the job of each kill order.
     fn kills(&mut self, worker: &Sender, foreign: &[TaskRun]) -> Vec<JobId> {
         let beat = self.beat(worker, 4);
         self.heartbeat_with(worker, beat, &[], foreign);
         self.orders(worker).iter().map(|order| order.job_uuid.into()).collect()
     }
 
-    /// What the masters are asked, by first task and number.
+    /// Returns the outstanding query, with each run as its first task and task count.
     fn questions(&mut self) -> Option<(RequestId, Vec<(u64, u64)>)> {
         let (request, _, runs) = self.asked_with_runs::<RunsLost>()?;
         assert!(runs.iter().all(|run| run.state == TaskState::Returned.to_wire()));
@@ -286,13 +287,13 @@ impl Scene {
 fn runs_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
-    // The group that dealt them is gone; one job ended while it was.
+    // The group that dispatched the runs is gone, and one job has ended since.
     scene.feed(10, &[ended(JOB, 10)], &[]);
     let foreign = [run(JOB, 7..9, OLD), run(OTHER, 0..3, OLD)];
     assert_eq!(scene.kills(&worker, &foreign), []);
     let (request, asked) = scene.questions().expect("nobody else could say it");
     assert_eq!(asked, [(7, 2), (0, 3)]);
-    // A task of the other job has its outcome, elsewhere.
+    // One task of the other job got its outcome elsewhere.
     scene.fates(request, &[run(OTHER, 1..3, OLD)]);
     for _ in 0..2 {
         assert_eq!(scene.kills(&worker, &foreign), [JOB, OTHER], "until it lists them no more");
@@ -300,7 +301,7 @@ fn runs_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
     let foreign = [run(OTHER, 1..3, OLD)];
     assert_eq!(scene.kills(&worker, &foreign), []);
     assert_eq!(scene.questions(), None, "it was asked once");
-    // The other job ends; the order is lost on its way.
+    // The other job ends, and the kill order is lost in transit.
     scene.feed(11, &[ended(OTHER, 11)], &[]);
     assert_eq!(scene.orders(&worker).len(), 1);
     assert_eq!(scene.kills(&worker, &foreign), [OTHER]);
@@ -308,7 +309,7 @@ fn runs_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
 }
 
 #[test]
-fn a_feed_that_is_read_anew_may_have_left_out_the_end_of_a_job() {
+fn foreign_runs_are_queried_again_after_the_feed_is_reread() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     let foreign = [run(JOB, 7..9, OLD)];
@@ -326,7 +327,7 @@ fn a_feed_that_is_read_anew_may_have_left_out_the_end_of_a_job() {
 }
 
 #[test]
-fn an_auxiliary_asks_about_runs_of_other_groups_when_it_is_the_primary() {
+fn an_auxiliary_queries_foreign_runs_only_after_promotion() {
     let mut scene = Scene::auxiliary();
     let worker = scene.worker(1, 1);
     let foreign = [run(JOB, 7..9, OLD)];
@@ -340,7 +341,7 @@ fn an_auxiliary_asks_about_runs_of_other_groups_when_it_is_the_primary() {
 }
 
 #[test]
-fn what_a_worker_that_was_moved_away_is_dealt_there_is_not_asked_about() {
+fn foreign_runs_of_a_worker_that_moved_away_are_not_queried() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     let beat = WorkerHeartbeat { refusing: 3, ..scene.beat(&worker, 2) };
@@ -349,7 +350,7 @@ fn what_a_worker_that_was_moved_away_is_dealt_there_is_not_asked_about() {
 }
 
 #[test]
-fn a_worker_that_was_moved_away_is_dealt_nothing_and_finishes_what_it_has() {
+fn a_worker_that_moved_away_finishes_its_tasks_and_gets_no_more() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
@@ -370,7 +371,7 @@ fn a_worker_that_was_moved_away_is_dealt_nothing_and_finishes_what_it_has() {
 }
 
 #[test]
-fn a_worker_of_another_group_is_neither_counted_nor_told_an_epoch() {
+fn a_worker_of_another_group_is_not_counted_and_gets_no_epoch() {
     let mut scene = Scene::primary(1);
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
     let worker = scene.worker(1, 1);
@@ -383,13 +384,13 @@ fn a_worker_of_another_group_is_neither_counted_nor_told_an_epoch() {
 }
 
 #[test]
-fn a_seat_in_another_group_begins_anew() {
+fn a_seat_in_another_group_resets_the_state() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
     let deal = scene.deals().remove(0);
-    // Its group was lost while it stood still.
+    // The group was lost while the balancer was stalled.
     scene.wait(Duration::from_millis(250));
     let (request, _) = scene.to_masters::<LeaseRenew>().expect("a renewal");
     scene.refuse_request(request, ErrorCode::OldEpoch, "");
@@ -402,13 +403,14 @@ fn a_seat_in_another_group_begins_anew() {
     assert_eq!(({ pull.group }, { pull.after_index }), (2, 0), "from the start");
     scene.lease(9, 1, 39);
     scene.batch(request, 41, 1, None, &[], &[]);
-    // The worker does not know yet that it was moved: no deal, no epoch that is not of its group.
+    // The worker does not know yet that it was moved. It gets no tasks and no epoch of another
+    // group.
     let held = [run(JOB, deal.tasks.clone(), deal.attempt)];
     let beat = WorkerHeartbeat { deal_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 1)));
     assert!(scene.orders(&worker).is_empty() && scene.deals().is_empty());
-    // One of the new group is dealt to; the numbers of deals go on where a link does.
+    // A worker of the new group gets tasks. Dispatch numbers continue on the same connection.
     scene.feed(42, &[grant(OTHER, 42, 0..3)], &[job_record(3)]);
     let beat = WorkerHeartbeat { group: 2, assignment: 43, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &[], &held);
@@ -419,7 +421,7 @@ fn a_seat_in_another_group_begins_anew() {
 }
 
 #[test]
-fn an_older_seat_of_a_master_that_lags_is_not_taken() {
+fn an_older_seat_from_a_lagging_master_is_ignored() {
     let mut scene = Scene::primary(1);
     scene.connect();
     scene.seat((40, 2), 9, 1);

@@ -1,4 +1,5 @@
-//! Tasks go where their inputs are, as a worker says, and never wait long for it.
+//! Tests that tasks go to the machines that hold their inputs, and never wait long for the
+//! locations.
 
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{FileId, MachineId, TaskIndex};
@@ -11,7 +12,7 @@ use proto::wire::bytes_of;
 use super::scene::read;
 use super::*;
 
-/// A job whose tasks see a file.
+/// Returns a job whose tasks read a file.
 fn reading_job(task_count: u64) -> Vec<u8> {
     let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
     let source = InputSource::File { file: FileId(7), length: 1 << 30, is_executable: false };
@@ -22,7 +23,7 @@ fn reading_job(task_count: u64) -> Vec<u8> {
 }
 
 impl Scene {
-    /// Workers with two slots each, one on each machine.
+    /// Connects `count` workers with two slots each, one per machine.
     fn on_machines(&mut self, count: u128) -> Vec<Sender> {
         let beat = |scene: &mut Scene, machine| {
             let worker = scene.worker(machine, 1);
@@ -34,7 +35,8 @@ impl Scene {
         (1..=count).map(|machine| beat(self, machine)).collect()
     }
 
-    /// The tasks that a worker was asked about since this was last called, and who it is.
+    /// Returns the locality query sent since the last call: its receiver, first task and task
+    /// count.
     fn question(&mut self) -> Option<(Peer, u64, u64)> {
         let found = self.effects.iter().find_map(|effect| {
             let NetworkEffect::Send { to, record } = effect else { return None };
@@ -56,7 +58,7 @@ impl Scene {
         self.worker_says(worker, &encode(&reply, &[bytes_of(&runs)]));
     }
 
-    /// First task, number of tasks and worker of each deal, sorted.
+    /// Returns the first task, task count and worker of each dispatch, sorted.
     fn placed(&mut self) -> Vec<(u64, u64, u128)> {
         let deals = self.deals();
         let shown = |it: &Turn| (it.tasks.start, it.count(), it.worker.0 - 0x10);
@@ -72,7 +74,7 @@ impl Scene {
 }
 
 #[test]
-fn tasks_go_to_the_machine_that_has_their_inputs_and_what_is_left_to_whoever_is_free() {
+fn tasks_go_to_their_inputs_and_the_rest_to_any_free_worker() {
     let mut scene = Scene::primary(1);
     let workers = scene.on_machines(3);
     scene.feed(10, &[grant(JOB, 6, 0..5)], &[reading_job(5)]);
@@ -80,7 +82,7 @@ fn tasks_go_to_the_machine_that_has_their_inputs_and_what_is_left_to_whoever_is_
     let (asked, first, count) = scene.question().expect("a worker is asked");
     assert_eq!((first, count), (0, 5));
     let asked = workers.iter().find(|it| it.peer == asked).expect("one of them");
-    // The second machine is the best for three tasks, and its worker has two slots.
+    // The second machine is best for three tasks, but its worker has only two slots.
     scene.answers(asked, 5, &[(2, 1, 3), (3, 4, 1)]);
     assert_eq!(scene.placed(), [(0, 1, 1), (1, 2, 2), (3, 1, 1), (4, 1, 3)]);
     assert_eq!(scene.reasons(1), [Wire::AtWorker, Wire::NearInputs]);
@@ -91,7 +93,7 @@ fn tasks_go_to_the_machine_that_has_their_inputs_and_what_is_left_to_whoever_is_
 }
 
 #[test]
-fn no_slot_waits_long_for_an_answer() {
+fn no_slot_waits_long_for_a_locality_reply() {
     let mut scene = Scene::primary(1);
     scene.on_machines(2);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[reading_job(2)]);
@@ -102,7 +104,7 @@ fn no_slot_waits_long_for_an_answer() {
 }
 
 #[test]
-fn nobody_is_asked_where_all_workers_are_on_one_machine() {
+fn locality_is_not_queried_if_all_workers_share_a_machine() {
     let mut scene = Scene::primary(1);
     scene.on_machines(1);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[reading_job(2)]);
@@ -110,7 +112,8 @@ fn nobody_is_asked_where_all_workers_are_on_one_machine() {
     assert_eq!(scene.question(), None);
 }
 
-/// Microseconds from a task's end to the next deal, with so many workers on machines of their own.
+/// Measures the microseconds from the end of a task to the next dispatch, with one worker on each
+/// of `machines` machines.
 pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
     let mut scene = Scene::primary(1);
     let workers = scene.on_machines(u128::from(machines));

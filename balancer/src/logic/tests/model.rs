@@ -1,6 +1,8 @@
-//! A small cluster of models around the real balancer: masters that know the truth, two workers,
-//! lossy connections, restarts. Whatever happens, every task is final in the end; no attempt is
-//! used twice; nothing is killed that is still of use.
+//! Property tests of the real balancer with model masters, two model workers, lossy connections and
+//! restarts.
+//!
+//! In every run, each task must end up final, no attempt may be used twice, and no useful run may
+//! be killed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -32,15 +34,15 @@ const TASKS: u64 = 50;
 const GRANTED_AT: u64 = 6;
 const SLOTS: usize = 2;
 
-/// A worker as far as a balancer sees it.
+/// A model of a worker, as a balancer sees it.
 #[derive(Default)]
 struct Worker {
     node: NodeId,
     incarnation: u64,
     sender: Option<Sender>,
-    /// Deals and orders on their way to it.
+    /// Dispatches and orders in transit to the worker.
     inbox: VecDeque<Vec<u8>>,
-    /// What it says, on its way to the balancer.
+    /// Messages in transit to the balancer.
     outbox: VecDeque<Vec<u8>>,
     epoch: u64,
     echo: u64,
@@ -104,7 +106,7 @@ impl Worker {
     }
 }
 
-/// Everything.
+/// The balancer and all models around it.
 struct World {
     now: Instant,
     balancer: Balancer,
@@ -118,12 +120,12 @@ struct World {
     from_master: VecDeque<Vec<u8>>,
     parked: Option<RequestId>,
     feed_index: u64,
-    /// Tasks that have their outcome.
+    /// The tasks that have an outcome.
     done: BTreeSet<u64>,
-    /// The attempts under which each task was dealt.
+    /// The attempts with which each task was dispatched.
     attempts: BTreeMap<u64, Vec<u64>>,
     workers: Vec<Worker>,
-    /// What balancers did that were restarted since.
+    /// The counters of the balancer's earlier incarnations.
     past: Vec<Counters>,
 }
 
@@ -181,7 +183,7 @@ impl World {
         }
     }
 
-    /// What leaves the balancer must be right when it leaves.
+    /// Checks a record at the moment when the balancer sends it.
     fn check_sent(&mut self, record: &[u8]) {
         if let Some((_, deal)) = read::<WorkerRequest>(record) {
             for task in deal.first_task..deal.first_task + deal.task_count {
@@ -212,7 +214,7 @@ impl World {
         self.from_master.clear();
         self.parked = None;
         if is_opening {
-            // Stands for the master's answer to `hello`.
+            // An empty record stands for the master's reply to `hello`.
             self.from_master.push_back(Vec::new());
         }
     }
@@ -289,7 +291,7 @@ impl World {
 
     fn pulled(&mut self, request: RequestId, pull: &FeedPull) {
         if pull.after_index == 0 {
-            // Pages of two items.
+            // Pages of up to 20 items.
             let unfinished: Vec<u64> =
                 (pull.resume_task..TASKS).filter(|task| !self.done.contains(task)).collect();
             let page = &unfinished[..unfinished.len().min(20)];
@@ -319,7 +321,7 @@ impl World {
         self.reply(request, record);
     }
 
-    /// The masters record a worker's outcomes and the worker tells its balancer.
+    /// Records a worker's outcomes at the masters and has the worker report them to its balancer.
     fn record(&mut self, at: usize) {
         let worker = &mut self.workers[at];
         let mut settled = Vec::new();
@@ -417,7 +419,7 @@ impl World {
         }
     }
 
-    /// A worker's connection ends and it connects again.
+    /// Closes a worker's connection and opens a new one.
     fn reconnect(&mut self, at: usize) {
         let before = self.workers[at].sender.take();
         if let Some(sender) = before {
@@ -431,7 +433,7 @@ impl World {
         worker.heartbeat();
     }
 
-    /// A worker dies with all that it holds and starts anew.
+    /// Restarts a worker, which loses all its tasks.
     fn restart_worker(&mut self, at: usize) {
         let worker = &mut self.workers[at];
         worker.incarnation += 1;
@@ -464,7 +466,7 @@ impl World {
             }
             Step::LoseToMaster => drop(self.to_master.pop_front()),
             Step::LoseFromMaster => {
-                // The answer to `hello` is not lost: it is asked for until it comes.
+                // Never drop the reply to `hello`: the real network layer retries until it arrives.
                 if self.from_master.front().is_some_and(|record| !record.is_empty()) {
                     self.from_master.pop_front();
                 }
@@ -482,7 +484,7 @@ impl World {
         }
     }
 
-    /// Everything works from now on, one round every 50 ms. Returns whether all is done in time.
+    /// Runs without faults, one round every 50 ms. Returns true if all tasks finish in time.
     fn finish(&mut self) -> bool {
         for at in 0..self.workers.len() {
             if self.workers[at].sender.is_none() {
@@ -559,7 +561,7 @@ fn steps() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The world after the first connections, before anything was dealt.
+/// Returns the world after the initial connections, before any dispatch.
 fn begun() -> World {
     let mut world = World::new();
     world.handle(Event::Tick);
@@ -617,11 +619,11 @@ fn the_random_steps_reach_every_way_of_losing_a_task() {
 }
 
 #[test]
-fn without_faults_each_task_is_dealt_once() {
+fn without_faults_each_task_is_dispatched_once() {
     let mut world = begun();
     assert!(world.finish());
     assert_eq!(world.attempts.len(), TASKS as usize);
-    // What is recalled for an idle worker is dealt again; nothing else is.
+    // Only tasks that were recalled for an idle worker are dispatched again.
     let recalled = world.balancer.counters().requeued;
     let dealt: u64 = world.attempts.values().map(|attempts| attempts.len() as u64).sum();
     assert_eq!(dealt, TASKS + recalled);
