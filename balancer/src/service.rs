@@ -1,7 +1,8 @@
-//! The one event loop of a balancer: network in, logic, network out.
+//! The balancer's event loop: passes network events to the logic and performs the resulting
+//! effects.
 //!
-//! Nothing here decides anything. There is nothing to wait for but the network: a balancer keeps
-//! nothing on disk but who it is.
+//! The loop makes no decisions. It waits only for the network, because a balancer stores nothing on
+//! disk but its identity.
 
 use node::daemon::{self, Daemon, DaemonError};
 use node::logic::network::{Greeting, NetworkEffect, NetworkEvent};
@@ -19,7 +20,7 @@ use crate::logic::{Balancer, Counters, Event, MASTER_LINK, Setting};
 /// How often the status is published where nothing else happens.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a balancer says of itself.
+/// The status that a balancer publishes as telemetry.
 #[derive(Debug, PartialEq, Serialize)]
 struct Status {
     group: u64,
@@ -64,8 +65,8 @@ impl Status {
 /// Runs a balancer until `stop` is requested.
 ///
 /// # Errors
-/// [`DaemonError`], at the start; or when the first master that it meets belongs to another cluster
-/// than its folder.
+/// Returns [`DaemonError`] if startup fails, or if the first master that it reaches belongs to a
+/// different cluster than its data folder.
 pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
     let Config { node: settings, balancer } = config;
     let folder = daemon::open_folder_below_masters(&settings, Role::Balancer)?;
@@ -87,7 +88,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
     Ok(())
 }
 
-/// What was last published.
+/// The last published status, and when the next one is due.
 #[derive(Debug, Default)]
 struct Shown {
     due: Instant,
@@ -104,7 +105,7 @@ struct Service {
 }
 
 impl Service {
-    /// Waits until something happens, and acts on it.
+    /// Waits for events or the next deadline, and handles them.
     fn turn(&mut self) -> Result<(), DaemonError> {
         let mut effects: Vec<NetworkEffect> = Vec::new();
         let mut joined = None;
@@ -134,7 +135,7 @@ impl Service {
         Ok(())
     }
 
-    /// A master accepted this node: the folder belongs to its cluster from now on.
+    /// Binds the data folder to the cluster of the master that accepted this node.
     fn join(&mut self, cluster: ClusterId) -> Result<(), DaemonError> {
         self.daemon.join(cluster)?;
         self.daemon.network.set_greeting(Greeting {
@@ -174,7 +175,7 @@ impl Service {
 }
 
 impl Status {
-    /// The status, where it is due or something of importance changed.
+    /// Returns the status if it is due or something important has changed.
     fn of_change(logic: &Balancer, now: Instant, shown: &Shown) -> Option<Status> {
         let (_, epoch) = logic.group().unwrap_or_default();
         let is_news = (logic.is_primary(now), epoch.0) != (shown.is_primary, shown.epoch)
@@ -183,7 +184,7 @@ impl Status {
     }
 }
 
-/// Notes which cluster the masters belong to.
+/// Records which cluster the masters belong to.
 fn note_cluster(event: &NetworkEvent<'_>, joined: &mut Option<ClusterId>) {
     if let NetworkEvent::Connected { link: MASTER_LINK, sender, cluster, .. } = event
         && sender.role == Role::Master

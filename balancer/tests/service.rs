@@ -1,5 +1,5 @@
-//! A whole balancer over real sockets: it registers, renews, reads the feed, deals to a worker that
-//! connects, answers for its telemetry, and stops when it is asked to.
+//! Tests a whole balancer over real sockets: registration, lease, feed, dispatch, telemetry and
+//! shutdown.
 
 use std::thread;
 
@@ -27,7 +27,7 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 const JOB: JobId = JobId(0x0b);
 const LINK: Link = Link(1);
 
-/// Far more than it takes; only a balancer that hangs gets there.
+/// A generous timeout that only a hung balancer reaches.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn identity(node: u128, role: Role) -> Identity {
@@ -41,7 +41,7 @@ fn identity(node: u128, role: Role) -> Identity {
     }
 }
 
-/// What a master that leads answers; the address under which a balancer registered is noted.
+/// Returns a leader's reply to `record`, and stores the address that a balancer registers.
 fn answer(record: &Record<'_>, address: &mut Option<String>) -> Option<Vec<u8>> {
     let mut reply = match record.message_type() {
         NodeRegister::TYPE => {
@@ -100,7 +100,7 @@ fn heartbeat() -> Vec<u8> {
 }
 
 #[test]
-fn it_deals_to_a_worker_and_stops() {
+fn it_dispatches_to_a_worker_and_stops() {
     let clock = Clock::start();
     let folder = tempfile::tempdir().unwrap();
     let mut master =
@@ -166,7 +166,7 @@ fn it_deals_to_a_worker_and_stops() {
 }
 
 #[test]
-fn without_a_master_it_says_what_to_set() {
+fn without_a_master_the_error_names_the_setting() {
     let folder = tempfile::tempdir().unwrap();
     let config =
         Config { node: NodeConfig::new(folder.path()), balancer: BalancerConfig::default() };

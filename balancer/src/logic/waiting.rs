@@ -1,55 +1,54 @@
-//! The tasks of a job that wait to be dealt, by what they wait for.
+//! Groups a job's waiting tasks by the reason why they wait.
 //!
-//! A task is in one of three sets, or in none where it is dealt or has its outcome. What moves them
-//! stands in `tasks.rs`.
+//! A waiting task is in exactly one of three sets. See `tasks.rs` for the transitions.
 
 use std::ops::Range;
 
 use super::ranges::Ranges;
 
-/// What waits of a job.
+/// The waiting tasks of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiting {
-    /// May be dealt.
+    /// The tasks that may be dispatched.
     open: Ranges,
-    /// May be dealt once the auxiliary knows of it.
+    /// The tasks beyond the dispatch limit that the auxiliary knows.
     beyond: Ranges,
-    /// An earlier primary may have dealt them.
+    /// The tasks in doubt: an earlier primary may have dispatched them.
     doubtful: Ranges,
 }
 
 impl Waiting {
-    /// Number of tasks that may be dealt.
+    /// Returns the number of tasks that may be dispatched.
     pub(super) fn open_count(&self) -> u64 {
         self.open.count()
     }
 
-    /// Number of tasks.
+    /// Returns the number of waiting tasks.
     pub(super) fn count(&self) -> u64 {
         self.open.count() + self.beyond.count() + self.doubtful.count()
     }
 
-    /// Number of tasks that an earlier primary may have dispatched.
+    /// Returns the number of tasks in doubt.
     pub(super) fn doubtful_count(&self) -> u64 {
         self.doubtful.count()
     }
 
-    /// True where a task waits for the auxiliary.
+    /// Returns true if any task waits for the auxiliary.
     pub(super) fn has_beyond(&self) -> bool {
         !self.beyond.is_empty()
     }
 
-    /// True where the task waits because an earlier primary may have dealt it.
+    /// Returns true if the task is in doubt.
     pub(super) fn is_doubtful(&self, task: u64) -> bool {
         self.doubtful.contains(task)
     }
 
-    /// True where the task waits.
+    /// Returns true if the task is waiting.
     pub(super) fn contains(&self, task: u64) -> bool {
         [&self.open, &self.beyond, &self.doubtful].iter().any(|set| set.contains(task))
     }
 
-    /// The pieces of `range` that wait, in order.
+    /// Returns the waiting parts of `range`, in order.
     pub(super) fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
         let sets = [&self.open, &self.beyond, &self.doubtful];
         let mut pieces: Vec<Range<u64>> = sets.iter().flat_map(|set| set.within(range)).collect();
@@ -57,29 +56,29 @@ impl Waiting {
         pieces
     }
 
-    /// `range` waits no more.
+    /// Removes `range` from all sets.
     pub(super) fn remove(&mut self, range: &Range<u64>) {
         for set in [&mut self.open, &mut self.beyond, &mut self.doubtful] {
             set.remove(range.clone());
         }
     }
 
-    /// `range`, which did not wait, may be dealt.
+    /// Adds `range`, which must not be waiting yet, as dispatchable.
     pub(super) fn open(&mut self, range: Range<u64>) {
         self.open.insert(range);
     }
 
-    /// `range`, which did not wait, may be dealt once the auxiliary knows of it.
+    /// Adds `range`, which must not be waiting yet, as waiting for the auxiliary.
     pub(super) fn put_beyond(&mut self, range: Range<u64>) {
         self.beyond.insert(range);
     }
 
-    /// Takes the first tasks that may be dealt, at most `limit`.
+    /// Takes the first dispatchable tasks, at most `limit`.
     pub(super) fn take_first(&mut self, limit: u64) -> Option<Range<u64>> {
         self.open.take_first(limit)
     }
 
-    /// What waits of `range` is doubtful from now on.
+    /// Puts the waiting tasks in `range` in doubt.
     pub(super) fn doubt_waiting(&mut self, range: &Range<u64>) {
         for piece in self.within(range) {
             self.remove(&piece);
@@ -87,14 +86,14 @@ impl Waiting {
         }
     }
 
-    /// Takes what is doubtful of `range`.
+    /// Removes and returns the tasks in `range` that are in doubt.
     pub(super) fn take_doubtful(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
         let pieces = self.doubtful.within(range);
         pieces.iter().for_each(|piece| self.doubtful.remove(piece.clone()));
         pieces
     }
 
-    /// Takes all that is doubtful, but for `kept`.
+    /// Removes and returns all tasks in doubt, except those in `kept`.
     pub(super) fn take_doubtful_but(&mut self, kept: &Ranges) -> Vec<Range<u64>> {
         let doubtful: Vec<Range<u64>> = self.doubtful.iter().collect();
         let taken: Vec<Range<u64>> = doubtful.iter().flat_map(|it| kept.missing(it)).collect();
@@ -102,7 +101,7 @@ impl Waiting {
         taken
     }
 
-    /// What of `range` waited for the auxiliary may be dealt.
+    /// Makes the tasks in `range` that waited for the auxiliary dispatchable.
     pub(super) fn admit(&mut self, range: &Range<u64>) {
         for piece in self.beyond.within(range) {
             self.beyond.remove(piece.clone());
@@ -110,7 +109,7 @@ impl Waiting {
         }
     }
 
-    /// What of `range` may be dealt waits for the auxiliary from now on.
+    /// Makes the dispatchable tasks in `range` wait for the auxiliary.
     pub(super) fn bar(&mut self, range: &Range<u64>) {
         for piece in self.open.within(range) {
             self.open.remove(piece.clone());
@@ -118,22 +117,22 @@ impl Waiting {
         }
     }
 
-    /// The first of what waits for the auxiliary.
+    /// Returns the first range that waits for the auxiliary.
     pub(super) fn first_beyond(&self) -> Option<Range<u64>> {
         self.beyond.iter().next()
     }
 
-    /// The first tasks of `range` that may be dealt.
+    /// Returns the first dispatchable part of `range`.
     pub(super) fn first_open_within(&self, range: &Range<u64>) -> Option<Range<u64>> {
         self.open.first_within(range)
     }
 
-    /// What may be dealt, in order.
+    /// Returns the dispatchable parts of `range`, in order.
     pub(super) fn open_within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
         self.open.within(range)
     }
 
-    /// Panics where a task is in two sets.
+    /// Panics if a task is in two sets.
     pub(super) fn check_invariants(&self) {
         for range in self.beyond.iter().chain(self.doubtful.iter()) {
             assert!(self.open.within(&range).is_empty(), "a task waits twice");

@@ -1,4 +1,4 @@
-//! The workers of the group, as their heartbeats show them.
+//! Tracks the group's workers from their heartbeats.
 
 mod gone;
 
@@ -17,39 +17,39 @@ use super::foreign::Foreign;
 use super::plan::{Needs, WINDOW, WorkerView};
 use super::tasks::Tasks;
 
-/// How long a worker may be silent before its tasks are dealt again.
+/// How long a worker may send nothing before its tasks are dispatched again.
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a silent worker is counted among those that cannot be reached.
+/// How long an unresponsive worker is remembered and counted as unreachable.
 const FORGET: Duration = Duration::from_secs(600);
 
-/// Workers that a balancer knows: as many as the network remembers peers.
+/// The maximum number of known workers. It matches the network layer's limit on peers.
 const WORKERS: usize = 20_000;
 
-/// The longest way to a worker and back that its window covers: who says more is not believed, and
-/// whatever it is dealt ahead is nobody else's for as long.
+/// The longest round trip that prefetching compensates for. Longer ones are capped, because
+/// prefetched tasks are unavailable to other workers for that long.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
 
-/// How long an unanswered recall keeps the next one back.
+/// How long an unanswered recall blocks the next recall from the same worker.
 const RECALL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Whether a worker can be dealt tasks.
+/// A worker's availability for new tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It takes tasks.
+    /// The worker accepts tasks.
     Takes,
-    /// Its unacknowledged results reached their bound.
+    /// The worker has reached its limit of unacknowledged results.
     Full,
-    /// It is shutting down.
+    /// The worker is shutting down.
     Leaves,
-    /// It was moved to another group, and finishes what it was dealt by this one.
+    /// The worker was moved to another group and is finishing its tasks from this group.
     Moved,
-    /// It gave back or refused what it was dealt, or could not be sent more: until its next
-    /// heartbeat says why.
+    /// The worker returned or refused tasks, or its send queue overflowed. This lasts until its
+    /// next heartbeat.
     Paused,
-    /// Its connection ended; its next heartbeat comes on a new one.
+    /// The connection closed. The next heartbeat arrives on a new one.
     Disconnected,
-    /// It was not heard of within the worker timeout.
+    /// The worker sent nothing within the worker timeout.
     Silent,
 }
 
@@ -57,69 +57,69 @@ pub(super) enum Standing {
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
     pub(super) incarnation: Incarnation,
-    /// The group that it says it belongs to; 0 where that was said to a seat given up since.
+    /// The group that the worker reports, or 0 if this balancer has changed seats since the report.
     group: u64,
-    /// Number of the log entry that gave it to the group.
+    /// The index of the log entry that assigned the worker to the group.
     pub(super) assignment: u64,
-    /// The highest epoch that it has seen: it refuses lower ones.
+    /// The highest epoch that the worker has seen. It refuses lower ones.
     epoch: Epoch,
     pub(super) peer: Inbound,
     heard_at: Instant,
-    /// How long a word to it and its answer take.
+    /// The round-trip time to the worker.
     round_trip: Duration,
-    /// The machine that it is on; nil where that is not known.
+    /// The worker's machine, or nil if unknown.
     pub(super) machine: MachineId,
     slot_count: u32,
     room: Needs,
     /// The number of tasks that lend their slots, and their needs.
     lent: (u32, Needs),
-    /// What it executes that is not of this group: it keeps slots as well.
+    /// The worker's tasks from other groups, which occupy slots too.
     foreign: Foreign,
     pub(super) standing: Standing,
-    /// Number of the last deal on this connection.
+    /// The sequence number of the last dispatch on this connection.
     pub(super) last_deal: u64,
-    /// The job in each slot that was in use at its last heartbeat.
+    /// The job in each occupied slot, as of the last heartbeat.
     running: Vec<JobId>,
-    /// Until then its answer to a recall is waited for.
+    /// The deadline for the worker's reply to a recall.
     recall_until: Instant,
 }
 
-/// What a heartbeat shows beside its content.
+/// The relation of a heartbeat to the known state of its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Heard {
-    /// It comes from an incarnation that is over, or from one worker too many.
+    /// The heartbeat is from an old incarnation, or the worker table is full.
     Refused,
     /// The worker is known on this connection.
     Known,
     /// The connection is new.
     NewConnection,
-    /// The worker was restarted: what its predecessor held died with it.
+    /// The worker restarted and lost the tasks of its previous incarnation.
     Restarted,
 }
 
-/// All workers that were heard of lately.
+/// All recently seen workers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workers {
-    /// The group of this balancer's seat.
+    /// This balancer's group.
     group: u64,
     workers: BTreeMap<NodeId, Worker>,
-    /// Those of whose foreign runs the masters are to be asked.
+    /// The workers with foreign runs to ask the masters about.
     unasked: BTreeSet<NodeId>,
-    /// No worker falls silent before.
+    /// The earliest time at which a worker can time out.
     check_at: Option<Instant>,
-    /// What the masters are told of those that are gone.
+    /// The progress of reporting gone workers to the masters.
     telling: gone::Telling,
-    /// The last machine that a worker said it is on.
+    /// The machine that a worker reported last.
     machine: MachineId,
-    /// Workers said different ones.
+    /// True if workers have reported different machines.
     has_several_machines: bool,
-    /// The last worker that was asked where inputs are.
+    /// The worker that received the last locality query.
     asked: NodeId,
 }
 
 impl Workers {
-    /// This balancer has a seat in this group. In another one than before it knows no workers until
-    /// they say where they belong; the numbers of their deals go on.
+    /// Sets this balancer's group. If the seat is new, no worker counts as a member until it
+    /// reports its group again. Dispatch sequence numbers continue.
     pub(super) fn set_group(&mut self, group: u64, is_anew: bool) {
         self.group = group;
         if is_anew {
@@ -130,7 +130,7 @@ impl Workers {
         }
     }
 
-    /// Number of workers of the group.
+    /// Returns the number of workers in the group.
     pub(super) fn count(&self) -> usize {
         self.of_group().count()
     }
@@ -144,29 +144,28 @@ impl Workers {
         self.of_group().filter(|(_, worker)| worker.standing != Standing::Silent)
     }
 
-    /// True where the worker says that this balancer's group is, or was, its own.
+    /// Returns true if the worker reports this balancer's group, even if it is moving away.
     pub(super) fn knows_group(&self, worker: NodeId) -> bool {
         self.workers.get(&worker).is_some_and(|worker| worker.group == self.group)
     }
 
-    /// True where the worker belongs to the group.
+    /// Returns true if the worker belongs to the group.
     pub(super) fn is_ours(&self, worker: NodeId) -> bool {
         let is_moved = |worker: &Worker| worker.standing == Standing::Moved;
         self.knows_group(worker) && !self.workers.get(&worker).is_some_and(is_moved)
     }
 
-    /// The workers that were heard of within the worker timeout: how they stand, and what their
-    /// tasks may use together.
+    /// Returns the availability and total resources of each reachable worker.
     pub(super) fn rooms(&self) -> impl Iterator<Item = (NodeId, Standing, Needs)> {
         self.reachable().map(|(node, worker)| (node, worker.standing, worker.room))
     }
 
-    /// Number of workers that were heard of within the worker timeout.
+    /// Returns the number of workers that sent a message within the worker timeout.
     pub(super) fn reachable_count(&self) -> usize {
         self.reachable().count()
     }
 
-    /// Slots of those.
+    /// Returns the total number of slots of the reachable workers.
     pub(super) fn slot_count(&self) -> u32 {
         self.reachable().fold(0u32, |sum, (_, worker)| sum.saturating_add(worker.slot_count))
     }
@@ -239,20 +238,20 @@ impl Workers {
         heard
     }
 
-    /// Notes the named resources of a worker. Returns true if they are new.
+    /// Records a worker's named resources. Returns true if they changed.
     pub(super) fn set_resources(&mut self, node: NodeId, resources: Amounts) -> bool {
         let Some(worker) = self.workers.get_mut(&node) else { return false };
         std::mem::replace(&mut worker.room.resources, resources) != resources
     }
 
-    /// Notes which runs of a heartbeat have a slot. A slot executes one task of its run at a time.
+    /// Records which runs of a heartbeat occupy a slot. A slot runs one task of its run at a time.
     pub(super) fn note_running(&mut self, node: NodeId, runs: &[TaskRun]) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let running = runs.iter().filter(|run| run.state == TaskState::Running.to_wire());
         worker.running = running.map(|run| run.job_uuid.into()).collect();
     }
 
-    /// How many tasks of each job run, by the last heartbeats.
+    /// Counts the running tasks of each job, as of the last heartbeats.
     pub(super) fn running_counts(&self) -> BTreeMap<JobId, u64> {
         let heard = self.workers.values().filter(|worker| worker.standing != Standing::Silent);
         let mut counts = BTreeMap::new();
@@ -262,8 +261,8 @@ impl Workers {
         counts
     }
 
-    /// A connection ended; the worker's next heartbeat brings the new one. One that was moved away
-    /// does not come back.
+    /// Records that a connection closed. The worker's next heartbeat arrives on a new one. A worker
+    /// that moved away does not reconnect.
     pub(super) fn disconnected(&mut self, worker: NodeId, peer: Peer) {
         let is_it = |known: &Worker| Peer::Inbound(known.peer) == peer;
         let is_moved = |known: &Worker| is_it(known) && known.standing == Standing::Moved;
@@ -272,7 +271,7 @@ impl Workers {
         }
     }
 
-    /// What a worker executes that is not of this group. Returns what of it the worker must kill.
+    /// Records a worker's runs from other groups. Returns the runs that it must kill.
     pub(super) fn set_foreign(
         &mut self,
         node: NodeId,
@@ -280,7 +279,7 @@ impl Workers {
         is_known: impl Fn(JobId) -> bool,
     ) -> Vec<TaskRun> {
         let Some(worker) = self.workers.get_mut(&node) else { return Vec::new() };
-        // What one that was moved away is dealt there is asked about there.
+        // If the worker moved away, its new group queries the runs that it dispatched.
         let is_moved = worker.standing == Standing::Moved;
         let over = worker.foreign.list(runs, |job| is_moved || is_known(job));
         if worker.foreign.has_questions() {
@@ -289,7 +288,7 @@ impl Workers {
         over
     }
 
-    /// Tasks of a worker ended; they are not of this group.
+    /// Records that foreign tasks have ended on a worker.
     pub(super) fn foreign_ended(&mut self, node: NodeId, run: &TaskRun) {
         self.change_foreign(node, |foreign| foreign.ended(run));
     }
@@ -302,7 +301,7 @@ impl Workers {
         }
     }
 
-    /// A job ended. Returns what workers execute of it without being of this group.
+    /// Records that a job has ended. Returns its foreign runs and their workers.
     pub(super) fn end_foreign(&mut self, job: JobId) -> Vec<(NodeId, TaskRun)> {
         let mut ended = Vec::new();
         for (&node, worker) in &mut self.workers {
@@ -314,28 +313,29 @@ impl Workers {
         ended
     }
 
-    /// Foreign runs of one worker that the masters are to be asked about, at most `limit`.
+    /// Returns at most `limit` foreign runs of one worker to ask the masters about.
     pub(super) fn questions(&self, limit: usize) -> Option<(NodeId, Vec<TaskRun>)> {
         let node = *self.unasked.first()?;
         Some((node, self.workers.get(&node)?.foreign.questions(limit)))
     }
 
-    /// True where the masters are to be asked about foreign runs.
+    /// Returns true if there are foreign runs to ask the masters about.
     pub(super) fn has_questions(&self) -> bool {
         !self.unasked.is_empty()
     }
 
-    /// The masters said what became of a run of a worker.
+    /// Records the masters' answer for a worker's run.
     pub(super) fn judge(&mut self, node: NodeId, run: &TaskRun, is_over: bool) {
         self.change_foreign(node, |foreign| foreign.judge(run, is_over));
     }
 
-    /// The feed is read anew: what the masters said of foreign runs may be old.
+    /// Discards the masters' answers that foreign runs are unfinished. They may be stale when the
+    /// feed is reread.
     pub(super) fn doubt_foreign(&mut self) {
         self.workers.values_mut().for_each(|worker| worker.foreign.doubt());
     }
 
-    /// The worker gets nothing before its next heartbeat.
+    /// Stops dispatching to a worker until its next heartbeat.
     pub(super) fn pause(&mut self, worker: NodeId) {
         if let Some(worker) = self.workers.get_mut(&worker)
             && worker.standing == Standing::Takes
@@ -344,7 +344,7 @@ impl Workers {
         }
     }
 
-    /// Records to a worker were dropped: it gets nothing before its next heartbeat.
+    /// Pauses a worker after records to it were dropped.
     pub(super) fn overflowing(&mut self, peer: Peer) {
         let node = self.workers.iter().find(|(_, worker)| Peer::Inbound(worker.peer) == peer);
         if let Some((&node, _)) = node {
@@ -361,7 +361,7 @@ impl Workers {
         }
     }
 
-    /// Workers that fell silent by now.
+    /// Marks the workers that have timed out as unresponsive, and returns them.
     pub(super) fn fall_silent(&mut self, now: Instant) -> Vec<NodeId> {
         if self.check_at.is_none_or(|at| now < at) {
             return Vec::new();
@@ -375,7 +375,7 @@ impl Workers {
             };
             if worker.standing != Standing::Silent && now >= until {
                 if worker.standing == Standing::Moved {
-                    // It is one of another group's, and was only on its way out of this one.
+                    // The worker belongs to another group and was only finishing its tasks here.
                     worker.group = 0;
                 }
                 worker.standing = Standing::Silent;
@@ -399,21 +399,21 @@ impl Workers {
         self.check_at
     }
 
-    /// The next deal to a worker: where to, under which number.
+    /// Increments a worker's dispatch sequence number and returns the worker.
     pub(super) fn next_deal(&mut self, worker: NodeId) -> Option<&Worker> {
         let worker = self.workers.get_mut(&worker)?;
         worker.last_deal += 1;
         Some(worker)
     }
 
-    /// Notes that a worker is asked to give tasks back. False while an earlier answer is awaited.
+    /// Records that a recall was sent to a worker.
     pub(super) fn recall(&mut self, now: Instant, worker: NodeId) {
         if let Some(worker) = self.workers.get_mut(&worker) {
             worker.recall_until = now + RECALL_PAUSE;
         }
     }
 
-    /// Tasks came back. True where they were asked for.
+    /// Records that a worker returned tasks. Returns true if a recall was outstanding.
     pub(super) fn recall_answered(&mut self, now: Instant, worker: NodeId) -> bool {
         let Some(worker) = self.workers.get_mut(&worker) else { return false };
         let is_awaited = now < worker.recall_until;
@@ -421,12 +421,12 @@ impl Workers {
         is_awaited
     }
 
-    /// Nodes of the workers.
+    /// Returns the UUIDs of all known workers.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
         self.workers.keys().copied().collect()
     }
 
-    /// What the plan sees of a worker, where it takes tasks under this epoch.
+    /// Returns the planner's view of a worker, if it accepts tasks in this epoch.
     pub(super) fn view(&self, node: NodeId, epoch: Epoch, tasks: &Tasks) -> Option<WorkerView> {
         let worker = self.workers.get(&node)?;
         let is_ours = worker.group == self.group;
@@ -434,12 +434,12 @@ impl Workers {
         takes.then(|| worker.view(node, tasks))
     }
 
-    /// True where workers are on different machines, as far as they say so.
+    /// Returns true if workers have reported different machines.
     pub(super) fn has_several_machines(&self) -> bool {
         self.has_several_machines
     }
 
-    /// A worker to be asked where inputs are, each in its turn.
+    /// Picks the worker for the next locality query, round-robin.
     pub(super) fn next_to_ask(&mut self) -> Option<Inbound> {
         let takes =
             |worker: &&Worker| worker.group == self.group && worker.standing == Standing::Takes;
@@ -450,8 +450,8 @@ impl Workers {
         Some(worker.peer)
     }
 
-    /// The worker with the most tasks beyond its slots, of those that can be asked to give some
-    /// back now.
+    /// Returns the worker with the most tasks in excess of its slots, among those that can receive
+    /// a recall now.
     pub(super) fn busiest(&self, now: Instant, tasks: &Tasks) -> Option<WorkerView> {
         let can_be_asked = |worker: &Worker| {
             let is_there = !matches!(worker.standing, Standing::Disconnected | Standing::Silent);
@@ -468,7 +468,7 @@ impl Worker {
         let (mut busy_count, mut used, mut busy_us) = tasks.load_of(node);
         let foreign = self.foreign.task_count();
         if foreign > 0 {
-            // What they use is known to the worker alone: as much as most tasks do.
+            // Only the worker knows the needs of foreign tasks, so assume the default.
             let one = Needs::new(u64::from(DEFAULT_CPU_MILLI), 0);
             busy_count = busy_count.saturating_add(foreign);
             used = used.plus(&one.times(foreign));
@@ -478,9 +478,9 @@ impl Worker {
         busy_count = busy_count.saturating_sub((*lent_count).into());
         used.cpu_milli = used.cpu_milli.saturating_sub(lent.cpu_milli);
         used.memory_bytes = used.memory_bytes.saturating_sub(lent.memory_bytes);
-        // What it executes until a deal of now is there, and did since it last said so, does not fill
-        // its window: the farther away it is, the more it is dealt ahead. Less than nothing means that
-        // its slots will have waited by then.
+        // Subtract the work done while the worker's report and the next dispatch are in transit. A
+        // more distant worker therefore prefetches more. A negative value means that its slots will
+        // be idle by then.
         busy_us -= self.round_trip.as_micros() as f64 * f64::from(self.slot_count);
         WorkerView {
             worker: node,
@@ -520,7 +520,7 @@ mod tests {
         Sessions::new(identity, NetworkLimits::NODE)
     }
 
-    /// A real handle of an inbound connection: it cannot be made up.
+    /// Returns a handle of an inbound connection, which tests cannot construct directly.
     pub(super) fn inbound() -> Inbound {
         let (mut here, mut there) =
             (sessions(NodeId(1), Role::Balancer), sessions(WORKER, Role::Worker));
@@ -539,7 +539,7 @@ mod tests {
         inbound
     }
 
-    /// A worker with two slots that measured this way to the balancer, and holds nothing.
+    /// Returns an idle worker with two slots and the given round-trip time.
     fn away(round_trip: Duration) -> WorkerView {
         let mut workers = Workers::default();
         workers.set_group(1, true);
@@ -558,7 +558,7 @@ mod tests {
         workers.view(WORKER, Epoch(1), &Tasks::default()).unwrap()
     }
 
-    /// How many tasks of a millisecond it is dealt.
+    /// Returns how many 1 ms tasks the worker gets.
     fn dealt(worker: WorkerView) -> u64 {
         let job = JobView {
             job: JobId(7),
@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_is_dealt_as_much_more_ahead_as_it_is_farther_away() {
+    fn prefetch_grows_with_the_round_trip_time() {
         let ms = Duration::from_millis;
         for (way, tasks) in [(ms(0), 100), (ms(100), 300), (ms(2_000), 4_100)] {
             assert_eq!(dealt(away(way)), tasks, "{way}");
@@ -586,14 +586,14 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_far_away_is_dealt_to_before_what_it_holds_is_less_than_the_way() {
+    fn a_distant_worker_is_refilled_before_it_holds_less_than_a_round_trip() {
         let holds = |round_trip, count: u64| {
             let view = away(round_trip);
             let busy_us = view.busy_us + 1_000.0 * count as f64;
             let used = Needs::new(1_000 * count, 0);
             dealt(WorkerView { busy_count: count, busy_us, used, ..view })
         };
-        // Two slots: half a window is 50 tasks, and 100 ms are 200.
+        // With two slots, half a window is 50 tasks and 100 ms is 200 tasks.
         assert_eq!([holds(Duration::ZERO, 40), holds(Duration::ZERO, 60)], [60, 0]);
         let way = Duration::from_millis(100);
         assert_eq!([holds(way, 240), holds(way, 260)], [60, 0]);

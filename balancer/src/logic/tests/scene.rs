@@ -1,4 +1,4 @@
-//! A balancer with its masters and workers in a test's hands.
+//! A test harness that plays the masters and workers of one balancer.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +33,7 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 const BALANCER: NodeId = NodeId(0xba);
 const AUXILIARY: NodeId = NodeId(0xbb);
 
-/// A deal as a worker gets it.
+/// A dispatch as a worker receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Turn {
     pub(super) worker: NodeId,
@@ -49,19 +49,19 @@ impl Turn {
     }
 }
 
-/// First task and end of each deal.
+/// Returns the start and end of each dispatch's task range.
 pub(super) fn tasks_of(deals: &[Turn]) -> Vec<(u64, u64)> {
     deals.iter().map(|deal| (deal.tasks.start, deal.tasks.end)).collect()
 }
 
-/// Reads a record of one type, with its request id.
+/// Decodes a record and its request ID, if the record has type `T`.
 pub(super) fn read<T: Message>(record: &[u8]) -> Option<(RequestId, T)> {
     let record = Records::of(record).next()?.ok()?;
     let message = (record.message_type() == T::TYPE).then(|| record.read::<T>().ok())??;
     Some((record.request_id(), message))
 }
 
-/// The runs of a record whose only variable part they are.
+/// Returns the runs of a record that has them as its only variable part.
 pub(super) fn runs_in<T: Message>(record: &[u8]) -> Vec<TaskRun> {
     let record = Records::of(record).next().unwrap().unwrap();
     let (_, [runs]) = record.open::<T, 1>().unwrap();
@@ -98,12 +98,12 @@ pub(super) fn ended(job: JobId, index: u64) -> FeedItem {
     }
 }
 
-/// A job in its simplest form, without a description.
+/// Returns a job in its simplest form, without a description.
 pub(super) fn job_record(task_count: u64) -> Vec<u8> {
     encode(&JobSubmit { task_count, ..JobSubmit::default() }, &[b"#!/bin/true", b"", b""])
 }
 
-/// A job whose tasks take several CPUs.
+/// Returns a job whose tasks need several CPUs.
 pub(super) fn wide_job_record(task_count: u64, cpu_milli: u32) -> Vec<u8> {
     let runtime = Runtime::Command { program: Program::Inline, arguments: Vec::new() };
     let description = JobDescription { cpu_milli, ..JobDescription::new(runtime) };
@@ -131,7 +131,7 @@ pub(super) fn master() -> Sender {
     }
 }
 
-/// Where real handles of inbound connections come from: they cannot be made up.
+/// A source of handles for inbound connections, which tests cannot construct directly.
 #[derive(Debug)]
 pub(super) struct Door {
     sessions: Sessions,
@@ -145,12 +145,12 @@ impl Door {
         Door { sessions, opened: 0, nodes: BTreeMap::new() }
     }
 
-    /// A node connects (anew).
+    /// Opens a new connection from a node.
     pub(super) fn open(&mut self, node: NodeId, role: Role, incarnation: u64) -> Sender {
         self.opened += 1;
         let now = Instant(1);
         let mut other = Sessions::new(identity(node, role, incarnation), NetworkLimits::NODE);
-        // Each opening counts up the generation.
+        // Each `Open` increments the generation.
         for _ in 0..self.opened {
             let address = "tcp://10.0.0.9:1".into();
             let _ = other.perform(now, NetworkEffect::Open { link: Link(1), address });
@@ -170,7 +170,7 @@ impl Door {
         sender
     }
 
-    /// Who is, or was, at the other end.
+    /// Returns the node at the other end of a current or past connection.
     pub(super) fn node_of(&self, peer: Peer) -> NodeId {
         self.nodes[&peer]
     }
@@ -187,21 +187,21 @@ fn identity(node: NodeId, role: Role, incarnation: u64) -> Identity {
     }
 }
 
-/// A mark: job, first task of the granted range, and bound.
+/// A dispatch limit: the job, the first task of the granted range, and the limit.
 pub(super) type Bound = (JobId, u64, u64);
 
 pub(super) struct Scene {
     pub(super) now: Instant,
     pub(super) balancer: Balancer,
     pub(super) effects: Vec<NetworkEffect>,
-    /// What the leader says with each lease.
+    /// The values that the leader sends in each lease reply.
     pub(super) epoch: u64,
     pub(super) is_primary: u8,
     pub(super) feed_index: u64,
     pub(super) is_all_dealt: u8,
-    /// The auxiliary as the leader names it: how it stands, and its incarnation; 0 for none.
+    /// The auxiliary's state and incarnation as the leader reports them. Incarnation 0 means none.
     pub(super) auxiliary: (AuxiliaryState, u64),
-    /// Workers of the group as the log has them; 0 where the leader says nothing.
+    /// The group's worker count in the log, or 0 if the leader reports none.
     pub(super) worker_count: u64,
     door: Door,
 }
@@ -222,14 +222,14 @@ impl Scene {
         }
     }
 
-    /// A primary that has read an empty feed.
+    /// Returns a primary that has read an empty feed.
     pub(super) fn primary(epoch: u64) -> Scene {
         let scene = Scene::seated(epoch, 1);
         assert!(scene.balancer.is_primary(scene.now));
         scene
     }
 
-    /// An auxiliary that has read an empty feed.
+    /// Returns an auxiliary that has read an empty feed.
     pub(super) fn auxiliary() -> Scene {
         Scene::seated(1, 0)
     }
@@ -254,7 +254,7 @@ impl Scene {
         self.balancer.check_invariants();
     }
 
-    /// Time passes; what is due is done when it is due.
+    /// Advances time, with a tick at each deadline.
     pub(super) fn wait(&mut self, span: Duration) {
         let until = self.now + span;
         let mut ticks = 0;
@@ -268,7 +268,7 @@ impl Scene {
         self.tick();
     }
 
-    /// Time passes and the leader answers each renewal.
+    /// Advances time while the leader answers each renewal.
     pub(super) fn wait_renewing(&mut self, span: Duration) {
         let until = self.now + span;
         while self.now < until {
@@ -293,7 +293,7 @@ impl Scene {
         self.event(NetworkEvent::Record { sender: master(), record });
     }
 
-    /// A master accepts the link.
+    /// Has a master accept the link.
     pub(super) fn connect(&mut self) {
         self.tick();
         self.event(NetworkEvent::Connected {
@@ -311,7 +311,7 @@ impl Scene {
         self.seat((5, 1), epoch, is_primary);
     }
 
-    /// Answers the registration: the number of the seat and its group.
+    /// Answers the registration with a seat's log index and group.
     pub(super) fn seat(&mut self, (index, group): (u64, u64), epoch: u64, is_primary: u8) {
         let (request, register) = self.to_masters::<NodeRegister>().expect("a registration");
         assert_eq!(register.role, Role::Balancer.to_wire());
@@ -326,7 +326,7 @@ impl Scene {
         self.answer_lease();
     }
 
-    /// Answers the newest renewal; all before it are done with.
+    /// Answers the newest renewal and discards the earlier ones.
     pub(super) fn answer_lease(&mut self) {
         let (request, _) = self.to_masters::<LeaseRenew>().expect("a renewal");
         self.forget::<LeaseRenew>();
@@ -360,7 +360,7 @@ impl Scene {
         self.master_says(encode(&reply, &[address.as_bytes()]), request);
     }
 
-    /// The pull that is outstanding; it is taken out of what was sent.
+    /// Removes the outstanding pull from the sent records and returns it.
     pub(super) fn pull(&mut self) -> (RequestId, FeedPull) {
         let pull = self.to_masters::<FeedPull>().expect("a pull");
         self.forget::<FeedPull>();
@@ -394,7 +394,7 @@ impl Scene {
         self.master_says(encode(&batch, &[bytes_of(items), &jobs.concat()]), request);
     }
 
-    /// Answers a question: these runs have no outcome.
+    /// Answers an outcome query. The runs in `again` have no outcome.
     pub(super) fn fates(&mut self, request: RequestId, again: &[TaskRun]) {
         self.forget::<proto::messages::node::RunsLost>();
         self.master_says(encode(&RunsUnfinished::default(), &[bytes_of(again)]), request);
@@ -413,17 +413,17 @@ impl Scene {
         })
     }
 
-    /// Types of what was sent to the masters.
+    /// Returns the types of the records sent to the masters.
     pub(super) fn types_to_masters(&self) -> Vec<u8> {
         self.sent_to_masters().map(|record| record[0]).collect()
     }
 
-    /// The newest record of a type that was sent to the masters.
+    /// Returns the newest record of type `T` sent to the masters.
     pub(super) fn to_masters<T: Message>(&self) -> Option<(RequestId, T)> {
         self.sent_to_masters().filter_map(|record| read::<T>(record)).last()
     }
 
-    /// The same with its runs; it is taken out of what was sent.
+    /// Removes the sent records of type `T`, and returns the newest with its runs.
     pub(super) fn asked_with_runs<T: Message>(&mut self) -> Option<(RequestId, T, Vec<TaskRun>)> {
         let found = self.sent_to_masters().filter(|record| record[0] == T::TYPE).last()?.clone();
         self.forget::<T>();
@@ -438,14 +438,14 @@ impl Scene {
         });
     }
 
-    /// True where the link to the master was closed.
+    /// Returns true if the link to the master was closed.
     pub(super) fn closed(&self) -> bool {
         self.effects.iter().any(|effect| matches!(effect, NetworkEffect::Close { .. }))
     }
 
     // The other balancer of the group.
 
-    /// The auxiliary accepts the link.
+    /// Has the auxiliary accept the link.
     pub(super) fn auxiliary_connects(&mut self) {
         let sender = self.auxiliary_sender();
         self.event(NetworkEvent::Connected {
@@ -468,7 +468,7 @@ impl Scene {
         }
     }
 
-    /// The newest message of marks since it was last asked: job, first task and bound of each.
+    /// Returns the newest message with dispatch limits since the last call.
     pub(super) fn mark(&mut self) -> Option<(DealMark, Vec<Bound>)> {
         let mut sent = self.effects.iter().filter_map(|effect| match effect {
             NetworkEffect::Send { to: Peer::Link(AUXILIARY_LINK), record } => Some(record),
@@ -485,7 +485,7 @@ impl Scene {
         Some((mark, bounds.iter().map(bound).collect()))
     }
 
-    /// The auxiliary knows a message.
+    /// Has the auxiliary acknowledge a message.
     pub(super) fn knows(&mut self, mark: &DealMark) {
         let record = encode(&DealMarkReply::to(mark), &[]);
         let record = Records::of(&record).next().unwrap().unwrap();
@@ -493,13 +493,13 @@ impl Scene {
         self.event(NetworkEvent::Record { sender, record });
     }
 
-    /// The other balancer connects as the primary.
+    /// Connects the other balancer as the primary.
     pub(super) fn primary_node(&mut self) -> Sender {
         self.door.open(AUXILIARY, Role::Balancer, 1)
     }
 
-    /// The primary tells how far it will have dealt. Returns the last mark that is known, if that
-    /// is answered.
+    /// Sends dispatch limits from the primary. Returns the acknowledged message number, if there is
+    /// a reply.
     pub(super) fn told(
         &mut self,
         primary: &Sender,
@@ -525,12 +525,12 @@ impl Scene {
 
     // The workers.
 
-    /// A worker connects (anew).
+    /// Opens a new connection from a worker.
     pub(super) fn worker(&mut self, number: u128, incarnation: u64) -> Sender {
         self.door.open(NodeId(0x10 + number), Role::Worker, incarnation)
     }
 
-    /// A client connects.
+    /// Opens a connection from a client.
     pub(super) fn client(&mut self, number: u128) -> Sender {
         self.door.open(NodeId(0xc0 + number), Role::Client, 1)
     }
@@ -545,7 +545,7 @@ impl Scene {
         self.worker_says(sender, &encode(&heartbeat, &[bytes_of(runs)]));
     }
 
-    /// The heartbeat of a worker of group 1 that takes tasks and heard of no deal.
+    /// Returns the heartbeat of a worker in group 1 that accepts tasks and has seen no dispatch.
     pub(super) fn beat(&self, sender: &Sender, slots: u32) -> WorkerHeartbeat {
         WorkerHeartbeat {
             worker_incarnation: sender.incarnation.0,
@@ -559,7 +559,7 @@ impl Scene {
         }
     }
 
-    /// The last answer to a worker's heartbeat: epoch, assignment, last deal.
+    /// Returns the epoch, assignment and last dispatch from the last reply to a worker's heartbeat.
     pub(super) fn answer_to(&self, worker: &Sender) -> Option<(u64, u64, u64)> {
         self.effects.iter().rev().find_map(|effect| match effect {
             NetworkEffect::Send { to, record } if *to == worker.peer => {
@@ -585,7 +585,7 @@ impl Scene {
         self.worker_says(sender, &encode(&TaskReturned::default(), &[bytes_of(runs)]));
     }
 
-    /// The deals since it was last asked.
+    /// Returns the dispatches since the last call.
     pub(super) fn deals(&mut self) -> Vec<Turn> {
         let turn = |record: &Vec<u8>| {
             let (_, request) = read::<WorkerRequest>(record)?;
@@ -608,7 +608,7 @@ impl Scene {
         deals
     }
 
-    /// What a worker was ordered since it was last asked.
+    /// Returns the orders sent to a worker since the last call.
     pub(super) fn orders(&mut self, worker: &Sender) -> Vec<TaskRun> {
         let mut orders = Vec::new();
         for effect in &self.effects {
@@ -623,7 +623,7 @@ impl Scene {
         orders
     }
 
-    /// The recall that was sent since it was last asked.
+    /// Returns the recall sent since the last call.
     pub(super) fn recall(&mut self) -> Option<(NodeId, Vec<TaskRun>)> {
         let found = self.effects.iter().find_map(|effect| match effect {
             NetworkEffect::Send { to, record } if record[0] == TaskRecall::TYPE => {

@@ -1,5 +1,5 @@
-//! Marks between the two balancers of a group: what the primary waits for, what its successor holds
-//! back.
+//! Tests of takeovers: when the primary waits for its auxiliary, and which tasks its successor
+//! holds back.
 
 use node::logic::network::Sender;
 use proto::ids::{JobId, NodeId};
@@ -18,7 +18,7 @@ const JOB: JobId = JobId(0x0b);
 const OTHER: JobId = JobId(0x0c);
 const TASKS: u64 = 100_000;
 
-/// A primary whose auxiliary knows everything, and the log says so.
+/// Returns a primary whose auxiliary is in sync and logged as such.
 fn in_step() -> Scene {
     let mut scene = Scene::primary(1);
     scene.auxiliary = (AuxiliaryState::Absent, 1);
@@ -38,7 +38,7 @@ fn in_step() -> Scene {
     scene
 }
 
-/// The same with a worker, and a job of so many tasks that is granted.
+/// Like `in_step`, with a worker and a granted job of `task_count` tasks.
 fn in_step_with(task_count: u64) -> (Scene, Sender) {
     let mut scene = in_step();
     let worker = scene.worker(1, 1);
@@ -47,7 +47,7 @@ fn in_step_with(task_count: u64) -> (Scene, Sender) {
     (scene, worker)
 }
 
-/// Settles what a worker was dealt, after 1 ms for each task.
+/// Ends and settles runs on a worker, at 1 ms per task.
 fn settle(scene: &mut Scene, worker: &Sender, runs: &[TaskRun]) {
     let count: u64 = runs.iter().map(|run| run.task_count).sum();
     scene.free(worker, count * 1_000, runs);
@@ -55,7 +55,7 @@ fn settle(scene: &mut Scene, worker: &Sender, runs: &[TaskRun]) {
 }
 
 #[test]
-fn a_small_job_needs_no_mark() {
+fn a_small_job_needs_no_dispatch_limit() {
     let (mut scene, worker) = in_step_with(MARK_TASKS);
     let deal = scene.deals().remove(0);
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
@@ -64,7 +64,7 @@ fn a_small_job_needs_no_mark() {
 }
 
 #[test]
-fn nothing_is_dealt_beyond_a_mark_that_is_not_acknowledged() {
+fn nothing_is_dispatched_beyond_an_unacknowledged_limit() {
     let (mut scene, worker) = in_step_with(TASKS);
     let deal = scene.deals().remove(0);
     assert_eq!(deal.tasks, 0..2);
@@ -82,17 +82,17 @@ fn nothing_is_dealt_beyond_a_mark_that_is_not_acknowledged() {
     assert!(scene.deals().is_empty());
     scene.knows(&first);
     assert_eq!(tasks_of(&scene.deals()), [(MARK_TASKS, below)], "as far as it is known");
-    // The marks run ahead of what is dealt: the next one is on its way already.
+    // The limits run ahead of dispatching: the next one has already been sent.
     assert!(scene.mark().is_some());
 }
 
 #[test]
-fn a_worker_that_lists_or_settles_all_that_may_be_dealt_does_not_stop_the_job() {
+fn listing_or_settling_all_dispatchable_tasks_does_not_stall_the_job() {
     for is_listed in [true, false] {
         let mut scene = in_step();
         scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &[job_record(TASKS)]);
         assert!(scene.mark().is_none(), "a window is open");
-        // It was silent, and has what it was dealt before this primary knew of it.
+        // The worker was unresponsive and holds tasks from before this primary knew it.
         let below = MARK_TASKS;
         let runs = [run(JOB, 0..below + 2, (1 << 32) | 1)];
         let worker = scene.worker(1, 1);
@@ -111,7 +111,7 @@ fn a_worker_that_lists_or_settles_all_that_may_be_dealt_does_not_stop_the_job() 
 }
 
 #[test]
-fn marks_stay_ahead_so_that_dealing_waits_for_none() {
+fn limits_stay_ahead_so_that_dispatching_never_waits() {
     let (mut scene, worker) = in_step_with(TASKS);
     let (mut messages, mut dealt) = (0u64, 0u64);
     for _ in 0..200 {
@@ -129,7 +129,7 @@ fn marks_stay_ahead_so_that_dealing_waits_for_none() {
 }
 
 #[test]
-fn a_silent_auxiliary_is_waited_for_until_the_log_says_that_it_is_absent() {
+fn an_unresponsive_auxiliary_is_awaited_until_logged_as_absent() {
     let (mut scene, worker) = in_step_with(TASKS);
     let deal = scene.deals().remove(0);
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
@@ -138,7 +138,7 @@ fn a_silent_auxiliary_is_waited_for_until_the_log_says_that_it_is_absent() {
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
     scene.wait_renewing(Duration::from_millis(600));
     assert!(scene.deals().is_empty());
-    // The log still says that it is in step: whoever is promoted now would deal beyond the mark.
+    // The log still has the auxiliary in sync. If promoted now, it would dispatch beyond the limit.
     scene.wait_renewing(Duration::from_millis(2_000));
     assert!(scene.deals().is_empty());
     scene.wait(Duration::from_millis(250));
@@ -148,7 +148,7 @@ fn a_silent_auxiliary_is_waited_for_until_the_log_says_that_it_is_absent() {
     scene.answer_lease();
     scene.heartbeat(&worker, 2, 1, &[]);
     assert_eq!(tasks_of(&scene.deals()), [(MARK_TASKS, MARK_TASKS + 100)]);
-    // It answers again: it is told everything, and in step from then on.
+    // The auxiliary responds again, receives all limits and is back in sync.
     scene.wait_renewing(Duration::from_millis(600));
     scene.auxiliary_connects();
     let (mark, bounds) = scene.mark().expect("everything");
@@ -159,14 +159,14 @@ fn a_silent_auxiliary_is_waited_for_until_the_log_says_that_it_is_absent() {
 }
 
 #[test]
-fn a_restarted_auxiliary_is_told_everything_again() {
+fn a_restarted_auxiliary_is_synchronized_again() {
     let mut scene = in_step();
     scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &[job_record(TASKS)]);
     let (mark, _) = scene.mark().unwrap_or_default();
     scene.auxiliary = (AuxiliaryState::Absent, 2);
     scene.wait_renewing(Duration::from_millis(300));
     assert!(!scene.balancer.has_auxiliary_in_step());
-    // What its predecessor knew is no knowledge of its own.
+    // An acknowledgement of a message to the previous incarnation does not count.
     scene.knows(&mark);
     assert!(!scene.balancer.has_auxiliary_in_step());
     scene.auxiliary_connects();
@@ -176,9 +176,9 @@ fn a_restarted_auxiliary_is_told_everything_again() {
 }
 
 #[test]
-fn a_primary_that_begins_anew_under_its_epoch_goes_on_counting_its_marks() {
+fn limit_numbers_continue_when_sync_restarts_in_the_same_epoch() {
     let mut scene = in_step();
-    // For a moment it has no auxiliary.
+    // The primary briefly has no auxiliary.
     scene.auxiliary = (AuxiliaryState::Unknown, 0);
     scene.wait_renewing(Duration::from_millis(300));
     assert!(!scene.balancer.has_auxiliary_in_step());
@@ -192,7 +192,7 @@ fn a_primary_that_begins_anew_under_its_epoch_goes_on_counting_its_marks() {
 }
 
 #[test]
-fn a_primary_that_begins_anew_deals_nothing_while_the_log_has_its_auxiliary_in_step() {
+fn a_returning_primary_waits_while_its_auxiliary_is_logged_in_sync() {
     let mut scene = in_step();
     let worker = scene.worker(1, 1);
     scene.is_primary = 0;
@@ -206,7 +206,7 @@ fn a_primary_that_begins_anew_deals_nothing_while_the_log_has_its_auxiliary_in_s
     scene.wait(Duration::from_millis(250));
     let (_, renewal) = scene.to_masters::<LeaseRenew>().expect("a renewal");
     assert_eq!({ renewal.auxiliary }, AuxiliaryState::Absent.to_wire());
-    // It is being logged.
+    // The masters are still logging the change.
     scene.auxiliary = (AuxiliaryState::Unknown, 1);
     scene.answer_lease();
     scene.wait_renewing(Duration::from_millis(600));
@@ -217,7 +217,7 @@ fn a_primary_that_begins_anew_deals_nothing_while_the_log_has_its_auxiliary_in_s
 }
 
 #[test]
-fn marks_of_a_primary_that_reads_its_feed_anew_are_of_no_ended_job() {
+fn limits_sent_while_rereading_the_feed_carry_no_feed_index() {
     let mut scene = in_step();
     let record = [job_record(TASKS)];
     scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &record);
@@ -226,7 +226,7 @@ fn marks_of_a_primary_that_reads_its_feed_anew_are_of_no_ended_job() {
         let request = scene.pull().0;
         scene.batch(request, index, 1, next, &[grant(job, index, 0..TASKS)], &record);
     }
-    // The second page knows of a job that nobody can have dealt before the first.
+    // The second page has a job that cannot have been dispatched before the first page.
     scene.settled(&worker, &[run(OTHER, 0..2, 1)], Verdict::Final);
     let (mark, bounds) = scene.mark().expect("a mark");
     assert_eq!((bounds[0].0, { mark.feed_index }), (OTHER, u64::MAX));
@@ -239,7 +239,7 @@ fn marks_of_a_primary_that_reads_its_feed_anew_are_of_no_ended_job() {
 }
 
 #[test]
-fn a_reply_that_was_asked_for_before_the_auxiliary_fell_silent_does_not_let_it_go() {
+fn a_reply_from_before_the_timeout_does_not_release_the_auxiliary() {
     let mut scene = in_step();
     scene.wait_renewing(Duration::from_millis(100));
     let worker = scene.worker(1, 1);
@@ -249,7 +249,8 @@ fn a_reply_that_was_asked_for_before_the_auxiliary_fell_silent_does_not_let_it_g
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
     let deal = scene.deals().remove(0);
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
-    // The last renewal before patience ends is answered late, and from before the note.
+    // The last renewal before the timeout is answered late, with the state from before the in-sync
+    // report.
     scene.wait_renewing(Duration::from_millis(350));
     let mut early = None;
     while early.is_none() {
@@ -270,7 +271,7 @@ fn a_reply_that_was_asked_for_before_the_auxiliary_fell_silent_does_not_let_it_g
     assert_eq!(tasks_of(&scene.deals())[0].0, MARK_TASKS);
 }
 
-/// An auxiliary that read the feed.
+/// Returns an auxiliary that has read the feed.
 fn auxiliary() -> (Scene, node::logic::network::Sender) {
     let mut scene = Scene::auxiliary();
     scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &[job_record(TASKS)]);
@@ -291,7 +292,7 @@ fn mark_of(mark: u64, is_complete: u8) -> DealMark {
 }
 
 #[test]
-fn the_promoted_one_deals_what_is_above_the_mark_at_once_and_asks_for_the_rest_later() {
+fn a_new_primary_dispatches_above_the_limit_and_queries_the_rest_later() {
     let (mut scene, primary) = auxiliary();
     assert_eq!(scene.told(&primary, mark_of(1, 1), &[]), Some(1));
     assert_eq!(scene.told(&primary, mark_of(2, 0), &[(JOB, 0, 500)]), Some(2));
@@ -311,7 +312,7 @@ fn the_promoted_one_deals_what_is_above_the_mark_at_once_and_asks_for_the_rest_l
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     let asked: Vec<(u64, u64)> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(0, 490), (492, 8)]);
-    // All but one of them had their outcome.
+    // All of them but one already have an outcome.
     scene.fates(request, &[run(JOB, 77..78, 0)]);
     settle(&mut scene, &worker, &held.split_off(1));
     let deals = scene.deals();
@@ -321,14 +322,14 @@ fn the_promoted_one_deals_what_is_above_the_mark_at_once_and_asks_for_the_rest_l
 }
 
 impl Scene {
-    /// A worker that has seen this epoch lists what it holds, a moment later.
+    /// Sends, 1 ms later, the inventory of a worker that has seen `epoch`.
     fn lists(&mut self, worker: &Sender, epoch: u64, runs: &[TaskRun]) {
         self.wait(Duration::from_millis(1));
         let beat = WorkerHeartbeat { epoch, ..self.beat(worker, 2) };
         self.worker_says(worker, &encode(&beat, &[bytes_of(runs)]));
     }
 
-    /// What the masters are asked of, by first task and number.
+    /// Returns the runs of the outstanding query, each as its first task and task count.
     fn doubted(&mut self) -> Option<Vec<(u64, u64)>> {
         let (_, _, runs) = self.asked_with_runs::<RunsLost>()?;
         Some(runs.iter().map(|run| (run.first_task, run.task_count)).collect())
@@ -336,7 +337,7 @@ impl Scene {
 }
 
 #[test]
-fn doubts_end_when_all_workers_of_the_group_have_listed_what_they_hold() {
+fn the_grace_period_ends_when_all_workers_have_sent_inventories() {
     let (mut scene, primary) = auxiliary();
     assert_eq!(scene.told(&primary, mark_of(1, 1), &[]), Some(1));
     let (one, other) = (scene.worker(1, 1), scene.worker(2, 1));
@@ -348,7 +349,7 @@ fn doubts_end_when_all_workers_of_the_group_have_listed_what_they_hold() {
     scene.wait_renewing(Duration::from_millis(300));
     assert!(scene.balancer.is_primary(scene.now));
     scene.lists(&one, 2, &held);
-    // A deal of the primary before may still come to one that does not know the epoch.
+    // A worker that has not seen the new epoch may still get a dispatch from the old primary.
     scene.lists(&other, 1, &[]);
     scene.lists(&one, 2, &held);
     assert_eq!(scene.doubted(), None);
@@ -358,7 +359,7 @@ fn doubts_end_when_all_workers_of_the_group_have_listed_what_they_hold() {
 }
 
 #[test]
-fn doubts_do_not_end_early_where_a_worker_is_missing() {
+fn the_grace_period_does_not_end_early_if_a_worker_is_missing() {
     for worker_count in [0, 2] {
         let (mut scene, primary) = auxiliary();
         assert_eq!(scene.told(&primary, mark_of(1, 1), &[]), Some(1));
@@ -368,7 +369,7 @@ fn doubts_do_not_end_early_where_a_worker_is_missing() {
         for _ in 0..5 {
             scene.wait_renewing(Duration::from_millis(500));
             scene.lists(&one, 2, &[]);
-            // One that is given to another group is not missed less.
+            // A worker that is reassigned to another group still counts as missing.
             scene.worker_count = worker_count.min(1);
         }
         assert_eq!(scene.doubted(), None);
@@ -388,7 +389,7 @@ fn a_newcomer_does_not_stand_in_for_a_worker_that_is_missing() {
     scene.worker_count = 2;
     scene.wait_renewing(Duration::from_millis(300));
     scene.lists(&one, 2, &[]);
-    // The masters gave it to the group, and have not said so here.
+    // The masters assigned this worker to the group but have not reported it here yet.
     let newcomer = scene.worker(3, 1);
     scene.lists(&newcomer, 2, &[]);
     scene.lists(&one, 2, &[]);
@@ -398,7 +399,7 @@ fn a_newcomer_does_not_stand_in_for_a_worker_that_is_missing() {
 }
 
 #[test]
-fn doubts_about_what_it_dealt_itself_do_not_end_early() {
+fn the_grace_period_for_its_own_dispatches_does_not_end_early() {
     for is_read_anew in [false, true] {
         let (mut scene, primary) = auxiliary();
         assert_eq!(scene.told(&primary, mark_of(1, 1), &[]), Some(1));
@@ -417,7 +418,7 @@ fn doubts_about_what_it_dealt_itself_do_not_end_early() {
             }
         }
         assert!(scene.balancer.is_primary(scene.now));
-        // A deal of a moment ago may not have come to the worker yet.
+        // A recent dispatch may not have reached the worker yet.
         scene.lists(&one, 2, &[]);
         scene.lists(&one, 2, &[]);
         assert_eq!(scene.doubted(), None);
@@ -425,7 +426,7 @@ fn doubts_about_what_it_dealt_itself_do_not_end_early() {
 }
 
 #[test]
-fn one_that_is_primary_again_under_its_epoch_doubts_again() {
+fn a_second_promotion_in_one_epoch_puts_tasks_in_doubt_again() {
     for is_registered in [false, true] {
         let (mut scene, primary) = auxiliary();
         assert_eq!(scene.told(&primary, mark_of(1, 1), &[(JOB, 0, 500)]), Some(1));
@@ -454,7 +455,7 @@ fn one_that_is_primary_again_under_its_epoch_doubts_again() {
 }
 
 #[test]
-fn a_master_that_lags_behind_takes_no_newer_seat_away() {
+fn a_lagging_master_cannot_revoke_a_newer_seat() {
     let (mut scene, primary) = auxiliary();
     assert_eq!(scene.told(&primary, mark_of(1, 1), &[(JOB, 0, 500)]), Some(1));
     let worker = scene.worker(1, 1);
@@ -474,7 +475,7 @@ fn a_master_that_lags_behind_takes_no_newer_seat_away() {
 }
 
 #[test]
-fn a_primary_keeps_no_marks_of_jobs_that_ended() {
+fn a_primary_keeps_no_limits_of_ended_jobs() {
     let mut scene = in_step();
     scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &[job_record(TASKS)]);
     let request = scene.pull().0;
@@ -497,11 +498,12 @@ fn a_grant_by_itself_holds_back_one_window() {
 }
 
 #[test]
-fn one_that_was_not_in_step_takes_all_that_was_granted_for_dealt() {
+fn an_auxiliary_out_of_sync_assumes_that_all_grants_were_dispatched() {
     for is_told in [false, true] {
         let (mut scene, primary) = auxiliary();
         if is_told {
-            // It knows marks, but the log says that more may have been dealt since.
+            // The auxiliary knows limits, but the log says that more may have been dispatched
+            // since.
             scene.told(&primary, mark_of(1, 1), &[]);
             scene.is_all_dealt = 1;
         }
@@ -516,7 +518,7 @@ fn one_that_was_not_in_step_takes_all_that_was_granted_for_dealt() {
 }
 
 #[test]
-fn the_workers_time_to_list_begins_when_the_feed_is_read() {
+fn the_grace_period_begins_when_the_feed_has_been_read() {
     let mut scene = Scene::new();
     scene.connect();
     scene.register(2, 1);
@@ -549,7 +551,7 @@ fn the_workers_time_to_list_begins_when_the_feed_is_read() {
 }
 
 #[test]
-fn a_complete_feed_of_a_master_that_lags_behind_leaves_nothing_undoubted() {
+fn a_complete_feed_from_a_lagging_master_puts_all_tasks_in_doubt() {
     let mut scene = Scene::primary(2);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -569,7 +571,7 @@ fn a_complete_feed_of_a_master_that_lags_behind_leaves_nothing_undoubted() {
 }
 
 #[test]
-fn a_mark_after_one_that_was_lost_and_one_of_an_older_epoch_are_not_acknowledged() {
+fn limits_after_a_gap_or_from_an_older_epoch_are_not_acknowledged() {
     let (mut scene, primary) = auxiliary();
     assert_eq!(scene.told(&primary, mark_of(2, 0), &[(JOB, 0, 500)]), None, "it came back empty");
     assert_eq!(scene.told(&primary, mark_of(3, 1), &[(JOB, 0, 600)]), Some(3));
@@ -584,11 +586,11 @@ fn a_mark_after_one_that_was_lost_and_one_of_an_older_epoch_are_not_acknowledged
 }
 
 #[test]
-fn a_primary_that_thaws_deals_nothing_and_follows() {
+fn a_primary_that_resumes_after_a_stall_becomes_the_auxiliary() {
     let (mut scene, worker) = in_step_with(TASKS);
     let deal = scene.deals().remove(0);
     scene.mark();
-    // It stood still, and the first thing that it sees is a slot that became free.
+    // The primary was stalled, and its first event afterwards is a freed slot.
     scene.now += Duration::from_secs(10);
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
     assert!(scene.deals().is_empty());
@@ -603,7 +605,7 @@ fn a_primary_that_thaws_deals_nothing_and_follows() {
 }
 
 #[test]
-fn a_held_job_is_not_dealt_until_it_is_released_and_priorities_change() {
+fn a_held_job_waits_for_its_release_and_priorities_can_change() {
     let mut scene = Scene::primary(1);
     let changed = |job: JobId, index: u64, priority: i32, is_held: u8| {
         let item = proto::messages::node::FeedItem { index, ..Default::default() };

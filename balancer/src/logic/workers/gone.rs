@@ -1,5 +1,6 @@
-//! Workers that have been silent for long: the masters are told of them, so that their slots do not
-//! count as the group's. Deliberately not here: their tasks, which were dealt again long before.
+//! Reports workers that have long been unresponsive, so that the masters stop counting their slots.
+//!
+//! The tasks of such workers were dispatched again long before.
 
 use proto::ids::NodeId;
 use proto::messages::node::SilentWorker;
@@ -7,17 +8,16 @@ use proto::time::{Duration, Instant};
 
 use super::{Standing, Worker, Workers};
 
-/// A worker is gone when it was silent for so long: longer than a machine takes to start again.
+/// How long a worker must be unresponsive to count as gone. This is longer than a reboot takes.
 const GONE: Duration = Duration::from_secs(60);
 
-/// How often the masters are told.
+/// The interval between reports to the masters.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many they are told of at a time; the others' turn comes the next time.
+/// The maximum number of workers in one report. The rest follow in later reports.
 const AT_ONCE: usize = 64;
 
-/// When the masters are told next, and how many workers that are gone they were told of in this
-/// round.
+/// The time of the next report, and the number of gone workers already reported in this round.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Telling {
     due: Instant,
@@ -25,14 +25,13 @@ pub(super) struct Telling {
 }
 
 impl Workers {
-    /// The workers of the group that are not gone, silent ones among them.
+    /// Returns the group's workers that are not gone, including unresponsive ones.
     pub(in crate::logic) fn heard_lately(&self, now: Instant) -> impl Iterator<Item = NodeId> {
         let is_lately = move |worker: &Worker| now < worker.heard_at + GONE;
         self.of_group().filter(move |(_, worker)| is_lately(worker)).map(|(node, _)| node)
     }
 
-    /// The workers of the group that are gone, some at a time; none where the masters are not to be
-    /// told now.
+    /// Returns the next batch of the group's gone workers, or an empty list if no report is due.
     pub(in crate::logic) fn take_gone(&mut self, now: Instant) -> Vec<SilentWorker> {
         if now < self.telling.due {
             return Vec::new();
@@ -67,7 +66,7 @@ mod tests {
         workers.take_heartbeat(now, NodeId(worker), inbound(), &heartbeat);
     }
 
-    /// Whom the masters are told of, after everybody who is silent was found to be.
+    /// Times out all unresponsive workers and returns those in the next report.
     fn gone(workers: &mut Workers, now: Instant) -> Vec<u128> {
         while !workers.fall_silent(now).is_empty() {}
         let gone = workers.take_gone(now);
@@ -76,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_of_the_group_that_was_silent_for_long_is_told_of_again_and_again() {
+    fn a_long_unresponsive_worker_of_the_group_is_reported_repeatedly() {
         let mut workers = Workers::default();
         workers.set_group(1, true);
         for (worker, group) in [(7, 1), (8, 1), (9, 2)] {
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_that_are_gone_each_has_its_turn() {
+    fn many_gone_workers_are_reported_in_batches() {
         let mut workers = Workers::default();
         workers.set_group(1, true);
         let all: Vec<u128> = (1..=2 * AT_ONCE as u128 + 5).collect();
