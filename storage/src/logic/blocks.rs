@@ -1,4 +1,4 @@
-//! Single blocks: stored, read, asked after; and what this node says of its disk.
+//! Handles requests to store, read and query single blocks, and queries about disk space.
 
 use node::logic::refusal::Refusal;
 use proto::ids::{BlockId, RingVersion};
@@ -88,14 +88,14 @@ impl Storage {
         self.refuse(asker, Refusal::new(code, BlockPut::TYPE, text), effects);
     }
 
-    /// Replicas that a block is kept with: one that is told 0 wants the cluster's default, and the
-    /// highest that was told counts.
+    /// Returns the replica count to store with a block. A `told` of 0 means the cluster's default.
+    /// The disk keeps the highest count ever requested.
     pub(super) fn wanted_replicas(&self, told: u8) -> u8 {
         let count = self.membership.rings().map_or(0, |rings| rings.replicas(told));
         u8::try_from(count).unwrap_or(told)
     }
 
-    /// A block that may be here is stored or touched again.
+    /// Notifies the replica check that a block's stamp or replica count may have risen.
     pub(super) fn raised(&mut self, now: Instant, touch: Touch, effects: &mut Vec<Effect>) {
         let Touch { block, stamp, replica_count } = touch;
         self.with_reconcile(now, effects, |it, scene| {
@@ -121,7 +121,7 @@ impl Storage {
         }
         let block = BlockId::from(get.block_uuid);
         let ticket = self.works.begin(Pending::Get { asker, version, block });
-        // Storage nodes put several blocks together before anybody could find one wrong.
+        // A storage node assembles several blocks before any digest check, so verify here.
         let proof = if asker.is_storage { Proof::Here } else { Proof::Receiver };
         let form = match get.is_beside == 1 && (get.offset, get.length) == (0, 0) {
             true => Form::Place,
@@ -163,13 +163,14 @@ impl Storage {
                 effects.push(Effect::Answer { to, request_id, ticket });
             }
             Ok(_) => effects.push(Effect::Discard { ticket }),
-            // By an older ring the asker may ask the wrong nodes: that is no "not found".
+            // With an older ring, the requester may be asking the wrong nodes: do not reply "not
+            // found".
             Err(ReadError::NotFound) if version.0 != 0 && version < self.ring_version() => {
                 self.stale_ring(asker, version, effects);
             }
             Err(error) => {
                 let code = match error {
-                    // Nor is it one where this node does not know the ring: the asker's may be old.
+                    // Without a ring, this node cannot know whether the requester's ring is stale.
                     ReadError::NotFound if self.ring_version().0 == 0 => ErrorCode::Unavailable,
                     ReadError::NotFound => ErrorCode::NotFound,
                     ReadError::Range => ErrorCode::Invalid,
@@ -202,7 +203,7 @@ impl Storage {
         if !self.reads.admit(asker.peer, 0) {
             return self.busy(asker, "as many blocks as the disk is asked for at once", effects);
         }
-        // "Present" promises as much as a put does.
+        // A "present" reply gives the same guarantees as a put.
         let stamp = query.stamp.max(self.sweep.round());
         let replica_count = self.wanted_replicas(query.replica_count);
         let blocks = blocks.iter().map(|&block| BlockId::from(block));
@@ -236,7 +237,7 @@ impl Storage {
             _ => panic!("the disk touched blocks that nobody asked for"),
         };
         self.reads.release(asker.peer, 0);
-        // As a put under an older version: by now the block may have been moved away.
+        // Check the ring version again: the block may have been moved away in the meantime.
         if !self.takes_blocks(now, asker, version, effects) {
             return;
         }
@@ -258,7 +259,7 @@ impl Storage {
         effects.push(Effect::Measure { ticket });
     }
 
-    /// Somebody wants to know which blocks lack replicas.
+    /// Replies with a list of under-replicated blocks.
     pub(super) fn lacking_query(&mut self, now: Instant, asker: Asker, effects: &mut Vec<Effect>) {
         let replicas = self.with_reconcile(now, effects, |it, scene| it.lacking(scene));
         let answer = LackingList {

@@ -1,5 +1,6 @@
-//! What happens to a storage node and what it wants done: the words between its logic and the
-//! edges, which `edge.rs`, the disk thread and the simulator perform.
+//! The events that a storage node's logic receives and the effects that it requests.
+//!
+//! `edge.rs`, the disk thread and the simulator perform the effects.
 
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
 use proto::ids::{BlockId, ClusterId, FileId, RequestId, RingVersion};
@@ -12,66 +13,66 @@ use crate::registers::{Job, JobDone};
 
 use super::sweep::Sifted;
 
-/// Names a piece of work of the edges.
+/// The identifier of an effect in progress, and of any data that the edge keeps for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What happens to a storage node.
+/// An input to a storage node's logic.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// The network has something.
+    /// A network event.
     Network(NetworkEvent<'a>),
     /// [`Effect::Put`] is done.
     PutDone(PutDone),
-    /// [`Effect::Read`] or [`Effect::Keep`] is done; what was found waits at the edge.
+    /// [`Effect::Read`] or [`Effect::Keep`] is done. On success, the edge keeps the data.
     ReadDone {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// What was found.
+        /// A summary of the block.
         result: Result<Found, ReadError>,
     },
     /// [`Effect::Touch`] is done.
     Touched {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// For each block whether it is here, durably with what it was raised to.
+        /// For each block, true if it is present and its raised values are durable.
         present: Vec<bool>,
     },
     /// [`Effect::Delete`] is done.
     Deleted {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// How many of the blocks were here; after an error they may or may not be.
+        /// The number of blocks deleted. After an error, the blocks may or may not remain.
         result: Result<u64, PutError>,
     },
     /// [`Effect::List`] is done.
     Listed {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// What is held, ids ascending.
+        /// The listed blocks, in ascending order of UUID.
         held: Vec<Held>,
-        /// Number of all blocks that this node holds.
+        /// The total number of blocks on this node.
         total: u64,
     },
     /// [`Effect::Verify`] is done.
     Verified {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// Whether the bytes are right.
+        /// `Ok` if the block matches its digest.
         result: Result<(), ReadError>,
     },
     /// [`Effect::Sift`] is done.
     Sifted {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// What was found; `None` where the page is none.
+        /// The unused blocks, or `None` if the page cannot be parsed.
         found: Option<Sifted>,
     },
     /// [`Effect::Measure`] is done.
     Measured {
-        /// Which.
+        /// The ticket of the effect.
         ticket: Ticket,
-        /// What was measured.
+        /// The disk space and counters.
         space: Space,
     },
     /// [`Effect::Registers`] is done.
@@ -80,190 +81,190 @@ pub enum Event<'a> {
     Tick,
 }
 
-/// What is known of a block whose bytes wait at the edge.
+/// A summary of a block whose data the edge keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// What it is, as far as a whole file is asked for.
+    /// The type of the block's content. Relevant only when a whole file is requested.
     pub holds: Holds,
-    /// Bytes of the whole block.
+    /// The length of the whole block.
     pub block_length: u64,
-    /// Bytes that will be answered.
+    /// The number of content bytes in the reply.
     pub answer_length: u64,
 }
 
-/// What a block is.
+/// The type of a block's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holds {
     /// A file of one block, or a piece of a larger one.
     Content,
-    /// A file of several blocks that may be answered as a whole.
+    /// The manifest of a file that is small enough to be sent whole.
     Manifest(Manifest),
-    /// A file that is too large for that.
+    /// The manifest of a file that is too large to be sent whole.
     LargeFile {
-        /// Its bytes.
+        /// The file's length.
         length: u64,
     },
-    /// It was stored as a manifest and is none that this version reads.
+    /// A block that was stored as a manifest, but that this version cannot decode.
     NoManifest,
 }
 
-/// Room and counters as the edge knows them.
+/// The disk space and counters, as measured by the edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes of the file system.
+    /// The size of the file system.
     pub total_bytes: u64,
-    /// Bytes that are free there.
+    /// The free bytes of the file system.
     pub free_bytes: u64,
-    /// The disk's counters; what was answered is counted in the logic.
+    /// The disk's counters. The logic counts replies itself.
     pub counters: StorageCounters,
 }
 
-/// How the bytes that are read wait at the edge.
+/// The form in which the edge keeps a block that it has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// As a `block_content` record with a piece of the block.
+    /// A `block_content` record with a range of the block.
     Record {
-        /// First byte.
+        /// The offset of the first byte.
         offset: u64,
-        /// Bytes; 0 for all from `offset` on.
+        /// The number of bytes; 0 means all from `offset` on.
         length: u64,
-        /// Who proves a block that is asked for as a whole. One of which a piece is asked for is always
-        /// proven here.
+        /// The side that verifies a whole block. For a partial read, this node always verifies.
         proof: Proof,
     },
-    /// Not read at all: a `block_place` record says where the block's own file lies. One that has none
-    /// is read as a whole, as a `block_content` record.
+    /// A `block_place` record with the path of the block's own file; the content is not read. A
+    /// block without its own file is read whole, as a `block_content` record.
     Place,
-    /// As they are, to be part of a file.
+    /// The raw content, to become part of a file.
     Kept,
-    /// As a `block_put` record that hands the block over to another storage node.
+    /// A `block_put` record that sends the block to another storage node.
     Handed {
-        /// By which version of the ring.
+        /// The ring version under which the block is sent.
         ring_version: RingVersion,
-        /// The block's stamp here.
+        /// The block's stamp on this node.
         stamp: u64,
-        /// Replicas that it wants.
+        /// The required number of replicas.
         replica_count: u8,
     },
 }
 
-/// The answer to a `file_request`.
+/// The reply to a `file_request`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileAnswer {
-    /// Whom to.
+    /// The recipient.
     pub to: Peer,
-    /// To which request.
+    /// The request that this reply answers.
     pub request_id: RequestId,
-    /// True where the asker knows only the given struct.
+    /// True if the requester used the given form of the message, and needs the reply in that form.
     pub in_given_form: bool,
-    /// The file.
+    /// The requested file.
     pub file: FileId,
     /// This node's ring version.
     pub ring_version: RingVersion,
-    /// Its blocks in order.
+    /// The tickets of the file's blocks, in order.
     pub pieces: Vec<Ticket>,
 }
 
-/// What a storage node wants done.
+/// An I/O operation that a storage node's logic requests.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Something of the network.
+    /// A network operation.
     Network(NetworkEffect),
-    /// Store a block; answered by [`Event::PutDone`] when it is durable.
+    /// Stores a block. [`Event::PutDone`] follows once it is durable.
     Put(Put),
-    /// Read a block and keep it in the given form; answered by [`Event::ReadDone`].
+    /// Reads a block and keeps it in the given form. Completed by [`Event::ReadDone`].
     Read {
-        /// Under which it is kept.
+        /// The ticket under which the data is kept.
         ticket: Ticket,
-        /// The block.
+        /// The block to read.
         block: BlockId,
-        /// In which form.
+        /// The form in which the data is kept.
         form: Form,
     },
-    /// Verify and keep the bytes of a block that another node sent; answered by
-    /// [`Event::ReadDone`].
+    /// Verifies and keeps a block that another node sent. Completed by [`Event::ReadDone`].
     Keep {
-        /// Under which it is kept.
+        /// The ticket under which the data is kept.
         ticket: Ticket,
-        /// The block that it should be.
+        /// The UUID that the content must match.
         block: BlockId,
-        /// Of which kind.
+        /// The block's kind.
         kind: BlockKind,
-        /// Its bytes.
+        /// The block's content.
         content: Vec<u8>,
     },
-    /// Durably raise the stamps and replica counts of those blocks that are here; answered by
-    /// [`Event::Touched`]. Done in order with [`Effect::Put`] and [`Effect::Delete`].
+    /// Durably raises the stamps and replica counts of those blocks that are present. Ordered with
+    /// [`Effect::Put`] and [`Effect::Delete`]. Completed by [`Event::Touched`].
     Touch {
-        /// Returned with the answer.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// The blocks.
+        /// The blocks and their new minimum values.
         items: Vec<Touch>,
     },
-    /// Durably forget blocks; answered by [`Event::Deleted`].
+    /// Durably deletes blocks. Completed by [`Event::Deleted`].
     Delete {
-        /// Returned with the answer.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// The blocks.
+        /// The blocks to delete.
         blocks: Vec<BlockId>,
-        /// Only those whose stamp is lower when their turn comes.
+        /// A block is deleted only if its stamp is below this when the delete runs.
         below: u64,
     },
-    /// Look for held blocks that are not marked on a page; answered by [`Event::Sifted`].
+    /// Finds stored blocks that a live set page does not list. Completed by [`Event::Sifted`].
     Sift {
-        /// Returned with the answer.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// Where the page is kept; it is kept on.
+        /// The ticket under which the page is kept. The page stays kept afterwards.
         page: Ticket,
-        /// Only behind this block; from the page's beginning where there is none.
+        /// The block after which the search starts, or `None` for the start of the page.
         after: Option<BlockId>,
-        /// Only those whose stamp is lower.
+        /// Only blocks with a stamp below this are returned.
         below: u64,
-        /// How many at most.
+        /// The maximum number of blocks to return.
         limit: usize,
     },
-    /// Say which blocks are held; answered by [`Event::Listed`].
+    /// Lists stored blocks. Completed by [`Event::Listed`].
     List {
-        /// Returned with the answer.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// Those behind this one; all where there is none.
+        /// The block after which the listing starts, or `None` to start with the first.
         after: Option<BlockId>,
-        /// How many at most.
+        /// The maximum number of blocks to list.
         limit: usize,
     },
-    /// Read a block and check its digest; answered by [`Event::Verified`].
+    /// Reads a block and verifies its digest. Completed by [`Event::Verified`].
     Verify {
-        /// Returned with the answer.
+        /// The ticket that identifies the result.
         ticket: Ticket,
-        /// The block.
+        /// The block to verify.
         block: BlockId,
     },
-    /// Make a change of registers durable; answered by [`Event::RegistersDone`]. Done in order.
+    /// Makes a change of registers durable, in order with other such changes. Completed by
+    /// [`Event::RegistersDone`].
     Registers(Job),
-    /// Measure room and counters; answered by [`Event::Measured`].
+    /// Reads the disk space and counters. Completed by [`Event::Measured`].
     Measure {
-        /// Returned with the answer.
+        /// The ticket that identifies the result.
         ticket: Ticket,
     },
-    /// Send the record that is kept under a ticket.
+    /// Sends a kept record and releases it.
     Answer {
-        /// Whom to.
+        /// The recipient.
         to: Peer,
-        /// To which request.
+        /// The request ID to put into the record.
         request_id: RequestId,
-        /// Where the record is kept; no longer afterwards.
+        /// The ticket under which the record is kept.
         ticket: Ticket,
     },
-    /// Compose a file of what is kept and send it.
+    /// Composes a file from kept blocks and sends it.
     AnswerFile(FileAnswer),
-    /// Forget what is kept under a ticket.
+    /// Releases kept data.
     Discard {
-        /// Which.
+        /// The ticket under which the data is kept.
         ticket: Ticket,
     },
-    /// From now on this node belongs to a cluster: durably, and told to every peer.
+    /// Durably records that this node belongs to a cluster, and announces that to every peer from
+    /// then on.
     Join {
-        /// Which.
+        /// The cluster's UUID.
         cluster: ClusterId,
     },
 }

@@ -1,7 +1,7 @@
-//! Blocks that are fetched from other storage nodes, one node after the other until one has them.
+//! Fetches blocks from other storage nodes, trying one node after another.
 //!
-//! Responsible for links to those nodes and for giving up on one that does not answer in time.
-//! What the blocks are for is `assembly.rs`'s matter; whether their bytes are right, the edge's.
+//! This module manages the links to those nodes and the timeouts. See `assembly.rs` for how the
+//! blocks are used; the edge verifies their content.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,33 +13,33 @@ use proto::time::{Duration, Instant};
 
 use super::{Effect, Ticket};
 
-/// Links to storage nodes are numbered from here on; those below belong to the masters.
+/// The first link number for storage nodes. Lower numbers belong to the masters.
 const FIRST_LINK: u32 = 1 << 16;
 
-/// Links that are kept open.
+/// The number of links that are kept open.
 const LINKS: usize = 32;
 
-/// How long a node may take: reads go on to another replica within half a second.
+/// The timeout for one node, chosen so that a read tries the next replica within half a second.
 const TIMEOUT: Duration = Duration::from_millis(450);
 
-/// Why no node gave a block.
+/// Why a fetch failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FetchError {
-    /// All that were asked answered that they do not hold it.
+    /// Every node replied that it does not have the block.
     NotFound,
-    /// At least one did not answer.
+    /// At least one node was unresponsive.
     Unavailable,
 }
 
-/// Where a block may be had from.
+/// The nodes that may have a block.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
-    /// Nodes that are still to be asked, with their addresses.
+    /// The nodes still to try, with their addresses.
     pub(super) nodes: VecDeque<(NodeId, String)>,
-    /// Those that have it only where it was stored with many replicas: asked where one of the others
-    /// gave no answer.
+    /// Nodes that have the block only if it was stored with extra replicas. They are tried only if
+    /// one of `nodes` was unresponsive.
     pub(super) further: VecDeque<(NodeId, String)>,
-    /// True where one that should have it gave no answer: then it is not known to be nowhere.
+    /// True if a node that should have the block did not reply; the block may still exist there.
     pub(super) has_silent: bool,
 }
 
@@ -54,9 +54,9 @@ impl Sources {
 struct Fetch {
     ticket: Ticket,
     block: BlockId,
-    /// Where else it may be had from.
+    /// The other nodes that may have the block.
     rest: Sources,
-    /// The node that is asked.
+    /// The node that the current request went to.
     node: NodeId,
     deadline: Instant,
 }
@@ -68,7 +68,7 @@ pub(super) struct FetchFailed {
     pub(super) error: FetchError,
 }
 
-/// The fetches that are going on.
+/// The fetches in progress.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     next_request: u64,
@@ -78,7 +78,7 @@ pub(super) struct Fetches {
 }
 
 impl Fetches {
-    /// Asks nodes in their order for a block. `None` where it is on its way.
+    /// Starts fetching a block from `sources`, in order. Returns `None` if a request was sent.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -131,7 +131,7 @@ impl Fetches {
         if self.links.len() >= LINKS {
             let is_idle = |node: &NodeId| self.in_flight.values().all(|fetch| fetch.node != *node);
             let idle = self.links.keys().copied().find(is_idle);
-            // Where every link is in use there are more nodes than links for as long as that.
+            // If every link is in use, the limit is exceeded temporarily.
             if let Some(link) = idle.and_then(|idle| self.links.remove(&idle)) {
                 effects.push(Effect::Network(NetworkEffect::Close { link }));
             }
@@ -143,21 +143,21 @@ impl Fetches {
         link
     }
 
-    /// The block that a request was for, where it is one that this still waits for.
+    /// Returns the ticket and block of a request that is still pending on `link`.
     pub(super) fn wanted(&self, link: Link, request_id: RequestId) -> Option<(Ticket, BlockId)> {
         let fetch = self.in_flight.get(&request_id)?;
         (self.links.get(&fetch.node) == Some(&link)).then_some((fetch.ticket, fetch.block))
     }
 
-    /// The content came; where it turns out to be wrong, [`Fetches::begin`] is called again with
-    /// what this returns.
+    /// Ends a fetch whose content has arrived, and returns the remaining sources. If the content is
+    /// wrong, the caller passes them to [`Fetches::begin`] again.
     pub(super) fn arrived(&mut self, request_id: RequestId) -> Sources {
         let fetch = self.in_flight.remove(&request_id);
-        // Content that turns out to be wrong is as good as no answer.
+        // Wrong content counts as no reply.
         fetch.map(|fetch| Sources { has_silent: true, ..fetch.rest }).unwrap_or_default()
     }
 
-    /// The node answered that it cannot give the block.
+    /// Handles a node's refusal by trying the next node.
     pub(super) fn refused(
         &mut self,
         now: Instant,
@@ -171,7 +171,7 @@ impl Fetches {
         self.ask_next(now, fetch, version, effects)
     }
 
-    /// A link is of no use: what was asked on it is asked elsewhere.
+    /// Handles a lost link by sending its requests to other nodes.
     pub(super) fn lost(
         &mut self,
         now: Instant,
@@ -201,7 +201,7 @@ impl Fetches {
         refused.filter_map(|id| self.refused(now, id, false, version, effects)).collect()
     }
 
-    /// Gives up on nodes that did not answer in time.
+    /// Gives up on nodes whose timeout has expired.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -225,7 +225,7 @@ impl Fetches {
         }
     }
 
-    /// Forgets a fetch; true where there was one.
+    /// Cancels a fetch. Returns true if it was in progress.
     pub(super) fn cancel(&mut self, ticket: Ticket) -> bool {
         let before = self.in_flight.len();
         self.in_flight.retain(|_, fetch| fetch.ticket != ticket);

@@ -1,11 +1,13 @@
-//! One connection to each of the other storage nodes, however many parts of this one talk to it.
+//! Multiplexes all traffic to another storage node over one connection.
 //!
-//! A second link from the same node would take the first one's place at the other end. So the
-//! parts of the logic that ask other nodes number their links as if they were alone, and here each
-//! address gets one link that carries all of them: what goes out is renumbered, what comes in is
-//! given to the part that asks such questions. Whoever closes its link closes the connection, as
-//! it has seen that it is of no use; for the others it is opened again when they send the next
-//! time, and what they had asked is lost as on any broken connection.
+//! At the other end, a second connection from the same node would replace the first. Each component
+//! of the logic therefore uses its own virtual links, and this module maps them to one real link
+//! per address. Outgoing effects are renumbered; an incoming reply is routed to the component that
+//! sends that type of request.
+//!
+//! A component closes its link only if the link is broken, so that closes the shared connection.
+//! The other components reopen it with their next send. Their pending requests are lost, as on any
+//! broken connection.
 
 use std::collections::BTreeMap;
 
@@ -19,28 +21,28 @@ use proto::record::{Message, Record};
 
 use super::Effect;
 
-/// Links below belong to the masters and stay as they are.
+/// The first virtual link number. Lower numbers belong to the masters and are not mapped.
 const FIRST_LINK: u32 = 1 << 16;
 
-/// Each part of the logic has as many numbers.
+/// The number of virtual link numbers per component.
 const LINK_NUMBERS: u32 = 1 << 16;
 
-/// Links to storage nodes as the network knows them are numbered from here on.
+/// The first number of the real links to storage nodes.
 const FIRST_SHARED: u32 = 4 << 16;
 
-/// A part of the logic that asks other storage nodes.
+/// A component of the logic that sends requests to other storage nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     /// Fetches blocks.
     Fetches,
-    /// Hands blocks over.
+    /// Sends blocks to their owners.
     Reconcile,
     /// Moves registers.
     Registers,
 }
 
 impl User {
-    /// The number of its link that it opens as the nth.
+    /// Returns the component's `nth` virtual link.
     pub(super) fn link(self, nth: u32) -> Link {
         let first = match self {
             User::Fetches => FIRST_LINK,
@@ -59,7 +61,7 @@ impl User {
         }
     }
 
-    /// Who asks the questions that such a record answers.
+    /// Returns the component that sends the type of request that `record` answers.
     fn of_answer(record: &Record<'_>) -> Option<User> {
         let of_question = |question| match question {
             BlockGet::TYPE => Some(User::Fetches),
@@ -77,25 +79,25 @@ impl User {
     }
 }
 
-/// A connection.
+/// A shared connection.
 #[derive(Debug)]
 struct Shared {
     link: Link,
-    /// The links that it carries.
+    /// The virtual links that use the connection.
     users: BTreeMap<User, Link>,
 }
 
-/// All of them.
+/// The mapping between virtual links and shared connections.
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    /// Where the parts' links lead.
+    /// The address of each virtual link.
     addresses: BTreeMap<Link, String>,
     by_address: BTreeMap<String, Shared>,
     next: u32,
 }
 
 impl Links {
-    /// Renumbers the effects from `begin` on, which the parts of the logic wanted.
+    /// Replaces virtual links with real links in `effects[begin..]`.
     pub(super) fn share(&mut self, begin: usize, effects: &mut Vec<Effect>) {
         let wanted = effects.split_off(begin.min(effects.len()));
         for effect in wanted {
@@ -132,7 +134,7 @@ impl Links {
         }
     }
 
-    /// The connection that carries a link, opened where it is not.
+    /// Returns the real link for a virtual link, opening the connection if necessary.
     fn shared(&mut self, link: Link, effects: &mut Vec<Effect>) -> Option<Link> {
         let user = User::of(link)?;
         let address = self.addresses.get(&link)?;
@@ -158,8 +160,8 @@ impl Links {
         }
     }
 
-    /// The link of the part that a record on a connection is for. Links to masters are themselves;
-    /// `None` where nobody waits for such a record.
+    /// Returns the virtual link that an incoming record is for, or `None` if no component expects
+    /// the record. Links to masters map to themselves.
     pub(super) fn receiver(&self, link: Link, record: &Record<'_>) -> Option<Link> {
         if link.0 < FIRST_SHARED {
             return Some(link);
@@ -168,7 +170,7 @@ impl Links {
         shared.users.get(&User::of_answer(record)?).copied()
     }
 
-    /// The links that a connection carries; a link to a master is itself.
+    /// Returns the virtual links that use a real link. Links to masters map to themselves.
     pub(super) fn carried(&self, link: Link) -> Vec<Link> {
         if link.0 < FIRST_SHARED {
             return vec![link];
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn all_parts_share_one_connection_to_an_address() {
+    fn all_components_share_one_connection_per_address() {
         let mut links = Links::default();
         let (fetches, registers) = (User::Fetches.link(0), User::Registers.link(7));
         let shared = Link(FIRST_SHARED);
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_in_goes_to_whoever_asks_such_questions() {
+    fn a_reply_is_routed_to_the_component_that_sends_such_requests() {
         let mut links = Links::default();
         let (fetches, registers) = (User::Fetches.link(0), User::Registers.link(0));
         share(&mut links, vec![open(fetches, "a"), open(registers, "a")]);
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn who_closes_closes_for_all_and_the_others_open_again_when_they_send() {
+    fn closing_a_link_closes_the_connection_and_the_next_send_reopens_it() {
         let mut links = Links::default();
         let (fetches, registers) = (User::Fetches.link(0), User::Registers.link(0));
         share(&mut links, vec![open(fetches, "a"), open(registers, "a")]);
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_goes_the_same_way_or_is_discarded() {
+    fn a_kept_record_uses_the_shared_connection_or_is_discarded() {
         let mut links = Links::default();
         let (reconcile, ticket) = (User::Reconcile.link(0), Ticket(5));
         let answer = |link| {
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_is_opened_to_another_address_leaves_the_first() {
+    fn reopening_a_link_to_another_address_closes_the_first_connection() {
         let mut links = Links::default();
         let fetches = User::Fetches.link(0);
         share(&mut links, vec![open(fetches, "a")]);

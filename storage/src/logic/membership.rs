@@ -1,10 +1,10 @@
-//! This node's place in the cluster: registers with the masters, reports to the leader, keeps the
-//! ring and the lease.
+//! Registers this node with the masters, reports to the leader, and keeps the ring and the lease.
 //!
-//! One link goes to the leader where it is known. The node registers once for its incarnation,
-//! then reports once a second, which keeps the lease without which it takes no block, and asks for
-//! the ring where a report's answer or a request shows that there is a newer one. Deliberately not
-//! here: moving blocks when the ring changes (`reconcile/`).
+//! The node has one link to a master, preferably the leader. It registers once per incarnation and
+//! then reports once a second. Each report renews the lease, without which the node accepts no
+//! blocks. The node fetches the ring when a report's reply or a request names a newer version.
+//!
+//! See `reconcile/` for moving blocks after a ring change.
 
 use std::collections::BTreeMap;
 
@@ -30,56 +30,57 @@ use super::rings::Rings;
 /// The link to a master.
 const LINK: Link = Link(1);
 
-/// How long a master may take: longer than an election.
+/// The timeout for a master's reply, which is longer than an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(2_000);
 
-/// How often the leader is told how far this node is.
+/// The interval between progress reports to the leader.
 const REPORT_PERIOD: Duration = Duration::from_millis(1_000);
 
-/// How soon after a report the next may follow, whatever there is to say.
+/// The minimum interval between two reports.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// No lease is longer, whatever a master says.
+/// The maximum length of a lease, even if a master grants more.
 const LONGEST_LEASE_MS: u64 = 60_000;
 
-/// How often the ring is asked for where nothing changes: it is long where there are many nodes.
+/// The interval between ring queries while the ring is stable. It is long because the ring of a
+/// large cluster is big.
 const QUERY_PERIOD: Duration = Duration::from_millis(10_000);
 
-/// How often it is asked for while versions are being left or a node does not answer, which may
-/// have got another address.
+/// The interval between ring queries while data is moving, or while a node is unresponsive and may
+/// have a new address.
 const MOVING_PERIOD: Duration = Duration::from_millis(1_000);
 
-/// How soon after a query the next may follow, however many requests name a newer ring.
+/// The minimum interval between two ring queries, even if many requests name a newer version.
 const QUERY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What this node tells the masters about itself.
+/// The information with which this node registers with the masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// Who it is.
+    /// The node's UUID.
     pub node: NodeId,
-    /// How often its data folder was started.
+    /// The number of times that the node was started with its data folder.
     pub incarnation: Incarnation,
-    /// Its data folder.
+    /// The UUID of the node's data folder.
     pub store: StoreId,
-    /// The cluster that it belongs to; nil where it joins the one of the first master it meets.
+    /// The node's cluster. If nil, the node joins the cluster of the first master that it reaches.
     pub cluster: ClusterId,
-    /// Its share of the ring relative to the others'.
+    /// The node's share of the ring, relative to other nodes.
     pub weight: u32,
-    /// Bytes of disk that it may use.
+    /// The disk space that the node may use.
     pub capacity_bytes: u64,
-    /// Its failure zone; empty where there is only one.
+    /// The node's failure zone. Empty if there is only one zone.
     pub zone: String,
-    /// The machine that it is on; nil where that is not known.
+    /// The node's machine, or nil if unknown.
     pub machine: MachineId,
-    /// Where others reach it.
+    /// The address at which other nodes reach this node.
     pub address: String,
-    /// Where it publishes telemetry; empty where it does not.
+    /// The address at which the node publishes telemetry. Empty if it publishes none.
     pub telemetry_address: String,
-    /// Masters; one that works is enough.
+    /// The addresses of masters. One reachable master is enough.
     pub masters: Vec<String>,
 }
 
-/// What a master is asked; each at most once at a time.
+/// The kinds of request to a master. At most one of each kind is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Question {
     Register,
@@ -87,23 +88,23 @@ enum Question {
     Ring,
 }
 
-/// A question on its way.
+/// A pending request.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
     question: Question,
     sent: Instant,
-    /// Until when a master may answer.
+    /// The deadline for the reply.
     until: Instant,
 }
 
-/// Rounds of work that users asked for, as the leader told them last.
+/// The latest round numbers of the work that users requested, as received from the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rounds {
-    /// Passes.
+    /// The round of replica checks.
     pub(super) pass: u64,
-    /// Checks of all digests.
+    /// The round of scrubs, which verify all digests.
     pub(super) scrub: u64,
-    /// Sweeps.
+    /// The round of garbage collection.
     pub(super) sweep: u64,
 }
 
@@ -114,9 +115,9 @@ pub(super) struct Membership {
     is_registered: bool,
     rings: Option<Rings>,
     rounds: Rounds,
-    /// Pages of the sweep round's mark, as they were told last.
+    /// The pages of the current round's live set, as last received.
     mark: Vec<BlockId>,
-    /// Until when this node may take blocks on.
+    /// The end of the lease. The node accepts blocks only before this time.
     lease_until: Instant,
     next_request: u64,
     asked: BTreeMap<RequestId, Asked>,
@@ -148,63 +149,64 @@ impl Membership {
         }
     }
 
-    /// This node.
+    /// Returns this node's UUID.
     pub(super) fn node(&self) -> NodeId {
         self.registration.node
     }
 
-    /// The version of the ring that is known; 0 for none.
+    /// Returns the newest known ring version, or 0 if no ring is known.
     pub(super) fn version(&self) -> RingVersion {
         self.rings.as_ref().map_or(RingVersion(0), |rings| rings.newest().version())
     }
 
-    /// All versions that are known.
+    /// Returns all known versions of the ring.
     pub(super) fn rings(&self) -> Option<&Rings> {
         self.rings.as_ref()
     }
 
-    /// What the leader told last.
+    /// Returns the round numbers last received from the leader.
     pub(super) fn rounds(&self) -> Rounds {
         self.rounds
     }
 
-    /// The pages of the sweep round's mark; none while there is none, or this node has done it.
+    /// Returns the pages of the current round's live set. Empty if there is no live set yet, or if
+    /// this node has finished the round.
     pub(super) fn mark(&self) -> &[BlockId] {
         &self.mark
     }
 
-    /// Whether the leader heard this node lately enough that it may take blocks on.
+    /// Returns true if the lease is valid, so that the node may accept blocks.
     pub(super) fn has_lease(&self, now: Instant) -> bool {
         now < self.lease_until
     }
 
-    /// Other nodes that may hold a block.
+    /// Returns the other nodes that may hold a block.
     pub(super) fn others_with(&self, block: BlockId) -> Sources {
         match &self.rings {
             Some(rings) => rings.holders(block, self.registration.node),
-            // Who knows no ring does not know whom to ask, and so not that nobody has it.
+            // Without a ring there is no node to ask, but the block may still exist.
             None => Sources { has_silent: true, ..Sources::default() },
         }
     }
 
-    /// A request went by this version of the ring.
+    /// Notes the ring version of a request, and schedules a ring query if it is newer.
     pub(super) fn saw(&mut self, now: Instant, version: RingVersion) {
         if version > self.version() && self.is_registered {
             self.ask_ring(now);
         }
     }
 
-    /// Something that only the masters know may have changed.
+    /// Schedules a ring query as soon as possible.
     pub(super) fn ask_ring(&mut self, now: Instant) {
         self.query_due = self.query_due.min(now.max(self.last_query + QUERY_PAUSE));
     }
 
-    /// A node of the ring does not answer: perhaps it has another address by now.
+    /// Schedules an early ring query, because an unresponsive node may have a new address.
     pub(super) fn doubts(&mut self, now: Instant) {
         self.query_due = self.query_due.min(now.max(self.last_query + MOVING_PERIOD));
     }
 
-    /// There is something that the leader should hear before the next second.
+    /// Schedules the next report as soon as possible.
     pub(super) fn report_soon(&mut self, now: Instant) {
         self.report_due = self.report_due.min(now.max(self.last_report + REPORT_PAUSE));
     }
@@ -231,14 +233,14 @@ impl Membership {
         self.query_due = now;
     }
 
-    /// The master names the masters again.
+    /// Updates the list of masters from the connected master.
     pub(super) fn named(&mut self, link: Link, masters: &str) {
         if link == LINK {
             self.rotation.learn(masters);
         }
     }
 
-    /// The link cannot be used.
+    /// Handles a lost link by moving on to the next master.
     pub(super) fn lost(&mut self, now: Instant, link: Link, effects: &mut Vec<Effect>) {
         if link == LINK {
             self.move_on(now, effects);
@@ -260,7 +262,7 @@ impl Membership {
         effects.extend(network.into_iter().map(Effect::Network));
     }
 
-    /// A master answered what it was asked.
+    /// Handles a master's reply.
     pub(super) fn answered(&mut self, now: Instant, record: &Record<'_>) {
         let Some(asked) = self.asked.remove(&record.request_id()) else { return };
         match (asked.question, record.message_type()) {
@@ -279,7 +281,7 @@ impl Membership {
 
     fn told(&mut self, now: Instant, sent: Instant, record: &Record<'_>) {
         let Ok((told, [mark])) = record.open::<StorageTold, 1>() else { return };
-        // A tenth early, as clocks may run at different speeds.
+        // End the lease 10% early, because clocks may run at different speeds.
         let lease_ms = told.lease_ms.min(LONGEST_LEASE_MS);
         let lease = Duration::from_millis(lease_ms - lease_ms / 10);
         self.lease_until = self.lease_until.max(sent + lease);
@@ -302,7 +304,7 @@ impl Membership {
                 tracing::info!(version = %rings.newest().version(), "the ring is known");
                 self.rings = Some(rings);
             }
-            // Older versions may have been left, and nodes may have got other addresses.
+            // Older versions may have been retired, and addresses may have changed.
             Some(rings) if rings.newest().version() == self.version() => self.rings = Some(rings),
             Some(_) => {}
             None => tracing::warn!("a master's ring makes no sense"),
@@ -311,7 +313,7 @@ impl Membership {
         self.query_due = now + if is_moving { MOVING_PERIOD } else { QUERY_PERIOD };
     }
 
-    /// A master refused what it was asked.
+    /// Handles a master's refusal.
     pub(super) fn refused(
         &mut self,
         now: Instant,
@@ -340,7 +342,7 @@ impl Membership {
                     Question::Ring => self.query_due = due,
                 }
             }
-            // The masters have forgotten this node: it is told to them again.
+            // The masters have forgotten this node, so it registers again.
             ErrorCode::OldEpoch if asked.question == Question::Report => {
                 self.is_registered = false;
                 self.register_due = now + REPORT_PAUSE;
@@ -349,7 +351,7 @@ impl Membership {
         }
     }
 
-    /// Asks what is due; the report apart, see [`Membership::report`].
+    /// Sends the requests that are due, except for the report; see [`Membership::report`].
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.asked.values().any(|asked| asked.until <= now) {
             self.move_on(now, effects);
@@ -369,7 +371,7 @@ impl Membership {
         }
     }
 
-    /// Whether the leader shall be told now how far this node is.
+    /// Returns true if a report to the leader is due.
     pub(super) fn is_report_due(&self, now: Instant) -> bool {
         self.can_report() && self.report_due <= now
     }
@@ -378,7 +380,7 @@ impl Membership {
         self.rotation.is_connected() && self.is_registered && !self.is_asked(Question::Report)
     }
 
-    /// Tells the leader how far this node is.
+    /// Reports this node's progress to the leader.
     pub(super) fn report(
         &mut self,
         now: Instant,
@@ -396,7 +398,7 @@ impl Membership {
         self.ask(now, Question::Report, report, effects);
     }
 
-    /// Sends the leader a request whose owner asks again where it is not answered.
+    /// Sends a request to the leader without tracking it. The caller retries if no reply arrives.
     pub(super) fn tell(&mut self, mut record: Vec<u8>, effects: &mut Vec<Effect>) {
         self.next_request += 1;
         record::set_request_id(&mut record, RequestId(self.next_request));
@@ -454,7 +456,7 @@ impl Membership {
         due.into_iter().flatten().min()
     }
 
-    /// Addresses of the masters, as far as they are known here.
+    /// Returns the known addresses of the masters.
     pub(super) fn masters(&self) -> &[String] {
         self.rotation.addresses()
     }

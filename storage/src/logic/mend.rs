@@ -1,8 +1,7 @@
-//! Mending: a block that is damaged here, or that the disk does not give, is fetched from another
-//! node and stored again.
+//! Repairs damaged or unreadable blocks by fetching them from another node.
 //!
-//! By then it counts as absent on the disk. Whoever owns it as well would offer it in a pass; this
-//! only makes it quick.
+//! Such a block already counts as absent, so another owner would offer it in its next replica
+//! check. This module only makes the repair faster.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +14,17 @@ use super::fetches::{FetchError, Sources};
 use super::{Effect, Pending, Storage, Ticket};
 use crate::disk::{Held, Put, PutError, ReadError, Stored};
 
-/// Blocks that are remembered as damaged; those above are found by the passes of others.
+/// The maximum number of blocks waiting for repair. The replica checks of other nodes restore any
+/// further ones.
 const DAMAGED: usize = 4096;
 
-/// Blocks that are fetched at the same time.
+/// The maximum number of concurrent repairs.
 const MENDS: usize = 4;
 
-/// First pause after no node gave the block; doubled up to the longest.
+/// The delay before the first retry. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(1_000);
 
-/// Longest pause.
+/// The maximum delay before a retry.
 const LONGEST_PAUSE: Duration = Duration::from_millis(60_000);
 
 /// A damaged block.
@@ -37,11 +37,11 @@ struct Damage {
     is_fetched: bool,
 }
 
-/// The damaged blocks.
+/// The blocks that need repair.
 #[derive(Debug, Default)]
 pub(super) struct Mends {
     damaged: BTreeMap<BlockId, Damage>,
-    /// Blocks that were mended since the start.
+    /// The number of blocks repaired since startup.
     pub(super) mended_count: u64,
 }
 
@@ -66,14 +66,14 @@ impl Mends {
 }
 
 impl Storage {
-    /// A block could not be read.
+    /// Handles a failed read, and schedules a repair if the block is damaged or unreadable.
     pub(super) fn not_read(&mut self, now: Instant, block: BlockId, error: ReadError) {
         if matches!(error, ReadError::Damaged | ReadError::Failed) {
             self.spoiled(now, block, None, error);
         }
     }
 
-    /// A block turned out to be damaged or unreadable; `held` where it is known what it was.
+    /// Schedules the repair of a damaged or unreadable block. `held` is its metadata, if known.
     pub(super) fn spoiled(
         &mut self,
         now: Instant,
@@ -81,8 +81,8 @@ impl Storage {
         held: Option<Held>,
         error: ReadError,
     ) {
-        // What the disk may give another time is still offered to those that lack it: this may be
-        // the last replica.
+        // Keep offering an unreadable block to nodes that lack it: a later read may succeed, and
+        // this may be the last replica.
         if error == ReadError::Damaged {
             self.reconcile.lost(block);
         }
@@ -95,13 +95,13 @@ impl Storage {
         self.mends.damaged.entry(block).or_insert(damage);
     }
 
-    /// Fetches what is due.
+    /// Starts the repairs that are due.
     pub(super) fn mend(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         while let Some(rings) = self.membership.rings()
             && let Some(block) = self.mends.due(now)
             && let Some(damage) = self.mends.damaged.get_mut(&block)
         {
-            // Where it is not known how many replicas it has, it may have as many as there can be.
+            // If the replica count is unknown, assume the maximum.
             let replica_count = match damage.replica_count {
                 0 => limits::REPLICAS as u8,
                 count => count,
@@ -133,7 +133,7 @@ impl Storage {
         }
     }
 
-    /// Another node sent a damaged block.
+    /// Stores the replacement for a damaged block that another node sent.
     pub(super) fn mend_came(
         &mut self,
         ticket: Ticket,
@@ -144,7 +144,7 @@ impl Storage {
     ) {
         self.works.end(ticket);
         let Some(damage) = self.mends.damaged.get(&block) else { return };
-        // A touch that raised it since may have been lost with it.
+        // A touch that raised the stamp may have been lost together with the block.
         let stamp = damage.stamp.max(self.sweep.round());
         let replica_count = self.wanted_replicas(damage.replica_count);
         let ticket = self.works.begin(Pending::MendPut { block, rest });
@@ -152,7 +152,7 @@ impl Storage {
         effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
     }
 
-    /// It is stored again, or what came was wrong as well.
+    /// Handles the result of storing a replacement. Tries the next node if it was damaged too.
     pub(super) fn mend_stored(
         &mut self,
         now: Instant,
@@ -178,7 +178,7 @@ impl Storage {
         }
     }
 
-    /// No node gave the block: tried again later.
+    /// Schedules a retry of a failed repair.
     pub(super) fn mend_failed(&mut self, now: Instant, block: BlockId, error: FetchError) {
         let Some(damage) = self.mends.damaged.get_mut(&block) else { return };
         if error == FetchError::NotFound {

@@ -1,10 +1,13 @@
-//! What a storage node decides: which requests it takes on, what the disk is asked, what is
-//! answered, and how blocks get to where they belong.
+//! The state machine of a storage node: it handles requests and moves blocks to their owners.
 //!
-//! Pure: time and events come in, effects go out. The bytes of blocks pass through only on their
-//! way to the disk, moved; what is read waits at the edge under its ticket until it is answered
-//! or discarded. How blocks lie on disk is `disk.rs`, who performs effects `edge.rs` and
-//! `service.rs`.
+//! [`Storage`] does no I/O: it takes the time and events, and returns effects. `blocks`, `assembly`
+//! and `registers` serve requests within the limits of `admission`. `membership` keeps the ring and
+//! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `mend` find
+//! and repair damage, and `sweep` collects garbage.
+//!
+//! Block content passes through only on its way to the disk. Data that was read stays at the edge
+//! under a ticket until it is sent or discarded. See `disk.rs` for the disk layout, and `edge.rs`
+//! and `service.rs` for how effects are performed.
 
 mod admission;
 mod assembly;
@@ -60,7 +63,7 @@ use self::sweep::Sweep;
 use self::works::{Pending, Works};
 use crate::disk::ReadError;
 
-/// Who wants an answer.
+/// The sender of a request, and the details needed to reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Asker {
     peer: Peer,
@@ -68,12 +71,13 @@ struct Asker {
     request_id: RequestId,
     in_given_form: bool,
     message_type: u8,
-    /// Another storage node: what it hands over keeps its stamp.
+    /// True if the sender is a storage node, whose blocks keep their stamps.
     is_storage: bool,
 }
 
 impl Asker {
-    /// Request 0 wants no answer; the given form has no place for a number and wants one.
+    /// Returns true if the sender expects a reply. Request ID 0 means no reply, except in the given
+    /// form, which has no request ID.
     fn wants_answer(&self) -> bool {
         self.in_given_form || self.request_id.0 != 0
     }
@@ -98,7 +102,7 @@ pub struct Storage {
     registers: Registers,
     register_lines: Lines,
     links: Links,
-    /// What was measured last; `None` before the first time.
+    /// The latest measurement of the disk, or `None` before the first.
     space: Option<Space>,
     get_count: u64,
     get_bytes: u64,
@@ -106,7 +110,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// A node that begins by registering with the masters.
+    /// Creates a node, which starts by registering with the masters.
     #[must_use]
     pub fn new(registration: Registration, limits: StorageLimits, mut rng: Rng) -> Storage {
         let mut reads = limits.reads;
@@ -136,7 +140,8 @@ impl Storage {
         }
     }
 
-    /// Decides what to do about one event. Never blocks, never fails; refusals are answers.
+    /// Handles one event and appends the resulting effects. Never blocks and never fails; a refusal
+    /// is sent as a reply.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
         let begin = effects.len();
         match event {
@@ -178,7 +183,7 @@ impl Storage {
         self.links.share(begin, effects);
     }
 
-    /// What is due, after every event.
+    /// Does the work that is due. Runs after every event.
     fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let version = self.membership.version();
         let failed = self.fetches.tick(now, version, effects);
@@ -200,13 +205,13 @@ impl Storage {
         if self.membership.is_report_due(now) {
             let progress = self.progress();
             self.membership.report(now, progress, effects);
-            // For the next one: the disk's threads may take their time.
+            // Measure for the next report, because the disk threads may be slow.
             let ticket = self.works.begin(Pending::MeasureForReport);
             effects.push(Effect::Measure { ticket });
         }
     }
 
-    /// Reconcile with what it needs; nothing is done while no ring is known.
+    /// Calls `act` with the replica check and its context. Returns `None` if no ring is known yet.
     fn with_reconcile<T>(
         &mut self,
         now: Instant,
@@ -220,7 +225,7 @@ impl Storage {
         Some(act(&mut self.reconcile, &mut scene))
     }
 
-    /// When to call [`Storage::handle`] with [`Event::Tick`] if nothing else happens.
+    /// Returns when to call [`Storage::handle`] with [`Event::Tick`] if no other event arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let deadlines = [
@@ -235,7 +240,7 @@ impl Storage {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Walks the whole state and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         self.puts.check_invariants();
         self.reads.check_invariants();
@@ -252,19 +257,19 @@ impl Storage {
         assert_eq!(self.assemblies.len(), self.files.count(), "files");
     }
 
-    /// Blocks and pieces of them that were answered since the start, and their bytes.
+    /// Returns the number of reads served since startup, and their total bytes.
     #[must_use]
     pub fn answered(&self) -> (u64, u64) {
         (self.get_count, self.get_bytes)
     }
 
-    /// The ring version that this node goes by; 0 before it knows one.
+    /// Returns this node's ring version, or 0 if it knows no ring yet.
     #[must_use]
     pub fn ring_version(&self) -> RingVersion {
         self.membership.version()
     }
 
-    /// How far this node is with what it looks after, as it reports to the leader.
+    /// Returns the progress of background work, as reported to the leader.
     #[must_use]
     pub fn progress(&self) -> StorageProgress {
         let pass = self.reconcile.progress();
@@ -301,13 +306,13 @@ impl Storage {
         }
     }
 
-    /// Addresses of the masters, as far as they are known here.
+    /// Returns the known addresses of the masters.
     #[must_use]
     pub fn masters(&self) -> &[String] {
         self.membership.masters()
     }
 
-    /// Says in words what this node is doing and why it may be refusing.
+    /// Describes what this node is doing and why it may be refusing requests.
     #[must_use]
     pub fn explain(&self) -> String {
         let registers = self.registers.explain().map(|text| format!("; {text}"));
@@ -416,7 +421,7 @@ impl Storage {
                     self.refused(now, link, record.request_id(), &refusal, effects);
                 }
             }
-            // An answer to an answer would never end.
+            // Replying to an error could start an endless exchange.
             (ErrorReply::TYPE, _) => {}
             _ => {
                 let name = record.layout().name;
@@ -427,7 +432,7 @@ impl Storage {
         }
     }
 
-    /// A master answered: where the ring is newer than before, everything is looked at anew.
+    /// Handles a master's reply, and restarts the replica check if the ring is newer.
     fn master_answered(&mut self, now: Instant, record: &Record<'_>) {
         let before = self.membership.version();
         self.membership.answered(now, record);
@@ -438,7 +443,7 @@ impl Storage {
         }
     }
 
-    /// Somebody refused what this node asked.
+    /// Routes a refusal to the component that sent the request.
     fn refused(
         &mut self,
         now: Instant,
@@ -467,7 +472,7 @@ impl Storage {
         self.membership.refused(now, link, request_id, refusal, effects);
     }
 
-    /// A block that is to be handed over was read.
+    /// Handles the result of reading a block that is to be sent to another node.
     fn hand_read(
         &mut self,
         now: Instant,
@@ -481,7 +486,7 @@ impl Storage {
             it.read(scene, ticket, (node, block), result.is_ok());
         });
         match *result {
-            // Forgotten meanwhile: there is nothing to hand over.
+            // The block was deleted in the meantime, so there is nothing to send.
             Err(ReadError::NotFound) => self.reconcile.lost(block),
             Err(error) => self.not_read(now, block, error),
             Ok(_) => {}

@@ -1,5 +1,5 @@
-//! What other nodes offer to this one: what it has it confirms, what it lacks it wants from one of
-//! them.
+//! Answers offers from other nodes: confirms the blocks that this node has, and requests each
+//! missing block from one node only.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use super::works::Offered;
 use super::{Asker, Effect, Pending, Storage, envelope};
 use crate::disk::Touch;
 
-/// How long a node may take to send what was wanted of it, before it is wanted of another.
+/// The time that a node has to send a requested block, before another node may send it.
 const EXPECTATION: Duration = Duration::from_millis(10_000);
 
-/// Blocks that are expected at the same time.
+/// The maximum number of blocks expected at once.
 const EXPECTATIONS: usize = 1 << 16;
 
-/// After the disk was full, nothing is wanted for as long.
+/// The time for which offers are refused after the disk was full.
 const FULL_PAUSE: Duration = Duration::from_millis(5_000);
 
 /// Blocks that other nodes are about to send.
@@ -32,7 +32,7 @@ pub(super) struct Expectations {
 }
 
 impl Expectations {
-    /// What to answer to the offer of a block that is not here.
+    /// Returns the reply to an offer of a block that this node lacks.
     fn answer(&mut self, now: Instant, from: NodeId, block: BlockId) -> OfferState {
         if now < self.full_until {
             return OfferState::Refused;
@@ -51,17 +51,17 @@ impl Expectations {
         OfferState::Wanted
     }
 
-    /// The block is here, or it turned out that it cannot be.
+    /// Stops expecting a block, because its put has succeeded or failed.
     pub(super) fn settle(&mut self, block: BlockId) {
         self.by_block.remove(&block);
     }
 
-    /// The disk has no room.
+    /// Notes that the disk is full.
     pub(super) fn full(&mut self, now: Instant) {
         self.full_until = now + FULL_PAUSE;
     }
 
-    /// Another version of the ring: others will send.
+    /// Drops all expectations. After a ring change, different nodes will send the blocks.
     pub(super) fn clear(&mut self) {
         self.by_block.clear();
     }
@@ -116,7 +116,7 @@ impl Storage {
         }
     }
 
-    /// Offered blocks that are here are durable with what they were raised to.
+    /// Replies to an offer, once the raised values of the blocks present are durable.
     pub(super) fn offer_touched(
         &mut self,
         now: Instant,
@@ -126,7 +126,7 @@ impl Storage {
         effects: &mut Vec<Effect>,
     ) {
         self.reads.release(asker.peer, 0);
-        // A confirmation counts only between two nodes at the same version, at its end as well.
+        // A confirmation counts only if both nodes are still at the same ring version.
         if !self.takes_blocks(now, asker, version, effects) {
             return;
         }
@@ -135,7 +135,7 @@ impl Storage {
         let mut states = Vec::with_capacity(blocks.len());
         for (at, &Offered { block, replica_count, is_doubtful }) in blocks.iter().enumerate() {
             let state = if !rings.owners(block, replica_count).contains(&own) {
-                // It would only be sent on.
+                // This node would only have to pass the block on.
                 OfferState::Refused
             } else if present.get(at).copied().unwrap_or(false) {
                 OfferState::Durable
@@ -160,13 +160,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_is_wanted_of_one_node_until_that_one_takes_too_long() {
+    fn a_block_is_requested_from_one_node_until_that_node_times_out() {
         let mut expectations = Expectations::default();
         let (now, block) = (Instant(1), BlockId(7));
         let later = now + EXPECTATION;
         assert_eq!(expectations.answer(now, NodeId(1), block), OfferState::Wanted);
         assert_eq!(expectations.answer(now, NodeId(2), block), OfferState::Expected);
-        // Its first answer was lost.
+        // The first reply was lost, so the node offers again.
         assert_eq!(expectations.answer(now, NodeId(1), block), OfferState::Wanted);
         assert_eq!(expectations.answer(later, NodeId(2), block), OfferState::Wanted);
         assert_eq!(expectations.answer(later, NodeId(1), block), OfferState::Expected);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_wants_nothing_for_a_while() {
+    fn a_full_disk_refuses_offers_for_a_while() {
         let mut expectations = Expectations::default();
         expectations.full(Instant(5));
         assert_eq!(expectations.answer(Instant(6), NodeId(1), BlockId(7)), OfferState::Refused);

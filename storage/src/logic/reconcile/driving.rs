@@ -1,4 +1,4 @@
-//! What reconcile does with each of the other nodes: offers, blocks on their way, answers.
+//! The replica check's exchange with each other node: sends offers and blocks, and handles replies.
 
 use node::logic::network::{Link, NetworkEffect, Peer as NetworkPeer};
 use node::logic::refusal::Refusal;
@@ -13,20 +13,21 @@ use super::peers::{LONGEST_PAUSE, Offer};
 use super::{Reconcile, Scene};
 use crate::logic::{Effect, Form, Pending, Ticket};
 
-/// Blocks of one offer.
+/// The maximum number of blocks in one offer.
 const OFFER_COUNT: usize = 1024;
 
-/// Bytes of the blocks of one offer, at least one: what the other node expects then is soon there.
+/// The maximum total size of the blocks in one offer, so that the blocks that the other node
+/// expects arrive soon. An offer always has at least one block.
 const OFFER_BYTES: u64 = 64 << 20;
 
-/// Longest time that the blocks of one offer take at the throttled rate.
+/// The maximum time that sending the blocks of one offer takes at the throttled rate.
 const OFFER_SPAN: Duration = Duration::from_millis(4_000);
 
-/// When a block that another node sends is asked for again.
+/// The delay before offering a block again that the other node expects from a third node.
 const EXPECTED_PAUSE: Duration = Duration::from_millis(500);
 
 impl Reconcile {
-    /// Does what is due. Answers whether a node did not answer.
+    /// Does the work that is due. Returns true if a node was unresponsive.
     pub(in crate::logic) fn tick(&mut self, scene: &mut Scene<'_>, round: u64) -> bool {
         self.begin_pass(scene, round);
         let has_silent = self.peers.tick(scene.now, scene.effects);
@@ -40,7 +41,7 @@ impl Reconcile {
         has_silent
     }
 
-    /// When [`Reconcile::tick`] has something to do.
+    /// Returns when [`Reconcile::tick`] next has work to do.
     pub(in crate::logic) fn next_deadline(&self) -> Option<Instant> {
         let pass = self.next_pass.filter(|_| self.pass.is_none() && self.barrier.is_empty());
         let peers = self.peers.next_deadline(self.throttle.ready_at());
@@ -112,7 +113,7 @@ impl Reconcile {
         }
     }
 
-    /// A block that is to be sent was read, or could not be.
+    /// Handles the result of reading a block that is to be sent.
     pub(in crate::logic) fn read(
         &mut self,
         scene: &mut Scene<'_>,
@@ -129,12 +130,12 @@ impl Reconcile {
         }
     }
 
-    /// A block is not here any more: it was damaged.
+    /// Drops a block that is no longer on this node, for example because it was damaged.
     pub(in crate::logic) fn lost(&mut self, block: BlockId) {
         self.finish(block);
     }
 
-    /// A node answered offers.
+    /// Handles a node's reply to an offer.
     pub(in crate::logic) fn offered(
         &mut self,
         scene: &mut Scene<'_>,
@@ -172,7 +173,7 @@ impl Reconcile {
         }
     }
 
-    /// A node stored a block that was sent to it.
+    /// Handles a node's confirmation that it stored a block.
     pub(in crate::logic) fn handed(
         &mut self,
         scene: &mut Scene<'_>,
@@ -196,7 +197,8 @@ impl Reconcile {
         self.confirm(scene, node, sent.offer);
     }
 
-    /// A node refused offers or a block. Answers whether it may know a newer version.
+    /// Handles a node's refusal of an offer or a block. Returns true if the node may know a newer
+    /// ring version.
     pub(in crate::logic) fn refused(
         &mut self,
         scene: &mut Scene<'_>,
@@ -236,7 +238,7 @@ impl Reconcile {
         refusal.code == ErrorCode::StaleRing
     }
 
-    /// A link cannot be used, or the node behind it forgot what it was asked.
+    /// Handles a link that broke or was reconnected, which loses its pending requests.
     pub(in crate::logic) fn link_lost(
         &mut self,
         now: Instant,

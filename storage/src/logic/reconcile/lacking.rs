@@ -1,22 +1,22 @@
-//! Which blocks lack replicas, as far as the pass knows.
+//! Reports the under-replicated blocks that the replica check has found.
 
 use proto::ids::{BlockId, NodeId};
 use proto::messages::file::LackingReplica;
 
 use super::{Item, Reconcile, Scene};
 
-/// Blocks that are named in one answer.
+/// The maximum number of blocks in one reply.
 const NAMED: usize = 4_096;
 
 impl Reconcile {
-    /// True where a block lacks replicas and no node before this one counts it.
+    /// Returns true if the block is under-replicated and no earlier owner counts it.
     pub(super) fn counts_as_lacking(&self, item: &Item) -> bool {
         let is_silent = || item.missing.iter().any(|&node| self.peers.is_silent(node));
         let is_lacking = !item.is_counted_elsewhere && (item.is_lacking || is_silent());
         is_lacking && !item.missing.is_empty()
     }
 
-    /// What the first blocks lack.
+    /// Returns the missing replicas of the first [`NAMED`] under-replicated blocks.
     pub(in crate::logic) fn lacking(&self, scene: &Scene<'_>) -> Vec<LackingReplica> {
         let lacking = self.items.iter().filter(|(_, item)| self.counts_as_lacking(item));
         let replicas = |(block, item): (&BlockId, &Item)| {
