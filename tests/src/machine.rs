@@ -56,7 +56,7 @@ pub(crate) struct Machine {
     pub(crate) files: SimFiles,
     /// The clock of the current process.
     pub(crate) clock: LocalClock,
-    /// The clock's value at virtual time zero, if a story sets it.
+    /// The clock's value at virtual time zero, if a scenario sets it.
     pub(crate) origin: Option<u64>,
     /// The number of process starts. Events for an earlier start are dropped.
     pub(crate) life: u64,
