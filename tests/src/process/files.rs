@@ -99,7 +99,7 @@ pub(crate) struct FileClient {
     files: Vec<Kept>,
     readings: BTreeMap<GetId, Reading>,
     read_at: Instant,
-    /// The time at which the client was asked to finish.
+    /// The time at which the client received `Event::Finish`.
     finishing: Option<Instant>,
     now: Instant,
 }
