@@ -168,7 +168,7 @@ pub(crate) struct JobClient {
     watcher: Option<(usize, Watcher)>,
     /// The remaining extra requests, sent from last to first.
     questions: Vec<Question>,
-    /// The time at which the client was asked to finish.
+    /// The time at which the client received `Event::Finish`.
     finishing: Option<Instant>,
     look_at: Instant,
     now: Instant,
