@@ -1,23 +1,23 @@
-//! Randomness of a simulated run: one seed, one independent stream for each subsystem.
+//! The randomness of a simulated run: one seed, with an independent stream for each subsystem.
 //!
-//! The streams are salted, so that drawing once more in the network does not change what the disks
-//! or the workload do: a failing seed stays failing while its cause is narrowed down.
+//! The streams are salted, so an extra draw in the network does not affect the disks or the
+//! workload. A failing seed therefore keeps failing while you narrow down the cause.
 
 use fastrand::Rng;
 use proto::time::Duration;
 
-/// Who draws.
+/// A subsystem with its own random stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stream {
-    /// Latency, jitter, what survives a disconnect.
+    /// Latency, jitter and the frames that survive a disconnect.
     Network,
-    /// How long the disks take and what they forget.
+    /// Disk latency and data loss.
     Disk,
-    /// What users do.
+    /// The actions of users.
     Workload,
-    /// Which faults there are, when and where.
+    /// The kinds, times and targets of faults.
     Faults,
-    /// Seeds of the processes' own generators, clocks.
+    /// The processes' clocks and the seeds of their own generators.
     Process,
 }
 
@@ -33,7 +33,7 @@ impl Stream {
     }
 }
 
-/// The generator of one stream of a seed.
+/// Returns the generator for one stream of a seed.
 pub(crate) fn stream(seed: u64, stream: Stream) -> Rng {
     Rng::with_seed(mixed(mixed(seed) ^ stream.salt()))
 }
@@ -46,17 +46,17 @@ fn mixed(value: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// True `per_mille` times out of a thousand.
+/// Returns true with a probability of `per_mille` in a thousand.
 pub(crate) fn chance(rng: &mut Rng, per_mille: u32) -> bool {
     rng.u32(0..1000) < per_mille
 }
 
-/// A span from `low` to `high`, both included.
+/// Draws a duration from `low` to `high`, inclusive.
 pub(crate) fn span(rng: &mut Rng, low: Duration, high: Duration) -> Duration {
     Duration(rng.u64(low.0..=high.0))
 }
 
-/// A span around `mean` as if events came independently of each other, at most ten times as long.
+/// Draws an exponentially distributed duration with this mean, capped at ten times the mean.
 pub(crate) fn interval(rng: &mut Rng, mean: Duration) -> Duration {
     let span = -(1.0 - rng.f64()).ln() * mean.0 as f64;
     Duration((span as u64).clamp(1, mean.0.saturating_mul(10).max(1)))
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_of_one_seed_differ_and_repeat() {
+    fn streams_are_distinct_and_reproducible() {
         let draw = |seed, of| stream(seed, of).u64(..);
         assert_eq!(draw(7, Stream::Disk), draw(7, Stream::Disk));
         assert_ne!(draw(7, Stream::Disk), draw(7, Stream::Network));

@@ -1,10 +1,12 @@
-//! Registers alone, in virtual time: the shipped coordinator of each client against replicas of a
-//! few lines, on a network that delays, reorders and drops, with nodes that crash, links that are
-//! cut and clients that die in the middle of a write.
+//! A small simulator for registers alone.
 //!
-//! It is small so that many seeds of dense histories are cheap. Mistakes are made where records
-//! leave and reach a client, so that the coordinator in every run is the shipped one. Deliberately
-//! without changes of the ring: the simulator of whole clusters has them.
+//! Each client runs the production coordinator against minimal replicas. The network delays,
+//! reorders and drops records, nodes crash, links are cut, and clients die in the middle of a
+//! write.
+//!
+//! The simulator is small so that many seeds with dense histories are cheap. Bugs are injected
+//! where records leave and reach a client, so the coordinator is unchanged. The ring never changes
+//! here; see `world` for the simulation of ring changes.
 
 mod caller;
 mod replica;
@@ -24,14 +26,14 @@ use client::logic::registers::AskKey;
 use client::logic::rings::RingAnswer;
 use replica::{Replica, Written};
 
-/// A mistake that is built into all clients of a run.
+/// A bug that is injected into all clients of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// A read takes its write-back for done without doing it.
+    /// A read skips its write-back.
     NoWriteBack,
-    /// Two writes may have the same tag: every client takes itself for the same writer.
+    /// All clients use the same writer ID, so two writes can have the same tag.
     ReusedTag,
-    /// A read asks only those who are on a list of who is alive, and takes them for a majority.
+    /// A read consults only the replicas that it believes alive, and treats them as a majority.
     ListOfTheLiving,
 }
 
@@ -39,20 +41,20 @@ const NODES: u128 = 5;
 const CLIENTS: usize = 5;
 const REGISTERS: u64 = 2;
 
-/// What a run did.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Run {
-    /// What the clients saw.
+    /// The operations as the clients saw them.
     pub history: Vec<Operation>,
-    /// Crashes of replicas.
+    /// The number of replica crashes.
     pub crashes: u64,
-    /// Records that were lost.
+    /// The number of lost records.
     pub lost: u64,
-    /// Clients that died in the middle of an operation.
+    /// The number of clients that died in the middle of an operation.
     pub deaths: u64,
 }
 
-/// Something that happens at its time.
+/// A scheduled event.
 #[derive(Debug)]
 enum Happens {
     Request { client: usize, life: u64, to: NodeId, key: AskKey, record: Vec<u8> },
@@ -74,14 +76,14 @@ struct World {
     sequence: u64,
     replicas: BTreeMap<NodeId, Replica>,
     clients: Vec<ClientProcess>,
-    /// When each client is woken next.
+    /// The next wake-up of each client.
     wakes: [Option<Instant>; CLIENTS],
     cut: BTreeSet<(usize, NodeId)>,
     last_value: u64,
     run: Run,
 }
 
-/// Runs one seed for this long in virtual time.
+/// Runs one seed for `span` of virtual time.
 #[must_use]
 pub fn run(seed: u64, mistake: Option<Mistake>, span: Duration) -> Run {
     let mut world = World::new(seed, mistake);
@@ -132,7 +134,7 @@ impl World {
         Duration::from_micros(self.rng.u64(range))
     }
 
-    /// Puts a record on its way, unless it is lost.
+    /// Sends a record, which may be lost.
     fn send(&mut self, (client, node): (usize, NodeId), happens: Happens) {
         if self.cut.contains(&(client, node)) || chance(&mut self.rng, 10) {
             self.run.lost += 1;
@@ -212,7 +214,7 @@ impl World {
         self.settle(client);
     }
 
-    /// Sends what a client has to send and writes down what it has done.
+    /// Sends a client's pending requests and records its finished operation.
     fn settle(&mut self, client: usize) {
         while let Some(ask) = self.clients[client].next_ask(self.now, self.mistake) {
             let life = self.clients[client].life;
@@ -239,13 +241,13 @@ impl World {
             (Action::Write(value), Outcome::Done(_)) => (Action::Write(value), Some(self.now.0)),
             (Action::Write(value), Outcome::Unknown) => (Action::Write(value), None),
             (Action::Read(_), Outcome::Done(found)) => (Action::Read(found), Some(self.now.0)),
-            // A write that is said not to have taken effect: reading its value would be a fault.
+            // A write that definitely failed is left out, so reading its value is a violation.
             _ => return,
         };
         self.run.history.push(Operation { client, register, action, begin, end });
     }
 
-    /// What a client had begun when it died, or the run ended.
+    /// Records a client's unfinished write when the client dies or the run ends.
     fn left_open(&mut self, client: usize) {
         if let Some(Wish { register, action: action @ Action::Write(_), begin }) =
             self.clients[client].wish
@@ -278,7 +280,7 @@ impl World {
                 self.later(Duration::from_millis(1), Happens::Wish { client, life });
             }
             3..=6 => {
-                // Cut off from two replicas of a register, as one side of a partition is.
+                // Cut the client off from two replicas, as a partition would.
                 for node in self.rng.choose_multiple(self.ring.addresses.clone().into_keys(), 2) {
                     self.cut.insert((client, node));
                     let span = self.micros(5_000..200_000);
@@ -309,7 +311,7 @@ fn ring() -> RingAnswer {
     }
 }
 
-/// The nodes that keep a register.
+/// Returns the nodes that hold a register.
 fn replicas_of(ring: &Ring, register: u64) -> Vec<NodeId> {
     replicas(ring, part_of(register, part_count(ring)))
 }

@@ -1,24 +1,24 @@
-//! What happened in a run: counts by name, and their sums and medians over many runs.
+//! Named event counters for a run, and their sums and medians over many runs.
 //!
-//! A simulation in which nothing went wrong proves nothing, so every kind of trouble is counted
-//! and a test fails where one that the faults can cause never came up.
+//! A simulation without failures proves nothing. Every kind of failure is therefore counted, and a
+//! test fails if a kind that the faults can cause never occurred.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 macro_rules! happenings {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal,)+) => {
-        /// Something worth counting.
+        /// A kind of event that is counted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Happening {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl Happening {
-            /// All of them, in the order in which they are printed.
+            /// All kinds, in the order in which they are printed.
             pub const ALL: &'static [Happening] = &[$(Happening::$name,)+];
 
-            /// Its name in reports.
+            /// Returns the name used in reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -32,69 +32,69 @@ macro_rules! happenings {
 happenings! {
     /// A member became leader.
     Elections = "elections",
-    /// The leader died or was cut off, and another one led later.
+    /// The leader died or was cut off, and another member became leader.
     FailOvers = "fail-overs",
     /// An auxiliary became the primary of its group.
     TakeOvers = "take-overs",
-    /// Requests that a client had answered.
+    /// Requests for which a client received a reply.
     Acknowledged = "acknowledged requests",
-    /// Reads of the sum that a client had answered.
+    /// Audits for which a client received a reply.
     Audits = "answered reads",
-    /// Requests that a client sent again because no answer came.
+    /// Requests that a client resent because no reply came.
     Retries = "requests sent again",
-    /// Requests that reached the state machine a second time and were answered from its memory.
+    /// Duplicate requests that the state machine answered with the stored reply.
     Duplicates = "duplicate requests",
-    /// Jobs that a client was told are accepted.
+    /// Submissions that were acknowledged to a client.
     Jobs = "jobs accepted",
     /// Jobs that were held, released or given another priority.
     Changes = "changes of jobs",
-    /// Jobs that were forgotten and refused when they were submitted again.
+    /// Jobs that were forgotten.
     Forgotten = "jobs forgotten",
-    /// States of the masters that were compared.
+    /// Master states that were compared.
     States = "states compared",
-    /// Processes that died at once.
+    /// Processes that crashed.
     Crashes = "crashes",
     /// Crashes that came while a process was starting from its disk.
     CrashesInRecovery = "crashes in recovery",
-    /// Machines that lost power with everything that was not synced.
+    /// Machines that lost power, and with it unsynced data.
     PowerLosses = "power losses",
-    /// Times at which every member lost power together.
+    /// Times that all members lost power together.
     Blackouts = "blackouts",
-    /// Unsynced writes of which nothing was left after a power loss.
+    /// Unsynced writes that a power loss destroyed entirely.
     LostWrites = "lost writes",
-    /// Unsynced writes of which a part was left.
+    /// Unsynced writes that survived a power loss in part.
     TornWrites = "torn tails",
     /// Syncs that failed and lost their bytes.
     FailedSyncs = "failed syncs",
     /// Unsynced creations, renames and removals that were undone.
     LostNames = "lost names",
-    /// Members that were given a snapshot instead of entries.
+    /// Members that caught up with a snapshot instead of log entries.
     Snapshots = "snapshot catch-ups",
-    /// Connections that ended while both sides lived or one died.
+    /// Connections that ended, with or without the death of one side.
     Disconnects = "disconnects",
-    /// Connections made again under the same generation.
+    /// Connections that were re-established with the same generation.
     Reconnects = "reconnects",
-    /// Frames that a disconnect, a death or a full queue swallowed.
+    /// Frames lost to a disconnect, a crash or a full queue.
     FramesLost = "frames lost",
     /// Records of an earlier connection that a receiver dropped.
     StaleRecords = "stale records dropped",
     /// Sequence gaps that a receiver noticed.
     Gaps = "sequence gaps",
-    /// Records that a full queue of the sender dropped.
+    /// Records dropped because the sender's queue was full.
     Overflows = "records overflowed",
-    /// Sessions that were opened again because the receiver had restarted.
+    /// Sessions that were reopened because the receiver had restarted.
     SecondHellos = "hellos repeated",
-    /// Processes that stood still for a while.
+    /// Processes that were paused.
     Pauses = "pauses",
-    /// Processes that stood still for longer than the timeouts of the others.
+    /// Processes that were paused for longer than the other processes' timeouts.
     Freezes = "freezes",
-    /// Processes that died and stayed dead.
+    /// Processes that died and were never restarted.
     StayedDead = "stayed dead",
-    /// Times at which all masters were killed together.
+    /// Times that all masters were killed together.
     MastersDown = "all masters killed",
-    /// Times at which everything was killed together.
+    /// Times that all processes were killed together.
     AllKilled = "everything killed",
-    /// Directions that carried nothing for a while.
+    /// Temporary network partitions.
     Partitions = "partitions",
     /// Links that were slow for a while.
     SlowLinks = "slow links",
@@ -102,83 +102,83 @@ happenings! {
     LossyLinks = "lossy links",
     /// Disks that were slow for a while.
     SlowDisks = "slow disks",
-    /// Files that a client was told are stored.
+    /// Files that were acknowledged to a client as stored.
     FilesStored = "files stored",
-    /// Reads of files that came to an end, every byte compared.
+    /// File reads that completed, with every byte verified.
     FilesRead = "files read",
-    /// Files that one storage node answered as a whole, every byte compared.
+    /// Whole files returned by a single storage node, with every byte verified.
     WholeFiles = "whole files read",
-    /// Reads of files that a client was told failed.
+    /// File reads that returned an error.
     ReadsFailed = "reads failed",
-    /// Files that the storage nodes' full disks kept from being stored for a while.
+    /// File uploads that were refused because disks were full.
     FilesRefused = "files refused",
     /// Blocks that a full disk refused.
     PutsRefused = "blocks refused",
-    /// Requests that a storage node refused because too much was going on.
+    /// Requests that a storage node refused because it was overloaded.
     Busy = "busy refusals",
-    /// Segments that a committed entry names, each found durable on every replica.
+    /// Segments named in a committed entry, each verified as durable on every replica.
     Segments = "segments committed",
-    /// Folds whose segment took the place of others.
+    /// Merges whose segment replaced the old ones.
     Folds = "segments folded",
     /// Tasks whose accounting and outputs were read back and compared.
     Results = "results read back",
     /// Tasks that went back to a balancer's queue.
     Requeues = "tasks re-queued",
-    /// Balancer groups whose ranges and workers went to others.
+    /// Lost balancer groups, whose grants and workers moved to other groups.
     GroupsLost = "groups lost",
-    /// Ranges that went from a lost group to another one.
+    /// Grants that moved from a lost group to another.
     RangesMoved = "ranges moved",
-    /// Workers that went to another group.
+    /// Workers that moved to another group.
     WorkersMoved = "workers moved",
-    /// Tasks that another group had dealt before.
+    /// Dispatched tasks that another group had dispatched before.
     DealtByHeirs = "tasks dealt by heirs",
-    /// Tasks that ran when their worker died, as its next life reports them.
+    /// Tasks that a restarted worker reported as running when it died.
     CrashedTasks = "tasks crashed",
-    /// Tasks that two attempts finished, of which the masters refused the later one.
+    /// Tasks that two attempts finished, with the later completion discarded by the masters.
     SecondCompletions = "duplicate completions",
-    /// Deals that reached a worker when their epoch was over.
+    /// Dispatches that reached a worker after their epoch had ended.
     RefusedEpochs = "refused epochs",
     /// Bits that flipped on a disk.
     BitRot = "flipped bits",
-    /// Blocks that a storage node found to have another digest than they should.
+    /// Blocks in which a storage node found a digest mismatch.
     DamagedBlocks = "damaged blocks",
-    /// Versions of the ring that were announced.
+    /// Ring versions that were announced.
     RingVersions = "ring versions",
-    /// Times at which all older versions of the ring were dropped.
+    /// Times that all older ring versions were dropped.
     RingsDrained = "rings drained",
-    /// Orders of an administrator that were done.
+    /// Ring changes by an administrator that the masters accepted.
     RingChanges = "ring changes ordered",
-    /// Members that were removed because they were silent.
+    /// Ring members that were removed as unresponsive.
     NodesRemoved = "silent nodes removed",
-    /// Blocks that a storage node handed over to another one.
+    /// Blocks that a storage node transferred to another.
     BlocksMoved = "blocks moved",
-    /// Blocks that a storage node deleted since they belong to others.
+    /// Misplaced blocks that a storage node deleted.
     BlocksDeleted = "moved blocks deleted",
-    /// Offers of blocks that somebody else was about to send.
+    /// Offers of blocks that another sender was about to send.
     OffersExpected = "offers expected",
-    /// Offers of blocks that were not taken.
+    /// Offers of blocks that were refused.
     OffersRefused = "offers refused",
-    /// Requests that went by a version of the ring that was too old.
+    /// Requests refused because their ring version was too old.
     StaleRings = "stale ring refusals",
-    /// Damaged blocks that were fetched from another node.
+    /// Damaged blocks that were repaired from another node.
     BlocksMended = "blocks mended",
     /// Disks that were full for a while.
     FullDisks = "full disks",
     /// Members and storage nodes whose disk was lost.
     EmptyDisks = "empty disks",
-    /// Members that took the place of one whose disk was lost, and vote.
+    /// Members that replaced one with a lost disk and became voters.
     Replacements = "members replaced",
-    /// Processes that gave up because their disk failed them.
+    /// Processes that exited because of a disk error.
     DiskFailures = "stopped by a disk",
-    /// Seconds from the end of the faults until everything was done.
+    /// Seconds from the end of the faults until all work was done.
     Recovery = "seconds until done",
 }
 
-/// The counts of one run.
+/// The counters of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     counts: BTreeMap<Happening, u64>,
-    /// How full each kind of queue was at most, and its bound.
+    /// The peak length of each kind of queue, and its bound.
     fills: BTreeMap<&'static str, (usize, usize)>,
 }
 
@@ -189,7 +189,7 @@ impl Report {
         }
     }
 
-    /// Notes how full a queue is. Of several bounds the one that was nearest is kept.
+    /// Records a queue's length. Keeps the observation that is closest to its bound.
     pub(crate) fn fill(&mut self, queue: &'static str, length: usize, bound: usize) {
         let most = self.fills.entry(queue).or_insert((0, bound));
         if length * most.1 >= most.0 * bound {
@@ -197,7 +197,7 @@ impl Report {
         }
     }
 
-    /// How often it happened.
+    /// Returns how often the event occurred.
     #[must_use]
     pub fn count(&self, happening: Happening) -> u64 {
         self.counts.get(&happening).copied().unwrap_or(0)
@@ -213,7 +213,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Many runs together.
+/// The reports of many runs.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     reports: Vec<Report>,
@@ -225,19 +225,19 @@ impl Summary {
         self.reports.push(report);
     }
 
-    /// Number of runs.
+    /// Returns the number of runs.
     #[must_use]
     pub fn runs(&self) -> usize {
         self.reports.len()
     }
 
-    /// How often it happened in all runs together.
+    /// Returns how often the event occurred in all runs together.
     #[must_use]
     pub fn total(&self, happening: Happening) -> u64 {
         self.reports.iter().map(|report| report.count(happening)).sum()
     }
 
-    /// What never happened in any of the runs.
+    /// Returns the names of the events that occurred in no run.
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
         let all = Happening::ALL.iter();

@@ -1,6 +1,6 @@
-//! Many seeds on all cores, each run in one thread of its own.
+//! Runs many seeds in parallel on all cores, each seed on a single thread.
 //!
-//! A run that panics is a failure like one that breaks a promise: both end with the seed.
+//! A panic counts as a failure, like a violation. Both are reported with the seed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,30 +12,30 @@ use crate::report::{Report, Summary};
 use crate::trace::Print;
 use crate::world::World as Simulated;
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Hash of the trace; equal for equal seeds.
+    /// The hash of the trace. Equal seeds give equal hashes.
     pub trace: u64,
-    /// Events of the trace.
+    /// The number of events in the trace.
     pub events: u64,
-    /// What happened.
+    /// The event counters.
     pub report: Report,
-    /// The first promise that was broken, in words.
+    /// A description of the first violation, if any.
     pub failure: Option<String>,
 }
 
-/// Which cluster is simulated.
+/// The kind of cluster to simulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum World {
-    /// Three members of a replicated bank and its clients: the masters' log alone.
+    /// A replicated bank of three members with its clients. Tests the masters' log alone.
     Bank,
     /// All tiers, running jobs.
     Pipeline,
 }
 
 impl World {
-    /// Both.
+    /// Both kinds.
     pub const ALL: [World; 2] = [World::Bank, World::Pipeline];
 
     /// Runs one seed.
@@ -57,16 +57,16 @@ impl std::fmt::Display for World {
     }
 }
 
-/// A seed that failed and why.
+/// A failed seed and the reason.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Of which cluster.
+    /// The kind of cluster.
     pub world: World,
-    /// The mistake that was planted there.
+    /// The injected bug, if any.
     pub planted: Option<Planted>,
     /// The seed.
     pub seed: u64,
-    /// What was broken.
+    /// A description of the failure.
     pub text: String,
 }
 
@@ -82,7 +82,7 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// Runs one seed with a mistake that the checkers must find.
+/// Runs one seed with an injected bug that the checkers must detect.
 #[must_use]
 pub fn run_with(mistake: Planted, seed: u64, print: Print) -> Outcome {
     let mut world = match mistake.world() {
@@ -109,8 +109,8 @@ fn guarded(world: World, seed: u64, run: impl Fn(u64) -> Outcome) -> Result<Repo
     }
 }
 
-/// Runs seeds from `first` on while `more` says so (it is asked before each), on all cores.
-/// Returns what happened and which seeds failed, in the order of the seeds.
+/// Runs seeds on all cores, starting at `first`, while `more` returns true for the next seed.
+/// Returns the summary and the failures, ordered by seed.
 pub fn run_while(
     world: World,
     first: u64,

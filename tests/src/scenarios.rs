@@ -1,6 +1,7 @@
-//! Named stories: what a test wants to see once, exactly so, in an otherwise calm cluster.
+//! Named scenarios: each stages one exact sequence of events in an otherwise fault-free cluster.
 //!
-//! Those of the bank, of lost records and of disks stand here, the others by what they are about.
+//! This file has the scenarios for the bank, lost records and disks. The submodules have the
+//! others, grouped by topic, and `stage` has their shared setup.
 
 pub mod changes;
 pub mod groups;
@@ -30,15 +31,16 @@ fn told(seed: u64, faults: impl Fn(&[ProcessId]) -> Vec<(Instant, Fault)>) -> Ou
     world.run()
 }
 
-/// Nothing goes wrong.
+/// Runs the bank without faults.
 #[must_use]
 pub fn calm(seed: u64) -> Outcome {
     told(seed, |_| Vec::new())
 }
 
-/// A small cluster of all tiers in which exactly one record of a type is lost, the one that arrives
-/// `nth`. A worker dies in the middle of the jobs and a balancer later, so that what is said only
-/// after a death is said, too. Fails also where no such record came.
+/// Drops the `nth` record of a type in a small cluster of all tiers.
+///
+/// Workers and a balancer die during the jobs, so that the messages that follow a death are sent
+/// too. The run also fails if no such record arrives.
 #[must_use]
 pub fn one_record_is_lost(seed: u64, message_type: u8, nth: u64) -> Outcome {
     let recipes = pipeline::small(&mut stream(seed, Stream::Workload), 300);
@@ -66,7 +68,7 @@ fn stored(
     world.run()
 }
 
-/// The disks of both storage nodes have no room while the second of two files is to be stored.
+/// Fills the disks of both storage nodes while the second of two files is being stored.
 #[must_use]
 pub fn all_disks_are_full(seed: u64) -> Outcome {
     let lasts = Duration::from_secs(20);
@@ -74,17 +76,16 @@ pub fn all_disks_are_full(seed: u64) -> Outcome {
     stored(seed, 2, |nodes| nodes.iter().map(full).collect())
 }
 
-/// Between two files the disk of the storage node that may lose it is lost, and an empty one put in
-/// its place.
+/// Replaces the disk of one storage node with an empty one between two uploads.
 #[must_use]
 pub fn a_storage_disk_is_lost(seed: u64) -> Outcome {
-    // Which of them may be lost is the seed's; the others ignore it.
+    // The seed decides which node may lose its disk. The others ignore the fault.
     let (death, down) = (Death::DiskLoss, Duration::from_secs(2));
     let lost = |&process: &ProcessId| (10, Fault::Crash { process, death, down });
     stored(seed, 2, |nodes| nodes.iter().map(lost).collect())
 }
 
-/// Between two files a storage node is gone for good.
+/// Removes a storage node permanently between two uploads.
 #[must_use]
 pub fn a_storage_node_is_gone(seed: u64) -> Outcome {
     let (death, down) = (Death::Gone, Duration::ZERO);
@@ -92,8 +93,8 @@ pub fn a_storage_node_is_gone(seed: u64) -> Outcome {
     stored(seed, 3, |nodes| nodes.iter().map(gone).collect())
 }
 
-/// Many bits of one storage node's disk flip after both files were stored, once before and once
-/// after it was started again.
+/// Flips many bits on one storage node's disk after both files are stored, before and after a
+/// restart.
 #[must_use]
 pub fn a_storage_disk_rots(seed: u64) -> Outcome {
     stored(seed, 2, |nodes| {
@@ -106,8 +107,9 @@ pub fn a_storage_disk_rots(seed: u64) -> Outcome {
     })
 }
 
-/// One member after the other dies and is started again only when the next one died; the last one
-/// stays dead until the end. So each of them led or followed a leader that stayed dead.
+/// Cuts the power of each member in turn, for 14 of the 15 seconds until the next one dies.
+///
+/// Each member therefore either led, or followed a leader that then stayed down.
 #[must_use]
 pub fn each_member_dies_in_turn(seed: u64) -> Outcome {
     told(seed, |members| {
@@ -120,7 +122,7 @@ pub fn each_member_dies_in_turn(seed: u64) -> Outcome {
     })
 }
 
-/// The first member, which began the cluster, loses its disk and is replaced.
+/// Destroys the disk of the member that bootstrapped the cluster, which is then replaced.
 #[must_use]
 pub fn the_founder_loses_its_disk(seed: u64) -> Outcome {
     told(seed, |members| {
@@ -129,7 +131,7 @@ pub fn the_founder_loses_its_disk(seed: u64) -> Outcome {
     })
 }
 
-/// While a member is down, a bit of its log flips. It must not start from that.
+/// Flips a bit in a member's log while it is down. The member must refuse to start.
 #[must_use]
 pub fn a_bit_of_the_log_flips(seed: u64) -> Outcome {
     told(seed, |members| {

@@ -1,8 +1,8 @@
-//! A story: what a named scenario does when it sees something happen, and what it notes of it.
+//! The hooks through which a named scenario reacts to events.
 //!
-//! The world shows every record that arrives and every task that begins. The story may lose the
-//! record, begin faults, and note facts, so that its test can tell whether what it is about really
-//! happened. It changes nothing else, and in runs of seeds there is none.
+//! The world shows the scenario every arriving record and every task start. The scenario may drop
+//! the record, start faults and record facts, which let its test verify that the intended situation
+//! occurred. It changes nothing else. Randomized runs have no scenario.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,92 +17,92 @@ use crate::faults::{Death, Fault};
 use crate::machine::Machine;
 use crate::process::{Process, ProcessId};
 
-/// What happens.
+/// An event that a scenario sees.
 #[derive(Clone, Debug)]
 pub(crate) enum What<'a> {
-    /// A record arrives, from the machine of this name.
+    /// A record arrives from the named machine.
     Arrives(&'a str, &'a Record<'a>),
-    /// A worker begins tasks of a job under this attempt.
+    /// A worker starts tasks of a job with this attempt number.
     Begins(JobId, &'a Range<u64>, u64),
 }
 
-/// Something that happens, and the world around it.
+/// An event and a view of the world at that moment.
 pub(crate) struct Scene<'a> {
-    /// When.
+    /// The virtual time.
     pub(crate) now: Instant,
-    /// At which machine.
+    /// The name of the machine on which the event occurs.
     pub(crate) at: &'a str,
-    /// What.
+    /// The event.
     pub(crate) what: What<'a>,
     pub(super) machines: &'a [Machine],
 }
 
 impl Scene<'_> {
-    /// The process of a name.
+    /// Returns the process with this name.
     ///
     /// # Panics
-    /// Where the story names one that it does not have.
+    /// Panics if there is no such process.
     pub(crate) fn named(&self, name: &str) -> ProcessId {
         let place = self.machines.iter().position(|machine| machine.name == name);
         ProcessId(place.unwrap_or_else(|| panic!("the story has no {name}")))
     }
 
-    /// The names that begin so.
+    /// Returns the machine names that start with `kind`.
     pub(crate) fn names(&self, kind: &str) -> Vec<String> {
         let names = self.machines.iter().map(|machine| machine.name.clone());
         names.filter(|name| name.starts_with(kind)).collect()
     }
 
-    /// What a master has applied; `None` for one that is down and for others.
+    /// Returns a master's applied state, or `None` if the machine is down or not a master.
     pub(crate) fn cluster(&self, name: &str) -> Option<&Cluster> {
         self.machines[self.named(name).0].process.as_ref().and_then(Process::cluster)
     }
 
-    /// True where this machine is the master that leads, as it believes itself.
+    /// Returns true if the machine is a master that believes it is the leader.
     pub(crate) fn leads(&self, name: &str) -> bool {
         let process = self.machines[self.named(name).0].process.as_ref();
         process.is_some_and(Process::leads)
     }
 }
 
-/// What a story does about it.
+/// A scenario's reaction to an event.
 #[derive(Default)]
 pub(crate) struct Turn {
-    /// The record that arrives gets lost.
+    /// True if the arriving record is dropped.
     pub(crate) is_lost: bool,
     pub(super) faults: Vec<(Duration, Fault)>,
     pub(super) facts: Vec<&'static str>,
 }
 
 impl Turn {
-    /// Notes that something of the story happened.
+    /// Records a fact.
     pub(crate) fn fact(&mut self, fact: &'static str) {
         self.facts.push(fact);
     }
 
-    /// The record gets lost, which is noted.
+    /// Drops the record and records a fact.
     pub(crate) fn lose(&mut self, fact: &'static str) {
         self.is_lost = true;
         self.fact(fact);
     }
 
-    /// A fault begins at once.
+    /// Starts a fault at once.
     pub(crate) fn begin(&mut self, fault: Fault) {
         self.faults.push((Duration::ZERO, fault));
     }
 
-    /// A fault begins after a while.
+    /// Starts a fault after a delay.
     pub(crate) fn begin_after(&mut self, after: Duration, fault: Fault) {
         self.faults.push((after, fault));
     }
 
-    /// A process is killed and started again after a while.
+    /// Kills a process and restarts it after `down`.
     pub(crate) fn kill(&mut self, scene: &Scene<'_>, name: &str, down: Duration) {
         let (process, death) = (scene.named(name), Death::Killed);
         self.begin(Fault::Crash { process, death, down });
     }
 
-    /// No bytes flow between these and those, in either direction.
+    /// Partitions `these` from `those`, in both directions.
     pub(crate) fn part(
         &mut self,
         scene: &Scene<'_>,
@@ -119,14 +119,14 @@ impl Turn {
     }
 }
 
-/// What a story does when it sees something.
+/// A scenario's event handler.
 pub(crate) type Plot = Box<dyn FnMut(&Scene<'_>, &mut Turn)>;
 
-/// What was noted of a story.
+/// The observations of a scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Notes {
     facts: BTreeMap<&'static str, u64>,
-    /// Attempts under which each task began, in the order of time.
+    /// The attempt numbers with which each task started, in chronological order.
     begun: BTreeMap<(JobId, u64), Vec<u64>>,
 }
 
@@ -141,13 +141,13 @@ impl Notes {
         }
     }
 
-    /// How often something happened.
+    /// Returns how often a fact was recorded.
     #[must_use]
     pub fn count(&self, fact: &str) -> u64 {
         self.facts.get(fact).copied().unwrap_or(0)
     }
 
-    /// How often each task of a job began, in the order of the tasks.
+    /// Returns how often each started task of a job was started, in task order.
     #[must_use]
     pub fn attempts(&self, job: JobId) -> Vec<usize> {
         let of_job = self.begun.iter().filter(|((begun, _), _)| *begun == job);

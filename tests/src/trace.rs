@@ -1,14 +1,14 @@
-//! The trace of a run: one line for each event, and a running hash over all of them.
+//! The trace of a run: one line per event, and a running hash of all events.
 //!
-//! The hash is always kept (the same seed must give the same one); lines are written only where
-//! somebody asked to read them. Columns: virtual time, process, role, what.
+//! The hash is always computed, and the same seed must give the same hash. Lines are printed only
+//! on request. The columns are virtual time, process, kind of event and details.
 
 use std::fmt;
 use std::io::Write as _;
 
 use proto::time::Instant;
 
-/// Hash and, if wanted, lines of a run.
+/// The hash of a run, and optionally its printed lines.
 #[derive(Debug)]
 pub(crate) struct Trace {
     hash: u64,
@@ -16,7 +16,7 @@ pub(crate) struct Trace {
     print: Print,
 }
 
-/// Whether the lines are written.
+/// Selects whether the trace is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Print {
     /// Only the hash is kept.
@@ -30,8 +30,8 @@ impl Trace {
         Trace { hash: 0xcbf2_9ce4_8422_2325, events: 0, print }
     }
 
-    /// One event. `numbers` is what distinguishes it and goes into the hash; `text` says the same
-    /// to people and is not evaluated unless it is printed.
+    /// Records an event. `numbers` identifies it and goes into the hash. `text` describes it and is
+    /// evaluated only for printing.
     pub(crate) fn event<T: fmt::Display>(
         &mut self,
         now: Instant,
@@ -48,7 +48,7 @@ impl Trace {
             self.mix(number);
         }
         if self.print == Print::Lines {
-            // A reader who closes the pipe early (`| head`) is no failure of the run.
+            // A reader that closes the pipe early (`| head`) must not fail the run.
             let (now, text) = (now.to_string(), text());
             let line = writeln!(std::io::stdout(), "{now:>11} {who:<4} {what:<9} {text}");
             drop(line);
@@ -68,7 +68,7 @@ impl Trace {
     }
 }
 
-/// A fast digest of bytes for the trace and for comparing states; not against an adversary.
+/// Returns a fast, non-cryptographic digest for the trace and for comparing states.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     let mut hash = bytes.len() as u64;
     let mut mix = |number: u64| {

@@ -1,19 +1,20 @@
-//! Waiting for a state of real processes: looked for until it is there or the time is over.
+//! Polls real processes until a condition holds or a timeout expires.
 //!
-//! A state, not an event: what came and went between two looks was not waited for. It proves that
-//! something comes, never how fast.
+//! Wait for a lasting state, because polling misses one that comes and goes between two polls. A
+//! successful wait proves that the state is reached, not how fast.
 
 use node::clock::Clock;
 use proto::time::Duration;
 
-/// Between two looks: a tenth of the time so far, within these bounds. Most looks start a process.
+/// The pause between polls is a tenth of the elapsed time, within these bounds. Most polls start a
+/// process.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-/// Looks until there is something to see.
+/// Polls `look` until it returns a value.
 ///
 /// # Panics
-/// Where there is nothing after `longest`; the text says what was waited for.
+/// Panics after `longest`, with `what` in the message.
 #[track_caller]
 pub fn until<T>(what: &str, longest: Duration, mut look: impl FnMut() -> Option<T>) -> T {
     let clock = Clock::start();
@@ -32,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_looks_until_there_is_something() {
+    fn polls_until_there_is_a_value() {
         let mut looks = 0;
         let seen = until("the third look", Duration::from_secs(10), || {
             looks += 1;
@@ -43,7 +44,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "passed without: a wonder")]
-    fn it_gives_up_and_says_on_what() {
+    fn panics_on_timeout_and_names_the_condition() {
         until("a wonder", Duration::from_millis(30), || None::<()>);
     }
 }

@@ -1,4 +1,4 @@
-//! What users do in a run: how many clients there are and how they move money.
+//! The workload of the bank: the number of clients and the transfers that they make.
 
 use fastrand::Rng;
 use proto::time::Duration;
@@ -7,7 +7,7 @@ use crate::bank::{ACCOUNTS, Transfer, WINDOW};
 use crate::process::Recipe;
 use crate::process::client::Plan;
 
-/// The processes of a cluster.
+/// Draws the processes of a cluster.
 pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {
     let members = (0..3).map(|place| Recipe::Member { place });
     let clients = rng.usize(2..=5);
@@ -24,7 +24,7 @@ fn plan(rng: &mut Rng) -> Plan {
     }
 }
 
-/// The next wish of a client.
+/// Draws a client's next transfer.
 pub(crate) fn transfer(rng: &mut Rng, client: u64, number: u64, largest: u64) -> Transfer {
     Transfer {
         client,

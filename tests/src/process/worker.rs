@@ -1,7 +1,7 @@
-//! A worker of the pipeline: the shipped logic, and slots in which noop tasks take virtual time.
+//! A simulated worker: the production logic, with slots in which noop tasks take virtual time.
 //!
-//! A slot executes one piece at a time, one task after the other, and hands back what ended as the
-//! threads of a real one would. Folds are `folding.rs`.
+//! A slot executes one run at a time, task by task, and reports finished tasks as a real worker's
+//! threads would. See `folding.rs` for merges.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,21 +29,21 @@ use crate::network::Source;
 use crate::pipeline::{cluster_of, masters};
 use crate::report::{Happening, Report};
 
-/// What a task takes beside the time that it waits.
+/// The time that a task takes in addition to its own duration.
 const OVERHEAD: Duration = Duration(1);
 
-/// Runs at which a worker takes no more, and one that it took before.
+/// The number of runs at which a worker stops accepting more, plus one accepted earlier.
 const HELD_RUNS: usize = 20_001;
 
-/// A piece in a slot.
+/// A run of tasks in a slot.
 struct Piece {
     spec: Arc<JobSpec>,
     tasks: Range<u64>,
     attempt: u64,
-    /// When the first of them began.
+    /// The start time of the first remaining task.
     began: Instant,
     is_cancelled: bool,
-    /// Whether its tasks fail whatever they are.
+    /// True if all tasks fail, regardless of the job.
     is_ill: bool,
 }
 
@@ -55,26 +55,27 @@ impl Piece {
         noop
     }
 
-    /// Exit code and end of the task that runs.
+    /// Returns the exit code and end time of the running task.
     fn running(&self) -> (i32, Instant) {
         let outcome = self.noop().outcome(TaskIndex(self.tasks.start));
         let exit_code = if self.is_ill { 1 } else { outcome.exit_code };
         (exit_code, self.began + outcome.duration + OVERHEAD)
     }
 
-    /// True for some tasks of a job that lends, once they have begun.
+    /// Returns true if the running task lends its slot. Some tasks of a lending job do, once
+    /// started.
     fn lends(&self, now: Instant) -> bool {
         let is_lender = !self.spec.description.environment.is_empty();
         is_lender && self.tasks.start.is_multiple_of(16) && now > self.began
     }
 
-    /// What is told of the task that runs if the worker dies.
+    /// Returns the running task as it is reported if the worker dies.
     fn mark(&self) -> CrashedTask {
         let task = TaskIndex(self.tasks.start);
         CrashedTask { job: self.spec.job, task, attempt: self.attempt }
     }
 
-    /// What the task that runs prints.
+    /// Returns the outputs of the running task.
     fn outputs(&self) -> Vec<Output> {
         let printed = self.noop().printed(TaskIndex(self.tasks.start));
         if printed.is_empty() {
@@ -91,11 +92,11 @@ pub(crate) struct WorkerProcess {
     logic: Worker,
     slots: BTreeMap<u32, Piece>,
     folder: Folder,
-    /// Whether every task fails here.
+    /// True if every task fails on this worker.
     is_ill: bool,
     witness: Witness,
     devices: Devices,
-    /// The one slot that is lent.
+    /// The lent slot. At most one is lent at a time.
     lent: Option<u32>,
     marks: Marks,
     now: Instant,
@@ -153,7 +154,7 @@ impl WorkerProcess {
         process
     }
 
-    /// What ended in the slots up to now.
+    /// Collects the tasks that have ended by `now`.
     fn ended(&mut self, now: Instant) -> Option<LogicEvent<'static>> {
         let (mut ends, mut given_up) = (Vec::new(), Vec::new());
         self.slots.retain(|&slot, piece| {
@@ -198,7 +199,7 @@ impl WorkerProcess {
         (!ends.is_empty()).then_some(LogicEvent::Ended { ends, given_up })
     }
 
-    /// What stands behind a task that takes long, taken out of its slot.
+    /// Takes the tasks that are queued behind a slow task out of its slot.
     fn taken_back(&mut self, now: Instant) -> Option<LogicEvent<'static>> {
         self.slots.iter_mut().find_map(|(&slot, piece)| {
             let tasks = piece.tasks.start + 1..piece.tasks.end;
@@ -252,7 +253,7 @@ impl WorkerProcess {
                     }
                 }
                 Effect::Join { cluster } => self.edge.set_cluster(cluster),
-                // A sentence for people.
+                // Warnings are only for the operator.
                 Effect::Warn(_) => {}
             }
         }
@@ -275,7 +276,7 @@ impl Tier for WorkerProcess {
         self.now = now;
         let mut effects = Vec::new();
         if let Some(ended) = self.ended(now) {
-            // A loan ends before its task does.
+            // A slot is returned before its task ends.
             if let Some(slot) = self.lent.take() {
                 self.logic.handle(now, LogicEvent::Lent { slot, is_lent: false }, &mut effects);
             }

@@ -1,5 +1,5 @@
-//! A client: the shipped coordinator, one operation at a time, and the edge at which mistakes are
-//! made.
+//! A register client: the production coordinator with one operation at a time, and the hooks that
+//! inject bugs.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use crate::linear::Action;
 
 const PATIENCE: Duration = Duration::from_millis(400);
 
-/// Who has not answered for so long is not on the list of who is alive.
+/// The timeout after which a replica is believed dead.
 const SILENCE: Duration = Duration::from_millis(5);
 
-/// What a client is doing.
+/// A client's current operation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wish {
     pub(super) register: u64,
@@ -28,14 +28,14 @@ pub(super) struct Wish {
     pub(super) begin: Instant,
 }
 
-/// How it ended.
+/// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// What was found.
+    /// The operation succeeded, with the value that it found.
     Done(Option<u64>),
-    /// It did not take place.
+    /// The operation had no effect.
     Failed,
-    /// Nobody knows.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct ClientProcess {
     registers: Registers,
     view: RingView,
     pub(super) wish: Option<Wish>,
-    /// What each node was asked first of what it has not answered, and when.
+    /// The oldest unanswered request to each node, and when it was sent.
     silent: BTreeMap<NodeId, (AskKey, Instant)>,
 }
 
@@ -81,7 +81,7 @@ impl ClientProcess {
         self.registers.check_invariants();
     }
 
-    /// What leaves the client, after the mistake has had its turn.
+    /// Returns the next outgoing request, as altered by the injected bug.
     pub(super) fn next_ask(&mut self, now: Instant, mistake: Option<Mistake>) -> Option<Ask> {
         loop {
             let mut ask = self.registers.next_ask()?;
@@ -111,7 +111,7 @@ impl ClientProcess {
         }
     }
 
-    /// What reaches the client.
+    /// Handles a reply.
     pub(super) fn answered(
         &mut self,
         now: Instant,
@@ -138,7 +138,7 @@ impl ClientProcess {
         self.registers.check_invariants();
     }
 
-    /// Replicas that are not on the list of who is alive.
+    /// Returns the replicas of a register that the client believes dead.
     fn believed_dead(&self, now: Instant, register: u64) -> Vec<NodeId> {
         let Some(known) = self.view.known() else { return Vec::new() };
         let is_silent =
@@ -146,7 +146,7 @@ impl ClientProcess {
         replicas_of(&known.ring, register).into_iter().filter(is_silent).collect()
     }
 
-    /// What became of the operation, once it ended.
+    /// Returns the operation and its result once it has ended.
     pub(super) fn take_ended(&mut self) -> Option<(Wish, Outcome)> {
         let ended = self.registers.next_ended()?;
         let outcome = match ended.result {

@@ -1,5 +1,4 @@
-//! A replica of registers in a few lines: what it was told becomes durable after a while, and a
-//! crash takes what is not.
+//! A minimal register replica. Writes become durable after a delay, and a crash loses the others.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use proto::record::{Message, Records, encode};
 use proto::register::Tag;
 use proto::wire::WireUuid;
 
-/// A write that is on its way to the disk.
+/// A write that is not durable yet.
 #[derive(Clone, Debug)]
 pub(super) struct Written {
     register: u64,
@@ -19,7 +18,7 @@ pub(super) struct Written {
 #[derive(Debug)]
 pub(super) struct Replica {
     durable: BTreeMap<u64, (Tag, Vec<u8>)>,
-    /// Counts its starts: what an earlier life had begun to write is lost.
+    /// The number of crashes. Writes that began before the last crash are lost.
     pub(super) life: u64,
     pub(super) is_up: bool,
 }
@@ -40,7 +39,7 @@ impl Replica {
         self.is_up = true;
     }
 
-    /// The answer to a request, and what has to be durable before it is given.
+    /// Returns the reply to a request, and the write that must be durable before the reply is sent.
     pub(super) fn handle(&mut self, frame: &[u8]) -> (Vec<u8>, Option<Written>) {
         let record = Records::of(frame).next().expect("a record").expect("it can be read");
         if record.message_type() == RegisterRead::TYPE {

@@ -1,4 +1,4 @@
-//! Stories of what users ask for: submissions, cancellations, reads, and their repetition.
+//! Scenarios for client requests: submissions, cancellations, reads and their retries.
 
 use proto::limits::CLIENT_WINDOW;
 use proto::messages::job::{JobAccepted, JobQuery, JobStatus, JobSubmit};
@@ -14,7 +14,7 @@ use crate::process::Recipe;
 use crate::process::jobs::JobPlan;
 use crate::story::Scene;
 
-/// The acknowledgement of a submission is lost together with the leader that accepted it.
+/// Drops the acknowledgement of a submission and kills the leader that accepted it.
 #[must_use]
 pub fn the_acknowledgement_of_a_submission_is_lost() -> Told {
     let world = stage(cast(&[1], vec![job(3, ms(200))]));
@@ -35,7 +35,7 @@ pub fn the_acknowledgement_of_a_submission_is_lost() -> Told {
     )
 }
 
-/// A job is cancelled so long after it was accepted; its only task takes 100 ms.
+/// Cancels a job `after` its acceptance. Its only task takes 100 ms.
 #[must_use]
 pub fn a_cancellation_races_with_the_completion(after: Duration) -> Told {
     let plan = JobPlan { cancel_after: Some(after), ..job(1, ms(100)) };
@@ -54,7 +54,7 @@ fn late_completion(scene: &Scene<'_>, turn: &mut crate::story::Turn) {
     }
 }
 
-/// What a worker reports is held up on its way until the job was cancelled and read as that.
+/// Delays a worker's completions until the job has been cancelled and read as cancelled.
 #[must_use]
 pub fn a_completion_is_in_flight_when_its_job_is_cancelled_and_read() -> Told {
     let plan = JobPlan { cancel_after: Some(Duration::from_secs(1)), ..job(2, ms(300)) };
@@ -76,8 +76,8 @@ pub fn a_completion_is_in_flight_when_its_job_is_cancelled_and_read() -> Told {
     )
 }
 
-/// A master is cut off from the others, and when it lags behind the client is cut off from all but
-/// that one, which knows less than the client has seen.
+/// Partitions a master until it lags, then lets the client reach only that master, which is behind
+/// the state that the client has seen.
 #[must_use]
 pub fn a_client_reads_from_a_master_that_lags_behind() -> Told {
     let world = stage(cast(&[2], vec![job(300, ms(50))]));
@@ -110,7 +110,7 @@ pub fn a_client_reads_from_a_master_that_lags_behind() -> Told {
     )
 }
 
-/// The first leader's clock is an hour ahead of those of the others. It dies between two jobs.
+/// Sets the first leader's clock an hour ahead of the others, and kills it between two jobs.
 #[must_use]
 pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> Told {
     let second = JobPlan { job: SECOND_JOB, after: Duration::from_secs(14), ..job(4, ms(500)) };
@@ -137,8 +137,10 @@ pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> Told {
     )
 }
 
-/// A client's write is held up between a follower and the leader. The client repeats it at another
-/// master, is answered, and writes so often that the reply is forgotten; then the first one comes.
+/// Delays a client's write between a follower and the leader.
+///
+/// The client retries at another master and gets a reply. It then writes until that reply has left
+/// the deduplication window, and only then does the delayed write arrive.
 #[must_use]
 pub fn a_request_is_repeated_after_its_reply_left_the_window() -> Told {
     let (mut recipes, pause) = (cast(&[1], Vec::new()), Duration::ZERO);
@@ -160,7 +162,7 @@ pub fn a_request_is_repeated_after_its_reply_left_the_window() -> Told {
                 let leader = scene.names("m").into_iter().find(|name| scene.leads(name));
                 match (&held, leader) {
                     (None, Some(leader)) if leader == scene.at => {
-                        // It is to ask a follower first.
+                        // The first write must go to a follower.
                         turn.lose("the leader was asked first");
                     }
                     (None, Some(leader)) => {
@@ -176,7 +178,7 @@ pub fn a_request_is_repeated_after_its_reply_left_the_window() -> Told {
                     _ => {}
                 }
             }
-            // What was held up comes with everything else that the follower said meanwhile.
+            // The delayed write arrives with the follower's other delayed messages.
             if let Some((from, _)) = arrives::<RaftMessage>(scene)
                 && held.as_deref() == Some(from)
                 && scene.leads(scene.at)
@@ -188,6 +190,5 @@ pub fn a_request_is_repeated_after_its_reply_left_the_window() -> Told {
     )
 }
 
-/// Writes of the client of
-/// [`a_request_is_repeated_after_its_reply_left_the_window`].
+/// The number of writes in [`a_request_is_repeated_after_its_reply_left_the_window`].
 pub const WRITES: u64 = 400;

@@ -1,4 +1,4 @@
-//! Stories of several balancer groups: one is lost, one comes late, one is only slow.
+//! Scenarios with several balancer groups, in which a group is lost, starts late or is only slow.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::process::jobs::JobPlan;
 use crate::process::{Recipe, place_of};
 use crate::story::{Scene, Turn};
 
-/// Who dealt to each worker last, and under which group and epoch.
+/// The balancer, group and epoch of the last dispatch to each worker.
 #[derive(Default)]
 struct Dealers {
     last: BTreeMap<String, (String, u64, u64)>,
 }
 
 impl Dealers {
-    /// Looks at a deal, and notes where another group dealt to the worker before.
+    /// Records a dispatch, and notes a fact if the worker's previous one came from another group.
     fn sees(&mut self, scene: &Scene<'_>, turn: &mut Turn) {
         let Some((from, request)) = arrives::<WorkerRequest>(scene) else { return };
         let dealer = (from.to_owned(), request.group, request.epoch);
@@ -31,21 +31,21 @@ impl Dealers {
         });
     }
 
-    /// The workers that a group dealt to last.
+    /// Returns the workers whose last dispatch came from this group.
     fn workers_of(&self, number: u64) -> Vec<String> {
         let of_group = self.last.iter().filter(|(_, (_, group, _))| *group == number);
         of_group.map(|(name, _)| name.clone()).collect()
     }
 
-    /// A balancer that dealt for a group.
+    /// Returns a balancer that dispatched for this group.
     fn of_group(&self, number: u64) -> Option<String> {
         let dealers = self.last.values();
         dealers.filter(|(_, group, _)| *group == number).map(|(name, ..)| name.clone()).next()
     }
 }
 
-/// The only balancer of the second group dies for good while tasks run. Its worker goes to the
-/// first group, whose epoch is lower, and with it what runs there.
+/// Kills the only balancer of the second group permanently while tasks run. Its worker moves with
+/// its running tasks to the first group, whose epoch is lower.
 #[must_use]
 pub fn a_worker_is_moved_to_a_group_whose_epoch_is_lower() -> Told {
     let world = stage(cast_with(3, &[2, 2], vec![job(12, Duration::from_secs(8))]));
@@ -67,8 +67,9 @@ pub fn a_worker_is_moved_to_a_group_whose_epoch_is_lower() -> Told {
     )
 }
 
-/// The only balancer of the second group dies for good while tasks run, and their job is cancelled
-/// before the group is given up: no range of it comes to the heir, which its worker is moved to.
+/// Kills the only balancer of the second group permanently while tasks run, and cancels their job
+/// before the group is declared lost. The worker then moves to a group that inherits no grant of
+/// that job.
 #[must_use]
 pub fn a_job_is_cancelled_while_its_group_has_nobody() -> Told {
     let plan = JobPlan { cancel_after: Some(ms(3_000)), ..job(12, Duration::from_secs(60)) };
@@ -97,7 +98,7 @@ pub fn a_job_is_cancelled_while_its_group_has_nobody() -> Told {
     )
 }
 
-/// The names of the balancers of a group, as the leader has them.
+/// Returns the names of a group's balancers according to the leader.
 fn seats(scene: &Scene<'_>, number: u64) -> Vec<String> {
     let masters = scene.names("m");
     let leader = masters.iter().find(|name| scene.leads(name));
@@ -109,13 +110,13 @@ fn seats(scene: &Scene<'_>, number: u64) -> Vec<String> {
     seats.map(|node| Recipe::Balancer { place: place_of(node) }.name()).collect()
 }
 
-/// A job that is submitted when the groups have changed.
+/// Returns a second job, to be submitted after the groups have changed.
 fn later(task_count: u64, after: Duration) -> JobPlan {
     JobPlan { job: SECOND_JOB, after, ..job(task_count, ms(500)) }
 }
 
-/// Both balancers of the second group stand still for so long that the group is lost, and go on. A
-/// second job comes when they have had time for another seat.
+/// Pauses both balancers of the second group until the group is lost, then resumes them. A second
+/// job is submitted once they have had time to get a new role.
 #[must_use]
 pub fn a_group_is_lost_while_its_balancers_stand_still() -> Told {
     let plans = vec![job(20, Duration::from_secs(4)), later(20, Duration::from_secs(28))];
@@ -143,14 +144,14 @@ pub fn a_group_is_lost_while_its_balancers_stand_still() -> Told {
     )
 }
 
-/// A third balancer comes while tasks run, begins a group and is given a worker. A second job comes
-/// then, which both groups share.
+/// Starts a third balancer while tasks run. It forms a new group and gets a worker, and both groups
+/// then share a second job.
 #[must_use]
 pub fn a_third_balancer_comes_while_tasks_run() -> Told {
     let plans = vec![job(60, Duration::from_secs(2)), later(40, Duration::from_secs(14))];
     let mut world = stage(cast_with(3, &[2, 2, 2, 2], plans));
     let (process, death) = (world.named("b3").expect("it is cast"), Death::Killed);
-    // It is down before it has said a word.
+    // Kill it before it sends anything.
     world.enter(Instant(1), Fault::Crash { process, death, down: Duration::from_secs(9) });
     let mut dealers = Dealers::default();
     tell(world, Box::new(move |scene, turn| dealers.sees(scene, turn)))

@@ -1,4 +1,4 @@
-//! Stories of outcomes: lost, late, told twice, contradicted.
+//! Scenarios in which outcomes are lost, late, duplicated or contradicted.
 
 use proto::messages::node::RunsLost;
 use proto::messages::task::{
@@ -15,12 +15,12 @@ use crate::process::Recipe;
 use crate::process::jobs::JobPlan;
 use crate::story::{Scene, What};
 
-/// A status of this state, and from whom.
+/// Returns the arriving worker status and its sender, if the status has this state.
 fn status<'a>(scene: &'a Scene<'_>, state: TaskState) -> Option<(&'a str, WorkerStatus)> {
     arrives::<WorkerStatus>(scene).filter(|(_, status)| status.state == state.to_wire())
 }
 
-/// The runs of a record that has one list of them.
+/// Returns the runs in a record of type `M`, which must contain one list of runs.
 fn runs_of<M: Message>(record: &Record<'_>) -> Vec<TaskRun> {
     if record.message_type() != M::TYPE {
         return Vec::new();
@@ -30,8 +30,8 @@ fn runs_of<M: Message>(record: &Record<'_>) -> Vec<TaskRun> {
     runs.unwrap_or_default()
 }
 
-/// A worker tells its balancer that a slot is free; what it tells the masters of the task is lost
-/// twice. Where `dies` is true the worker dies then and takes the outcome with it.
+/// Drops a task's completion to the masters twice, while the balancer learns that the slot is free.
+/// If `dies` is true, the worker then dies and the outcome is lost.
 #[must_use]
 pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> Told {
     let (mut lost, mut is_free) = (0, false);
@@ -60,8 +60,8 @@ pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> Told
     )
 }
 
-/// A failed attempt is committed, the leader dies before the worker hears of it and stays dead, and
-/// the worker reports the same attempt to the next one.
+/// Kills the leader after a failed attempt commits but before the worker gets the acknowledgement.
+/// The worker reports the same attempt to the next leader.
 #[must_use]
 pub fn a_failed_attempt_is_reported_twice_across_a_leader_change() -> Told {
     let plan = JobPlan { retries: 1, ..failing(&job(1, ms(200))) };
@@ -92,8 +92,8 @@ pub fn a_failed_attempt_is_reported_twice_across_a_leader_change() -> Told {
     )
 }
 
-/// A worker on which everything fails is cut off while it runs a task. The task is dealt to a
-/// healthy one, and while that works the first one is back and reports that it failed.
+/// Partitions a faulty worker while it runs a task. The task is dispatched to a healthy worker, and
+/// during that attempt the first worker returns and reports a failure.
 #[must_use]
 pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> Told {
     let mut recipes = cast(&[1, 1], vec![job(1, Duration::from_secs(3))]);
@@ -104,7 +104,7 @@ pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> 
     }
     let mut world = stage(recipes);
     let (process, death) = (world.named("w2").expect("it is cast"), Death::Killed);
-    // So that the ill one is dealt the task.
+    // Keep the healthy worker down, so that the faulty one gets the task.
     let late = Fault::Crash { process, death, down: Duration::from_secs(7) };
     world.enter(Instant(1_000_000), late);
     let mut is_second = false;
@@ -128,8 +128,8 @@ pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> 
     )
 }
 
-/// A worker is killed in the middle of two tasks and back at once; what ran is reported as crashed
-/// by its next life and as lost by its balancer.
+/// Kills a worker during two tasks and restarts it at once. The restarted worker reports the tasks
+/// as crashed, and its balancer reports them as lost.
 #[must_use]
 pub fn a_worker_is_restarted_while_its_tasks_run() -> Told {
     let world = stage(cast(&[2, 1], vec![job(3, Duration::from_secs(2))]));
@@ -154,7 +154,7 @@ pub fn a_worker_is_restarted_while_its_tasks_run() -> Told {
     )
 }
 
-/// The first deal is lost on its way to a worker that lives.
+/// Drops the first dispatch to a live worker.
 #[must_use]
 pub fn a_deal_is_lost_on_its_way_to_a_living_worker() -> Told {
     let world = stage(cast(&[1], vec![job(3, ms(200))]));
@@ -175,8 +175,8 @@ pub fn a_deal_is_lost_on_its_way_to_a_living_worker() -> Told {
     )
 }
 
-/// A task failed and is to be tried again, which the worker was told; what it says of that to the
-/// balancers is lost, and then nobody holds the task.
+/// Drops a worker's notice to the balancers that a failed task must be retried, so that no node
+/// holds the task.
 #[must_use]
 pub fn a_task_is_settled_and_nobody_holds_its_retry() -> Told {
     let plan = JobPlan { retries: 1, ..failing(&job(1, ms(200))) };

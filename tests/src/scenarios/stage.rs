@@ -1,4 +1,4 @@
-//! What named stories share: a small cluster of all tiers, a job, and what is left at the end.
+//! The shared setup of named scenarios: a small cluster of all tiers, a job, and the final state.
 
 use std::sync::Arc;
 
@@ -18,74 +18,74 @@ use crate::story::{Notes, Plot, Scene, What};
 use crate::trace::Print;
 use crate::world::World;
 
-/// The first job of a story.
+/// The first job of a scenario.
 pub const JOB: JobId = JobId(9 << 64 | 1);
 
-/// The second job of a story that has two.
+/// The second job of a scenario that has two.
 pub const SECOND_JOB: JobId = JobId(9 << 64 | 2);
 
-/// When the first job is submitted: everybody has met by then.
+/// The submission time of the first job. All nodes are connected by then.
 pub(super) const SUBMITTED: Duration = Duration::from_secs(6);
 
-/// When the faults of a story end at the latest.
+/// The latest time at which a scenario's faults end.
 const END: Duration = Duration::from_secs(40);
 
-/// What is left of a story.
+/// The result of a scenario.
 #[derive(Clone, Debug)]
 pub struct Told {
-    /// How the run ended.
+    /// The result of the run.
     pub outcome: Outcome,
-    /// What was noted.
+    /// The facts that the scenario recorded.
     pub notes: Notes,
     end: Cluster,
 }
 
 impl Told {
-    /// A job as the masters have it at the end.
+    /// Returns a job from the masters' final state.
     ///
     /// # Panics
-    /// Where they have no such job.
+    /// Panics if there is no such job.
     #[must_use]
     pub fn job(&self, job: JobId) -> &Arc<Job> {
         self.end.jobs.get(&job).expect("the job was submitted")
     }
 
-    /// What the masters have at the end.
+    /// Returns the masters' final state.
     #[must_use]
     pub fn end(&self) -> &Cluster {
         &self.end
     }
 
-    /// How often something happened.
+    /// Returns how often a fact was recorded.
     #[must_use]
     pub fn count(&self, fact: &str) -> u64 {
         self.notes.count(fact)
     }
 }
 
-/// The milliseconds as a span.
+/// Converts milliseconds to a duration.
 pub(super) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// A job of so many tasks, each of which takes so long and ends well.
+/// Returns a job of `task_count` tasks that each succeed after `each`.
 pub(super) fn job(task_count: u64, each: Duration) -> JobPlan {
     let noop = Noop { seed: 1, shortest: each, longest: each, ..Noop::default() };
     JobPlan::new(JOB, SUBMITTED, noop, task_count)
 }
 
-/// The same, but every task fails.
+/// Returns a copy of the plan in which every task fails.
 pub(super) fn failing(plan: &JobPlan) -> JobPlan {
     JobPlan { noop: Noop { failed_per_million: 1_000_000, ..plan.noop }, ..plan.clone() }
 }
 
-/// Three masters, two balancers, a worker for each number of slots, and who submits the jobs where
-/// there are any.
+/// Returns three masters, two balancers, one worker per entry of `slots`, and a client if there are
+/// jobs.
 pub(super) fn cast(slots: &[u32], jobs: Vec<JobPlan>) -> Vec<Recipe> {
     cast_with(2, slots, jobs)
 }
 
-/// The same with so many balancers.
+/// Like `cast`, with the given number of balancers.
 pub(super) fn cast_with(balancers: usize, slots: &[u32], jobs: Vec<JobPlan>) -> Vec<Recipe> {
     let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
     recipes.extend((0..balancers).map(|place| Recipe::Balancer { place }));
@@ -96,21 +96,21 @@ pub(super) fn cast_with(balancers: usize, slots: &[u32], jobs: Vec<JobPlan>) -> 
     recipes
 }
 
-/// The world of a story before it begins.
+/// Creates the world for a scenario.
 pub(super) fn stage(recipes: Vec<Recipe>) -> World {
     let mut world = World::of(1, Swarm::calm(), Print::Nothing, recipes);
     world.heal_at(Instant(0) + END);
     world
 }
 
-/// Tells a story to its end.
+/// Runs a scenario to its end.
 pub(super) fn tell(mut world: World, plot: Plot) -> Told {
     world.tell(plot);
     let (outcome, notes, end) = world.run_told();
     Told { outcome, notes, end: end.unwrap_or_default() }
 }
 
-/// The record that arrives, where it is one of this type, and from whom.
+/// Returns the arriving record and its sender, if the record is of type `M`.
 pub(super) fn arrives<'a, M: Message>(scene: &'a Scene<'_>) -> Option<(&'a str, M)> {
     let What::Arrives(from, record) = scene.what else { return None };
     Some((from, read(record)?))
@@ -120,7 +120,7 @@ fn read<M: Message>(record: &Record<'_>) -> Option<M> {
     (record.message_type() == M::TYPE).then(|| record.read::<M>().ok()).flatten()
 }
 
-/// True where a worker begins tasks.
+/// Returns true if a worker starts tasks in this scene.
 pub(super) fn begins(scene: &Scene<'_>) -> bool {
     matches!(scene.what, What::Begins(..))
 }

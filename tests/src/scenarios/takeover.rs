@@ -1,4 +1,4 @@
-//! Stories of balancers that die, come back, or reach nobody.
+//! Scenarios in which balancers die, restart or are partitioned.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::planted::Planted;
 use crate::story::{Scene, Turn, What};
 use crate::world::World;
 
-/// Who deals, and who follows.
+/// The group's first primary and its epoch.
 #[derive(Default)]
 struct Group {
     primary: Option<String>,
@@ -20,7 +20,7 @@ struct Group {
 }
 
 impl Group {
-    /// Looks at a deal: true for the first one.
+    /// Observes a dispatch. Returns true for the first one.
     fn sees(&mut self, scene: &Scene<'_>, turn: &mut Turn) -> bool {
         let Some((from, request)) = arrives::<WorkerRequest>(scene) else { return false };
         let is_first = self.primary.is_none();
@@ -46,7 +46,7 @@ impl Group {
     }
 }
 
-/// The primary is killed while tasks run, and back long before its lease is over.
+/// Kills the primary while tasks run, and restarts it long before its lease ends.
 #[must_use]
 pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> Told {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
@@ -62,7 +62,7 @@ pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> Told {
     )
 }
 
-/// The primary of a job that needs no marks dies while tasks run. All workers reach the other one.
+/// Kills the primary while the tasks of a small job run. All workers can reach the auxiliary.
 #[must_use]
 pub fn a_primary_dies_whose_job_is_small() -> Told {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
@@ -86,7 +86,7 @@ pub fn a_primary_dies_whose_job_is_small() -> Told {
     )
 }
 
-/// The primary is cut off from all workers, and from nobody else.
+/// Partitions the primary from all workers, but from no other node.
 #[must_use]
 pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> Told {
     let world = stage(cast(&[2, 2], vec![job(40, ms(400))]));
@@ -103,8 +103,8 @@ pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> Told {
     )
 }
 
-/// Tasks that began, and those that began once more before the workers had their time to tell the
-/// new primary of them.
+/// Tracks started tasks, to detect one that starts again before the workers had time to report it
+/// to the new primary.
 struct Watch {
     begun: BTreeSet<u64>,
     died_at: Option<Instant>,
@@ -129,20 +129,20 @@ impl Watch {
     }
 }
 
-/// The worker has free slots only when all tasks are dealt.
+/// Keeps a worker down until all tasks are dispatched.
 fn comes_late(world: &mut World, name: &str) {
     let (process, death) = (world.named(name).expect("it is cast"), Death::Killed);
     let late = Fault::Crash { process, death, down: ms(5_400) };
     world.enter(Instant(1_000_000), late);
 }
 
-/// The workers that get all tasks. One of them, either one, is dealt more than the grant implies.
+/// Returns the workers that get all tasks. One of the two gets more than the grant implies.
 fn early_workers() -> [String; 2] {
     ["w1", "w2"].map(str::to_owned)
 }
 
-/// Workers have tasks of the old primary, and the new one does not hear of them: neither what they
-/// hold nor what ends there. The job is so large that marks are needed.
+/// Partitions the workers that hold the old primary's tasks from the new primary. It learns neither
+/// which tasks they hold nor which have ended. The job is large enough to need dispatch limits.
 #[must_use]
 pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<Planted>) -> Told {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
@@ -167,8 +167,8 @@ pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<Planted>) -> Told {
     )
 }
 
-/// The auxiliary dies between two marks and is back, empty, when the primary dies. The workers with
-/// tasks of the old primary cannot reach it.
+/// Restarts the auxiliary without its state between two dispatch limits, just before the primary
+/// dies. The workers that hold the old primary's tasks cannot reach it.
 #[must_use]
 pub fn an_auxiliary_comes_back_empty_between_two_marks() -> Told {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
