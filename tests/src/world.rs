@@ -1,11 +1,12 @@
-//! One simulated cluster in one thread: the agenda, the machines and what joins them.
+//! One simulated cluster on one thread: the event queue, the machines and the network.
 //!
-//! The world hands each process its events and does what it asks for, as the real edges would: it
-//! moves frames, runs disk jobs after a while, wakes it at its deadline. It decides nothing about
-//! the order of persisting, sending and applying; that is the shipped logic's. A run has two
-//! phases: in the first everything goes wrong and nothing false may be promised; then all is
-//! mended but a minority, and everything that was asked for must finish. The faults themselves
-//! are carried out in `trouble.rs`; what processes say and what a story sees is in `seen.rs`.
+//! The world does the I/O for each process: it delivers frames, runs disk jobs after a delay and
+//! wakes the process at its deadline. The production logic alone decides the order of persisting,
+//! sending and applying.
+//!
+//! A run has two phases. In the first, faults occur and no guarantee may be broken. In the second,
+//! all faults end, except that a minority may stay down, and all requested work must finish. See
+//! `trouble.rs` for fault injection, and `seen.rs` for the checkers' and scenarios' observations.
 
 mod ring;
 mod seen;
@@ -43,39 +44,39 @@ use crate::runs::Outcome;
 use crate::story::{Notes, Plot};
 use crate::trace::{Print, Trace, digest};
 
-/// How long things go wrong.
+/// The length of the phase with faults.
 pub(crate) const SAFETY: Duration = Duration::from_secs(60);
 
-/// How long a mended cluster may go without getting any further. More than a client tries to read
-/// what is gone for good.
+/// How long the cluster may make no progress after the faults end. This is longer than a client
+/// tries to read data that is permanently lost.
 const QUIET: Duration = Duration::from_secs(75);
 
-/// How long a mended cluster may take until everything is done, however steadily it goes on.
+/// How long the cluster may take to finish after the faults end, even with steady progress.
 const PATIENCE: Duration = Duration::from_secs(900);
 
-/// How long a change of members is given to be finished everywhere before a disk is lost.
+/// The time allowed for a membership change to reach all members before a disk may be lost.
 const SETTLING: Duration = Duration::from_secs(3);
 
-/// How often it is looked whether everything is done.
+/// The interval between checks whether all work is done.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Wakes of one process at one instant that are taken for a loop without progress.
+/// The number of wake-ups of one process at one instant that counts as a livelock.
 const WAKES_AT_ONCE: u32 = 1_000;
 
-/// Something that happens at an instant.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Delivery {
-    /// A process's deadline may have come.
+    /// A process's deadline may have passed.
     Wake { process: ProcessId, life: u64 },
-    /// The network has something to do.
+    /// A step of the network is due.
     Network(Step),
-    /// A frame came while the process stood still.
+    /// A frame arrived while the process was paused.
     Arrived(Arrival),
-    /// A socket had room for more while the process stood still.
+    /// A socket became writable while the process was paused.
     Room(Room),
-    /// A process's disk thread does its next job.
+    /// A process's disk thread executes its next batch.
     Work { process: ProcessId, life: u64 },
-    /// A process's disk thread is done with a job.
+    /// A process's disk thread has finished a batch.
     Worked { process: ProcessId, life: u64, done: Done },
     /// The next fault is drawn.
     Trouble,
@@ -83,9 +84,9 @@ pub(crate) enum Delivery {
     Fault(Fault),
     /// A fault ends.
     Mend(Mend),
-    /// The faults end for good.
+    /// The phase with faults ends.
     Heal,
-    /// It is looked whether everything is done.
+    /// The world checks whether all work is done.
     Look,
 }
 
@@ -94,30 +95,32 @@ pub(crate) enum Delivery {
 pub(crate) enum Mend {
     /// A machine that is down starts its process.
     Start(ProcessId),
-    /// A process goes on, if it still is in that pause.
+    /// A process resumes, if it is still in this pause.
     Continue { process: ProcessId, pause: u64 },
-    /// Connections of a process that stood still for too long end, if it still does.
+    /// The connections of a process time out, if it is still in this pause.
     CutOff { process: ProcessId, pause: u64 },
-    /// Bytes flow again.
+    /// A partition heals.
     Unblock(Vec<(ProcessId, ProcessId)>),
-    /// A direction has its ordinary latency again.
+    /// A direction returns to its normal latency.
     Link((ProcessId, ProcessId)),
-    /// Nothing is lost in a direction any more.
+    /// A direction stops losing frames.
     Wire((ProcessId, ProcessId)),
-    /// A disk has its ordinary speed again.
+    /// A disk returns to its normal latency.
     DiskSpeed(ProcessId),
-    /// A disk has room again.
+    /// A disk has free space again.
     DiskRoom(ProcessId),
 }
 
-/// How far a mended cluster has come: only what grows where something is done for the first time.
+/// The progress since the faults ended. Repeated work does not count.
 #[derive(Clone, Copy, Debug, Default)]
 struct Reached {
-    /// Requests of the bank that are answered, outcomes that are recorded, files and results that
-    /// are stored or read back and blocks that were moved away, processes that have nothing left to
-    /// do: the most of each.
+    /// The highest value so far of each of these counts:
+    /// - answered requests of the bank
+    /// - recorded outcomes
+    /// - stored files, results read back and moved blocks
+    /// - processes with nothing left to do
     most: [u64; 4],
-    /// When one of them grew last.
+    /// The last time that one of the counts grew.
     at: Instant,
 }
 
@@ -137,15 +140,15 @@ pub(crate) struct World {
     network: Network,
     machines: Vec<Machine>,
     members: Vec<ProcessId>,
-    /// Those whose promises stand on their disks: the members, and storage nodes.
+    /// The processes whose guarantees depend on their disks: members and storage nodes.
     disks: Vec<ProcessId>,
-    /// All others.
+    /// All other processes.
     others: Vec<ProcessId>,
     balancers: Vec<ProcessId>,
     workers: Vec<ProcessId>,
     storage: Vec<ProcessId>,
-    /// The storage node whose disk may be lost or rot: no other one, so that a second replica is
-    /// always good.
+    /// The only storage node whose disk may get lost or rot, so that a second replica is always
+    /// good.
     weak: Option<ProcessId>,
     clients: Vec<ProcessId>,
     swarm: Swarm,
@@ -153,18 +156,18 @@ pub(crate) struct World {
     faults_rng: Rng,
     process_rng: Rng,
     is_healed: bool,
-    /// When the faults ended.
+    /// The time at which the faults ended.
     healed_at: Instant,
     is_done: bool,
-    /// How far it came since the faults ended.
+    /// The progress since the faults ended.
     reached: Reached,
-    /// Whether the cluster was begun; nobody does it a second time.
+    /// True once the cluster has been bootstrapped, which must happen only once.
     is_founded: bool,
     pauses: u64,
     history: History,
     leaders: Leaders,
     transfers: Transfers,
-    /// What is known of jobs; `None` for a bank.
+    /// The checker of jobs, or `None` for the bank.
     jobs: Option<Jobs>,
     blocks: Blocks,
     deals: Deals,
@@ -173,18 +176,18 @@ pub(crate) struct World {
     primaries: BTreeMap<u64, (Epoch, NodeId)>,
     /// The balancers of each group, as of the newest state that a master showed.
     groups: BTreeMap<u64, Vec<ProcessId>>,
-    /// Index of that state.
+    /// The applied index of that state.
     newest: LogIndex,
-    /// The newest and the oldest version of the ring in it.
+    /// The newest and oldest ring versions in that state.
     rings: (RingVersion, RingVersion),
-    /// Nodes that were out of the ring in it, because they were silent.
+    /// The nodes that were out of the ring as unresponsive in that state.
     silent: BTreeSet<NodeId>,
-    /// When a master's state was looked through last.
+    /// The time of the last full invariant check of a master's state.
     looked_at: Instant,
     loss: Option<Loss>,
     planted: Option<Planted>,
     plot: Option<Plot>,
-    /// What was noted of the story.
+    /// The observations of the scenario.
     notes: Notes,
     report: Report,
     trace: Trace,
@@ -192,7 +195,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The cluster and the faults of a seed.
+    /// Creates the bank and the faults for a seed.
     pub(crate) fn of_seed(seed: u64, print: Print) -> World {
         let mut faults_rng = stream(seed, Stream::Faults);
         let swarm = Swarm::draw(&mut faults_rng);
@@ -202,7 +205,7 @@ impl World {
         world
     }
 
-    /// The cluster of all tiers and the faults of a seed.
+    /// Creates the cluster of all tiers and the faults for a seed.
     pub(crate) fn pipeline_of_seed(seed: u64, print: Print) -> World {
         let mut faults_rng = stream(seed, Stream::Faults);
         let swarm = Swarm::draw_pipeline(&mut faults_rng);
@@ -213,13 +216,13 @@ impl World {
         world
     }
 
-    /// A cluster of a seed under given conditions; faults are entered with [`World::enter`].
+    /// Creates the bank for a seed with the given options. Add faults with [`World::enter`].
     pub(crate) fn with(seed: u64, swarm: Swarm, print: Print) -> World {
         let recipes = crate::workload::cluster(&mut stream(seed, Stream::Workload));
         World::of(seed, swarm, print, recipes)
     }
 
-    /// A cluster of these processes.
+    /// Creates a cluster of these processes.
     pub(crate) fn of(seed: u64, swarm: Swarm, print: Print, recipes: Vec<Recipe>) -> World {
         let is_bank = recipes.iter().any(|it| matches!(it, Recipe::Member { .. }));
         let mut world = World {
@@ -268,7 +271,7 @@ impl World {
         for recipe in recipes {
             world.place(recipe);
         }
-        // Of a single replica nothing is left when its disk is lost.
+        // With a single replica, losing the disk would lose the data.
         if world.storage.len() > 1 {
             let weak = world.faults_rng.usize(0..world.storage.len());
             world.weak = Some(world.storage[weak]);
@@ -277,12 +280,12 @@ impl World {
         world
     }
 
-    /// Lets the faults end sooner than they would.
+    /// Ends the faults early.
     pub(crate) fn heal_at(&mut self, at: Instant) {
         self.agenda.at(at, Delivery::Heal);
     }
 
-    /// Sets what the clock of a process reads at the beginning.
+    /// Sets the initial value of a process's clock.
     pub(crate) fn set_clock(&mut self, process: ProcessId, origin: u64) {
         self.machines[process.0].origin = Some(origin);
     }
@@ -320,17 +323,17 @@ impl World {
         self.agenda.at(Instant(0) + after, Delivery::Mend(Mend::Start(id)));
     }
 
-    /// Enters a fault.
+    /// Schedules a fault.
     pub(crate) fn enter(&mut self, at: Instant, fault: Fault) {
         self.agenda.at(at, Delivery::Fault(fault));
     }
 
-    /// Loses one record.
+    /// Drops one record.
     pub(crate) fn lose(&mut self, loss: Loss) {
         self.loss = Some(loss);
     }
 
-    /// Builds a mistake into the processes.
+    /// Injects a bug into the processes.
     pub(crate) fn plant(&mut self, mistake: Planted) {
         self.planted = Some(mistake);
         if mistake == Planted::TrustedTail {
@@ -341,28 +344,28 @@ impl World {
         }
     }
 
-    /// The process of a name.
+    /// Returns the process with this name.
     pub(crate) fn named(&self, name: &str) -> Option<ProcessId> {
         self.machines.iter().position(|machine| machine.name == name).map(ProcessId)
     }
 
-    /// The members' processes, in the order of their names.
+    /// Returns the members' processes, ordered by name.
     pub(crate) fn members(&self) -> Vec<ProcessId> {
         self.members.clone()
     }
 
-    /// The storage nodes' processes, in the order of their names.
+    /// Returns the storage nodes' processes, ordered by name.
     pub(crate) fn storage(&self) -> Vec<ProcessId> {
         self.storage.clone()
     }
 
-    /// The files of a process's machine.
+    /// Returns the disk of a process's machine.
     pub(crate) fn files(&self, process: ProcessId) -> &SimFiles {
         &self.machines[process.0].files
     }
 
-    /// Runs to the end and returns also what was noted of the story, and what the master that
-    /// applied most has at the end.
+    /// Runs to the end. Also returns the scenario's observations and the final state of the master
+    /// with the highest applied index.
     pub(crate) fn run_told(mut self) -> (Outcome, Notes, Option<Cluster>) {
         let failure = self.run_through();
         let notes = std::mem::take(&mut self.notes);
@@ -372,7 +375,7 @@ impl World {
         (self.outcome(failure), notes, newest)
     }
 
-    /// Runs to the end: until everything is done, or a promise is broken.
+    /// Runs until all work is done or a check fails.
     pub(crate) fn run(mut self) -> Outcome {
         let (failure, complaint) = complaints::listen(|| self.run_through());
         self.outcome(failure.or(complaint))
@@ -429,7 +432,7 @@ impl World {
         }
     }
 
-    /// One line of the trace about a process: what it is at present, then `text`.
+    /// Adds a trace line with the process's current state, followed by `text`.
     fn trace(
         &mut self,
         process: ProcessId,
@@ -493,7 +496,7 @@ impl World {
         }
     }
 
-    /// Hands an event to a process that is awake and does what it asks for.
+    /// Passes an event to a running process and performs its requests.
     fn handle(&mut self, process: ProcessId, event: Event<'_>) -> Result<(), Violation> {
         let now = self.agenda.now();
         let machine = &mut self.machines[process.0];
@@ -509,7 +512,7 @@ impl World {
         result
     }
 
-    /// Whatever waits in a process stays within its bound.
+    /// Checks that every queue of a process is within its bound (invariant 9).
     fn check_queues(&mut self, process: ProcessId) -> Result<(), Violation> {
         let Some(running) = &self.machines[process.0].process else { return Ok(()) };
         let (mut worst, report) = (None, &mut self.report);
@@ -525,7 +528,7 @@ impl World {
         })
     }
 
-    /// The disk that a machine has at present.
+    /// Returns the current disk of a machine.
     fn disk_of(&self, process: ProcessId) -> DiskId {
         DiskId { process: process.0, number: self.machines[process.0].lost_disks }
     }
@@ -559,7 +562,7 @@ impl World {
         Ok(())
     }
 
-    /// Moves what a process has to send into its sockets, as far as they take it.
+    /// Moves a process's outgoing frames into its sockets until they are full.
     fn send_frames(&mut self, process: ProcessId) {
         let Some(running) = &mut self.machines[process.0].process else { return };
         let (network, agenda, report) = (&mut self.network, &mut self.agenda, &mut self.report);
@@ -594,7 +597,7 @@ impl World {
         }
     }
 
-    /// Enters the wake for a process's deadline, unless an earlier one is entered.
+    /// Schedules a wake-up for a process's deadline, unless an earlier one is scheduled.
     fn set_alarm(&mut self, process: ProcessId) {
         let machine = &mut self.machines[process.0];
         let Some(deadline) = machine.process.as_ref().and_then(Process::next_deadline) else {
@@ -607,7 +610,7 @@ impl World {
         }
     }
 
-    /// Begins to work at what waits for a disk thread, unless it is at work.
+    /// Schedules the next batch of a disk thread, unless the thread is busy.
     fn set_to_work(&mut self, process: ProcessId) {
         let (low, high) = self.swarm.disk;
         let machine = &mut self.machines[process.0];
@@ -638,7 +641,8 @@ impl World {
         let done = running.work(machine.disk.jobs.drain(..));
         if let Done::Storage(done) = &done {
             let disk = self.disk_of(process);
-            // As they were done: what was deleted behind a put is not among what is durable.
+            // Deletions come first: `durable` already omits blocks that were deleted after their
+            // put.
             for &(block, version) in &done.deleted {
                 let was_there = self.blocks.deleted(disk, block, version)?;
                 self.report.add(Happening::BlocksDeleted, u64::from(was_there));
@@ -652,7 +656,7 @@ impl World {
         Ok(())
     }
 
-    /// What a process's disk thread is about to delete may be there or not from now on.
+    /// Marks the blocks that a disk thread is about to delete as possibly deleted.
     fn let_go(&mut self, process: ProcessId) {
         let disk = self.disk_of(process);
         for block in self.machines[process.0].disk.jobs.iter().flat_map(Job::deleted) {
@@ -675,8 +679,8 @@ impl World {
         self.handle(process, Event::Worked(done))
     }
 
-    /// Whether every member has had a vote for a while, so that one of them may lose its disk: the
-    /// failure model permits no second lost disk before the first one is replaced.
+    /// Returns true if every member has been a voter for a while, so that one may lose its disk.
+    /// The failure model allows no second disk loss before the first is replaced.
     fn is_complete(&self) -> bool {
         let now = self.agenda.now();
         self.members.iter().all(|member| {
@@ -685,7 +689,7 @@ impl World {
         })
     }
 
-    /// Why jobs are not final, as each process sees it.
+    /// Explains from each process's view why the unfinished jobs are not final.
     fn explain(&self) -> String {
         let mut text = String::new();
         let jobs = self.jobs.as_ref().map(Jobs::unfinished).unwrap_or_default();
@@ -700,7 +704,7 @@ impl World {
         text
     }
 
-    /// Ends the run where everything is done, fails it where that takes too long.
+    /// Ends the run if all work is done, and fails it if that takes too long.
     fn look(&mut self) -> Result<(), Violation> {
         let alive = |process: &&ProcessId| !self.machines[process.0].is_broken;
         let wanted = (self.history.newest(), self.transfers.state());
@@ -727,7 +731,7 @@ impl World {
         }
         let now = self.agenda.now();
         let (sent, answered) = self.transfers.progress();
-        // Large blocks are on their way for long where moving is throttled.
+        // Moved blocks count as progress, because large ones take long if moves are throttled.
         let stored = [Happening::FilesStored, Happening::Results, Happening::BlocksDeleted];
         self.reached.look(
             now,
@@ -755,7 +759,7 @@ impl World {
     }
 }
 
-/// What a frame holds and where it came from, for people.
+/// Describes a frame's origin and records for the trace.
 fn records_in(source: &Source, frame: &[u8]) -> String {
     let names: Vec<String> = Records::of(frame)
         .map(|record| match record {

@@ -1,7 +1,7 @@
-//! Programs that use nothing of ours agree about the wire: a C program against the generated
-//! header and a Python script with `struct` read and write the golden bytes.
+//! Checks that independent programs agree on the wire format.
 //!
-//! Whether they can talk to a cluster is a matter of the tests of processes.
+//! A C program that uses the generated header and a Python script that uses `struct` read and write
+//! the golden bytes. See the tests in `processes` for such programs talking to a cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace").join(path)
 }
 
-/// Runs a program to its end and returns what it printed; fails with what it complained about.
+/// Runs a program and returns its standard output. Panics with its standard error if it fails.
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let complaint = String::from_utf8_lossy(&output.stderr);
@@ -18,7 +18,7 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("it prints UTF-8")
 }
 
-/// The golden file with one bit of the last record's bytes changed, which must be noticed.
+/// Writes a copy of the golden file with its last hex digit changed, which must be detected.
 fn spoilt(name: &str) -> PathBuf {
     let text = std::fs::read_to_string(repository("proto/tests/golden.txt")).expect("golden bytes");
     let text = text.trim_end();

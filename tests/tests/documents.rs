@@ -1,5 +1,7 @@
-//! What pages and examples say is so: the configurations under `deploy/` are read by their tiers and
-//! mention every setting, and every promise of `docs/semantics.md` names a test.
+//! Checks the documentation and examples against the code.
+//!
+//! The configurations under `deploy/` must load and mention every setting. Every guarantee in
+//! `docs/semantics.md` must name a test.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +15,7 @@ fn example(tier: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(format!("{tier}.toml"))
 }
 
-/// Reads the tier's example and compares its keys with those of `T`.
+/// Loads the tier's example and checks that it mentions every key of `T`.
 fn check<T: DeserializeOwned + Serialize>(tier: &str) {
     let path = example(tier);
     let loaded = match config::load::<T>(Some(&path), &[], &[]) {
@@ -33,7 +35,7 @@ fn check<T: DeserializeOwned + Serialize>(tier: &str) {
 }
 
 #[test]
-fn every_example_is_read_by_its_tier_and_mentions_every_setting() {
+fn every_example_config_loads_and_mentions_every_setting() {
     check::<master::Config>("master");
     check::<balancer::config::Config>("balancer");
     check::<worker::config::Config>("worker");
@@ -41,7 +43,7 @@ fn every_example_is_read_by_its_tier_and_mentions_every_setting() {
 }
 
 #[test]
-fn an_unknown_key_is_refused_with_its_place() {
+fn an_unknown_key_is_refused_with_a_suggestion() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("worker.toml");
     let text = std::fs::read_to_string(example("worker")).expect("an example");
@@ -53,7 +55,7 @@ fn an_unknown_key_is_refused_with_its_place() {
 }
 
 #[test]
-fn the_configuration_of_each_node_of_a_phase_is_read_by_its_tier() {
+fn every_node_config_of_the_deployment_phases_loads() {
     let deploy = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     for (phase, node_count) in [("phase-1", 6), ("phase-4", 11)] {
         let files = std::fs::read_dir(deploy.join(phase)).expect("a folder");
@@ -78,7 +80,7 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<(), String> {
     config::load::<T>(Some(path), &[], &[]).map(drop).map_err(|error| error.to_string())
 }
 
-/// Folders with the workspace's sources.
+/// The folders with the workspace's sources.
 const PACKAGES: &[&str] = &[
     "balancer",
     "cli",
@@ -129,7 +131,7 @@ fn every_promise_names_a_test_that_exists() {
     assert!(promise_count > 20, "{promise_count} promises: the page is read wrongly");
 }
 
-/// The defaults of design section 13, from where the code has them.
+/// Returns the documented settings with their defaults from the code.
 fn defaults() -> Vec<(&'static str, String)> {
     use proto::description::{
         DEFAULT_CPU_MILLI, DEFAULT_MAX_CRASHES, JobDescription, MAX_LOST_ATTEMPTS, Program, Runtime,
@@ -186,7 +188,7 @@ fn defaults() -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn the_defaults_in_the_manual_are_those_of_the_code() {
+fn the_documented_defaults_match_the_code() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
     let page = std::fs::read_to_string(page).expect("a page");
     let (_, table) = page.split_once("\n## Defaults\n").expect("a chapter on defaults");

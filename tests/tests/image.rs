@@ -1,8 +1,8 @@
-//! Images of trees against those who know: `fsck.erofs` and the kernel.
+//! Checks EROFS images of trees against `fsck.erofs` and the kernel.
 //!
-//! The image is written out as nobody else does (metadata, and the content at its places), checked,
-//! taken apart again by `fsck.erofs --extract` and mounted by the kernel from loop devices; what is
-//! seen there is compared with the tree.
+//! Only these tests write a whole image to disk, with its metadata and file contents. The image is
+//! checked, extracted with `fsck.erofs --extract` and mounted from loop devices, and the result is
+//! compared with the tree.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -19,11 +19,11 @@ use proptest::prelude::*;
 use proptest::test_runner::{TestCaseError, TestRunner};
 use proto::ids::FileId;
 
-/// Bytes at both ends of a file that are not zero; the rest of long ones is.
+/// The number of non-zero bytes at each end of a file. The middle of a long file is zeros.
 const PATTERN: u64 = 64 << 10;
 
-/// What is compared of a place: mode with its type, time, hard links of what is no folder or folders
-/// inside of what is one, and what is there.
+/// The compared attributes of a path: mode and type, modification time, number of subfolders or
+/// (for other types) hard links, and content.
 type Seen = (u32, (i64, i64), u64, What);
 
 #[derive(PartialEq, Eq)]
@@ -43,19 +43,19 @@ impl fmt::Debug for What {
     }
 }
 
-/// The bytes of a file at its beginning or end.
+/// Returns the bytes of a file at offset `from`, which is one of its two ends.
 fn pattern(file: FileId, length: u64, from: u64) -> Vec<u8> {
     let mut bytes = vec![0; PATTERN.min(length - from) as usize];
     fastrand::Rng::with_seed(file.0 as u64 ^ from.rotate_right(20)).fill(&mut bytes);
     bytes
 }
 
-/// Where both ends of a file begin.
+/// Returns the offsets of both ends of a file.
 fn ends(length: u64) -> [u64; 2] {
     [0, length.saturating_sub(PATTERN).next_multiple_of(PATTERN).min(length)]
 }
 
-/// An image on this machine's disk.
+/// An image written to the local disk.
 struct Written {
     folder: tempfile::TempDir,
     has_big: bool,
@@ -87,7 +87,7 @@ impl Written {
         self.folder.path().join(name)
     }
 
-    /// Runs `fsck.erofs`; what it said where it is not content.
+    /// Runs `fsck.erofs`. Returns its output as the error if it fails or warns.
     fn check(&self, arguments: &[&OsStr]) -> Result<(), String> {
         let mut command = Command::new("timeout");
         command.args(["60", "fsck.erofs"]).args(arguments);
@@ -102,7 +102,7 @@ impl Written {
     }
 }
 
-/// What the tree of these nodes has.
+/// Returns the entries that the tree of these nodes should have.
 fn expected(nodes: &[Node]) -> BTreeMap<PathBuf, Seen> {
     let mut paths: Vec<PathBuf> = Vec::new();
     let mut folders = vec![0; nodes.len()];
@@ -131,7 +131,7 @@ fn expected(nodes: &[Node]) -> BTreeMap<PathBuf, Seen> {
     places.collect()
 }
 
-/// What a folder has.
+/// Returns the entries found under a folder.
 fn found(root: &Path) -> BTreeMap<PathBuf, Seen> {
     let mut all = BTreeMap::new();
     let mut open = vec![PathBuf::new()];
@@ -165,7 +165,7 @@ fn found(root: &Path) -> BTreeMap<PathBuf, Seen> {
     all
 }
 
-/// A mount of an image. It is gone when this goes out of scope, whatever happened.
+/// A mounted image. Dropping it unmounts the image, even after a panic.
 struct Mounted {
     at: PathBuf,
     loops: Vec<String>,
@@ -204,7 +204,7 @@ impl Drop for Mounted {
     }
 }
 
-/// Runs a command that has to succeed; what it said.
+/// Runs a command that must succeed and returns its standard output.
 #[track_caller]
 fn run(command: &mut Command) -> String {
     let output = command.output().expect("it runs");
@@ -218,7 +218,7 @@ fn image(nodes: &[Node]) -> Image {
 }
 
 fn node(parent: u32, name: &[u8], kind: NodeKind) -> Node {
-    // Links of another mode exist in no other file system.
+    // No other file system has symbolic links with a different mode.
     let mode = if matches!(kind, NodeKind::Link { .. }) { 0o777 } else { 0o755 };
     Node { parent, name: name.to_vec(), mode, mtime: (1_000_000_000, 5), kind }
 }
@@ -231,7 +231,7 @@ fn link(target: &[u8]) -> NodeKind {
     NodeKind::Link { target: target.to_vec() }
 }
 
-/// A tree with all that is at a limit.
+/// Returns a tree with entries at every limit of the format.
 fn limits() -> Vec<Node> {
     let mut nodes = vec![
         node(0, b"", NodeKind::Folder),
@@ -273,11 +273,11 @@ fn any_tree() -> impl Strategy<Value = Vec<Node>> {
     ];
     let kind = prop_oneof![
         2 => Just(NodeKind::Folder),
-        // The identity of content says its length.
+        // Equal content IDs must imply equal lengths.
         4 => (0..4_u128, length).prop_map(|(id, length)| file(u128::from(length) << 8 | id, length)),
         1 => proptest::collection::vec(byte, 1..4_096).prop_map(|target| link(&target)),
     ];
-    // What the file system has room for into which trees are taken out.
+    // Stay within the time range of the file system into which trees are extracted.
     let mtime = (-(1_i64 << 31)..1 << 33, 0..1_000_000_000_u32);
     let any_node = (any::<prop::sample::Index>(), name, 0..0o1000_u16, mtime, kind);
     proptest::collection::vec(any_node, 0..40).prop_map(|raw| {
@@ -301,7 +301,8 @@ fn any_tree() -> impl Strategy<Value = Vec<Node>> {
 fn check_extracted(nodes: &[Node]) -> Result<(), String> {
     let written = Written::new(&image(nodes));
     written.check(&[])?;
-    // Some file systems hold no names of 255 bytes: fuse-overlayfs keeps four for its own prefix.
+    // Some file systems cannot hold 255-byte names: fuse-overlayfs reserves four bytes for its
+    // prefix.
     let longest = rustix::fs::statvfs(written.folder.path()).expect("a file system").f_namemax;
     if nodes.iter().any(|node| node.name.len() as u64 > longest) {
         return Ok(());
@@ -335,7 +336,7 @@ fn compare(
     Ok(())
 }
 
-/// Runs a check over trees.
+/// Runs a check on random trees.
 #[track_caller]
 fn for_any_tree(check: impl Fn(&[Node]) -> Result<(), String>) {
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(24) };
@@ -347,7 +348,7 @@ fn for_any_tree(check: impl Fn(&[Node]) -> Result<(), String>) {
 }
 
 #[test]
-fn fsck_finds_every_image_clean_and_takes_the_tree_out_of_it() {
+fn fsck_accepts_every_image_and_extracts_its_tree() {
     if has(Need::FsckErofs) {
         for_any_tree(check_extracted);
         check_extracted(&limits()).unwrap();
@@ -355,7 +356,7 @@ fn fsck_finds_every_image_clean_and_takes_the_tree_out_of_it() {
 }
 
 #[test]
-fn the_kernel_shows_the_tree_of_every_image() {
+fn the_kernel_mounts_every_image_with_its_tree() {
     if has(Need::Root) && has(Need::Erofs) && has(Need::Loop) {
         for_any_tree(check_mounted);
         check_mounted(&limits()).unwrap();
@@ -363,7 +364,7 @@ fn the_kernel_shows_the_tree_of_every_image() {
 }
 
 #[test]
-fn the_kernel_shows_what_few_disks_could_hold() {
+fn the_kernel_mounts_a_huge_sparse_file_and_extreme_times() {
     if has(Need::Root) && has(Need::Erofs) && has(Need::Loop) {
         let root = node(0, b"", NodeKind::Folder);
         let sparse = node(0, b"sparse", file(1, 10 << 30));
@@ -374,13 +375,14 @@ fn the_kernel_shows_what_few_disks_could_hold() {
 }
 
 #[test]
-fn a_damaged_image_is_found() {
+fn a_damaged_image_is_detected() {
     if has(Need::FsckErofs) {
         let nodes = [node(0, b"", NodeKind::Folder), node(0, b"a", file(1, 1))];
         let written = Written::new(&image(&nodes));
         written.check(&[]).unwrap();
         let file = File::options().write(true).open(written.path("image")).unwrap();
-        // The root's inode is at 1,280; behind it are its records, whose names begin here.
+        // The root inode is at offset 1,280, followed by its directory entries. Corrupt the offset
+        // of the first name.
         file.write_all_at(&[0xff, 0xff], 1_280 + 64 + 8).unwrap();
         assert!(written.check(&[]).is_err());
         let other = [node(0, b"", NodeKind::Folder), node(0, b"b", self::file(1, 1))];

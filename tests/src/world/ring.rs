@@ -1,4 +1,4 @@
-//! The ring of storage nodes as the checkers follow it, and where blocks are in the end.
+//! Tracks the ring of storage nodes and checks the final placement of blocks.
 
 use ::master::logic::cluster::Cluster;
 use ::master::logic::ring::{Membership, REPLICAS, Rings};
@@ -10,7 +10,7 @@ use crate::report::Happening;
 use crate::world::World;
 
 impl World {
-    /// Counts how the ring changed since the newest state that a master showed.
+    /// Counts the ring changes since the newest state that a master showed.
     pub(super) fn follow_rings(&mut self, cluster: &Cluster) {
         if cluster.applied <= self.newest {
             return;
@@ -28,9 +28,10 @@ impl World {
         self.report.add(Happening::NodesRemoved, removed as u64);
     }
 
-    /// What of the ring and of the blocks is not as it has to be once everything is mended, in
-    /// words: all older versions are dropped, all passes are full, and every block is with its
-    /// owners by the newest version and nowhere else.
+    /// Describes the first deviation from the required final state, if any.
+    ///
+    /// Once the faults have ended, all older ring versions must be dropped and all replica checks
+    /// complete. Every block must be on its owners in the newest version and nowhere else.
     pub(super) fn misplaced(&self) -> Option<String> {
         let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         let cluster = processes.filter_map(Process::cluster).max_by_key(|it| it.applied)?;
@@ -65,8 +66,8 @@ impl World {
     }
 }
 
-/// Where a block is missing, or lies though it does not belong there. What rotten bits made of a
-/// disk is not known.
+/// Describes a node that lacks a block that it owns, or has one that it does not. Skips disks with
+/// bit rot, whose content is unknown.
 fn wrong_place(ring: &Ring, nodes: &[(NodeId, &Process, bool)], block: BlockId) -> Option<String> {
     let owners = ring.owners(block, REPLICAS as usize);
     nodes.iter().filter(|(.., is_bad)| !is_bad).find_map(|(node, process, _)| {
@@ -79,7 +80,7 @@ fn wrong_place(ring: &Ring, nodes: &[(NodeId, &Process, bool)], block: BlockId) 
     })
 }
 
-/// A version of the ring; simulated nodes are in one zone.
+/// Builds one version of the ring. All simulated nodes are in one zone.
 fn ring_of(rings: &Rings, version: RingVersion) -> Option<Ring> {
     let members = rings.members(version).iter().map(|place| Member {
         node: place.node,

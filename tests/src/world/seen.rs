@@ -1,4 +1,4 @@
-//! What processes say, for the checkers, and what a story sees.
+//! Passes the observations of processes to the checkers, and events to the scenario.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,13 @@ use crate::story::{Plot, Scene, Turn, What};
 use crate::world::{Delivery, World};
 
 impl World {
-    /// Tells a story beside the faults that are entered.
+    /// Installs a scenario's event handler, in addition to the scheduled faults.
     pub(crate) fn tell(&mut self, plot: Plot) {
         self.plot = Some(plot);
     }
 
-    /// What a story sees, and what it wants. True where it loses the record that it saw.
+    /// Shows an event to the scenario and applies its reaction. Returns true if it drops the
+    /// record.
     pub(super) fn show(&mut self, at: ProcessId, what: What<'_>) -> bool {
         let Some(plot) = &mut self.plot else { return false };
         if let What::Begins(job, tasks, attempt) = &what {
@@ -39,7 +40,7 @@ impl World {
         turn.is_lost
     }
 
-    /// What of a frame the story does not lose.
+    /// Returns the frame without the records that the scenario drops.
     pub(super) fn told(&mut self, to: ProcessId, source: &Source, frame: Vec<u8>) -> Vec<u8> {
         if self.plot.is_none() {
             return frame;
@@ -58,7 +59,7 @@ impl World {
         left
     }
 
-    /// Takes note of which balancers are which group.
+    /// Records which balancers form each group.
     fn seat(&mut self, cluster: &Cluster) {
         if cluster.applied <= self.newest {
             return;
@@ -86,8 +87,8 @@ impl World {
         }
     }
 
-    /// Looks through the whole state of a master: of one at a time, since what they applied equally
-    /// is compared.
+    /// Checks all invariants of a master's state. One master per interval is enough, because states
+    /// with equal applied indices are compared.
     fn look_through(&mut self, cluster: &Cluster) {
         let now = self.agenda.now();
         if now.since(self.looked_at) >= TELL {
@@ -96,12 +97,12 @@ impl World {
         }
     }
 
-    /// The process of a balancer.
+    /// Returns the process of a balancer.
     fn balancer(&self, node: NodeId) -> Option<ProcessId> {
         self.balancers.get(place_of(node)).copied()
     }
 
-    /// Tells the checkers what a process says.
+    /// Passes a process's observation to the checkers.
     pub(super) fn observe(&mut self, process: ProcessId, note: Note) -> Result<(), Violation> {
         match note {
             Note::Applied(applied) => {

@@ -1,4 +1,4 @@
-//! Carrying out faults: dying, starting again, standing still, and the mending of all that.
+//! Starts and ends faults: crashes, restarts, pauses, and network and disk failures.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +15,14 @@ use crate::random::{chance, span};
 use crate::report::Happening;
 use crate::world::{Delivery, Mend, World};
 
-/// Operations on files that a start may take; where within them a crash in recovery falls.
+/// The maximum number of file operations in a start. A crash in recovery falls among them.
 const OPERATIONS_OF_A_START: u64 = 60;
 
-/// Operations on files that one job may take; an ordinary one writes and syncs.
+/// The maximum number of file operations in one disk job. A typical job writes and syncs.
 const OPERATIONS_OF_A_JOB: u64 = 10;
 
 impl World {
-    /// Draws the next faults and when the ones after them come.
+    /// Draws the next faults and schedules the following draw.
     pub(super) fn trouble(&mut self) -> Result<(), Violation> {
         if self.is_healed {
             return Ok(());
@@ -199,13 +199,13 @@ impl World {
         self.set_alarm(process);
     }
 
-    /// A process dies while its disk thread works.
+    /// Crashes a process while its disk thread works.
     pub(super) fn meet_doom(&mut self, process: ProcessId, (death, down): (Death, Duration)) {
         self.crash(process, death);
         self.agenda.after(down, Delivery::Mend(Mend::Start(process)));
     }
 
-    /// A process dies at once, perhaps in the middle of a job of its disk thread.
+    /// Crashes a process at once, possibly in the middle of a disk job.
     fn crash(&mut self, process: ProcessId, death: Death) {
         self.trace(process, "dies", &[death as u64], || format!("{death:?}"));
         self.report.add(Happening::Crashes, 1);
@@ -222,13 +222,13 @@ impl World {
                 let most = if chance(&mut self.disk_rng, 600) { 2 } else { OPERATIONS_OF_A_JOB };
                 machine.files.fail_after(self.disk_rng.u64(0..most));
             }
-            // What it answers reaches nobody any more.
+            // The process dies before it can see the results.
             drop(running.work(machine.disk.jobs.drain(..)));
         }
         self.end(process, death);
     }
 
-    /// What is left after a death: the disk, as far as it was synced.
+    /// Removes a dead process and applies the kind of death to its disk.
     fn end(&mut self, process: ProcessId, death: Death) {
         self.network.die(&mut self.agenda, &mut self.report, process);
         let machine = &mut self.machines[process.0];
@@ -264,7 +264,8 @@ impl World {
         }
     }
 
-    /// A process ended itself. It may where its disk failed it, and is started again after a while.
+    /// Handles a process that exits on its own. This is allowed only on a full disk, and the
+    /// process restarts after a delay.
     pub(super) fn gave_up(
         &mut self,
         process: ProcessId,
@@ -365,13 +366,15 @@ impl World {
         }
     }
 
-    /// Whether every member is or will be back.
+    /// Returns true if no member is permanently down.
     fn is_nobody_broken(&self) -> bool {
         self.members.iter().all(|member| !self.machines[member.0].is_broken)
     }
 
-    /// Whether the failure model permits a machine to lose its disk now: of members one after the
-    /// other was replaced, of storage nodes only one in a run and only once.
+    /// Returns true if the failure model allows the machine to lose its disk now.
+    ///
+    /// A member may lose its disk once the previous loss is repaired. Only one storage node may
+    /// lose its disk, once per run.
     fn may_lose_disk(&self, process: ProcessId) -> bool {
         if self.jobs.is_none() {
             return self.is_complete();
@@ -382,9 +385,11 @@ impl World {
         self.weak == Some(process) && self.machines[process.0].lost_disks == 0
     }
 
-    /// Whether a process may die for good: of each tier only one in a run, and never the last one; a
-    /// master when all of them vote, a storage node where its disk may be lost, and balancers as
-    /// long as one is left.
+    /// Returns true if the process may die permanently.
+    ///
+    /// Balancers may die as long as one is left. Every other tier loses at most one process per
+    /// run, and never its last. A master may die only if all masters are voters, a storage node
+    /// only if it may lose its disk.
     fn may_stay_dead(&self, process: ProcessId) -> bool {
         if self.balancers.contains(&process) {
             let others = self.balancers.iter().filter(|&&other| other != process);
@@ -406,7 +411,7 @@ impl World {
         self.agenda.after(pause, Delivery::Mend(Mend::Start(process)));
     }
 
-    /// Mends everything but a minority of the members, and asks the clients to come to an end.
+    /// Ends all faults and makes the clients finish. A minority of the members may stay down.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
         if std::mem::replace(&mut self.is_healed, true) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Who reaches a local cluster, and masters that move to other addresses.
+//! Tests access control on a local cluster, and masters that move to other addresses.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -15,7 +15,7 @@ use crate::ports::Ports;
 const NOBODY: u32 = 65_534;
 
 #[test]
-fn another_user_neither_submits_to_a_local_cluster_nor_reads_its_folder() {
+fn another_user_cannot_submit_to_a_local_cluster_or_read_its_folder() {
     if !has(Need::Root) {
         return;
     }
@@ -44,7 +44,7 @@ fn another_user_neither_submits_to_a_local_cluster_nor_reads_its_folder() {
     cluster.stop();
     assert!(!sockets.exists());
 
-    // Another user takes the name of the sockets' folder while the cluster rests.
+    // Another user takes the name of the socket folder while the cluster is stopped.
     let name = sockets.file_name().unwrap();
     let taken = tempfile::Builder::new().prefix(name).rand_bytes(0).tempdir_in("/tmp").unwrap();
     std::os::unix::fs::chown(taken.path(), Some(NOBODY), None).unwrap();
@@ -73,9 +73,9 @@ fn a_cluster_moves_from_sockets_to_ports_and_back_and_keeps_its_jobs() {
     }
 }
 
-/// No configuration but a master's own ever names its new address.
+/// Only the moved master's own configuration contains its new address.
 #[test]
-fn masters_that_move_one_by_one_are_found_by_each_other_by_nodes_and_by_clients() {
+fn masters_that_move_one_by_one_are_found_by_all_nodes_and_clients() {
     let ports = Ports::claim();
     let cluster = Cluster::start(&["--workers", "1"]);
     let storage = cluster.tier("storage").remove(0).address;

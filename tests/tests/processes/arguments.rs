@@ -1,9 +1,9 @@
-//! The longest arguments: a job that is accepted can be started.
+//! Tests the length limit of arguments: every accepted job must be able to start.
 
 use crate::cluster::Cluster;
 
 #[test]
-fn an_argument_has_131_071_bytes_after_its_line_is_filled_in() {
+fn an_argument_may_have_131_071_bytes_after_substitution() {
     let cluster = Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1"]);
     let submit = |line_bytes: usize, argument: &str| {
         let lines = format!("x\n{}\n", "x".repeat(line_bytes));
@@ -29,7 +29,7 @@ fn an_argument_has_131_071_bytes_after_its_line_is_filled_in() {
 }
 
 #[test]
-fn the_library_refuses_an_argument_or_a_variable_that_linux_would() {
+fn the_library_refuses_arguments_and_variables_too_long_for_linux() {
     let is_accepted = |argument_bytes: usize, value_bytes: usize| {
         let program = client::DraftProgram::Installed(b"true".to_vec());
         let arguments = vec![vec![b'x'; argument_bytes]];
