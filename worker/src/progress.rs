@@ -1,9 +1,8 @@
-//! How far a task says it is: a short text in a file of its own, written by the task, read by its
-//! worker.
+//! The progress of a task: a line of text in a file that the task writes and its worker reads.
 //!
-//! `remuda progress` writes it inside a task; a script may write the same words itself, such as
-//! `echo 40% half way >$REMUDA_PROGRESS`. Nothing of it is believed further than it can be shown: a
-//! file that says something else says nothing.
+//! `remuda progress` writes the file from inside a task. A script can also write it directly, as in
+//! `echo 40% half way >$REMUDA_PROGRESS`. The content is untrusted and only displayed. A malformed
+//! file counts as no progress.
 
 use std::fmt;
 use std::fs;
@@ -13,37 +12,37 @@ use std::str::FromStr;
 
 use proto::limits::PROGRESS_TEXT_BYTES;
 
-/// The environment variable of a task that names the file.
+/// The environment variable that gives a task the path of its progress file.
 pub const VARIABLE: &str = "REMUDA_PROGRESS";
 
-/// What is read of the file: a part, a blank, and the longest text, with room to spare.
+/// The number of bytes read from the file: enough for a fraction, a space and the longest text.
 pub(crate) const FILE_BYTES: usize = 2 * PROGRESS_TEXT_BYTES;
 
-/// The whole, in the unit in which progress travels.
+/// 100 %, in the unit used on the wire.
 const WHOLE: u16 = 1_000;
 
-/// How far a task is.
+/// The progress that a task reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Thousandths of it that are done, at most 1000.
+    /// The thousandths of the task that are done, at most 1000.
     pub thousandths: u16,
-    /// What it says beside, in one line of at most [`PROGRESS_TEXT_BYTES`]; may be empty.
+    /// An optional one-line message of at most [`PROGRESS_TEXT_BYTES`].
     pub text: String,
 }
 
-/// Words that tell no progress.
+/// The error for a text that is not a valid progress report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("progress is a part of the whole: 40%, 0.4 or 3/7, and a text behind it if wanted")]
 pub struct NoProgress;
 
 impl Progress {
-    /// Progress as it is told: a part, and a text, which is cut where it is too long.
+    /// Creates a report from a fraction and a message. A message that is too long is truncated.
     ///
     /// # Errors
-    /// [`NoProgress`] where the part is none: `40%`, `0.4` and `3/7` are.
+    /// Returns [`NoProgress`] if `part` is not a fraction such as `40%`, `0.4` or `3/7`.
     pub fn new(part: &str, text: &str) -> Result<Progress, NoProgress> {
         let thousandths = thousandths(part).ok_or(NoProgress)?;
-        // It is shown on terminals: a control character could say something to those.
+        // The text is shown on terminals, which would interpret control characters.
         let text: String = text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect();
         let text = text.trim();
         let end = text.floor_char_boundary(PROGRESS_TEXT_BYTES);
@@ -51,25 +50,25 @@ impl Progress {
         Ok(Progress { thousandths, text })
     }
 
-    /// Writes it in place of what stood in the file, in one step: who reads meanwhile reads either.
+    /// Replaces the file atomically, so a reader sees either the old or the new report.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Fails if the file cannot be written or renamed.
     pub fn write(&self, file: &Path) -> io::Result<()> {
         let mut name = file.file_name().unwrap_or_default().to_owned();
-        // Processes of one task may tell at the same time.
+        // Several processes of a task may report at the same time.
         name.push(format!(".{}", std::process::id()));
         let new = file.with_file_name(name);
         let written = fs::write(&new, format!("{self}\n")).and_then(|()| fs::rename(&new, file));
         if written.is_err() {
-            // The error that led here is the one to tell.
+            // Report the original error, not one from the cleanup.
             let _ = fs::remove_file(&new);
         }
         written
     }
 }
 
-/// The first line of a file.
+/// Parses the first line of a progress file.
 impl FromStr for Progress {
     type Err = NoProgress;
 
@@ -98,8 +97,8 @@ fn thousandths(part: &str) -> Option<u16> {
         (None, Some((done, whole))) => number(done)? / number(whole).filter(|it| *it > 0.0)?,
         (None, None) => number(part)?,
     };
-    // Cut, not rounded: what is shown as the whole is the whole. The small step makes up for
-    // fractions that binary numbers do not have.
+    // Round down, so that 100 % really means done. The epsilon compensates for fractions that
+    // binary floating point cannot represent.
     let is_part = of_whole <= 1.0;
     is_part.then(|| (of_whole * f64::from(WHOLE) + 1e-6).floor() as u16)
 }
@@ -113,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_percent_fractions_or_counts() {
+    fn progress_is_a_percentage_a_fraction_or_a_ratio() {
         for (line, thousandths, text) in [
             ("40%", 400, ""),
             ("0.4 half way", 400, "half way"),
@@ -135,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_one_line_for_terminals_and_not_too_long() {
+    fn the_text_loses_control_characters_and_is_truncated() {
         let told = Progress::new("1/2", "\x1b[2Ja\tb\nc").unwrap();
         assert_eq!(told.text, "[2Ja b c");
         let long = Progress::new("1/2", &"€".repeat(100)).unwrap();
@@ -144,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_replaces_what_stood_there() {
+    fn written_progress_replaces_the_old_and_can_be_read_back() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("progress");
         for progress in [Progress::new("12.5%", "an eighth"), Progress::new("7/7", "")] {

@@ -8,7 +8,8 @@ use crate::logic::capacity::{GPU, Offer, Resource};
 const NVIDIA: &str = "CUDA_VISIBLE_DEVICES";
 const AMD: &str = "ROCR_VISIBLE_DEVICES";
 
-/// The resources of this machine. `gpu` in the configuration replaces the search for GPUs.
+/// Returns the resources of this machine. A `gpu` entry in the configuration turns off GPU
+/// detection.
 pub(crate) fn find(configured: &BTreeMap<String, Resource>) -> Offer {
     find_in(configured, Path::new("/dev"), |name| std::env::var(name).ok())
 }
@@ -18,7 +19,7 @@ fn find_in(
     dev: &Path,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Offer {
-    // Slurm sets both variables, whichever cards the machine has.
+    // Slurm sets both variables, regardless of which cards the machine has.
     let is_amd = dev.join("kfd").exists() && !dev.join("nvidiactl").exists();
     let gpu_variable = if is_amd { AMD } else { NVIDIA };
     let mut resources = configured.clone();
@@ -40,7 +41,7 @@ fn numbered(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-/// The devices in a variable. As in CUDA, the list ends at the first entry that names no device.
+/// Parses a list of devices. As in CUDA, the list ends at the first entry that is not a device.
 fn listed(visible: &str) -> Vec<String> {
     let is_device = |entry: &&str| {
         entry.parse::<u32>().is_ok() || entry.starts_with("GPU-") || entry.starts_with("MIG-")

@@ -1,8 +1,7 @@
-//! Whether the disk of a worker's data folder has room, and who took it.
+//! Checks whether the disk of the worker's data folder has free space, and which task filled it.
 //!
-//! A worker whose disk is full takes no tasks until there is room again: each would be a lost attempt,
-//! of which a task has only so many. What it knows already goes its way, from memory. Deliberately not
-//! here: what is stored on storage nodes, whose disks are their own.
+//! A worker with a full disk accepts no tasks until space is free again, because each would waste
+//! one of its limited attempts. The worker still delivers the results that it has in memory.
 
 use std::fs;
 use std::io;
@@ -12,35 +11,36 @@ use std::path::Path;
 use proto::limits::STREAM_BYTES;
 use proto::status::Cause;
 
-/// Less than this is too little to begin a task with: what one may print to both of its streams.
+/// The minimum free space to start a task: the most that a task may print to its two streams.
 const FEW_BYTES: u64 = 2 * STREAM_BYTES;
 
-/// Fewer files than this are too few (eyeballed: a task that does nothing has eight).
+/// The minimum number of free inodes to start a task (estimated: a task that does nothing uses
+/// eight).
 const FEW_FILES: u64 = 1_000;
 
-/// How much more there must be before tasks are taken again, so that one does not end what it waits
-/// for.
+/// The factor on the minimums for accepting tasks again, so that the first new task does not make
+/// the disk too full again.
 const ENOUGH: u64 = 2;
 
-/// Less than this is nothing: a task that writes was refused it, or will be.
+/// Below this free space the disk counts as full: a task's writes have failed or soon will.
 const NOTHING_BYTES: u64 = 1 << 20;
 
-/// As above, of files.
+/// The same threshold for free inodes.
 const NOTHING_FILES: u64 = 16;
 
-/// Files and folders that are looked at to see who took the room.
+/// The maximum number of entries visited to measure a folder.
 const ENTRIES: usize = 100_000;
 
-/// What is left on a disk for those who are not root.
+/// The free space of a disk that is available to users other than root.
 #[derive(Clone, Copy, Debug)]
 struct Left {
     bytes: u64,
-    /// `u64::MAX` where the file system has no limit of its own.
+    /// `u64::MAX` if the file system has no inode limit.
     files: u64,
 }
 
 impl Left {
-    /// `None` where the system does not say.
+    /// Returns `None` if `statvfs` fails.
     fn on_disk_of(folder: &Path) -> Option<Left> {
         let disk = rustix::fs::statvfs(folder).ok()?;
         let files = if disk.f_files == 0 { u64::MAX } else { disk.f_favail };
@@ -52,20 +52,20 @@ impl Left {
     }
 }
 
-/// Whether there is too little room below a folder to begin tasks; `was_short` is what was found the
-/// last time. Where the system does not say, there is enough.
+/// Returns true if the disk of `folder` is too full to start tasks. `was_short` is the previous
+/// result. Returns false if the free space is unknown.
 pub(crate) fn is_short(folder: &Path, was_short: bool) -> bool {
     let times = if was_short { ENOUGH } else { 1 };
     let few = |left: Left| left.is_below(FEW_BYTES * times, FEW_FILES * times);
     Left::on_disk_of(folder).is_some_and(few)
 }
 
-/// Whether there is next to nothing left.
+/// Returns true if the disk of `folder` has almost no free space.
 pub(crate) fn is_full(folder: &Path) -> bool {
     Left::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
 }
 
-/// What an attempt that was not begun for an error is told to have been lost for.
+/// Returns the cause to report for an attempt that `error` prevented from starting.
 pub(crate) fn cause_of(error: &io::Error) -> Cause {
     match error.raw_os_error() {
         Some(libc::ENOSPC | libc::EDQUOT) => Cause::DiskFull,
@@ -73,14 +73,16 @@ pub(crate) fn cause_of(error: &io::Error) -> Cause {
     }
 }
 
-/// Whether a task's folder takes at least half of what the folders of all tasks take together.
+/// Returns true if the task folder `own` takes at least half the space of all task folders in
+/// `all`.
 pub(crate) fn took_most(own: &Path, all: &Path) -> bool {
     let others = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
     let others = others.filter(|path| path != own).map(|path| blocks_in(&path));
     blocks_in(own) >= others.fold(0, u64::saturating_add)
 }
 
-/// Blocks that the first [`ENTRIES`] of what is in a folder take. No link is followed.
+/// Returns the disk blocks used by the first [`ENTRIES`] entries below a folder. Does not follow
+/// links.
 fn blocks_in(folder: &Path) -> u64 {
     let (mut folders, mut blocks, mut count) = (vec![folder.to_owned()], 0u64, 0);
     let device = fs::metadata(folder).map(|it| it.dev()).ok();
@@ -92,7 +94,7 @@ fn blocks_in(folder: &Path) -> u64 {
             }
             let Ok(metadata) = entry.metadata() else { continue };
             blocks = blocks.saturating_add(metadata.blocks());
-            // A layer over inputs is another device.
+            // Skip overlays of inputs, which are on another device.
             if metadata.is_dir() && Some(metadata.dev()) == device {
                 folders.push(entry.path());
             }
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_took_the_room_is_found() {
+    fn the_task_that_filled_the_disk_is_found() {
         let place = tempfile::tempdir().unwrap();
         let (few, much) = (place.path().join("few"), place.path().join("much"));
         fs::create_dir_all(much.join("a/b")).unwrap();
@@ -116,13 +118,13 @@ mod tests {
         std::os::unix::fs::symlink(&much, few.join("link")).unwrap();
         assert!(took_most(&much, place.path()));
         assert!(!took_most(&few, place.path()));
-        // Alone, it is nobody else's fault.
+        // A task that runs alone is always to blame.
         fs::remove_dir_all(&much).unwrap();
         assert!(took_most(&few, place.path()));
     }
 
     #[test]
-    fn a_disk_is_short_until_there_is_clearly_more() {
+    fn a_disk_stays_short_until_it_has_twice_the_minimum() {
         let left = |bytes, files| Left { bytes, files };
         let few = |left: Left, times| left.is_below(FEW_BYTES * times, FEW_FILES * times);
         assert!(few(left(FEW_BYTES - 1, u64::MAX), 1));

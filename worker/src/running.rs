@@ -1,8 +1,7 @@
-//! Which tasks run here at present, and where: what the slots tell, for whoever asks what a task
-//! does before its end.
+//! Lists the tasks that are running on this worker, so that queries about them can be answered.
 //!
-//! Deliberately not here: what a running task printed or says of its progress. That stands in the
-//! files that are named here.
+//! The slots maintain the list. It holds only the paths of a task's output and progress files;
+//! `live.rs` reads them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,26 +11,26 @@ use proto::ids::{JobId, TaskIndex};
 
 use crate::logic::RunningStage;
 
-/// A task that runs.
+/// A running task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningTask {
-    /// Its job.
+    /// The job.
     pub job: JobId,
-    /// Which of its tasks.
+    /// The task's index.
     pub task: TaskIndex,
     /// The attempt.
     pub attempt: u64,
-    /// When it began by this machine's clock, in microseconds since 1970.
+    /// The start time by this machine's clock, in microseconds since 1970.
     pub start_unix_us: u64,
-    /// What it printed so far; absent before its process started.
+    /// The file with the standard output so far. It may be missing until the process starts.
     pub stdout: PathBuf,
-    /// What it printed as errors so far; absent before its process started.
+    /// The file with the standard error so far. It may be missing until the process starts.
     pub stderr: PathBuf,
-    /// What it says of its progress; absent where it says nothing.
+    /// The progress file, which is missing if the task reports no progress.
     pub progress: PathBuf,
 }
 
-/// The tasks that run. Copies share it.
+/// The list of running tasks. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Running {
     tasks: Arc<Mutex<Tasks>>,
@@ -39,15 +38,15 @@ pub struct Running {
 
 #[derive(Debug, Default)]
 struct Tasks {
-    /// In the order of their beginnings; one for each slot at most.
+    /// The tasks in start order, at most one per slot.
     by_number: BTreeMap<u64, RunningTask>,
-    /// How far they are.
+    /// The stage of each task.
     stages: BTreeMap<u64, RunningStage>,
     last_number: u64,
 }
 
 impl Running {
-    /// Lists a task until what is returned is dropped.
+    /// Lists a task until the returned guard is dropped.
     #[must_use]
     pub fn begin(&self, task: RunningTask) -> Listed {
         let mut tasks = self.tasks();
@@ -58,13 +57,13 @@ impl Running {
         Listed { running: self.clone(), number }
     }
 
-    /// All that run, in the order in which they began.
+    /// Returns all running tasks in start order.
     #[must_use]
     pub fn list(&self) -> Vec<RunningTask> {
         self.tasks().by_number.values().cloned().collect()
     }
 
-    /// A task that runs; its latest attempt where an earlier one is still being ended.
+    /// Finds a running task. Returns the latest attempt if an earlier one is still being stopped.
     #[must_use]
     pub fn find(&self, job: JobId, task: TaskIndex) -> Option<RunningTask> {
         let tasks = self.tasks();
@@ -72,7 +71,7 @@ impl Running {
         found.max_by_key(|it| it.attempt).cloned()
     }
 
-    /// How far a task is, as [`Running::find`] finds it.
+    /// Returns the stage of the attempt that [`Running::find`] returns.
     #[must_use]
     pub fn stage(&self, job: JobId, task: TaskIndex) -> Option<RunningStage> {
         let tasks = self.tasks();
@@ -82,12 +81,12 @@ impl Running {
     }
 
     fn tasks(&self) -> MutexGuard<'_, Tasks> {
-        // Nothing is half done where a holder panics, so the list is good.
+        // A panic under the lock cannot leave the list inconsistent.
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A task that is listed as running as long as this lives.
+/// A guard that keeps a task listed as running.
 #[derive(Debug)]
 pub struct Listed {
     running: Running,
@@ -95,7 +94,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// It is so far now.
+    /// Sets the task's stage.
     pub fn is_at(&self, stage: RunningStage) {
         self.running.tasks().stages.insert(self.number, stage);
     }

@@ -1,9 +1,9 @@
-//! Tasks that lend their slots while they wait for other tasks.
+//! Tests of tasks that lend their slots while they wait for other tasks.
 
 use super::*;
 
 #[test]
-fn a_loan_returns_waiting_tasks_and_lets_the_next_deal_begin() {
+fn a_loan_returns_waiting_tasks_and_lets_the_next_dispatch_start() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..5).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);

@@ -1,9 +1,9 @@
-//! A worker whose disk is full.
+//! Tests of a worker whose disk is full.
 
 use super::*;
 
 #[test]
-fn a_worker_without_room_begins_nothing_and_tells_what_it_has() {
+fn a_worker_with_a_full_disk_starts_nothing_but_reports_outcomes() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..10).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
@@ -15,7 +15,7 @@ fn a_worker_without_room_begins_nothing_and_tells_what_it_has() {
     let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY));
     assert_eq!(beats.iter().map(|beat| beat.refusing).collect::<Vec<_>>(), [1], "at once");
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)], "for others");
-    // What runs goes on, and its outcome goes out; nothing follows it.
+    // Running tasks continue and their outcomes are reported, but no new task starts.
     bench.end(0, 1, TaskState::Done);
     let (number, told) = bench.frame();
     assert_eq!(told, [(0..1, TaskState::Done.to_wire())]);

@@ -1,4 +1,4 @@
-//! What tasks leave, on its way to storage and then to the masters.
+//! Tests of how outputs and accounting are stored and then reported to the masters.
 
 use proto::ids::BlockId;
 use proto::messages::file::{BlockPresence, BlockPut, BlockQuery, BlockStored};
@@ -11,7 +11,7 @@ use super::*;
 /// The link to the only storage node.
 const STORAGE: Link = Link(balancers::LINKS_END);
 
-/// A block that a storage node was sent.
+/// A block that was sent to the storage node.
 struct Put {
     request: RequestId,
     block: BlockId,
@@ -19,7 +19,7 @@ struct Put {
 }
 
 impl Put {
-    /// Job, task and length of what is printed of everything in it.
+    /// Returns the job, index and output length of each task in the segment.
     fn tasks(&self) -> Vec<(JobId, u64, usize)> {
         let segment = Segment::open(&self.content).unwrap();
         let of_section = segment.sections().iter().map(|section| {
@@ -35,7 +35,7 @@ impl Put {
 }
 
 impl Bench {
-    /// Answers the question about the ring, if it was asked: one storage node, which answers.
+    /// Answers a pending ring query with a ring of one storage node, and connects that node.
     fn tell_ring(&mut self) {
         if self.sent::<RingQuery>(MASTER_LINK).is_empty() {
             return;
@@ -66,7 +66,7 @@ impl Bench {
         self.handle(Event::Network(NetworkEvent::Record { sender, record }));
     }
 
-    /// Says that nothing is there of what was asked; what is sent then.
+    /// Answers each block query with "not present", and returns the puts that follow.
     fn puts(&mut self) -> Vec<Put> {
         self.tell_ring();
         for query in self.sent::<BlockQuery>(STORAGE) {
@@ -91,14 +91,14 @@ impl Bench {
         self.hear_storage(encode(&stored, &[]), put.request);
     }
 
-    /// Stores what there is.
+    /// Acknowledges all pending puts.
     pub(super) fn serve_storage(&mut self) {
         for put in self.puts() {
             self.stored(&put);
         }
     }
 
-    /// What the last status frame says: its number, and the tasks with their segment.
+    /// Returns the number of the last status frame, and its task ranges with their segments.
     fn reported(&mut self) -> (u64, Vec<(Range<u64>, FileId)>) {
         let (mut number, mut runs) = (0, Vec::new());
         for record in self.sent::<WorkerStatus>(MASTER_LINK) {
@@ -111,7 +111,7 @@ impl Bench {
         (number, runs)
     }
 
-    /// A slot that executes something, and how many tasks it has.
+    /// Returns the first busy slot and the number of its tasks.
     fn first_busy(&self) -> Option<(u32, u64)> {
         let mut slots = self.worker.held.slots();
         slots.next().map(|(slot, started)| (slot, started.tasks.end - started.tasks.start))
@@ -146,7 +146,7 @@ fn accounting_is_stored_on_the_ring_and_then_reported() {
 }
 
 #[test]
-fn what_wrote_something_is_reported_when_it_is_durable_and_accounted_for_once() {
+fn a_task_with_outputs_is_reported_when_durable_and_accounted_once() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
     bench.runs::<TaskFree>(PRIMARY);
@@ -192,7 +192,7 @@ fn a_busy_worker_fills_its_segments_and_an_idle_one_does_not_wait() {
         assert!(bench.puts().is_empty());
         bench.end_with(slot, left, TaskState::Done, 20);
     }
-    // Nothing is left to do, nor comes for a moment.
+    // The worker is idle, and no new tasks arrive for a moment.
     assert!(bench.puts().is_empty());
     bench.pass(Duration::from_millis(50));
     tasks.push(0);
@@ -203,7 +203,7 @@ fn a_busy_worker_fills_its_segments_and_an_idle_one_does_not_wait() {
 }
 
 #[test]
-fn what_cannot_be_stored_is_warned_of_and_stored_later_unchanged() {
+fn a_failed_upload_logs_a_warning_and_is_retried_unchanged() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..1).record());
     bench.end_with(0, 1, TaskState::Done, 20);
@@ -227,7 +227,7 @@ fn what_cannot_be_stored_is_warned_of_and_stored_later_unchanged() {
 }
 
 #[test]
-fn where_outputs_fill_their_room_no_task_is_started_or_taken() {
+fn no_task_is_started_or_accepted_while_the_output_buffer_is_full() {
     const LARGE: usize = 1_000_000;
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..200).record());
@@ -250,7 +250,7 @@ fn where_outputs_fill_their_room_no_task_is_started_or_taken() {
 }
 
 #[test]
-fn a_stopping_worker_delivers_what_was_written_before_it_ends() {
+fn a_stopping_worker_delivers_its_outputs_before_it_exits() {
     let mut bench = Bench::registered();
     bench.hear(PRIMARY, &deal(0..2).record());
     bench.end_with(0, 1, TaskState::Done, 20);
@@ -264,7 +264,7 @@ fn a_stopping_worker_delivers_what_was_written_before_it_ends() {
     bench.acknowledge(number, &[]);
     assert!(!bench.worker.is_finished(bench.now));
     bench.stored(&first[0]);
-    // Behind it at once, without a timer.
+    // The second segment follows immediately, without a timer.
     let second = bench.puts();
     assert_eq!(second[0].tasks(), [(JOB, 2, 20)]);
     bench.stored(&second[0]);

@@ -11,7 +11,7 @@ use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
 use crate::runtime::Task;
 use crate::runtime::invocation::is_executable;
 
-/// Numerical libraries start a thread for each core of the machine unless these say otherwise.
+/// The variables that limit the threads of numerical libraries, which otherwise start one per core.
 const THREAD_VARIABLES: [&str; 8] = [
     "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS",
@@ -23,10 +23,10 @@ const THREAD_VARIABLES: [&str; 8] = [
     "RAYON_NUM_THREADS",
 ];
 
-/// An environment.
+/// The settings that an interpreter was started with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Environment {
-    /// The globals of one person's calls never meet those of another's.
+    /// Keeps the globals of different users' calls apart.
     owner: String,
     pub(super) version: String,
     interpreter: String,
@@ -56,7 +56,7 @@ impl Environment {
 
     /// Adds the variables of this environment to those that every task has.
     pub(super) fn add_variables(&self, all: &mut BTreeMap<OsString, OsString>) {
-        // A Python from a computing centre's module does not start without it.
+        // A Python from an HPC environment module does not start without this variable.
         all.extend(std::env::var_os("LD_LIBRARY_PATH").map(|it| ("LD_LIBRARY_PATH".into(), it)));
         if self.cpu_milli != ALL_CPUS {
             let threads = self.cpu_milli.div_ceil(1_000).to_string();
@@ -66,8 +66,8 @@ impl Environment {
         all.extend(own.map(|(name, value)| (name.into(), value.into())));
     }
 
-    /// The programs to try, in this order. `own_folder` is the folder of the worker's program: pip puts
-    /// it next to the interpreter of its virtual environment.
+    /// Returns the programs to try, in order. `own_folder` is the folder of the worker's
+    /// executable, which pip installs next to the interpreter of its virtual environment.
     pub(super) fn candidates(&self, own_folder: Option<&Path>) -> Vec<PathBuf> {
         let in_folders = |name: String| search_path(own_folder).map(move |it| it.join(&name));
         if self.interpreter.contains('/') {
@@ -88,7 +88,8 @@ impl Environment {
         found
     }
 
-    /// The error for a job whose interpreter did not start. `tried` has a line for each candidate.
+    /// Returns the error message for a job whose interpreter did not start. `tried` has one line
+    /// per candidate.
     pub(super) fn refusal(&self, tried: &[String], own_folder: Option<&Path>) -> String {
         let version = &self.version;
         let mut text = match self.interpreter.as_str() {
@@ -108,7 +109,7 @@ impl Environment {
         )
     }
 
-    /// True if the interpreter has one of the devices that these variables name.
+    /// Returns true if the interpreter has one of the devices that these variables name.
     pub(super) fn shares_device(&self, devices: &[(String, String)]) -> bool {
         let mut lists = self.devices.iter().filter(|(name, _)| name.starts_with(DEVICE_VARIABLE));
         lists.any(|(name, own)| {

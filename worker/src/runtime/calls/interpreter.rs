@@ -1,4 +1,5 @@
-//! One interpreter process: its start, its socket, its limits and its end.
+//! Manages one interpreter process: starts it, exchanges messages with it, enforces its limits and
+//! stops it.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind, Read};
@@ -28,20 +29,21 @@ use crate::spawn::{Answer, Running, TellsStart};
 
 const AGENT: &str = include_str!("agent.py");
 
-/// The longest start of an interpreter, and the time that imports get in addition to a time limit.
+/// The timeout for starting an interpreter. Imports also get this long on top of a call's time
+/// limit.
 pub(super) const START: Duration = Duration::from_secs(120);
 
 /// The time between SIGTERM, which prints the stack, and SIGKILL.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The most bytes that are read from the socket before they are handled.
+/// The maximum number of bytes read from the socket before they are handled.
 const READ_BYTES: u64 = 1 << 20;
 
 /// A stored file or tree that the interpreter may read.
 #[derive(Debug)]
 pub(super) struct Shown {
     prepared: Prepared,
-    /// The mount's count of failed reads when it was shown.
+    /// The mount's count of failed reads at the time the file was provided.
     failure_count: u64,
 }
 
@@ -56,11 +58,11 @@ impl From<Prepared> for Shown {
 pub(super) struct Loaded {
     pub(super) job: JobId,
     pub(super) items: Option<Arc<LineReader>>,
-    /// The files that its function refers to.
+    /// The files that the job's function refers to.
     pub(super) files: Vec<Shown>,
 }
 
-/// The folder of an interpreter, which is removed with it.
+/// The folder of an interpreter, removed on drop.
 #[derive(Debug)]
 struct Folder(Option<TaskFolder>);
 
@@ -72,7 +74,7 @@ impl Drop for Folder {
     }
 }
 
-/// An interpreter. Dropping it ends the process and all that it started, then frees the other fields.
+/// An interpreter. Dropping it kills the process and its descendants, then drops the other fields.
 #[derive(Debug)]
 pub(super) struct Interpreter {
     running: Running,
@@ -80,7 +82,7 @@ pub(super) struct Interpreter {
     folder: Folder,
     socket: UnixStream,
     incoming: Vec<u8>,
-    /// The bytes of `incoming` that were handled.
+    /// The number of bytes of `incoming` that were handled.
     handled: usize,
     outgoing: Vec<u8>,
     /// False once the agent's end of the socket is closed.
@@ -91,7 +93,7 @@ pub(super) struct Interpreter {
     code: Vec<Shown>,
     pub(super) environment: Environment,
     pub(super) loaded: Option<Loaded>,
-    /// The files that the calls of the current batch asked for.
+    /// The files that the calls of the current batch requested.
     pub(super) files: Vec<Shown>,
 }
 
@@ -202,7 +204,7 @@ impl Interpreter {
     fn last_error_line(&mut self) -> String {
         let mut printed = Vec::new();
         let file = fs::File::open(self.folder().stderr());
-        // An unreadable file has no last line.
+        // An unreadable file counts as empty.
         let _ = file.and_then(|file| file.take(16 << 10).read_to_end(&mut printed));
         let printed = String::from_utf8_lossy(&printed);
         let last = printed.lines().rfind(|line| !line.trim().is_empty());
@@ -213,26 +215,27 @@ impl Interpreter {
         self.folder.0.as_mut().expect("the folder is taken only when it is dropped")
     }
 
-    /// The exit code, once the helper has reported it. The socket then holds all that will come.
+    /// Returns the exit code once the helper has reported it. All of the agent's messages are then
+    /// in the socket.
     pub(super) fn exit_code(&self) -> Option<i32> {
         self.exit_code
     }
 
-    /// True if an idle interpreter can take calls.
+    /// Returns true if an idle interpreter can take calls.
     pub(super) fn is_usable(&mut self, wake: &OwnedFd) -> bool {
         let is_alive = self.wait(Duration::ZERO, wake).is_ok() && self.exit_code.is_none();
         self.receive();
         is_alive && self.is_open && !self.has_failed_reads()
     }
 
-    /// True if the mount failed to read a file of this interpreter.
+    /// Returns true if the mount failed to read a file of this interpreter.
     pub(super) fn has_failed_reads(&self) -> bool {
         let of_job = self.loaded.iter().flat_map(|loaded| &loaded.files);
         let mut all = self.code.iter().chain(of_job).chain(&self.files);
         all.any(|shown| shown.prepared.failure_count() != shown.failure_count)
     }
 
-    /// Sends a message as far as the socket takes it; [`Interpreter::wait`] sends the rest.
+    /// Sends as much of a message as the socket accepts; [`Interpreter::wait`] sends the rest.
     pub(super) fn send(&mut self, message: &[u8]) {
         self.outgoing.extend_from_slice(message);
         if !self.outgoing.is_empty()
@@ -242,7 +245,7 @@ impl Interpreter {
         }
     }
 
-    /// Reads from the socket. Returns true if that was all that the agent had written.
+    /// Reads from the socket. Returns true if that drained it.
     pub(super) fn receive(&mut self) -> bool {
         self.incoming.drain(..std::mem::take(&mut self.handled));
         match (&self.socket).take(READ_BYTES).read_to_end(&mut self.incoming) {
@@ -271,11 +274,11 @@ impl Interpreter {
             PollFd::new(&self.socket, events),
         ];
         let count = if self.is_open { 3 } else { 2 };
-        // The caller waits again after a signal.
+        // If a signal interrupts the wait, the caller waits again.
         let _ = poll(&mut polled[..count], Some(&timespec(patience)));
         let [has_answer, is_woken, _] = polled.map(|it| !it.revents().is_empty());
         if is_woken {
-            // It may have been lowered already.
+            // Reset the eventfd, which may be reset already.
             let _ = rustix::io::read(wake, &mut [0; 8]);
         }
         self.send(&[]);
@@ -301,8 +304,10 @@ impl Interpreter {
         Ok(())
     }
 
-    /// The limit of memory or processes that the interpreter exceeded. It looks every [`SAMPLE`], or at
-    /// once if `is_urgent`, and cuts long output meanwhile.
+    /// Returns the memory or process limit that the interpreter exceeded, if any.
+    ///
+    /// Checks once per [`SAMPLE`], or immediately if `is_urgent`. Each check also trims long
+    /// output.
     pub(super) fn exceeded_limit(
         &mut self,
         now: Instant,
@@ -327,7 +332,7 @@ impl Interpreter {
         })
     }
 
-    /// The sentence for the author of a call that exceeded a limit.
+    /// Returns the message for the user whose call exceeded a limit.
     pub(super) fn explain_limit(&self, cause: Cause) -> String {
         match cause {
             Cause::MemoryLimit => format!(
@@ -340,7 +345,7 @@ impl Interpreter {
         }
     }
 
-    /// Ends the process and waits for that. With `prints_stack`, SIGTERM comes first.
+    /// Kills the process and waits for its exit. If `prints_stack`, sends SIGTERM first.
     pub(super) fn end(
         &mut self,
         equipment: &Equipment,
@@ -349,7 +354,7 @@ impl Interpreter {
     ) -> Result<(), Obstacle> {
         self.is_open = false;
         if let Some((_, process)) = self.process.as_ref().filter(|_| prints_stack) {
-            // It may have ended already.
+            // The process may have exited already.
             let _ = pidfd_send_signal(process, Signal::TERM);
             self.await_exit(equipment, GRACE, wake)?;
         }

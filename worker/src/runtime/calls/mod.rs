@@ -1,8 +1,9 @@
-//! The runtime for calls of a function in a warm interpreter.
+//! The runtime that calls a function in a warm interpreter.
 //!
-//! - `environment.rs` says which jobs may share an interpreter, and `pool.rs` keeps idle ones.
-//! - `interpreter.rs` is one process. `agent.py` runs in it, and `wire.rs` has their messages.
-//! - `run.rs` sends a slot's calls in batches and turns the agent's reports into task ends.
+//! - `environment.rs` decides which jobs may share an interpreter, and `pool.rs` keeps idle ones.
+//! - `interpreter.rs` manages one process. `agent.py` runs in it, and `wire.rs` defines their
+//!   messages.
+//! - `run.rs` sends a slot's calls in batches and turns the agent's reports into task results.
 //!
 //! See `docs/decisions/calls.md` for the reasons.
 
@@ -28,8 +29,10 @@ use interpreter::Interpreter;
 pub use pool::Pool;
 use run::Run;
 
-/// Runs `task` and as many of the following ones as the interpreter begins in time. Returns the end of
-/// the last; `following` gets the others. `epoch` is the time of day at which the clock read zero.
+/// Runs `task` and as many of the following tasks as the interpreter starts in time.
+///
+/// Returns the result of the last task and passes the others to `following`. `epoch` is the time of
+/// day at which the clock read zero.
 pub(super) fn execute(
     equipment: &Equipment,
     (slot, epoch): (u32, Duration),
@@ -63,7 +66,7 @@ pub(super) fn execute(
     run.finish(ending)
 }
 
-/// An idle interpreter of the job's environment, or a new one.
+/// Returns an idle interpreter with the job's environment, or starts a new one.
 fn warm_interpreter(
     equipment: &Equipment,
     task: &Task<'_>,
@@ -94,7 +97,7 @@ fn warm_interpreter(
     started
 }
 
-/// The end of a call that did not begin; the reason is its standard error.
+/// Returns the result of a call that did not start, with `reason` as its standard error.
 fn not_started(cause: Cause, reason: &str) -> Ending {
     let content = OutputContent::Packed(format!("remuda: {reason}\n").into_bytes());
     let stderr =

@@ -14,13 +14,14 @@ use super::environment::Environment;
 use super::interpreter::Interpreter;
 use crate::inputs::LineReader;
 
-/// An interpreter ends after this long without a call.
+/// How long an interpreter may be idle before it is stopped.
 const IDLE: Duration = Duration::from_secs(600);
 
-/// An environment that did not start fails its calls for this long without another try.
+/// How long a failed start is cached. Calls with the same environment fail immediately during this
+/// time.
 const REFUSED: Duration = Duration::from_secs(5);
 
-/// The pool. Copies share it, and its interpreters end with the last copy.
+/// The pool of idle interpreters. Clones share it, and dropping the last clone stops them.
 #[derive(Clone, Debug, Default)]
 pub struct Pool(Arc<Shared>);
 
@@ -32,11 +33,11 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The most recently used one comes last.
+    /// The idle interpreters, the most recently used last.
     idle: Vec<(Instant, Interpreter)>,
     room: usize,
     refused: Vec<(Instant, Environment, Cause, String)>,
-    /// By the files of their text and offsets.
+    /// The readers of items, keyed by their text and offsets files.
     items: BTreeMap<(FileId, FileId), Weak<LineReader>>,
 }
 
@@ -46,29 +47,29 @@ impl Pool {
         self.state().room += 2;
     }
 
-    /// A number that no other interpreter has.
+    /// Returns a unique number for a new interpreter.
     pub(super) fn next_number(&self) -> u64 {
         self.0.last_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Takes the idle interpreter of an environment that ran last.
+    /// Takes the most recently used idle interpreter with this environment.
     pub(super) fn take(&self, environment: &Environment) -> Option<Interpreter> {
         let mut state = self.state();
         let at = state.idle.iter().rposition(|(_, it)| it.environment == *environment)?;
         Some(state.idle.remove(at).1)
     }
 
-    /// Keeps an interpreter, and ends the one that was idle longest if there is no room.
+    /// Adds an idle interpreter. If the pool is full, stops the least recently used one.
     pub(super) fn keep(&self, now: Instant, interpreter: Interpreter) {
         let mut state = self.state();
         state.idle.push((now, interpreter));
         let surplus = (state.idle.len() > state.room).then(|| state.idle.remove(0));
-        // Ending a process takes time, and other slots need the lock.
+        // Stopping a process takes time, and other slots need the lock.
         drop(state);
         drop(surplus);
     }
 
-    /// Ends the idle interpreters that may hold memory on these devices, except those of `own`.
+    /// Stops the idle interpreters that may hold memory on these devices.
     pub(in crate::runtime) fn free_devices(&self, devices: &[(String, String)]) {
         self.free_devices_for(devices, None);
     }
@@ -79,11 +80,11 @@ impl Pool {
         }
     }
 
-    /// Ends the interpreters that were idle for too long, on a thread of their own.
+    /// Stops the interpreters that have been idle too long, on a separate thread.
     pub(crate) fn end_idle(&self, now: Instant) {
         let old = self.take_all(|since, _| now.since(since) >= IDLE);
         if !old.is_empty() {
-            // Without a thread they end here.
+            // If the spawn fails, they are dropped on this thread.
             let _ = std::thread::Builder::new().name("interpreters".into()).spawn(|| drop(old));
         }
     }
@@ -94,7 +95,7 @@ impl Pool {
         over.map(|(_, interpreter)| interpreter).collect()
     }
 
-    /// The reason why an environment did not start a moment ago.
+    /// Returns the cached reason why this environment recently failed to start.
     pub(super) fn refusal(
         &self,
         now: Instant,
@@ -116,7 +117,7 @@ impl Pool {
         self.state().refused.push((now, environment, cause, reason));
     }
 
-    /// The reader of a job's items. Slots share it, so that each block is fetched once.
+    /// Returns the reader of a job's items. Slots share it, so that each block is fetched once.
     pub(super) fn items(&self, client: &Arc<Client>, lines: Lines) -> Arc<LineReader> {
         let mut state = self.state();
         let key = (lines.text, lines.offsets);
@@ -130,7 +131,7 @@ impl Pool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A holder that panics leaves nothing half done.
+        // A panic under the lock cannot leave the state inconsistent.
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,8 @@
-//! Sends the calls of a slot to its interpreter in batches, and turns reports into task ends.
+//! Sends the calls of a slot to its interpreter in batches, and turns reports into task results.
 //!
-//! The slot always has one current call. It claims the following ones for a batch, and gives them back
-//! at the batch's deadline: the agent begins no call after it, so a slow call holds up no other.
+//! The slot always has one current call. It claims the following calls for a batch, and gives back
+//! the unstarted ones at the batch's deadline. The agent starts no call after the deadline, so a
+//! slow call does not delay the others.
 
 use std::fs;
 use std::os::fd::OwnedFd;
@@ -28,20 +29,20 @@ use crate::runtime::{Cancel, Ending, Equipment, Following, Task, name_of, output
 /// The time from sending a batch to its deadline: twice the length of a piece.
 const BATCH: Duration = Duration::from_millis(10);
 
-/// Bytes of items in a batch, unless its first item alone has more.
+/// The maximum bytes of items in a batch, unless its first item alone is larger.
 const BATCH_BYTES: u64 = 1 << 20;
 
-/// The slot sleeps this long between two reads while many short calls are to come. Waking it for each
-/// result would cost the interpreter more than the call.
+/// How long the slot sleeps between reads while many short calls remain. Waking the slot for each
+/// result would cost the interpreter more than the call itself.
 const GATHERING: std::time::Duration = std::time::Duration::from_micros(300);
 
-/// The number of calls to come from which the slot gathers.
+/// The number of remaining calls from which the slot sleeps between reads.
 const MANY: u64 = 64;
 
-/// What the agent spends on a call outside the time that it reports (measured: 4 to 8 µs).
+/// The agent's overhead per call, which its reported time excludes (measured: 4 to 8 µs).
 const OVERHEAD: Duration = Duration::from_micros(5);
 
-/// A call that takes long. `remuda logs` finds it, and its file blames it if the worker dies.
+/// A long-running call. `remuda logs` can find it, and its file identifies it if the worker dies.
 struct LongCall {
     _listed: Listed,
     file: PathBuf,
@@ -49,12 +50,12 @@ struct LongCall {
 
 impl Drop for LongCall {
     fn drop(&mut self) {
-        // The next start of the worker removes it otherwise.
+        // If this fails, the next start of the worker removes the file.
         let _ = fs::remove_file(&self.file);
     }
 }
 
-/// What the slot does after a report.
+/// The slot's next step after a report.
 enum Step {
     Read,
     SendBatch,
@@ -66,16 +67,16 @@ pub(super) struct Run<'a> {
     equipment: &'a Equipment,
     slot: u32,
     epoch: Duration,
-    /// The current call; `started` is the end of the one before.
+    /// The current call. Its `started` is the end time of the previous call.
     task: Task<'a>,
     following: &'a mut dyn Following,
     cancel: &'a Cancel,
     /// The number of claimed calls after the current one.
     claimed: u64,
     deadline_ns: u64,
-    /// Ends that `following` has not got yet.
+    /// The results not yet passed to `following`.
     ends: Vec<TaskEnd>,
-    /// The agent's figure for the current call, once it has ended.
+    /// The run time that the agent reported for the current call, once it has ended.
     wall: Option<Duration>,
     /// The start of the time limit. Starting the interpreter, imports and fetching do not count.
     limit_from: Instant,
@@ -109,15 +110,16 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Gives the unbegun calls back, and makes the end of the current one.
+    /// Gives back the unstarted calls and returns the result of the current one.
     pub(super) fn finish(mut self, ending: Ending) -> TaskEnd {
         self.tell();
         self.give_back();
         self.end_of(ending)
     }
 
-    /// Runs calls until none is claimed, and returns the ending of the last. The interpreter is good for
-    /// more calls afterwards, unless it has an exit code or this fails.
+    /// Runs calls until none is claimed, and returns the ending of the last.
+    ///
+    /// The interpreter can be reused afterwards, unless it has exited or this returns an error.
     pub(super) fn calls(
         &mut self,
         interpreter: &mut Interpreter,
@@ -184,7 +186,8 @@ impl<'a> Run<'a> {
         let mut patience = BATCH;
         loop {
             interpreter.wait(patience, wake)?;
-            // Both are known before the read, which therefore sees all reports that came before them.
+            // Sample both before the read, so that the read sees every report sent before the exit
+            // or the deadline.
             let (exit_code, mut is_late) =
                 (interpreter.exit_code(), monotonic_ns() > self.deadline_ns);
             let is_drained = interpreter.receive();
@@ -280,7 +283,7 @@ impl<'a> Run<'a> {
                 self.long_call = None;
                 return Ok(Step::SendBatch);
             }
-            // The slot had given the rest of that earlier batch back.
+            // The slot already gave back the rest of that earlier batch.
             Report::Paused { .. } => {}
             Report::File(pointer) => self.show(interpreter, pointer)?,
             Report::Lend => {
@@ -293,7 +296,7 @@ impl<'a> Run<'a> {
         Ok(Step::Read)
     }
 
-    /// The current call has ended; the next claimed one becomes the current one.
+    /// Finishes the current call and advances to the next claimed one.
     fn ended(&mut self, ending: Ending, usage: Usage) -> Step {
         let Usage { wall, cpu, peak_memory_bytes } = usage;
         let ending = Ending { cpu, peak_memory_bytes, ..ending };
@@ -319,7 +322,7 @@ impl<'a> Run<'a> {
         ending.at(self.slot, self.task.index, start_unix_us, wall)
     }
 
-    /// Hands the ends over; true if there were any.
+    /// Passes the collected results to `following`. Returns true if there were any.
     fn tell(&mut self) -> bool {
         let has_ends = !self.ends.is_empty();
         if has_ends {
@@ -372,7 +375,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Collects streams and files. A call that failed because the mount did runs again.
+    /// Collects the call's streams and files. A call that failed because of the mount is lost, so
+    /// it runs again.
     fn gather(&self, interpreter: &mut Interpreter, ending: Ending) -> Ending {
         if ending.state == TaskState::Failed {
             self.equipment.inputs.mend();
@@ -392,8 +396,8 @@ impl<'a> Run<'a> {
         ending
     }
 
-    /// Ends the interpreter and fails the current call. [`Cause::Signal`] stands for any end of the
-    /// process, and [`Cause::OutputFailed`] for garbage on its socket.
+    /// Stops the interpreter and fails the current call. [`Cause::Signal`] stands for any exit of
+    /// the process, and [`Cause::OutputFailed`] for garbage on its socket.
     fn abort(
         &mut self,
         interpreter: &mut Interpreter,
@@ -438,7 +442,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The clock that Python's `time.monotonic_ns` reads.
+/// Reads the same clock as Python's `time.monotonic_ns`.
 fn monotonic_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     now.tv_sec.cast_unsigned() * 1_000_000_000 + now.tv_nsec.cast_unsigned()

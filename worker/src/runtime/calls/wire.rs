@@ -8,10 +8,10 @@ use proto::limits::PACKED_OUTPUT_BYTES;
 use proto::name::Pointer;
 use proto::time::Duration;
 
-/// Bytes of the three numbers of a [`Usage`].
+/// The encoded size of a [`Usage`]: three numbers.
 const USAGE_BYTES: usize = 24;
 
-/// What a call used, as the agent measured it.
+/// The accounting of a call, as measured by the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Usage {
     pub(super) wall: Duration,
@@ -19,18 +19,19 @@ pub(super) struct Usage {
     pub(super) peak_memory_bytes: u64,
 }
 
-/// A message of the agent.
+/// A message from the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Report {
     /// `S`: the interpreter has the right version and has loaded the job's `remuda` package.
     Started,
     /// `P`: the job's function is loaded.
     Prepared,
-    /// `V`: the call returned this small pickle and left nothing else.
+    /// `V`: the call returned this small pickle and has no other outputs.
     Value(Usage, Vec<u8>),
-    /// `E`: the call's result and all else lie in the folder. The agent waits for a reply.
+    /// `E`: the call has ended, and its result and other outputs are in the folder. The agent waits
+    /// for a reply.
     Ended { usage: Usage, has_failed: bool, is_spent: bool },
-    /// `X`: the batch with this deadline is over, and its other calls have not begun.
+    /// `X`: the batch with this deadline is over, and its remaining calls have not started.
     Paused { deadline_ns: u64 },
     /// `F`: asks for the path of a stored file or tree.
     File(Pointer),
@@ -40,11 +41,11 @@ pub(super) enum Report {
     Reclaim,
 }
 
-/// Bytes that are not a message of the agent.
+/// The error for bytes that are not a valid message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Garbled;
 
-/// Reads the first message and its length in bytes; `None` if it is incomplete.
+/// Decodes the first message and returns it with its length, or `None` if it is incomplete.
 pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
     let Some((&[kind, a, b, c, d], rest)) = bytes.split_first_chunk() else { return Ok(None) };
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
@@ -96,7 +97,7 @@ fn message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     [&[&[kind][..], &(length as u32).to_le_bytes()], parts].concat().concat()
 }
 
-/// `J`: the following batches belong to this job.
+/// Encodes `J`: the following batches belong to this job.
 pub(super) fn job(job: JobId, program: &[u8]) -> Vec<u8> {
     message(b'J', &[job.to_string().as_bytes(), program])
 }
@@ -116,7 +117,8 @@ impl Batch {
         self.offsets.len() as u64 - 1
     }
 
-    /// `B`: run these calls. Only the first may begin after the deadline, a time of `CLOCK_MONOTONIC`.
+    /// Encodes `B`: run these calls. Only the first may start after the deadline, which is a time
+    /// on `CLOCK_MONOTONIC`.
     pub(super) fn message(&self, attempt: u64, deadline_ns: u64) -> Vec<u8> {
         let offsets: Vec<u8> = self.offsets.iter().flat_map(|it| it.to_le_bytes()).collect();
         let (first, count) = (self.first.to_le_bytes(), (self.count() as u32).to_le_bytes());
@@ -125,7 +127,7 @@ impl Batch {
     }
 }
 
-/// `Y` or `N`: the reply to a request.
+/// Encodes `Y` or `N`: the reply to a request.
 pub(super) fn reply(reply: Result<&[u8], &str>) -> Vec<u8> {
     match reply {
         Ok(body) => message(b'Y', &[body]),
@@ -140,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_read_once_it_is_whole() {
+    fn a_value_is_read_once_it_is_complete() {
         let bytes = message(b'V', &[&1_500u64.to_le_bytes(), &[0; 16], b"pickle"]);
         assert!((0..bytes.len()).all(|length| read(&bytes[..length]) == Ok(None)));
         let usage = Usage { wall: Duration(2), cpu: Duration::ZERO, peak_memory_bytes: 0 };
