@@ -1,10 +1,9 @@
-//! The runtime that runs a program: has its inputs brought, gives it a folder, watches its limits,
-//! and says how it ended.
+//! The runtime that runs a program: it prepares the inputs and a folder, enforces the limits, and
+//! returns the result.
 //!
-//! The process is started, waited for and killed by the spawn helper. A task whose end nobody saw,
-//! because the helper died, is lost, not failed. Deliberately not here: fetching programs and
-//! inputs from storage (`inputs/`), what exactly is started (`invocation.rs`), and what becomes of
-//! what a task printed.
+//! The spawn helper starts, awaits and kills the process. If the helper dies, the task's result is
+//! unknown, so the task is lost and not failed. See `inputs/` for fetching, `invocation.rs` for the
+//! command line and environment, and `outputs.rs` for the outputs.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -30,48 +29,48 @@ use crate::running::RunningTask;
 use crate::spawn::processes::group_memory;
 use crate::spawn::{Answer, HelperDied, Running, TellsStart};
 
-/// How often memory and the length of what is printed are looked at.
+/// The interval between checks of a task's memory and output size.
 pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 
-/// How long a slot rests where the machine, not the task, kept it from starting one.
+/// How long a slot pauses after the machine, not the task, caused a failure.
 pub(super) const REST: Duration = Duration::from_secs(1);
 
-/// The exit codes of a process that SIGTERM ended, and of a shell that reports it.
+/// The exit codes of a process killed by SIGTERM, and of a shell that reports such a child.
 const TERMINATED: [i32; 2] = [-15, 143];
 
-/// Minus the number of SIGKILL.
+/// The exit code of a process killed by SIGKILL.
 pub(super) const EXIT_KILLED: i32 = -9;
 
-/// Executes tasks that are processes.
+/// Executes tasks as processes.
 #[derive(Debug)]
 pub(super) struct CommandRuntime {
     clock: Clock,
     equipment: Equipment,
-    /// A folder that the last task left as it was.
+    /// A reusable folder that the last task left unchanged.
     spare: Option<TaskFolder>,
     wake: Wake,
 }
 
-/// How a process ended.
+/// The result of a process.
 struct Ended {
     ending: Ending,
-    /// True where certainly no process of the task is left.
+    /// True if it is certain that no process of the task remains.
     is_alone: bool,
-    /// Whether the disk was seen without room while it ran.
+    /// True if the disk was found full while the task ran.
     was_full: bool,
 }
 
-/// Why a task is not, or not known to be, executed to its end.
+/// The reason why a task did not run to completion, or is not known to have.
 pub(super) enum Obstacle {
-    /// The task's own fault, as a sentence for its author.
+    /// The task is at fault. Carries a message for the user.
     Task(Cause, String),
-    /// The machine's or storage's: another attempt may succeed.
+    /// The machine or storage failed. Another attempt may succeed.
     Machine(Cause, io::Error),
-    /// It was cancelled before it began.
+    /// The task was cancelled before it started.
     Cancelled,
-    /// This worker does not see the folder of `--in-place`.
+    /// This worker cannot see the folder of `--in-place`.
     NoFolder(PathBuf),
-    /// Nobody knows how it ended.
+    /// The spawn helper died, so the result is unknown.
     HelperDied,
 }
 
@@ -105,7 +104,7 @@ impl CommandRuntime {
         CommandRuntime { clock: equipment.clock, equipment, spare, wake }
     }
 
-    /// A folder for a task: the spare one, or a new one.
+    /// Returns a folder for a task: the spare one, or a new one.
     fn folder(&mut self, task: &Task<'_>) -> io::Result<TaskFolder> {
         let spawner = &self.equipment.spawner;
         if let Some(spare) = self.spare.take() {
@@ -137,7 +136,7 @@ impl CommandRuntime {
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
         let command =
             Invocation { task, places, folder, view, inputs, start, equipment }.command()?;
-        // Removed on every way out, with what left the task's process group.
+        // Dropped on every path, which also kills processes that left the task's process group.
         let cgroup = self.equipment.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let has_limit = task.spec.description.memory_bytes != 0;
@@ -146,15 +145,15 @@ impl CommandRuntime {
         let ended = self.watch(task, folder, cancel, &mut running, &wake, cgroup.as_ref())?;
         drop((running, cgroup));
         if let Err(error) = folder.unmark() {
-            // A task that may remove it may.
+            // The task may have removed the file itself.
             tracing::debug!(%error, "what tells that a task runs cannot be removed");
         }
         let ended = self.blame_inputs(task, prepared, failures, ended);
         Ok(self.blame_disk(task, folder, ended))
     }
 
-    /// A task that ran while inputs could not be read is attempted again: it failed for that, or
-    /// took what it could read for all that there is.
+    /// Marks a task as lost, so that it runs again, if a read of its inputs failed while it ran.
+    /// The task either failed because of that or worked on incomplete data.
     fn blame_inputs(
         &self,
         task: &Task<'_>,
@@ -177,7 +176,8 @@ impl CommandRuntime {
         Ended { ending: Ending { state, cause, ..ended.ending }, ..ended }
     }
 
-    /// A task that failed on a full disk says so, and is attempted again where others filled it.
+    /// Sets the cause of a task that failed on a full disk. If other tasks filled the disk, marks
+    /// the task as lost so that it runs again.
     fn blame_disk(&self, task: &Task<'_>, folder: &TaskFolder, ended: Ended) -> Ended {
         let (state, cause) = (ended.ending.state, ended.ending.cause);
         let is_it = state == TaskState::Failed && matches!(cause, Cause::None | Cause::Signal);
@@ -191,7 +191,7 @@ impl CommandRuntime {
         Ended { ending: Ending { state, cause: Cause::DiskFull, ..ended.ending }, ..ended }
     }
 
-    /// Tells a task's author which limit it reached.
+    /// Appends a message about the process limit to the task's standard error.
     fn explain_crowd(&self, folder: &mut TaskFolder) {
         let Some(limit) = self.equipment.spawner.cgroups().crowds().limit() else { return };
         let reason = format!(
@@ -203,7 +203,7 @@ impl CommandRuntime {
         }
     }
 
-    /// Waits for the end, which it hastens where a limit is reached or the task is cancelled.
+    /// Waits for the task to end, and stops it if it reaches a limit or is cancelled.
     fn watch(
         &self,
         task: &Task<'_>,
@@ -214,7 +214,7 @@ impl CommandRuntime {
         cgroup: Option<&Cgroup>,
     ) -> Result<Ended, Obstacle> {
         let description = &task.spec.description;
-        // Bringing the inputs is not the task's time.
+        // The time limit starts after the inputs are prepared.
         let limit = description.time_limit.map(|limit| self.clock.now() + limit);
         let grace = task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let (mut group, mut stopped, mut kill_at, mut given_up) =
@@ -229,7 +229,7 @@ impl CommandRuntime {
                 Some(limit) if stopped.is_none() => limit.min(sample_due),
                 _ => sample_due,
             };
-            // Whoever cancelled before this task looked raised nothing.
+            // A cancellation before `wake` was registered did not signal it, so do not block.
             let patience = match (cancel.is_cancelled(), stopped.is_none()) {
                 (true, true) => Duration::ZERO,
                 _ => until.since(self.clock.now()),
@@ -239,7 +239,7 @@ impl CommandRuntime {
                     group = Some(pid);
                     continue;
                 }
-                // What is being killed starts no process any more.
+                // The start may have failed because the task was being killed.
                 Some(Answer::NotStarted { .. })
                     if matches!(stopped, Some((_, Cause::Cancelled))) =>
                 {
@@ -263,7 +263,8 @@ impl CommandRuntime {
                     }
                     let ending = match stopped {
                         Some((state, cause)) => Ending::of(state, exit_code, cause),
-                        // Whichever of its processes that was, and whatever the others made of it.
+                        // The task fails regardless of which process was killed and how the others
+                        // reacted.
                         _ if memory.excess == Excess::Enforced => {
                             Ending::of(TaskState::Failed, EXIT_KILLED, Cause::MemoryLimit)
                         }
@@ -278,18 +279,19 @@ impl CommandRuntime {
                     let peak_memory_bytes = peak_memory_bytes.max(memory.peak_bytes);
                     let cpu = Duration::from_micros(cpu_us);
                     let ending = Ending { cpu, peak_memory_bytes, ..ending };
-                    // Nobody asks that of a task that is done.
+                    // A successful task needs no disk check.
                     was_full |= exit_code != 0 && room::is_full(folder.path());
                     return Ok(Ended { ending, is_alone, was_full });
                 }
                 None => {
-                    // Lowered, also where that was raised for the piece before; it may not be up.
+                    // Reset the eventfd. It may be unset, or still set from the previous piece.
                     let _ = rustix::io::read(wake, &mut [0; 8]);
                 }
             }
             let now = self.clock.now();
             if given_up.is_some_and(|given_up| given_up <= now) {
-                // The task may have stopped it, or it waits for what does not end.
+                // The task may have stopped the helper, or the helper waits for a process that does
+                // not exit.
                 tracing::warn!(job = %task.spec.job, task = %task.index,
                     "a spawn helper does not end its task: it is killed");
                 running.kill_helper();
@@ -329,7 +331,7 @@ impl CommandRuntime {
                 }
             }
             if stopped.is_some() && given_up.is_none() {
-                // A worker that stops shortens a grace time that has begun.
+                // A stopping worker shortens a grace period that has already begun.
                 let latest =
                     now + if excess.is_some() { Duration::ZERO } else { cancel.grace(grace) };
                 if *kill_at.insert(kill_at.unwrap_or(latest).min(latest)) <= now {
@@ -342,18 +344,18 @@ impl CommandRuntime {
     }
 }
 
-/// Whether a task used more memory than it may.
+/// The result of checking a task against its memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excess {
-    /// It did not.
+    /// The task stayed within its limit.
     None,
-    /// It was seen to.
+    /// A measurement was above the limit.
     Measured,
-    /// The kernel killed a process of it for that.
+    /// The kernel killed one of the task's processes because of the limit.
     Enforced,
 }
 
-/// What is known of a task's memory.
+/// Tracks the memory use of a task.
 pub(super) struct Memory<'a> {
     /// 0 for no limit.
     limit_bytes: u64,
@@ -367,8 +369,8 @@ impl<'a> Memory<'a> {
         Memory { limit_bytes, cgroup, peak_bytes: 0, excess: Excess::None }
     }
 
-    /// Looks at it. Where the kernel enforces the limit, what its cgroup says counts and nothing
-    /// else: the sum over the processes of a group would count what they share more than once.
+    /// Samples the memory use. If the task has a cgroup, only its counters are used, because a sum
+    /// over the process group counts shared memory more than once.
     pub(super) fn look(&mut self, group: Option<u32>) {
         if self.limit_bytes == 0 {
             return;
@@ -417,11 +419,12 @@ impl Runtime for CommandRuntime {
         let prepared = self.equipment.inputs.prepare(task.spec, cancel);
         listed.is_at(RunningStage::Executed);
         let view = prepared.as_ref().ok().and_then(Prepared::view);
-        // What stands in a description that is a file holds from here on.
+        // From here on, use the job merged with its stored description.
         let task = &Task { spec: view.map_or(task.spec, |view| &view.spec), ..*task };
         let mut stage = Stage::new(&task.spec.description.outputs);
         let ended = match &prepared {
-            // Its description could not be fetched a moment ago. The next attempt finds its runtime.
+            // The stored description was unavailable when the runtime was chosen. The next attempt
+            // gets the right runtime.
             Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
                 Err(Missing::Trouble("the job's description came late".to_owned()).into())
             }
@@ -476,8 +479,8 @@ impl Runtime for CommandRuntime {
             _ => outputs::gather(ending, &mut folder, &stage.sources, client, cancel),
         };
         if ending.state == TaskState::Lost && !was_lost {
-            // Storage that refuses at once would else see all attempts of a short task within
-            // seconds.
+            // Without a pause, storage that refuses immediately would use up all attempts of a
+            // short task within seconds.
             cancel.wait(self.clock, self.clock.now() + REST);
         }
         drop((stage, listed));

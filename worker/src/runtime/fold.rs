@@ -1,10 +1,10 @@
-//! The runtime that packs many segments of a job into one, for the masters.
+//! The runtime that merges many segments of a job into one, on behalf of the masters.
 //!
-//! What was accepted from the old segments is gathered into a file without a name, in small parts
-//! that are each in the order of the tasks, and merged from there section by section: memory is
-//! bounded by the number of segments, whatever is in them. The new segment is stored before the
-//! masters hear of it, and whatever fails, the old ones stay listed. Deliberately not here: when
-//! segments are folded, and which.
+//! The accepted tasks of the old segments are copied to an unnamed file in small parts, each sorted
+//! by task. The parts are then merged section by section, so memory depends only on the number of
+//! segments and not on their size. The new segment is stored before it is reported to the masters.
+//! After any failure, the old segments stay listed. The masters decide which segments to merge and
+//! when.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, OpenOptions};
@@ -31,39 +31,39 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use super::{Cancel, Ending, Runtime, Task};
 
-/// Bytes of a part, of which one for each segment may be in memory: 8 MiB of a thousand. A task
-/// that is longer has a part of its own.
+/// The maximum size of a part. One part per segment may be in memory, so a thousand segments take 8
+/// MiB. A larger task gets a part of its own.
 const PART_BYTES: usize = 8 << 10;
 
-/// Bytes of what is gathered for one segment; the rest is room for the index.
+/// The maximum bytes collected for one merged segment. The rest is reserved for the index.
 const GATHERED_BYTES: u64 = FOLDED_SEGMENT_BYTES - SEGMENT_INDEX_BYTES as u64;
 
-/// How often somebody who waits looks whether the task was cancelled.
+/// The interval at which a wait checks whether the task was cancelled.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Folds segments.
+/// Merges segments.
 #[derive(Debug)]
 pub(super) struct FoldRuntime {
     client: Arc<Client>,
-    /// The worker, in whose name the masters are told: they take it from no other client.
+    /// The worker that the merge is reported for. The masters accept the report from no other.
     worker: (NodeId, Incarnation),
-    /// A folder of the worker's own, on its disk.
+    /// A private folder on the worker's disk.
     place: PathBuf,
 }
 
-/// Why segments are not folded.
+/// The reason why a merge failed.
 #[derive(Debug, thiserror::Error)]
 enum NotFolded {
-    /// Nobody wants it any more.
+    /// The task was cancelled.
     #[error("it was cancelled")]
     Cancelled,
-    /// The masters or storage.
+    /// A request to the masters or to storage failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The worker's disk.
+    /// The worker's disk failed.
     #[error("what is folded cannot be kept on this worker's disk")]
     Disk(#[from] io::Error),
-    /// A part of our own cannot be read.
+    /// A part that this merge wrote cannot be decoded.
     #[error("what was gathered cannot be read")]
     Part(#[from] SegmentError),
 }
@@ -77,7 +77,7 @@ impl FoldRuntime {
         FoldRuntime { client, worker, place }
     }
 
-    /// What the masters are told of a fold.
+    /// Builds the request that reports a merge to the masters.
     fn request(
         &self,
         (job, fold): (JobId, u64),
@@ -103,14 +103,14 @@ impl FoldRuntime {
             }
         };
         if segment_count == 0 {
-            // The fold is over, or its job forgotten.
+            // The merge is already over, or its job was forgotten.
             return Ok(());
         }
         let (segment, stored_round) = if gathered.parts.is_empty() {
             (FileId(0), 0)
         } else {
             let file = gathered.merge(unnamed_file(&self.place)?, cancel)?;
-            // The file has no name but this one.
+            // The file is unnamed, so this is its only path.
             let path = format!("/proc/self/fd/{}", file.as_raw_fd());
             let (segment, _, begun) = self.client.begin_put_file(Path::new(&path))?;
             (segment, wait(begun, cancel)?.stamp)
@@ -124,8 +124,10 @@ impl FoldRuntime {
         Ok(())
     }
 
-    /// Tells the masters that they need not wait for a fold. The task's outcome says the same, but
-    /// may stand behind a status frame that waits for this very fold to make room.
+    /// Notifies the masters that the merge failed, so that they stop waiting for it.
+    ///
+    /// The task's outcome would also do that, but it may be queued behind a status frame that waits
+    /// for this very merge to make room.
     fn came_to_nothing(&self, job: JobId, fold: u64, cancel: &Cancel) {
         let request = self.request((job, fold), FileId(0), 0, 0);
         if let Err(error) = wait(self.client.begin(request), cancel) {
@@ -148,7 +150,8 @@ impl Runtime for FoldRuntime {
     }
 }
 
-/// How the task ends. Where the fold failed, `tell` says so to the masters before.
+/// Converts the result of a merge into the task's ending. On failure, first calls `tell` to notify
+/// the masters.
 fn ending(result: Result<(), NotFolded>, tell: impl FnOnce(NotFolded)) -> Ending {
     match result {
         Ok(()) => Ending::exit(0),
@@ -161,7 +164,7 @@ fn ending(result: Result<(), NotFolded>, tell: impl FnOnce(NotFolded)) -> Ending
     }
 }
 
-/// True where the masters do not know the job any more.
+/// Returns true if the masters no longer know the job.
 fn is_gone(error: &ClientError) -> bool {
     let ClientError::Call(CallFailure::Refused { code, .. }) = error else { return false };
     matches!(code, ErrorCode::NotFound | ErrorCode::Forgotten)
@@ -180,12 +183,13 @@ fn wait<T>(mut begun: Begun<T>, cancel: &Cancel) -> Result<T, NotFolded> {
     }
 }
 
-/// A file that is gone when it is closed, also where the worker is killed.
+/// Creates a file that disappears when it is closed, even if the worker is killed.
 pub(super) fn unnamed_file(place: &Path) -> io::Result<File> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     match openat(CWD, place, flags, Mode::RUSR | Mode::WUSR) {
         Ok(file) => Ok(file.into()),
-        // Not every file system has such files; there, a name is taken away at once.
+        // Not every file system supports `O_TMPFILE`. Create a named file and unlink it
+        // immediately.
         Err(_) => {
             let path = place.join(format!("fold-{:?}", std::thread::current().id()));
             let mut options = OpenOptions::new();
@@ -196,7 +200,7 @@ pub(super) fn unnamed_file(place: &Path) -> io::Result<File> {
     }
 }
 
-/// Tasks that are packed until there are enough of them.
+/// The tasks collected for the next section.
 #[derive(Debug, Default)]
 struct Packed {
     entries: Vec<AccountingEntry>,
@@ -215,7 +219,7 @@ impl Packed {
     }
 }
 
-/// A segment on its way to a file.
+/// A segment that is being written to a file.
 struct Written {
     job: JobId,
     file: File,
@@ -229,7 +233,7 @@ impl Written {
         Ok(Written { job, file, writer: SegmentWriter::default(), buffer: Vec::new() })
     }
 
-    /// Writes a section of what is packed; `None` where there is nothing.
+    /// Writes the collected tasks as one section. Returns `None` if there are none.
     fn write(&mut self, packed: &mut Packed) -> io::Result<Option<SegmentSection>> {
         let Packed { entries, outputs, .. } = std::mem::take(packed);
         if entries.is_empty() {
@@ -250,18 +254,18 @@ impl Written {
     }
 }
 
-/// Bytes of one task in a segment.
+/// Returns the size of one task in a segment.
 fn packed_bytes(outputs: &[Output]) -> usize {
     ENTRY_BYTES + outputs.iter().map(Output::packed_bytes).sum::<usize>()
 }
 
-/// What was gathered of the old segments, in parts.
+/// The contents of the old segments, split into parts.
 struct Gathered {
     written: Written,
     parts: Vec<SegmentSection>,
-    /// Number of the segment that is gathered, and the parts before it.
+    /// The position of the current segment, and the number of parts before it.
     segment: (u64, usize),
-    /// Bytes of parts that one segment may hold.
+    /// The maximum bytes of parts for one merged segment.
     limit: u64,
 }
 
@@ -275,14 +279,14 @@ impl Gathered {
         })
     }
 
-    /// What is added from now on is of the segment with this number, counted from 0.
+    /// Attributes subsequent additions to the segment at `position`, counted from 0.
     fn begin_segment(&mut self, position: u64) {
         if position != self.segment.0 {
             self.segment = (position, self.parts.len());
         }
     }
 
-    /// Adds a section: the entries of all its tasks, in their order, and their outputs likewise.
+    /// Adds a section. `entries` and `outputs` must both be in task order.
     fn add(&mut self, entries: Vec<AccountingEntry>, outputs: Vec<TaskOutputs>) -> io::Result<()> {
         let mut packed = Packed::default();
         let mut outputs = outputs.into_iter().peekable();
@@ -299,8 +303,8 @@ impl Gathered {
         Ok(())
     }
 
-    /// Where more was gathered than one segment may hold: takes back what is of the segment that is
-    /// gathered, and returns how many there were before it. The first one always fits.
+    /// If the limit is exceeded, drops the parts of the current segment and returns the number of
+    /// segments before it. The first segment always fits.
     fn cut(&mut self) -> Option<u64> {
         let (position, part_count) = self.segment;
         let is_full = self.written.writer.length() > self.limit && position > 0;
@@ -310,14 +314,14 @@ impl Gathered {
         })
     }
 
-    /// Writes everything in the order of the tasks, each of them once.
+    /// Writes every task exactly once, in task order.
     fn merge(self, to: File, cancel: &Cancel) -> Result<File, NotFolded> {
         let mut parts = self.parts;
         parts.sort_by_key(|part| part.first_task);
         let mut parts = parts.into_iter().enumerate().peekable();
         let from = self.written.file;
         let mut merged = Written::new(to, self.written.job)?;
-        // Parts that have begun, by their next task.
+        // The parts in memory, keyed by their next task.
         let mut open: BTreeMap<(u64, usize), Part> = BTreeMap::new();
         let mut packed = Packed::default();
         loop {
@@ -355,7 +359,7 @@ impl Gathered {
     }
 }
 
-/// A part that is in memory.
+/// A part loaded into memory.
 struct Part {
     tasks: VecDeque<(AccountingEntry, Vec<Output>)>,
 }
@@ -418,7 +422,8 @@ mod tests {
         Cancel::new(std::thread::current())
     }
 
-    /// What a merged segment has, task by task, and the number of its sections.
+    /// Returns the attempt and outputs of each task in a merged segment, and the number of
+    /// sections.
     fn read(file: &File) -> (BTreeMap<u64, (u64, Vec<Output>)>, usize) {
         let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
         file.read_exact_at(&mut bytes, 0).unwrap();
@@ -443,8 +448,8 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(10))]
 
         #[test]
-        fn a_merged_segment_has_every_task_once_with_what_it_wrote(
-            // For each task: its segment, and how long what it prints is; nothing for 0.
+        fn a_merged_segment_has_every_task_once_with_its_outputs(
+            // For each task: its segment and the length of its output, 0 for none.
             tasks in prop::collection::vec((0usize..7, 0usize..600), 1..400),
             long in prop::collection::vec(0usize..400, 0..4),
         ) {
@@ -482,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_segments_make_the_same_file_whoever_folds_them() {
+    fn merging_the_same_segments_gives_the_same_file() {
         let make = || {
             let mut gathered = Gathered::new(file(), JOB).unwrap();
             for segment in 0..3 {
@@ -499,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_task_that_is_met_twice_what_it_wrote_is_kept() {
+    fn of_a_duplicate_task_the_entry_with_outputs_is_kept() {
         let mut gathered = Gathered::new(file(), JOB).unwrap();
         let outputs = vec![printed(b"text".to_vec())];
         let written = TaskOutputs { task_index: 4, attempt: 2, outputs: outputs.clone() };
@@ -511,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_into_one_segment_is_taken_back() {
+    fn a_segment_that_does_not_fit_is_left_out() {
         let mut gathered = Gathered::new(file(), JOB).unwrap();
         gathered.add(vec![entry(4, 1)], Vec::new()).unwrap();
         assert_eq!(gathered.cut(), None);
@@ -527,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn only_of_a_fold_that_failed_the_masters_are_told_that_it_came_to_nothing() {
+    fn only_a_failed_merge_is_reported_as_abandoned() {
         let gone = CallFailure::Refused { code: ErrorCode::NotFound, text: String::new() };
         let results = [
             (Err(NotFolded::Disk(io::ErrorKind::StorageFull.into())), true, 1),
@@ -544,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_fold_ends_in_the_middle() {
+    fn a_cancelled_merge_stops_early() {
         let mut gathered = Gathered::new(file(), JOB).unwrap();
         let outputs = |task_index| TaskOutputs {
             task_index,

@@ -1,7 +1,7 @@
-//! The folder of one task: its scratch folder and what it prints.
+//! Manages the folder of one task, which holds its scratch folder and its streams.
 //!
-//! Below `tasks` of the data folder while it runs; afterwards handed on to the next task where it is
-//! as it was, else removed, or moved to `kept` beside that. Deliberately not here: what runs in it.
+//! While the task runs, the folder is below `tasks` in the data folder. Afterwards it is reused for
+//! the next task if it is unchanged. Otherwise it is removed, or moved to `kept` next to `tasks`.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -25,43 +25,44 @@ use crate::logic::CrashedTask;
 use crate::spawn::processes::MARK;
 use crate::spawn::{Spawner, TaskUser};
 
-/// Permissions of what its owner may do everything with, others nothing.
+/// The mode that gives the owner all permissions and others none.
 const PRIVATE: u32 = 0o700;
 
-/// As above, but others may pass through.
+/// Like `PRIVATE`, but others may traverse the folder.
 const PASSABLE: u32 = 0o711;
 
-/// Folders in each other that are removed from the inside: each takes two descriptors and some of
-/// the stack of a thread, and a task makes a hundred thousand of them in a second.
+/// The maximum recursion depth when removing folders. Each level takes two descriptors and some
+/// stack, and a task can nest 100,000 folders in a second.
 const DEPTH: usize = 64;
 
-/// Folders deeper than that which are moved up: enough for anything that a task left, and an end
-/// for one that a process goes on making.
+/// The maximum number of deeper folders that are moved up. It is enough for anything that a task
+/// left, and it ends the removal if a process keeps creating more.
 const MOVED: u64 = 1 << 20;
 
-/// The folder of a task that is being executed.
+/// The folder of a running task.
 #[derive(Debug)]
 pub(super) struct TaskFolder {
     path: PathBuf,
-    /// Whose everything is that the task makes; `None` where that is the worker's own user.
+    /// The user that the task runs as; `None` for the worker's own user.
     user: Option<TaskUser>,
-    /// The path of its temporary folder, and a short form of it.
+    /// The path of the temporary folder, and a short form of it.
     temporary: (PathBuf, PathBuf),
     /// Standard output and standard error.
     streams: [Stream; 2],
-    /// What it was like when it was made.
+    /// The state of the folder when it was created.
     untouched: Untouched,
 }
 
 impl TaskFolder {
-    /// Makes it, below the folder of all of them. A task that runs as another user gets what it
-    /// writes to as its own, but not the folder around that: what the worker reads there as root is
-    /// not to be replaced by a link.
+    /// Creates the folder of a task.
+    ///
+    /// A task that runs as another user owns the entries that it writes to, but not the folder that
+    /// contains them. So it cannot replace with a link anything that the worker reads as root.
     pub(super) fn make(spawner: &Spawner, task: &Task<'_>) -> io::Result<TaskFolder> {
         TaskFolder::make_at(spawner, path_of(spawner.folder(), task))
     }
 
-    /// As [`TaskFolder::make`], for a process that runs many tasks.
+    /// Like [`TaskFolder::make`], for a process that runs many tasks.
     pub(super) fn make_at(spawner: &Spawner, path: PathBuf) -> io::Result<TaskFolder> {
         TaskFolder::make_for(spawner.user(), path, spawner.temporary())
     }
@@ -94,8 +95,7 @@ impl TaskFolder {
         Ok(TaskFolder { path, user, temporary, streams: Default::default(), untouched })
     }
 
-    /// Hands it on to another task, as if it had just been made for that one. If it cannot be, it is
-    /// removed.
+    /// Renames the folder for reuse by another task. Removes it if that fails.
     pub(super) fn hand_on(mut self, tasks: &Path, task: &Task<'_>) -> io::Result<TaskFolder> {
         let path = path_of(tasks, task);
         match renameat_with(CWD, &self.path, CWD, &path, RenameFlags::NOREPLACE) {
@@ -110,16 +110,17 @@ impl TaskFolder {
         }
     }
 
-    /// Removes it.
+    /// Removes the folder and the temporary folder.
     pub(super) fn remove(self) -> io::Result<()> {
         let temporary = remove_folder(self.temporary());
-        // A task of the worker's own user may have removed that one.
+        // A task that runs as the worker's user may have removed the temporary folder.
         remove_folder(&self.path).and(
             temporary.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) }),
         )
     }
 
-    /// Notes that nothing runs here any more: who dies from now on did not interrupt the task.
+    /// Records that no task runs here, so that a later crash of the worker is not blamed on the
+    /// task.
     pub(super) fn unmark(&self) -> io::Result<()> {
         self.untouched.unmark()
     }
@@ -132,22 +133,22 @@ impl TaskFolder {
         self.user
     }
 
-    /// What the task sees under `$REMUDA_INPUTS`.
+    /// Returns the task's own folder for `$REMUDA_INPUTS`.
     pub(super) fn inputs(&self) -> PathBuf {
         self.path.join("inputs")
     }
 
-    /// Where the task runs.
+    /// Returns the scratch folder, in which the task runs.
     pub(super) fn scratch(&self) -> PathBuf {
         self.path.join("scratch")
     }
 
-    /// What the task sees as `$REMUDA_OUTPUTS`.
+    /// Returns the folder that the task sees as `$REMUDA_OUTPUTS`.
     pub(super) fn outputs(&self) -> PathBuf {
         self.path.join("scratch/outputs")
     }
 
-    /// Where the task tells something while it runs.
+    /// Returns the folder for the task's progress file.
     pub(super) fn told(&self) -> PathBuf {
         self.path.join("told")
     }
@@ -160,17 +161,17 @@ impl TaskFolder {
         self.path.join("stderr")
     }
 
-    /// The task's folder for temporary files.
+    /// Returns the task's folder for temporary files.
     pub(super) fn temporary(&self) -> &Path {
         &self.temporary.0
     }
 
-    /// The same as `$TMPDIR` names it.
+    /// Returns the short path of the temporary folder, for `$TMPDIR`.
     pub(super) fn short_temporary(&self) -> &Path {
         &self.temporary.1
     }
 
-    /// Appends a line of Remuda's own to the task's standard error.
+    /// Appends a message from Remuda to the task's standard error.
     pub(super) fn explain(&mut self, reason: &str) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.read(true).append(true).create(true);
@@ -191,7 +192,8 @@ impl TaskFolder {
         self.streams[1].thin(&stderr)
     }
 
-    /// Shortens long streams after the task. Returns for each whether bytes are missing.
+    /// Truncates long streams after the task has ended. Returns for each stream whether bytes were
+    /// dropped.
     pub(super) fn join_streams(&mut self) -> io::Result<[bool; 2]> {
         let (stdout, stderr) = (self.stdout(), self.stderr());
         Ok([self.streams[0].join(&stdout)?, self.streams[1].join(&stderr)?])
@@ -202,7 +204,8 @@ impl TaskFolder {
         self.streams = Default::default();
     }
 
-    /// What the task left. Where a process of it may be left, or nobody can tell, that is a change.
+    /// Returns how the task changed the folder. Assumes a change if a process of the task may
+    /// remain or if the check fails.
     pub(super) fn look(&mut self, is_alone: bool) -> Trace {
         match is_alone {
             true => self.untouched.look(&self.path).unwrap_or(Trace::Changed),
@@ -210,8 +213,8 @@ impl TaskFolder {
         }
     }
 
-    /// After its end, when what it printed is gathered: the folder comes back where it is, but for
-    /// that, as it was, so that another task may have it; or it is removed.
+    /// Cleans up after the outputs were collected. Returns the folder for reuse if only the streams
+    /// changed, and otherwise removes it.
     pub(super) fn clear(mut self, trace: Trace) -> io::Result<Option<TaskFolder>> {
         if trace != Trace::Changed && self.untouched.clear_streams().unwrap_or(false) {
             self.forget_cuts();
@@ -221,7 +224,7 @@ impl TaskFolder {
         Ok(None)
     }
 
-    /// After its end: shortens long streams, and moves the folder to where it is kept.
+    /// Truncates long streams and moves the folder of a finished task to `kept`.
     pub(super) fn keep(mut self) -> io::Result<()> {
         fs::remove_file(self.path.join(MARK))?;
         self.join_streams()?;
@@ -239,18 +242,18 @@ impl TaskFolder {
     }
 }
 
-/// Where the folder of a task is, below the folder of all of them.
+/// Returns the path of a task's folder below `tasks`.
 fn path_of(tasks: &Path, task: &Task<'_>) -> PathBuf {
     let (job, attempt) = (task.spec.job, task.attempt);
     tasks.join(name_of(&CrashedTask { job, task: task.index, attempt }))
 }
 
-/// The name of the folder of a task.
+/// Returns the name of a task's folder.
 pub(crate) fn name_of(task: &CrashedTask) -> String {
     format!("{}-{}-{}", task.job, task.task, task.attempt)
 }
 
-/// The task whose folder has such a name.
+/// Parses the name of a task's folder.
 pub(crate) fn task_of(name: &OsStr) -> Option<CrashedTask> {
     let mut parts = name.to_str()?.rsplitn(3, '-');
     let (attempt, task, job) = (parts.next()?, parts.next()?, parts.next()?);
@@ -261,9 +264,10 @@ pub(crate) fn task_of(name: &OsStr) -> Option<CrashedTask> {
     })
 }
 
-/// Removes a folder with all that is in it: also where a task took the permission away, however deep
-/// folders lie in each other, and whatever a process that outlived its task makes of them meanwhile.
-/// No link is followed.
+/// Removes a folder and its contents without following links.
+///
+/// This works at any depth, after a task has removed permissions, and while a process that outlived
+/// its task changes the folders.
 pub(crate) fn remove_folder(path: &Path) -> io::Result<()> {
     let root = open_folder(CWD, path)?;
     let mut moved = 0;
@@ -280,7 +284,8 @@ pub(crate) fn remove_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes what is in a folder. What lies deeper than `depth` is moved up to `root`, and counted.
+/// Removes the contents of a folder. Moves folders deeper than `depth` up to `root` and counts them
+/// in `moved`.
 fn clear(folder: &OwnedFd, root: &OwnedFd, depth: usize, moved: &mut u64) -> io::Result<()> {
     let list = openat(folder, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     for entry in Dir::read_from(&list)? {
@@ -310,12 +315,12 @@ fn clear(folder: &OwnedFd, root: &OwnedFd, depth: usize, moved: &mut u64) -> io:
     Ok(())
 }
 
-/// Opens a folder that is about to be removed, and takes every permission in it.
+/// Opens a folder for removal, and gives its owner all permissions.
 fn open_folder(above: impl AsFd, name: impl Arg) -> io::Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = openat(above, name, flags, Mode::empty())?;
     if fstat(&folder)?.st_mode & PRIVATE != PRIVATE {
-        // This very folder, whatever its path means by now.
+        // Refer to the open folder, because its path may lead elsewhere by now.
         let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
         fs::set_permissions(path, Permissions::from_mode(PRIVATE))?;
     }
@@ -329,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_tells_its_task() {
+    fn a_folder_name_identifies_its_task() {
         let (job, task) = (JobId(u128::MAX / 3), TaskIndex(70));
         let name = format!("{job}-{task}-4294967297");
         let wanted = CrashedTask { job, task, attempt: 4_294_967_297 };
@@ -341,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_removed_however_deep_and_closed_and_no_link_is_followed() {
+    fn deep_and_unreadable_folders_are_removed_without_following_links() {
         let place = tempfile::tempdir().unwrap();
         let (outside, path) = (place.path().join("outside"), place.path().join("task"));
         fs::create_dir_all(outside.join("kept")).unwrap();
@@ -351,12 +356,12 @@ mod tests {
         std::os::unix::fs::symlink(&outside, path.join("closed/link")).unwrap();
         std::os::unix::fs::symlink(&outside, path.join("closed/inside/link")).unwrap();
         fs::create_dir(path.join("1.moved")).unwrap();
-        // Paths are not that long: each folder is made in the one before.
+        // The full path would be too long, so create each folder relative to its parent.
         let mut folder = open_folder(CWD, &path).unwrap();
         for depth in 0..20_000 {
             let file = openat(&folder, "file", OFlags::CREATE | OFlags::WRONLY, Mode::empty());
             match file.and_then(|_| rustix::fs::mkdirat(&folder, "a", Mode::RWXU)) {
-                // A FUSE server that works with whole paths goes no deeper.
+                // A FUSE server that works with full paths cannot go deeper.
                 Err(rustix::io::Errno::NAMETOOLONG) if depth > 1_000 => break,
                 made => made.unwrap(),
             }

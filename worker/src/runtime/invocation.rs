@@ -1,6 +1,6 @@
-//! What is started for a task: its program, arguments and environment.
+//! Builds the command of a task: its program, arguments and environment.
 //!
-//! Deliberately not here: starting it, and fetching what it needs.
+//! See `spawn/` for starting the command and `inputs/` for fetching its data.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -23,23 +23,24 @@ use crate::inputs::{Missing, View};
 use crate::spawn::Command;
 use crate::spawn::processes::{MARK, OUTPUTS_VARIABLE};
 
-/// The variables that tasks get from their worker.
+/// The environment variables that tasks inherit from the worker.
 const INHERITED: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
 
-/// Most bytes of all arguments: three quarters of the stack that Linux counts with, whatever the
-/// limits of a process. A long line that is put in often would fill the worker's memory.
+/// The maximum total size of the arguments. It equals Linux's own cap of three quarters of the
+/// default stack, regardless of a process's limits. Without it, substituting a long line many times
+/// could exhaust the worker's memory.
 const ARGUMENTS_BYTES: usize = 6 << 20;
 
-/// What differs from task to task or from worker to worker.
+/// The parts of a command that differ between tasks or workers.
 pub(super) struct Invocation<'a> {
     pub(super) task: &'a Task<'a>,
     pub(super) places: &'a Places,
     pub(super) folder: &'a TaskFolder,
-    /// What was fetched for its job; `None` where nothing was needed.
+    /// The data fetched for the job; `None` if the job needs none.
     pub(super) view: Option<&'a View>,
-    /// What it sees as `$REMUDA_INPUTS`.
+    /// The folder that the task sees as `$REMUDA_INPUTS`.
     pub(super) inputs: PathBuf,
-    /// The folder in which it starts.
+    /// The task's working folder.
     pub(super) start: PathBuf,
     pub(super) equipment: &'a Equipment,
 }
@@ -49,12 +50,12 @@ pub(crate) struct Places {
     index: String,
     /// `None` if the job has no lines.
     line: Option<Vec<u8>>,
-    /// Each column's placeholder, and its field.
+    /// The placeholder and the value of each column.
     fields: Vec<(String, Vec<u8>)>,
 }
 
 impl Places {
-    /// Those of a task that has the number of `origin`, and this line.
+    /// Returns the values for the task `origin` with this line.
     pub(crate) fn new(
         job: &JobDescription,
         options: &Options,
@@ -75,7 +76,7 @@ impl Places {
         Ok(Places { index: job.array.number(origin).to_string(), line, fields })
     }
 
-    /// A text with the values put in; `None` if it is longer than `room` then.
+    /// Substitutes the values into `text`. Returns `None` if the result is longer than `room`.
     pub(crate) fn fill(&self, text: &[u8], room: usize) -> Option<Vec<u8>> {
         let line = self.line.as_ref().map(|line| ("{line}", line.as_slice()));
         let fields = self.fields.iter().map(|(place, field)| (place.as_str(), field.as_slice()));
@@ -86,7 +87,7 @@ impl Places {
 }
 
 impl Invocation<'_> {
-    /// What is to be started.
+    /// Builds the command to start.
     pub(super) fn command(&self) -> Result<Command, Missing> {
         let RuntimeKind::Command { program, arguments } = &self.task.spec.description.runtime
         else {
@@ -142,7 +143,7 @@ impl Invocation<'_> {
         })
     }
 
-    /// The worker's own, below the job's, below Remuda's.
+    /// Returns the environment. Remuda's variables override the job's, which override the worker's.
     fn environment(&self) -> BTreeMap<OsString, OsString> {
         let own = shared_environment(self.folder, self.equipment).into_iter();
         let jobs = &self.task.spec.description.environment;
@@ -163,7 +164,7 @@ impl Invocation<'_> {
             ("REMUDA_INPUTS", self.inputs.clone().into()),
         ];
         let remudas = remudas.into_iter().map(|(name, value)| (name.into(), value));
-        // The very longest lines fit into an argument, but not behind the name of a variable.
+        // The longest lines fit into an argument, but not after the name of a variable.
         let fits = |line: &Vec<u8>| "REMUDA_LINE=".len() + line.len() <= ARGUMENT_BYTES;
         let line = self.places.line.clone().filter(fits);
         let line = line.map(|line| ("REMUDA_LINE".into(), OsString::from_vec(line)));
@@ -172,7 +173,8 @@ impl Invocation<'_> {
     }
 }
 
-/// The variables of every process that runs tasks. A job may replace those that are not Remuda's.
+/// Returns the variables of every process that runs tasks. A job may override those that are not
+/// Remuda's.
 pub(super) fn shared_environment(
     folder: &TaskFolder,
     equipment: &Equipment,
@@ -182,7 +184,7 @@ pub(super) fn shared_environment(
     variables
         .extend(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     variables.entry("PATH").and_modify(|path| {
-        // Tasks find `remuda`, after all else.
+        // Put the folder of `remuda` last in the `PATH`.
         let folders = std::env::split_paths(path).chain(equipment.programs.clone());
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
@@ -205,7 +207,7 @@ pub(super) fn shared_environment(
         .collect()
 }
 
-/// A program without arguments that runs in a task's folder.
+/// Returns a command that runs `program` without arguments in a task's folder.
 pub(super) fn command_in(
     folder: &TaskFolder,
     program: PathBuf,
@@ -226,7 +228,8 @@ pub(super) fn command_in(
     }
 }
 
-/// The task whose number and line a task has: itself, or what it tries again of another job.
+/// Returns the task that supplies the index and line of `task`: itself, or for a retry the original
+/// task.
 pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex, Missing> {
     let Some(retry) = &job.retry else { return Ok(task) };
     retry.origin(task).ok_or_else(|| {
@@ -235,7 +238,8 @@ pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex,
     })
 }
 
-/// Where a task tells its progress: in a folder of its own, because it is replaced, not written.
+/// Returns the path of a task's progress file. It has a folder of its own because it is replaced by
+/// renaming.
 pub(super) fn progress(folder: &TaskFolder) -> PathBuf {
     folder.told().join("progress")
 }
@@ -244,7 +248,7 @@ fn into_bytes(path: PathBuf) -> Vec<u8> {
     path.into_os_string().into_vec()
 }
 
-/// The executable that an absolute path or a name means.
+/// Resolves a program, given as a path or as a name to look up in `path`.
 fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, Missing> {
     let name = OsStr::from_bytes(program);
     if program.contains(&b'/') {
@@ -267,8 +271,8 @@ pub(super) fn is_executable(path: &Path) -> bool {
         && path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
 }
 
-/// An argument with every place replaced by what it stands for; `None` where it is longer than
-/// `room` then. What was put in is not looked through again.
+/// Replaces every placeholder in `argument` with its value, without rescanning the values. Returns
+/// `None` if the result is longer than `room`.
 fn substitute(argument: &[u8], places: &[(&str, &[u8])], room: usize) -> Option<Vec<u8>> {
     let (mut result, mut rest) = (Vec::with_capacity(argument.len()), argument);
     while result.len() <= room
@@ -293,7 +297,7 @@ mod tests {
     use super::substitute;
 
     #[test]
-    fn every_place_is_replaced_and_nothing_else() {
+    fn every_placeholder_is_replaced_and_nothing_else() {
         let index: (&str, &[u8]) = ("{index}", b"12");
         let line: (&str, &[u8]) = ("{line}", b"a {index} \xff");
         for (argument, wanted) in [

@@ -1,8 +1,8 @@
-//! Inputs that a task may write over and beside: what it changes is its own, and goes with it.
+//! Gives a task writable inputs. Its changes are private and are discarded with the task.
 //!
-//! Where the inputs belong to the user of the tasks, as those that are mounted as EROFS do, a layer of
-//! the kernel lies in front of them, in which only the changes take room. Elsewhere, and where the
-//! kernel refuses that, the task gets a copy.
+//! If the tasks' user owns the inputs, as with EROFS mounts, an overlay is mounted over them and
+//! only the changes take space. Otherwise, or if the kernel refuses the overlay, the task gets a
+//! copy.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -16,25 +16,26 @@ use super::folder::TaskFolder;
 use super::own_inputs::OwnInputs;
 use crate::spawn::TaskUser;
 
-/// What the owner of a copy may do with its folders, whatever they allowed before.
+/// The permissions that the owner of a copy always gets on its folders.
 const OWN_FOLDER: u32 = 0o700;
 
-/// As above with its files.
+/// The permissions that the owner of a copy always gets on its files.
 const OWN_FILE: u32 = 0o600;
 
-/// The inputs of one task. Dropped, the layer is gone; a copy stays in the task's folder.
+/// The writable inputs of one task. Dropping this unmounts the overlay; a copy stays in the task's
+/// folder.
 #[derive(Debug)]
 pub(super) struct Layer {
     _overlay: Option<Overlay>,
 }
 
 impl Layer {
-    /// Makes inputs writable, in the place where the folder of a task has them: those of all tasks, and
-    /// copies of its own.
+    /// Provides writable inputs in the task's `inputs` folder: the common inputs and copies of its
+    /// own.
     ///
     /// # Errors
-    /// Where there is no room for a copy, or an input cannot be read; and
-    /// [`io::ErrorKind::Interrupted`] where the task was cancelled meanwhile.
+    /// Fails if the disk has no room for a copy or an input cannot be read. Fails with
+    /// [`io::ErrorKind::Interrupted`] if the task is cancelled.
     pub(super) fn over(
         inputs: &Path,
         own: &OwnInputs,
@@ -44,7 +45,7 @@ impl Layer {
         Layer::at(&folder.inputs(), inputs, own, folder, cancel)
     }
 
-    /// As [`Layer::over`], in the place of the empty folder `at`. A task has one layer at most.
+    /// Like [`Layer::over`], but at the empty folder `at`. A task has at most one layer.
     pub(super) fn at(
         at: &Path,
         inputs: &Path,
@@ -53,7 +54,8 @@ impl Layer {
         cancel: &Cancel,
     ) -> io::Result<Layer> {
         let user = folder.user();
-        // Nobody but the worker enters it: another task of the same user could put links there.
+        // Only the worker may enter this folder, or another task of the same user could plant links
+        // in it.
         let changes = folder.path().join("changes");
         fs::create_dir(&changes)?;
         fs::set_permissions(&changes, Permissions::from_mode(OWN_FOLDER))?;
@@ -90,7 +92,7 @@ fn give(path: &Path, user: Option<TaskUser>) -> io::Result<()> {
     user.map_or(Ok(()), |user| lchown(path, Some(user.uid), Some(user.gid)))
 }
 
-/// Makes a folder that may be there, because inputs stand in one together.
+/// Creates a folder unless it exists. Several inputs may share a parent.
 fn make_folder(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -98,7 +100,7 @@ fn make_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Copies what is in a folder.
+/// Copies the contents of a folder.
 fn copy_all(from: &Path, to: &Path, user: Option<TaskUser>, cancel: &Cancel) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -107,7 +109,7 @@ fn copy_all(from: &Path, to: &Path, user: Option<TaskUser>, cancel: &Cancel) -> 
     Ok(())
 }
 
-/// Copies a file or folder, and lets its owner write to it.
+/// Copies a file or folder and makes the copy writable for its owner.
 fn copy(from: &Path, to: &Path, user: Option<TaskUser>, cancel: &Cancel) -> io::Result<()> {
     if cancel.is_cancelled() {
         return Err(io::ErrorKind::Interrupted.into());
@@ -134,9 +136,10 @@ mod tests {
     use super::super::temporary::TemporaryFolders;
     use super::*;
 
-    /// Inputs of another user, as those that root materialised are, or of one who may not mount.
+    /// The inputs are copied because another user owns them, as when root materialised them, or
+    /// because this process may not mount.
     #[test]
-    fn a_copy_belongs_to_the_task_and_leaves_the_inputs_as_they_are() {
+    fn a_copy_belongs_to_the_task_and_leaves_the_inputs_unchanged() {
         let place = tempfile::tempdir().unwrap();
         let inputs = place.path().join("inputs");
         fs::create_dir_all(inputs.join("closed")).unwrap();

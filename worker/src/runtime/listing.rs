@@ -1,8 +1,9 @@
-//! Lists the outputs of a task that has ended: all in `$REMUDA_OUTPUTS`, and the matches of its patterns.
+//! Lists the outputs of a finished task: everything in `$REMUDA_OUTPUTS`, and the matches of its
+//! patterns.
 //!
-//! The worker may be root, so it opens every name from the folder above it and never lets the system
-//! follow a link. It follows a link itself only into the task's own folders. One odd entry never costs the
-//! others: it is left out or renamed, with a note.
+//! The worker may be root, so it opens every name relative to its parent and never lets the kernel
+//! follow a link. It resolves links itself, and only into the task's own folders. A bad entry does
+//! not affect the others: it is skipped or renamed, with a note.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -18,16 +19,18 @@ use super::folder::TaskFolder;
 use super::pattern::Pattern;
 use super::{Cancel, PATH_BYTES};
 
-/// The most entries of one task's outputs: the limit of an input, which they may become.
+/// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
+/// become inputs.
 const ENTRIES: usize = 4_000_000;
-/// The most links to folders that are followed. Links can multiply a folder without end.
+/// The maximum number of links to folders that are followed. Links can multiply a folder without
+/// bound.
 const FOLLOWED_FOLDERS: usize = 4_096;
 /// The names of standard output and standard error in `job:JOB/TASK/…`.
 pub(super) const STREAMS: [&[u8]; 2] = [b"stdout", b"stderr"];
-/// The folder of outputs, seen from the scratch folder.
+/// The folder of outputs, relative to the scratch folder.
 const OUTPUTS: &[u8] = b"outputs";
 
-/// Where a task's outputs may be, in addition to its scratch folder.
+/// The places that may hold a task's outputs, in addition to its scratch folder.
 #[derive(Debug, Default)]
 pub(super) struct Sources<'a> {
     pub(super) patterns: &'a [String],
@@ -39,7 +42,7 @@ pub(super) struct Sources<'a> {
     pub(super) inputs: Vec<PathBuf>,
 }
 
-/// An output that was not read yet.
+/// An output that has not been read yet.
 #[derive(Debug)]
 pub(super) struct Listed {
     pub(super) name: Vec<u8>,
@@ -49,7 +52,7 @@ pub(super) struct Listed {
 
 #[derive(Debug)]
 pub(super) enum Kind {
-    /// The number of a root, and the path below it.
+    /// The index of a root, and the path below it.
     File(usize, Vec<u8>),
     Link(Vec<u8>),
     Folder,
@@ -60,11 +63,11 @@ pub(super) enum Kind {
 pub(super) struct Root {
     path: PathBuf,
     pub(super) open: OwnedFd,
-    /// True if its files belong to the worker.
+    /// True if the folder holds inputs, whose files belong to the worker.
     pub(super) is_input: bool,
 }
 
-/// A file or folder to look at.
+/// A file or folder to visit.
 #[derive(Clone, Debug)]
 struct Visit {
     root: usize,
@@ -81,7 +84,7 @@ struct Visit {
 pub(super) struct Listing<'a> {
     pub(super) listed: Vec<Listed>,
     pub(super) roots: Vec<Root>,
-    /// Sentences for the task's standard error.
+    /// Messages for the task's standard error.
     pub(super) notes: Vec<String>,
     /// True if data could not be kept through the task's own fault.
     pub(super) has_loss: bool,
@@ -93,7 +96,7 @@ pub(super) struct Listing<'a> {
 }
 
 impl<'a> Listing<'a> {
-    /// Lists everything. An error is the machine's fault, or [`io::ErrorKind::Interrupted`].
+    /// Lists all outputs. An error is either the machine's fault or [`io::ErrorKind::Interrupted`].
     pub(super) fn of(
         folder: &TaskFolder,
         sources: &Sources<'_>,
@@ -124,12 +127,13 @@ impl<'a> Listing<'a> {
         Ok(listing)
     }
 
-    /// The patterns that match nothing.
+    /// Returns the patterns that matched nothing.
     pub(super) fn unmatched(&self) -> impl Iterator<Item = &str> {
         self.patterns.iter().filter(|(_, is_met)| !is_met).map(|(pattern, _)| pattern.text())
     }
 
-    /// Notes an output that cannot be read, if the task took a permission away or still changes it.
+    /// Records an unreadable output as a loss if the task is at fault, because it removed a
+    /// permission or still changes the output. Returns any other error.
     pub(super) fn excuse(&mut self, name: &[u8], error: io::Error) -> io::Result<()> {
         let own_faults =
             [libc::EACCES, libc::EPERM, libc::ENOENT, libc::ENOTDIR, libc::ELOOP, libc::ENXIO];
@@ -259,7 +263,7 @@ impl<'a> Listing<'a> {
         Ok(())
     }
 
-    /// True if a link is relative and its target is an output too.
+    /// Returns true if a link is relative and its target is also an output.
     fn travels(&self, link: &Visit, target: &[u8]) -> bool {
         let mut parts: Vec<&[u8]> = link.name.split(|it| *it == b'/').collect();
         let floor = parts.len().saturating_sub(link.kept_above.unwrap_or(0));
@@ -279,7 +283,7 @@ impl<'a> Listing<'a> {
             && (lowest >= floor || (is_of_patterns && (1..=parts.len()).any(is_matched)))
     }
 
-    /// Lists the target of a link in its place. Returns false if the link stays.
+    /// Lists the target of a link instead of the link. Returns false if the link is kept as a link.
     fn follow(&mut self, link: &Visit, open: &mut Vec<Visit>) -> io::Result<bool> {
         let at = self.roots[link.root].path.join(OsStr::from_bytes(&link.path));
         let Ok(target) = at.canonicalize() else { return Ok(false) };
@@ -322,7 +326,7 @@ impl<'a> Listing<'a> {
 
     /// Applies the patterns to a path, and notes which of them match.
     fn choose(&mut self, path: &[u8]) -> Choice {
-        // That folder is listed already.
+        // The folder of outputs is already listed.
         let is_outputs = self.is_in_scratch && path == OUTPUTS;
         let mut choice = Choice::Nothing;
         for (pattern, is_met) in &mut self.patterns {
@@ -338,7 +342,7 @@ impl<'a> Listing<'a> {
         choice
     }
 
-    /// Appends `.1` to a name that a stream or an earlier output has.
+    /// Appends `.1`, `.2` and so on to names that a stream or an earlier output already has.
     fn separate_names(&mut self) {
         let mut files: BTreeSet<Vec<u8>> = STREAMS.map(<[u8]>::to_vec).into();
         let mut folders = BTreeSet::new();
@@ -369,10 +373,10 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// The part of an entry that the patterns want.
+/// How much of an entry the patterns select.
 enum Choice {
     Nothing,
-    /// Perhaps something inside it.
+    /// Possibly something inside the entry.
     Inside,
     All,
 }
@@ -385,7 +389,7 @@ pub(super) fn shown(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-/// Opens a path below a folder without following any link. It does not wait for a pipe's writer.
+/// Opens a path below a folder without following links and without blocking on a pipe.
 pub(super) fn open_inside(root: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> io::Result<OwnedFd> {
     let mut above: Option<OwnedFd> = None;
     let mut names = path.split(|&byte| byte == b'/').peekable();

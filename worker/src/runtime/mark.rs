@@ -1,9 +1,9 @@
-//! The runtime that marks, for a sweep round, every block that somebody refers to.
+//! The runtime that builds the live set for a round of garbage collection.
 //!
-//! Reads what the masters refer to, walks through all that these files name, and stores the sorted
-//! marks before the masters hear of them. Memory is bounded: what does not fit is sorted in runs on
-//! the worker's disk and merged from there. Whatever fails, nothing is swept, and the masters have it
-//! tried again. Deliberately not here: when a round begins, and what is deleted.
+//! It reads the roots from the masters, walks all blocks reachable from them, and stores the sorted
+//! block prefixes before reporting them. To bound memory, it spills sorted runs to the worker's
+//! disk and merges them. After any failure, nothing is deleted and the masters retry. The masters
+//! decide when a round begins, and the storage nodes delete the blocks.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -23,29 +23,29 @@ use proto::status::{Cause, TaskState};
 use super::fold::unnamed_file;
 use super::{Cancel, Ending, Runtime, Task};
 
-/// Prefixes that are sorted in memory: 16 MiB.
+/// The number of prefixes that are sorted in memory: 16 MiB.
 const RUN_PREFIXES: usize = 1 << 21;
 
-/// Marks for sweep rounds.
+/// Builds live sets.
 #[derive(Debug)]
 pub(super) struct MarkRuntime {
     client: Arc<Client>,
-    /// The worker, in whose name the masters are told.
+    /// The worker that the live set is reported for.
     worker: (NodeId, Incarnation),
-    /// A folder of the worker's own, on its disk.
+    /// A private folder on the worker's disk.
     place: PathBuf,
 }
 
-/// Why nothing is marked.
+/// The reason why a live set was not built.
 #[derive(Debug, thiserror::Error)]
 enum NotMarked {
-    /// Nobody wants it any more.
+    /// The task was cancelled.
     #[error("it was cancelled")]
     Cancelled,
-    /// The masters or storage.
+    /// A request to the masters or to storage failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The worker's disk.
+    /// The worker's disk failed.
     #[error("marks cannot be kept on this worker's disk")]
     Disk(#[from] io::Error),
 }
@@ -108,14 +108,14 @@ impl Runtime for MarkRuntime {
     }
 }
 
-/// Prefixes in any order, on their way to being sorted.
+/// An external sorter for block prefixes.
 struct Marks {
     place: PathBuf,
-    /// Those that are in memory.
+    /// The prefixes in memory.
     newest: Vec<u64>,
-    /// Sorted runs on the disk, with the number of their prefixes.
+    /// The sorted runs on disk, each with its number of prefixes.
     runs: Vec<(File, usize)>,
-    /// What became of writing a run; looked at in the end.
+    /// The first error from writing a run, which `write` returns.
     failure: Option<io::Error>,
 }
 
@@ -128,7 +128,8 @@ impl Marks {
         self.newest.push(prefix);
         if self.newest.len() >= RUN_PREFIXES {
             self.sort();
-            // Many files are referred to several times: a run is what is left of them.
+            // Many files are referenced several times, so spill only if many prefixes remain after
+            // deduplication.
             if self.newest.len() >= RUN_PREFIXES / 2
                 && let Err(error) = self.keep()
             {
@@ -143,7 +144,7 @@ impl Marks {
         self.newest.dedup();
     }
 
-    /// Moves what is in memory to the disk.
+    /// Spills the prefixes in memory to a new run on disk.
     fn keep(&mut self) -> io::Result<()> {
         let mut run = unnamed_file(&self.place)?;
         let bytes: Vec<u8> = self.newest.iter().flat_map(|prefix| prefix.to_le_bytes()).collect();
@@ -153,7 +154,8 @@ impl Marks {
         Ok(())
     }
 
-    /// Makes the pages of the mark, one after the other. Returns the number of marked prefixes.
+    /// Passes the pages of the live set to `each`, in order. Returns the number of distinct
+    /// prefixes.
     fn write(
         mut self,
         each: &mut dyn FnMut(Vec<u8>) -> Result<(), NotMarked>,
@@ -196,7 +198,7 @@ impl Marks {
     }
 }
 
-/// A file that is read from its first byte on, wherever it was written last.
+/// A reader that starts at the beginning of a file, regardless of the file's cursor.
 struct FromStart {
     file: File,
     at: u64,
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_merged_from_runs_and_each_stands_once() {
+    fn prefixes_are_merged_from_runs_without_duplicates() {
         let mut marks = Marks::new(std::env::temp_dir());
         let mut rng = fastrand::Rng::with_seed(7);
         let mut wanted = BTreeSet::new();
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_is_referred_to_the_mark_is_an_empty_page() {
+    fn an_empty_live_set_is_one_empty_page() {
         let (pages, count) = pages(Marks::new(std::env::temp_dir()));
         assert_eq!((pages.len(), count), (1, 0));
         assert!(!MarkPage::read(&pages[0]).unwrap().has(0));
