@@ -1,8 +1,7 @@
-//! What a client asks the masters, as ordinary Rust values.
+//! Requests to the masters as ordinary Rust values, and their encoding.
 //!
-//! Responsible for encoding requests and for refusing what no master would take. Deliberately not
-//! for sending, repeating or numbering ([`super::session`]) nor for what comes back
-//! ([`super::answers`]).
+//! Encoding rejects requests that no master would accept. See [`super::session`] for sending,
+//! numbering and retries, and [`super::answers`] for replies.
 
 use std::fmt;
 
@@ -22,7 +21,7 @@ use proto::wire::{WireUuid, bytes_of};
 
 use super::explain::explain_query;
 
-/// Longest selector of a job: a name, a UUID, or the beginning of one.
+/// The maximum length of a job selector: a name, a UUID or a UUID prefix.
 const SELECTOR_BYTES: usize = limits::NAME_BYTES;
 
 /// A job as it is submitted.
@@ -32,26 +31,27 @@ pub struct Submission {
     pub job: JobId,
     /// Number of tasks: 1 to 2^32.
     pub task_count: u64,
-    /// The script or executable that travels along; empty where the description names one.
+    /// The script or executable that is sent with the submission. Empty if the description refers
+    /// to the program.
     pub program: Vec<u8>,
-    /// What `program` is.
+    /// The kind of `program`.
     pub program_kind: ProgramKind,
-    /// Input files in the order of the description's inputs; nil for one that is given by name.
+    /// The input files, in the order of the description's inputs. Nil for an input that is given by
+    /// name.
     pub inputs: Vec<FileId>,
     /// The encoded description; empty for the defaults.
     pub description: Vec<u8>,
-    /// Lowest sweep round that the files which it names are stamped with, see
-    /// [`PutReport::stamp`](super::transfer::PutReport::stamp); 0 where nobody knows.
+    /// The lowest stamp of the files that the job refers to, or 0 if unknown. See
+    /// [`PutReport::stamp`](super::transfer::PutReport::stamp).
     pub stored_round: u64,
 }
 
 impl Submission {
-    /// A submission of what a description says; `program` is the script that travels along where
-    /// the description's program is [`Program::Inline`], else empty.
+    /// Builds a submission from a description. `program` is the script if the description's program
+    /// is [`Program::Inline`], and empty otherwise.
     ///
     /// # Errors
-    /// [`NotSendable`] where the description cannot be encoded. Its meaning is checked by the
-    /// masters.
+    /// [`NotSendable`] if the description cannot be encoded. The masters validate its content.
     pub fn new(
         job: JobId,
         description: &JobDescription,
@@ -80,12 +80,12 @@ impl Submission {
     }
 }
 
-/// Which job is meant.
+/// A way to identify a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobSelector {
     /// By its UUID.
     Id(JobId),
-    /// By its name, an unambiguous beginning of its UUID, or `last`.
+    /// By its name, a unique prefix of its UUID, or `last`.
     Text(String),
 }
 
@@ -102,29 +102,29 @@ impl JobSelector {
     }
 }
 
-/// When a job's state is answered.
+/// The time at which the master replies with a job's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     /// At once.
     Now,
-    /// When the state is final; the request stays parked at the master until then.
+    /// When the state is final. The request is a long poll.
     Final,
 }
 
-/// What is changed of a job after its submission.
+/// A change to a job after its submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// None of its tasks is dealt any more; those that run go on.
+    /// Stops dispatching the job's tasks. Running tasks continue.
     Hold,
-    /// Its tasks are dealt again.
+    /// Resumes dispatching the job's tasks.
     Release,
-    /// Jobs of a higher priority are dealt first.
+    /// Sets the priority. Jobs with a higher priority are dispatched first.
     Priority(i32),
-    /// A job in a final state is no longer listed, and what it wrote no longer kept.
+    /// Removes a job in a final state from the list. Its outputs are no longer kept.
     Forget,
 }
 
-/// A condition of a transaction: the key's version, 0 where it must not exist.
+/// A condition of a transaction: the key must have this version, or not exist if the version is 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
     /// The key.
@@ -142,44 +142,44 @@ pub struct Write {
     pub value: Option<Vec<u8>>,
 }
 
-/// What is changed of the ring.
+/// A change to the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingOrder {
-    /// What is done.
+    /// The action.
     pub action: RingAction,
-    /// The node; `None` for all, where the action is meant for all.
+    /// The node, or `None` if the action applies to all nodes.
     pub node: Option<NodeId>,
-    /// Its weight from now on; `None` for the one that it registered with.
+    /// The node's new weight, or `None` for the weight that it registered with.
     pub weight: Option<u32>,
-    /// Its failure zone from now on; `None` for the one that it registered with.
+    /// The node's new failure zone, or `None` for the zone that it registered with.
     pub zone: Option<String>,
-    /// Do it although a change is under way, or although the node that is removed answers.
+    /// True to proceed even if another change is in progress or the node to remove still responds.
     pub is_forced: bool,
 }
 
 impl RingOrder {
-    /// An order for one node, or for all, with nothing special.
+    /// Creates a change for one node or all nodes, with default options.
     #[must_use]
     pub fn new(action: RingAction, node: Option<NodeId>) -> RingOrder {
         RingOrder { action, node, weight: None, zone: None, is_forced: false }
     }
 }
 
-/// What a client asks the masters.
+/// A request to the masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Accept a job.
+    /// Submit a job.
     Submit(Submission),
-    /// Tell a job's state.
+    /// Get a job's state.
     Job {
-        /// Which job.
+        /// The job.
         job: JobSelector,
-        /// At once, or when it is final.
+        /// When to reply.
         until: Until,
     },
-    /// Tell what a job is.
+    /// Get a job's definition.
     Describe(JobSelector),
-    /// Tell what the masters know of why tasks are where they are.
+    /// Get the masters' reasons for the current state of tasks.
     Explain {
         /// The job.
         job: JobId,
@@ -195,72 +195,71 @@ pub enum Request {
     },
     /// Cancel a job.
     Cancel(JobId),
-    /// Change how a job is treated from now on. Answered by its state then; to *forget*, by its
-    /// last one.
+    /// Change a job. The reply is its new state, or its last state if the job is forgotten.
     Change {
         /// The job.
         job: JobId,
-        /// What is changed.
+        /// The change.
         change: Change,
     },
-    /// Tell the outcomes of a job's tasks.
+    /// List the outcomes of a job's tasks.
     Outcomes {
         /// The job.
         job: JobId,
-        /// From this task on.
+        /// The first task to list.
         first_task: u64,
-        /// At most this many runs.
+        /// The maximum number of runs.
         limit: u32,
     },
-    /// Tell the segments of a job.
+    /// List the segments of a job.
     Segments {
         /// The job.
         job: JobId,
-        /// Go on after this position; 0 for the first.
+        /// The position after which to continue, or 0 to start at the first segment.
         after: u64,
-        /// Only those that this fold replaces; 0 for all.
+        /// A merge number, to list only the segments that this merge replaces. 0 lists all.
         fold: u64,
     },
-    /// Replace segments by one that holds what was accepted from them.
+    /// Replace segments with a merged segment that holds their accepted results.
     Fold {
-        /// The job whose segments they are.
+        /// The job that owns the segments.
         job: JobId,
-        /// Number of the fold.
+        /// The number of the merge.
         fold: u64,
-        /// The new segment; nil where nothing was accepted.
+        /// The new segment, or nil if no result was accepted.
         segment: FileId,
-        /// How many of the fold's segments it holds, the first ones.
+        /// The number of segments that the new one replaces, counted from the first of the merge.
         segment_count: u64,
-        /// The worker whose task it is, one of the roster.
+        /// The worker that runs the merge task. It must be in the roster.
         worker: NodeId,
-        /// Its incarnation.
+        /// The incarnation of that worker.
         incarnation: Incarnation,
-        /// Lowest sweep round that the new segment is stamped with.
+        /// The lowest stamp of the new segment's blocks.
         stored_round: u64,
     },
-    /// Tell what the masters refer to, for the mark of a sweep round.
+    /// List the roots, to build the live set of a garbage collection round.
     Roots {
         /// The round.
         round: u64,
-        /// Roots that are known already.
+        /// The number of roots that were already received.
         after: u64,
-        /// The log index that these are of; 0 to begin.
+        /// The log index of the earlier pages, or 0 to start.
         index: LogIndex,
     },
-    /// Say which blocks are referred to.
+    /// Report the live set of a garbage collection round.
     Mark {
-        /// The sweep round.
+        /// The round.
         round: u64,
-        /// The pages of the mark.
+        /// The pages of the live set.
         pages: Vec<FileId>,
-        /// The worker whose task it is, one of the roster.
+        /// The worker that runs the task. It must be in the roster.
         worker: NodeId,
-        /// Its incarnation.
+        /// The incarnation of that worker.
         incarnation: Incarnation,
     },
     /// List the nodes of the cluster.
     Nodes,
-    /// Take a node that left for good out of the roster.
+    /// Remove a permanently lost node from the roster.
     ForgetNode {
         /// The node.
         node: NodeId,
@@ -273,31 +272,30 @@ pub enum Request {
         compares: Vec<Compare>,
         /// The writes.
         writes: Vec<Write>,
-        /// Lowest sweep round that files named by the values are stamped with; 0 where nobody
-        /// knows.
+        /// The lowest stamp of the files that the values refer to, or 0 if unknown.
         stored_round: u64,
     },
     /// List keys in order.
     Keys {
-        /// Those that begin so.
+        /// The prefix of the keys to list.
         prefix: Vec<u8>,
-        /// Only behind this one; empty for the first.
+        /// The key after which to continue. Empty to start at the first key.
         after: Vec<u8>,
-        /// At most this many.
+        /// The maximum number of keys.
         limit: u32,
     },
-    /// Tell the ring of storage nodes.
+    /// Get the ring of storage nodes.
     Ring,
     /// Change the ring of storage nodes.
     ChangeRing(RingOrder),
-    /// Tell how the ring stands.
+    /// Get the status of the ring.
     RingStatus,
 }
 
-/// A request that no master would take: a length or a count beyond its limit.
+/// The error for a request with a length or count outside its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotSendable {
-    /// What of it.
+    /// The offending part of the request.
     pub what: &'static str,
 }
 
@@ -310,8 +308,8 @@ impl fmt::Display for NotSendable {
 impl std::error::Error for NotSendable {}
 
 impl Request {
-    /// True where the masters remember the reply under the request's number, so that a repetition
-    /// has the effect of one.
+    /// Returns true if the request changes state. The masters remember the reply under the
+    /// request's number, so a repetition has no further effect.
     #[must_use]
     pub fn is_changing(&self) -> bool {
         matches!(
@@ -327,21 +325,22 @@ impl Request {
         )
     }
 
-    /// True where asking a second time under another number is harmless: reading, and what names
-    /// its job or node. A change of the ring that had its effect would be refused the second time.
+    /// Returns true if sending the request again under a new number is harmless. This holds for
+    /// reads and for requests that name their job or node. A ring change that has taken effect
+    /// would be refused the second time.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
         !matches!(self, Request::Transaction { .. } | Request::ChangeRing(_))
     }
 
-    /// True where the answer may take as long as a job does.
+    /// Returns true if the request is a long poll that can last as long as a job.
     #[must_use]
     pub fn is_parked(&self) -> bool {
         matches!(self, Request::Job { until: Until::Final, .. })
     }
 
-    /// The record without its request id. `session` is the log index that opened the session,
-    /// `seen` the highest that the client has seen.
+    /// Encodes the request as a record without a request ID. `session` is the log index that opened
+    /// the session, and `seen` is the highest index that the client has seen.
     ///
     /// # Errors
     /// [`NotSendable`].
@@ -393,8 +392,8 @@ impl Request {
                 let query = SegmentQuery {
                     job_uuid: job.to_wire(),
                     after: *after,
-                    // Whoever folds knows of it by a deal, not by an index that it has seen: a
-                    // master that lags must not say that there is nothing to fold.
+                    // A worker learns of a merge from a dispatch, not from a log index that it has
+                    // seen. A lagging master must not reply that there is nothing to merge.
                     seen_index: if *fold == 0 { seen.0 } else { 0 },
                     fold: *fold,
                     ..Default::default()
@@ -465,7 +464,7 @@ impl Request {
                 let range = KeyRange { limit: *limit, seen_index: seen.0, ..Default::default() };
                 Ok(encode(&range, &[prefix, after]))
             }
-            // The whole ring is wanted, whatever version is known.
+            // Request the whole ring, regardless of the known version.
             Request::Ring => Ok(encode(&RingQuery::default(), &[])),
             Request::ChangeRing(order) => encode_ring_order(order, session),
             Request::RingStatus => Ok(encode(&RingStatusQuery::default(), &[])),

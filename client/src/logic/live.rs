@@ -1,9 +1,8 @@
-//! What workers say of tasks that run, as ordinary Rust values, and how much of a task's output was
+//! Decodes the reports of workers on running tasks, and tracks how much of a task's output was
 //! shown.
 //!
-//! Responsible for checking what comes from workers, and for showing every byte of an attempt once,
-//! whether it comes from the worker that runs it or from storage afterwards. Deliberately not for
-//! whom to ask and when.
+//! [`Position`] shows every byte of an attempt once, whether it comes from the worker or later from
+//! storage. The caller decides which workers to query and when.
 
 use proto::ids::{JobId, TaskIndex};
 use proto::messages::task::{ActivityList, ActivityQuery, OutputChunk, OutputPull, TaskActivity};
@@ -11,13 +10,13 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::OutputKind;
 use proto::wire::items_of;
 
-/// Progress of a task that says nothing of it.
+/// The progress value of a task that reports no progress.
 const NOTHING_SAID: u16 = u16::MAX;
 
-/// The whole, in the unit in which progress travels.
+/// The progress value for 100%.
 const WHOLE: u16 = 1_000;
 
-/// A task that is being executed.
+/// A running task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Activity {
     /// Its job.
@@ -26,35 +25,35 @@ pub struct Activity {
     pub task: TaskIndex,
     /// The attempt.
     pub attempt: u64,
-    /// When it began by its worker's clock, in microseconds since 1970.
+    /// The start time on the worker's clock, in microseconds since 1970.
     pub start_unix_us: u64,
-    /// Thousandths of it that are done, as it says itself; `None` where it says nothing.
+    /// The progress that the task reports, in thousandths, if any.
     pub progress: Option<u16>,
-    /// What it says beside, without control characters; may be empty.
+    /// The status text that the task reports, without control characters. May be empty.
     pub text: String,
 }
 
-/// What a running task printed, from a byte on.
+/// A piece of a running task's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk<'a> {
     /// The attempt that printed it.
     pub attempt: u64,
     /// Standard output or standard error.
     pub kind: OutputKind,
-    /// Where the content begins.
+    /// The offset of `content` in the stream.
     pub offset: u64,
-    /// The bytes; none where it printed no more yet.
+    /// The bytes. Empty if the task has printed nothing new.
     pub content: &'a [u8],
 }
 
-/// Asks a worker what it executes, of one job or of all.
+/// Encodes a request for a worker's running tasks, of one job or of all jobs.
 #[must_use]
 pub fn activity_query(job: Option<JobId>) -> Vec<u8> {
     let job_uuid = job.map(JobId::to_wire).unwrap_or_default();
     encode(&ActivityQuery { job_uuid, ..ActivityQuery::default() }, &[])
 }
 
-/// Asks a worker what a task printed from a byte on.
+/// Encodes a request for a task's output from `offset` on.
 #[must_use]
 pub fn output_pull(job: JobId, task: TaskIndex, kind: OutputKind, offset: u64) -> Vec<u8> {
     let pull = OutputPull {
@@ -67,10 +66,10 @@ pub fn output_pull(job: JobId, task: TaskIndex, kind: OutputKind, offset: u64) -
     encode(&pull, &[])
 }
 
-/// What a worker executes.
+/// Decodes a worker's list of running tasks.
 ///
 /// # Errors
-/// Where the record is another message or its parts do not fit.
+/// Fails if the record is a different message or its parts are inconsistent.
 pub fn read_activities(record: &Record<'_>) -> Result<Vec<Activity>, RecordError> {
     let (_, [items, mut texts]) = record.open::<ActivityList, 2>()?;
     let part = |part| RecordError::Part { message_type: ActivityList::TYPE, part };
@@ -88,17 +87,17 @@ pub fn read_activities(record: &Record<'_>) -> Result<Vec<Activity>, RecordError
             attempt: item.attempt,
             start_unix_us: item.start_unix_us,
             progress: (progress != NOTHING_SAID).then_some(progress.min(WHOLE)),
-            // A worker sends none; a terminal must not have to believe that.
+            // The text may reach a terminal, so do not trust the worker to omit control characters.
             text: text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect(),
         });
     }
     Ok(activities)
 }
 
-/// What a task of a job printed.
+/// Decodes a piece of a task's output.
 ///
 /// # Errors
-/// Where the record is another message, its parts do not fit, or it is about another task.
+/// Fails if the record is a different message, has inconsistent parts, or is for another task.
 pub fn read_chunk<'a>(
     record: &Record<'a>,
     job: JobId,
@@ -113,22 +112,21 @@ pub fn read_chunk<'a>(
     Ok(Chunk { attempt: chunk.attempt, kind, offset: chunk.offset, content })
 }
 
-/// Something to show of a task.
+/// An event in the output of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// An attempt, whose output follows from its beginning.
+    /// The start of an attempt. Its output follows from the first byte.
     Attempt {
-        /// Which.
+        /// The attempt.
         attempt: u64,
-        /// The attempt whose output came before it, and is not the task's; `None` where this is the
-        /// first.
+        /// The attempt that was shown before and no longer counts, or `None` if this is the first.
         instead_of: Option<u64>,
     },
-    /// More of what the attempt printed.
+    /// More output of the current attempt.
     Printed {
         /// Standard output or standard error.
         kind: OutputKind,
-        /// The bytes; never none.
+        /// The bytes. Never empty.
         content: Vec<u8>,
     },
 }
@@ -136,20 +134,20 @@ pub enum Shown {
 /// How much of a task's output was shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The attempt; 0 before the first.
+    /// The current attempt, or 0 before the first.
     attempt: u64,
     stdout: u64,
     stderr: u64,
 }
 
 impl Position {
-    /// The attempt whose output is shown; `None` before the first.
+    /// Returns the attempt whose output is shown, or `None` before the first.
     #[must_use]
     pub fn attempt(&self) -> Option<u64> {
         (self.attempt > 0).then_some(self.attempt)
     }
 
-    /// The byte of a stream that is to be shown next.
+    /// Returns the offset of the next byte to show in a stream.
     #[must_use]
     pub fn offset(&self, kind: OutputKind) -> u64 {
         match kind {
@@ -158,13 +156,14 @@ impl Position {
         }
     }
 
-    /// Takes what a worker says of a task that it executes. What an earlier attempt prints is not
-    /// shown: a worker that was given up runs on for a while.
+    /// Processes output from the worker that runs the task. Ignores earlier attempts, because a
+    /// worker keeps running for a while after the masters have given up on it.
     pub fn live(&mut self, chunk: Chunk<'_>) -> Vec<Shown> {
         if chunk.attempt < self.attempt { Vec::new() } else { self.take(chunk) }
     }
 
-    /// Takes what stands on storage of the attempt whose result is recorded, whichever it is.
+    /// Processes output from storage. The attempt with the recorded result always counts, even if a
+    /// later attempt was shown.
     pub fn recorded(&mut self, chunk: Chunk<'_>) -> Vec<Shown> {
         self.take(chunk)
     }
@@ -179,8 +178,8 @@ impl Position {
             OutputKind::Stderr => &mut self.stderr,
             _ => &mut self.stdout,
         };
-        // What was shown already is passed over. Bytes behind a gap are asked for again from where
-        // the gap begins: they were meant for another attempt.
+        // Skip bytes that were already shown. Bytes after a gap were requested for another attempt;
+        // drop them, and the next request starts at the gap.
         let passed = at.checked_sub(chunk.offset).and_then(|it| usize::try_from(it).ok());
         let new = passed.and_then(|passed| chunk.content.get(passed..)).unwrap_or_default();
         if !new.is_empty() {
@@ -230,21 +229,21 @@ mod tests {
     }
 
     #[test]
-    fn a_new_attempt_begins_at_its_beginning() {
+    fn a_new_attempt_is_shown_from_its_first_byte() {
         let mut position = Position::default();
         position.live(chunk(1, STDOUT, 0, "abc"));
-        // The answer to a question that was meant for the attempt before.
+        // This replies to a request that used the offset of the previous attempt.
         assert_eq!(position.live(chunk(3, STDOUT, 3, "zz")), [attempt(3, Some(1))]);
         assert_eq!(position.offset(STDOUT), 0);
         assert_eq!(position.live(chunk(3, STDOUT, 0, "a")), [printed(STDOUT, "a")]);
-        // A worker that was given up is not listened to, unless its result was recorded.
+        // Output of an abandoned worker is ignored, unless its result was recorded.
         assert_eq!(position.live(chunk(1, STDOUT, 1, "bcd")), []);
         let recorded = position.recorded(chunk(1, STDOUT, 0, "abcd"));
         assert_eq!(recorded, [attempt(1, Some(3)), printed(STDOUT, "abcd")]);
     }
 
     #[test]
-    fn what_workers_say_is_checked() {
+    fn replies_of_workers_are_validated() {
         let item = |task, progress, text: &str| TaskActivity {
             job_uuid: JOB.to_wire(),
             task_index: task,

@@ -1,4 +1,10 @@
-//! Decisions without sockets, clock or threads, the same under the simulator.
+//! The client's state machines. They use no sockets, clock or threads, so they also run in the
+//! simulator.
+//!
+//! [`session`] sends the requests of [`jobs`] to the masters; [`answers`] and [`rings`] decode the
+//! replies. [`transfer`] stores and fetches the blocks that [`files`] computes, and runs the
+//! operations of [`registers`], on the nodes that [`ring_view`] selects. [`client`] joins a session
+//! and a transfer. [`explain`] and [`live`] encode and decode direct queries to nodes.
 
 pub mod answers;
 pub mod client;

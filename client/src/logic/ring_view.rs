@@ -1,8 +1,6 @@
-//! What a client knows of the ring: the newest version that the masters told, and when it has to
-//! be fetched again.
+//! Caches the newest ring version from the masters and decides when to fetch it again.
 //!
-//! Deliberately does not ask: whoever owns it does, because a worker asks the masters over links
-//! that it has anyway.
+//! The owner does the fetching, because a worker uses its existing links to the masters for that.
 
 use proto::ids::{BlockId, MachineId, NodeId, RingVersion};
 use proto::limits;
@@ -12,36 +10,38 @@ use proto::time::{Duration, Instant};
 
 use super::rings::{OlderVersion, RingAnswer};
 
-/// Shortest time to the fetch after one that brought nothing new: a node that refuses may know a
-/// version that the asked master has not applied yet.
+/// The minimum delay after a fetch that brought nothing new. A refusing node may know a version
+/// that the queried master has not applied yet.
 const FETCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Shortest time between two looks for a newer version that nobody's refusal asked for.
+/// The minimum interval between fetches that no refusal has triggered.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fetch {
-    /// What is known is good enough.
+    /// The cached ring is good enough.
     No,
-    /// To be asked as soon as the interval allows.
+    /// A fetch is due as soon as the interval allows.
     Wanted,
-    /// Asked; the answer is on its way.
+    /// A fetch is in flight.
     Asked,
 }
 
-/// Where a block may lie.
+/// The nodes that may have a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places {
-    /// The owners by the newest version, the candidates behind them, then those of the versions that
-    /// are not drained: what took a dead owner's place under one of these may be there alone. At the
-    /// end those that have it only where it was stored with many replicas.
+    /// The nodes in search order:
+    /// - the owners and then the candidates in the newest version;
+    /// - those in older versions that are not drained yet, which may hold the only copy after a
+    ///   hand-off;
+    /// - the nodes that have the block only if it was stored with extra replicas.
     pub nodes: Vec<NodeId>,
-    /// How many of the first own it by the newest version.
+    /// The number of leading `nodes` that own the block in the newest version.
     pub owner_count: usize,
-    /// How many of the first have to say that they do not have it before it is nowhere.
+    /// The number of leading `nodes` that must deny having the block before it counts as missing.
     pub needed_count: usize,
-    /// True where it may be on nodes alone that were removed for their silence: then whoever is left
-    /// cannot say that it is nowhere.
+    /// True if the block may exist only on nodes that were removed as unresponsive. The remaining
+    /// nodes then cannot prove that it is missing.
     pub is_away: bool,
 }
 
@@ -49,7 +49,7 @@ pub struct Places {
 #[derive(Clone, Debug)]
 pub struct RingView {
     known: Option<RingAnswer>,
-    /// A node refused what is known.
+    /// True if a node refused the cached version.
     is_refused: bool,
     fetch: Fetch,
     last_fetch: Instant,
@@ -63,7 +63,7 @@ impl Default for RingView {
 }
 
 impl RingView {
-    /// A view that knows nothing yet.
+    /// Creates an empty view.
     #[must_use]
     pub fn new() -> RingView {
         RingView {
@@ -75,42 +75,44 @@ impl RingView {
         }
     }
 
-    /// What is known, while it may be gone by: `None` before the first answer and while a newer
-    /// one is awaited.
+    /// Returns the cached ring, or `None` before the first reply and while a newer version is
+    /// awaited.
     #[must_use]
     pub fn usable(&self) -> Option<&RingAnswer> {
         self.known.as_ref().filter(|_| !self.is_refused)
     }
 
-    /// What is known, also where blocks do not go by it any more.
+    /// Returns the cached ring, even if it is too old for placing blocks.
     #[must_use]
     pub fn known(&self) -> Option<&RingAnswer> {
         self.known.as_ref()
     }
 
-    /// Version of what is known; 0 where nothing is.
+    /// Returns the version of the cached ring, or 0 if there is none.
     #[must_use]
     pub fn version(&self) -> RingVersion {
         self.known.as_ref().map_or(RingVersion(0), |known| known.ring.version())
     }
 
-    /// Where a node is reached; `None` where no version of the ring has it.
+    /// Returns the address of a node, or `None` if no ring version has it.
     #[must_use]
     pub fn address(&self, node: NodeId) -> Option<&str> {
         let address = self.known.as_ref()?.addresses.get(&node)?;
         (!address.is_empty()).then_some(address.as_str())
     }
 
-    /// True where a node says that it is on this machine.
+    /// Returns true if a node reports that it is on the given machine.
     #[must_use]
     pub fn is_on(&self, node: NodeId, machine: MachineId) -> bool {
         let known = self.known.as_ref().and_then(|known| known.machines.get(&node));
         known.is_some_and(|known| *known == machine)
     }
 
-    /// Owners and candidates of a block by the newest version, and how many replicas it gets;
-    /// `None` while there is no usable ring. `wanted` is how many it is to have: 0 for the
-    /// cluster's default, else as many as that or as there are nodes.
+    /// Returns the owners and candidates of a block in the newest version, and its replica count.
+    /// Returns `None` without a usable ring.
+    ///
+    /// `wanted` is the requested replica count, which is capped at the number of nodes. 0 selects
+    /// the cluster's default.
     #[must_use]
     pub fn placement(&self, block: BlockId, wanted: u8) -> Option<(Placement, usize)> {
         let known = self.usable()?;
@@ -125,7 +127,7 @@ impl RingView {
         Some((known.ring.placement(partition, replicas), replicas))
     }
 
-    /// Where a block may lie; `None` while there is no usable ring.
+    /// Returns the nodes that may have a block, or `None` without a usable ring.
     #[must_use]
     pub fn places(&self, block: BlockId) -> Option<Places> {
         let known = self.usable()?;
@@ -141,7 +143,7 @@ impl RingView {
                 RingUse::Blocks => ring.owners(block, count),
                 RingUse::Absent => {
                     is_away |= ring.may_be_away(&known.ring, block, replicas);
-                    // Who was removed for its silence is not asked in vain.
+                    // Skip nodes that were removed as unresponsive.
                     let mut lay = ring.owners(block, count);
                     lay.retain(|node| known.ring.has_member(*node));
                     lay
@@ -154,7 +156,8 @@ impl RingView {
         Some(Places { nodes, owner_count, needed_count, is_away })
     }
 
-    /// Says that a ring is needed and that none newer than `refused` is known.
+    /// Requests a ring newer than `refused`, unless one is cached. The cached ring is unusable
+    /// until the masters reply.
     pub fn want_newer_than(&mut self, refused: RingVersion) {
         if self.version() <= refused {
             self.is_refused = true;
@@ -164,23 +167,23 @@ impl RingView {
         }
     }
 
-    /// Says that nodes do not answer, so that the ring may have changed; what is known stays
-    /// usable meanwhile.
+    /// Requests a refresh because nodes are unresponsive and the ring may have changed. The cached
+    /// ring stays usable.
     pub fn want_refresh(&mut self, now: Instant) {
         if self.fetch == Fetch::No && now >= self.last_fetch + REFRESH_INTERVAL {
             self.fetch = Fetch::Wanted;
         }
     }
 
-    /// Says that the masters are to be asked again: a part of the registers goes by another version
-    /// than what is known says, which may change without a newer version of the ring.
+    /// Requests a fetch because a register shard uses another version than the cached one. That can
+    /// change without a new ring version.
     pub fn want_again(&mut self) {
         if self.fetch == Fetch::No {
             self.fetch = Fetch::Wanted;
         }
     }
 
-    /// True once where the masters have to be asked now.
+    /// Returns true, once per fetch, if the owner must fetch the ring now.
     pub fn take_fetch(&mut self, now: Instant) -> bool {
         let is_due = self.next_deadline().is_some_and(|due| now >= due);
         if is_due {
@@ -190,16 +193,18 @@ impl RingView {
         is_due
     }
 
-    /// When [`RingView::take_fetch`] may become true.
+    /// Returns the time at which [`RingView::take_fetch`] may become true.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let pause = if self.was_fruitless { FETCH_INTERVAL } else { Duration::ZERO };
         (self.fetch == Fetch::Wanted).then_some(self.last_fetch + pause)
     }
 
-    /// Takes what the masters answered; `None` where asking failed, which is then done again. True
-    /// where the version is a newer one. An older one is ignored, but ends the waiting: a node
-    /// that refuses again leads to another fetch.
+    /// Handles the masters' reply, or `None` for a failed fetch, which is then retried. Returns
+    /// true if the version is newer.
+    ///
+    /// An older version is ignored but ends the wait. If a node refuses again, another fetch
+    /// follows.
     pub fn answered(&mut self, answer: Option<RingAnswer>) -> bool {
         self.was_fruitless = true;
         let Some(answer) = answer else {
@@ -266,7 +271,7 @@ mod tests {
         assert_eq!((placement.owners.len(), placement.candidates.len(), replicas), (2, 2, 2));
         assert_eq!(view.address(NodeId(1)), Some("tcp://one"));
 
-        // A refusal of an older version than the known one needs no fetch.
+        // A refusal of a version older than the cached one needs no fetch.
         view.want_newer_than(RingVersion(4));
         assert!(view.usable().is_some());
         view.want_newer_than(RingVersion(5));
@@ -280,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_leaves_what_is_known_usable() {
+    fn a_refresh_leaves_the_cached_ring_usable() {
         let mut view = RingView::new();
         view.want_newer_than(RingVersion(0));
         assert!(view.take_fetch(Instant(0)));

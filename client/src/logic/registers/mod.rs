@@ -1,10 +1,9 @@
-//! Reads and writes of registers: atomic shared memory on the storage nodes (Attiya, Bar-Noy and
-//! Dolev, "Sharing memory robustly in message-passing systems", 1995, with several writers).
+//! Reads and writes registers, the atomic shared memory on the storage nodes.
 //!
-//! Responsible for what replicas are asked and what follows from the answers. A majority decides,
-//! never a list of who is alive. Deliberately not for links and requests in flight: whoever embeds
-//! this sends [`Registers::next_ask`] and says what came of it; nor for asking the masters for the
-//! ring.
+//! This is the multi-writer form of Attiya, Bar-Noy and Dolev, "Sharing memory robustly in
+//! message-passing systems", 1995. A majority of the replicas decides, never a list of live nodes.
+//! The caller sends the requests from [`Registers::next_ask`], reports their results, and fetches
+//! the ring from the masters.
 
 mod operation;
 #[cfg(test)]
@@ -25,84 +24,84 @@ use super::ring_view::RingView;
 use super::rings::RingAnswer;
 use operation::{Kind, Operation};
 
-/// Operations that are under way together; beyond it they are refused.
+/// The maximum number of concurrent operations. Further operations are refused.
 const OPERATIONS: usize = 4096;
 
-/// Pause before a replica is asked for which there was no room.
+/// The delay before retrying a request that did not fit into the send queue.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 
-/// Pause before a replica is asked again that is not reached at present.
+/// The delay before retrying a replica that is unreachable.
 const REST: Duration = Duration::from_millis(100);
 
-/// Names an operation within its [`Registers`].
+/// The ID of an operation, unique within its [`Registers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OperationId(pub u64);
 
-/// What is wanted of a register.
+/// An operation on a register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegisterRequest {
-    /// What is in it.
+    /// Read the value.
     Read,
-    /// To put a value into it.
+    /// Write a value.
     Write {
-        /// The writer's UUID. It must be a new one at each start of the program, because writes are
-        /// counted from 1 on.
+        /// The writer's UUID. It must be new at each start of the program, because writes are
+        /// numbered from 1.
         writer: u128,
         /// At most [`REGISTER_VALUE_BYTES`].
         value: Vec<u8>,
     },
-    /// What one node has of it, whatever the others have: for looking, not for deciding.
+    /// Read one node's replica and ignore the others. For inspection only: the value may be stale.
     Local(NodeId),
 }
 
-/// What was found, or stored.
+/// A value that was read or written, with its tag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// The write that it comes from; the default where there was none.
+    /// The tag of the write that produced the value, or the default if there was no write.
     pub tag: Tag,
     /// The value.
     pub value: Vec<u8>,
 }
 
 impl Found {
-    /// False where nobody wrote it.
+    /// Returns true if the register was ever written.
     #[must_use]
     pub fn is_written(&self) -> bool {
         self.tag != Tag::default()
     }
 }
 
-/// Why an operation failed.
+/// The reason why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegisterError {
-    /// The value is longer than a register holds.
+    /// The value is too long for a register.
     TooLong {
-        /// Its bytes.
+        /// The length in bytes.
         length: usize,
     },
-    /// The ring does not have the node that was to be looked at.
+    /// The node to inspect is not in the ring.
     NoNode {
         /// The node.
         node: NodeId,
     },
-    /// No master told in the time given where registers are. A write has not taken effect.
+    /// No master provided the ring within the timeout. A write has not taken effect.
     NoRing,
-    /// No majority of its replicas answered in the time given. A write has not taken effect.
+    /// No majority of the replicas answered within the timeout. A write has not taken effect.
     Unavailable {
         /// The register.
         address: u64,
-        /// What went wrong last.
+        /// The last error.
         why: String,
     },
-    /// Some replicas may have the new value, but no majority said so in the time given: others may
-    /// read it or not.
+    /// Some replicas may have the new value, but no majority confirmed it within the timeout. Other
+    /// clients may or may not read it.
     OutcomeUnknown {
         /// The register.
         address: u64,
-        /// What went wrong last.
+        /// The last error.
         why: String,
     },
-    /// Too many operations are under way already.
+    /// Too many operations are in progress.
     TooMany,
 }
 
@@ -132,19 +131,19 @@ impl fmt::Display for RegisterError {
 
 impl std::error::Error for RegisterError {}
 
-/// A question to a replica, as its answer names it.
+/// The key that matches a replica's reply to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AskKey {
     operation: OperationId,
     round: u32,
 }
 
-/// A question that is to be sent.
+/// A request to send to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// To this storage node.
+    /// The storage node to send it to.
     pub to: NodeId,
-    /// Which question it is.
+    /// The key to pass back with the result.
     pub key: AskKey,
     /// The record, without a request id.
     pub record: Vec<u8>,
@@ -155,11 +154,11 @@ pub struct Ask {
 pub struct Ended {
     /// The operation.
     pub operation: OperationId,
-    /// What it found or stored, or why it failed.
+    /// The value that was read or written, or the error.
     pub result: Result<Found, RegisterError>,
 }
 
-/// Where a register is.
+/// The replicas of a register in one ring version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Place {
     version: RingVersion,
@@ -176,30 +175,30 @@ impl Place {
     }
 }
 
-/// All operations that are under way.
+/// The register operations in progress.
 ///
-/// The contract: after each call, send what [`Registers::next_ask`] hands out until there is none,
-/// take [`Registers::next_ended`], and call [`Registers::tick`] at [`Registers::next_deadline`].
+/// After each call, the owner must send all requests from [`Registers::next_ask`], drain
+/// [`Registers::next_ended`], and call [`Registers::tick`] at [`Registers::next_deadline`].
 #[derive(Debug, Default)]
 pub struct Registers {
     operations: BTreeMap<OperationId, (Operation, Option<NodeId>)>,
     last_operation: u64,
     last_write: u64,
-    /// Nodes that had not answered when their last operation ended. It decides who is asked first,
-    /// never whose answer counts.
+    /// The nodes that had not replied when their last operation ended. This only affects the order
+    /// of requests, never which replies count.
     slow: BTreeSet<NodeId>,
     asks: VecDeque<Ask>,
     ended: VecDeque<Ended>,
 }
 
 impl Registers {
-    /// True where nothing is under way.
+    /// Returns true if no operation is in progress.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.operations.is_empty()
     }
 
-    /// Begins an operation, which ends within `patience`.
+    /// Starts an operation that ends within the timeout `patience`.
     ///
     /// # Errors
     /// [`RegisterError::TooLong`] and [`RegisterError::TooMany`].
@@ -232,7 +231,7 @@ impl Registers {
         Ok(id)
     }
 
-    /// Says who has to be asked by what is known of the ring.
+    /// Assigns the replicas of an operation from the known ring.
     fn place(&mut self, now: Instant, view: &mut RingView, id: OperationId) {
         let Some((operation, only)) = self.operations.get_mut(&id) else { return };
         let Some(known) = view.known() else {
@@ -253,7 +252,7 @@ impl Registers {
         self.go_on(now, id);
     }
 
-    /// Goes by what the masters answered, which may be nothing new.
+    /// Updates all operations after the masters sent the ring, which may be unchanged.
     pub fn ring_answered(&mut self, now: Instant, view: &mut RingView) {
         self.slow.retain(|node| view.address(*node).is_some());
         let all: Vec<OperationId> = self.operations.keys().copied().collect();
@@ -262,7 +261,7 @@ impl Registers {
         }
     }
 
-    /// Ends an operation that can be ended, else asks whom it has to ask now.
+    /// Ends an operation if its result is decided, and otherwise queues the requests that are due.
     fn go_on(&mut self, now: Instant, id: OperationId) {
         let Some((operation, _)) = self.operations.get_mut(&id) else { return };
         if let Some(result) = operation.decide(now) {
@@ -280,12 +279,12 @@ impl Registers {
         self.ended.push_back(Ended { operation, result });
     }
 
-    /// The next question to send.
+    /// Returns the next request to send.
     pub fn next_ask(&mut self) -> Option<Ask> {
         self.asks.pop_front()
     }
 
-    /// The next operation that ended.
+    /// Returns the next operation that ended.
     pub fn next_ended(&mut self) -> Option<Ended> {
         self.ended.pop_front()
     }
@@ -295,7 +294,7 @@ impl Registers {
         (operation.round == key.round).then_some(operation)
     }
 
-    /// A replica tells what it has.
+    /// Handles a replica's reply to a read.
     pub fn take_value(
         &mut self,
         now: Instant,
@@ -316,7 +315,7 @@ impl Registers {
         }
     }
 
-    /// A replica has what it was to keep.
+    /// Handles a replica's confirmation of a write.
     pub fn take_written(
         &mut self,
         now: Instant,
@@ -331,7 +330,7 @@ impl Registers {
         }
     }
 
-    /// The operation that an answer is about. One about another register, or by another version,
+    /// Returns the operation that a reply belongs to. A reply for another register or ring version
     /// counts as a refusal.
     fn answered(
         &mut self,
@@ -350,8 +349,8 @@ impl Registers {
         self.of(key)
     }
 
-    /// A replica refused. Where it goes by another version, the masters are asked for the ring;
-    /// the others may be enough meanwhile.
+    /// Handles a replica's refusal. If the replica uses another ring version, requests the ring
+    /// from the masters. The other replicas may suffice meanwhile.
     pub fn refused(
         &mut self,
         now: Instant,
@@ -365,21 +364,21 @@ impl Registers {
         self.go_on(now, key.operation);
     }
 
-    /// A question could not be sent for want of room: it is asked again in a moment.
+    /// Schedules a quick retry of a request that did not fit into the send queue.
     pub fn not_sent(&mut self, now: Instant, node: NodeId, key: AskKey) {
         if let Some(operation) = self.of(key) {
             operation.failed(node, now + ROOM_PAUSE, "");
         }
     }
 
-    /// A question is not going to be answered.
+    /// Schedules a retry of a request that will not get a reply.
     pub fn failed(&mut self, now: Instant, node: NodeId, key: AskKey, why: &str) {
         if let Some(operation) = self.of(key) {
             operation.failed(node, now + REST, why);
         }
     }
 
-    /// A question was lost with its connection, which is there again.
+    /// Resends a request that was lost with its connection, after reconnecting.
     pub fn ask_again(&mut self, now: Instant, node: NodeId, key: AskKey) {
         if let Some(operation) = self.of(key) {
             operation.failed(node, now, "");
@@ -387,13 +386,13 @@ impl Registers {
         self.go_on(now, key.operation);
     }
 
-    /// Asks again what was not answered, and gives up what took too long.
+    /// Retries unanswered requests and fails operations that have timed out.
     pub fn tick(&mut self, now: Instant, view: &mut RingView) {
         let is_due = |it: &(&OperationId, &(Operation, _))| it.1.0.deadline() <= now;
         let due: Vec<OperationId> =
             self.operations.iter().filter(is_due).map(|(id, _)| *id).collect();
         if !due.is_empty() {
-            // Replicas that say nothing may be gone, and their register elsewhere.
+            // Unresponsive replicas may be gone, and the register may have moved.
             view.want_refresh(now);
         }
         for id in due {
@@ -410,7 +409,7 @@ impl Registers {
         }
     }
 
-    /// When to call [`Registers::tick`].
+    /// Returns the time at which [`Registers::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.operations.values().map(|(operation, _)| operation.deadline()).min()

@@ -1,9 +1,8 @@
-//! One operation of a register: which replicas were asked what, and what follows from the answers
-//! of a majority.
+//! The state machine of one register operation.
 //!
-//! A write asks a majority for their tags and then stores a higher one at a majority. A read asks a
-//! majority for what they have; where not all of a majority have the highest of it, the reader
-//! stores that at a majority before it tells it, so that no later read tells an older one.
+//! A write reads the tags of a majority, then stores the value with a higher tag at a majority. A
+//! read fetches the values of a majority. If the highest value is not yet on a majority, the reader
+//! writes it back before returning it, so that no later read returns an older value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,23 +17,23 @@ use proto::wire::WireUuid;
 
 use super::{Found, Place, RegisterError};
 
-/// How long a replica may be silent before it is asked again, doubled with each time up to
-/// [`DOUBLINGS`]: what was asked may have been lost on the way.
+/// The time after which a request is resent, in case it was lost. It doubles with each attempt, up
+/// to [`DOUBLINGS`] times.
 const PATIENCE: Duration = Duration::from_millis(300);
 
 const DOUBLINGS: u32 = 4;
 
-/// How long the quicker replicas have before a slow one is asked too: several round trips within a
-/// site, and all that a replica's death costs one operation (eyeballed).
+/// The delay before a slow replica is queried too. It is an estimate of several round trips within
+/// a site, and it is all that the death of a replica costs one operation.
 pub(super) const HEAD_START: Duration = Duration::from_millis(2);
 
-/// Pause before a replica is asked again that could not be asked, or did not say how long to wait.
+/// The minimum delay before retrying a replica that refused a request.
 const REST: Duration = Duration::from_millis(50);
 
-/// Longest pause that a replica may ask for.
+/// The maximum delay that a replica may request.
 const LONGEST_REST: Duration = Duration::from_secs(1);
 
-/// What an operation is for.
+/// The kind of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Read,
@@ -44,30 +43,30 @@ pub(super) enum Kind {
         number: u64,
         value: Vec<u8>,
     },
-    /// Looks at what one node has.
+    /// Reads the replica of one node.
     Local,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Asks what the replicas have; with the highest of it.
+    /// Reading the replicas. Holds the highest value so far.
     Ask(Found),
-    /// Stores this. Its tag stays the same however often that is tried, and by whatever version.
+    /// Storing this value. Its tag stays the same across retries and ring versions.
     Store(Found),
 }
 
-/// How far one replica is in this round.
+/// The progress of one replica in this round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Heard {
-    /// It is to be asked at this time.
+    /// The request is due at this time.
     Due(Instant),
-    /// It was asked, and will be again at this time.
+    /// The request was sent and will be resent at this time.
     Asked(Instant),
-    /// It has this tag durably.
+    /// The replica has this tag durably.
     Has(Tag),
-    /// It goes by another version of the ring.
+    /// The replica uses another ring version.
     Stale,
-    /// It refused for good.
+    /// The replica refused permanently.
     Refused,
 }
 
@@ -77,18 +76,19 @@ struct Replica {
     attempts: u32,
 }
 
-/// An operation that is under way.
+/// An operation in progress.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) address: u64,
     kind: Kind,
     phase: Phase,
-    /// Answers to an earlier round are not taken: they say nothing about what was asked since.
+    /// The current round. Replies to earlier rounds are ignored, because they belong to other
+    /// requests.
     pub(super) round: u32,
     version: RingVersion,
     replicas: BTreeMap<NodeId, Replica>,
     pub(super) until: Instant,
-    /// What went wrong last.
+    /// The last error.
     why: String,
 }
 
@@ -106,18 +106,18 @@ impl Operation {
         }
     }
 
-    /// True where it has no replicas to ask.
+    /// Returns true if the operation has no replicas.
     pub(super) fn is_lost(&self) -> bool {
         self.replicas.is_empty()
     }
 
-    /// Goes by what the ring says now. Where that is another version, everything that the replicas
-    /// of the old one said is void, but for the tag that was chosen.
+    /// Sets the replicas from the current ring. A new version discards all replies of the old
+    /// replicas, but keeps the chosen tag.
     pub(super) fn place(&mut self, now: Instant, place: Place, slow: &BTreeSet<NodeId>) {
         if place.version == self.version && !self.is_lost() {
             for replica in self.replicas.values_mut() {
                 if replica.heard == Heard::Stale {
-                    // Either it lags or the masters do.
+                    // Either the replica or the masters are behind.
                     replica.heard = Heard::Due(now + REST);
                 }
             }
@@ -133,7 +133,8 @@ impl Operation {
         self.round += 1;
     }
 
-    /// Asks slow replicas later, as far as the others are a majority. A value to store goes to all.
+    /// Delays the requests to slow replicas, as long as the others form a majority. Writes still go
+    /// to all replicas at once.
     fn spare(&mut self, now: Instant, slow: &BTreeSet<NodeId>) {
         let spare_count = self.replicas.len().saturating_sub(majority(self.replicas.len()));
         let slow = self.replicas.iter_mut().filter(|(node, _)| slow.contains(node));
@@ -142,7 +143,7 @@ impl Operation {
         }
     }
 
-    /// At the end: the replicas that have not answered are the slow ones.
+    /// Records the replicas that have not replied as slow, at the end of the operation.
     pub(super) fn note_slow(&self, slow: &mut BTreeSet<NodeId>) {
         for (node, replica) in &self.replicas {
             match replica.heard {
@@ -152,7 +153,7 @@ impl Operation {
         }
     }
 
-    /// When a replica is to be asked, or the operation is given up.
+    /// Returns the time of the next request or of the timeout.
     pub(super) fn deadline(&self) -> Instant {
         let due = |replica: &Replica| match replica.heard {
             Heard::Due(at) | Heard::Asked(at) => Some(at),
@@ -161,7 +162,7 @@ impl Operation {
         self.replicas.values().filter_map(due).fold(self.until, Instant::min)
     }
 
-    /// Whom to ask now, and the record that does it.
+    /// Returns the requests that are due now, each with its target node.
     pub(super) fn asks(&mut self, now: Instant) -> Vec<(NodeId, Vec<u8>)> {
         let mut asks = Vec::new();
         let mut record = None;
@@ -180,7 +181,7 @@ impl Operation {
         asks
     }
 
-    /// A replica could not be asked, said nothing or has to be asked once more.
+    /// Schedules a retry for a replica whose request failed or was lost.
     pub(super) fn failed(&mut self, node: NodeId, again: Instant, why: &str) {
         let Some(replica) = self.replicas.get_mut(&node) else { return };
         if let Heard::Asked(_) = replica.heard {
@@ -191,18 +192,18 @@ impl Operation {
         }
     }
 
-    /// A replica refused. True where it goes by another version of the ring.
+    /// Handles a replica's refusal. Returns true if the replica uses another ring version.
     pub(super) fn refused(&mut self, now: Instant, node: NodeId, refusal: &Refusal) -> bool {
         let Some(replica) = self.replicas.get_mut(&node) else { return false };
         if let Heard::Has(_) = replica.heard {
-            // It was asked twice, and answered before.
+            // The request was sent twice, and the replica has already replied.
             return false;
         }
         self.why = format!("storage node {node}: {}", refusal.text);
         let is_stale = refusal.code == ErrorCode::StaleRing;
         replica.heard = match refusal.code {
             ErrorCode::StaleRing => Heard::Stale,
-            // Trying again would fill the time that is left, and no disk is emptied so soon.
+            // A full disk will not be freed soon, so retries would only use up the timeout.
             ErrorCode::DiskFull => Heard::Refused,
             code if code.is_retryable() => {
                 Heard::Due(now + refusal.retry_after.clamp(REST, LONGEST_REST))
@@ -212,7 +213,7 @@ impl Operation {
         is_stale
     }
 
-    /// A replica that was asked what it has has told it.
+    /// Records a replica's reply in the read phase.
     pub(super) fn take_value(&mut self, node: NodeId, found: Found) {
         if let Phase::Ask(highest) = &mut self.phase
             && let Some(replica) = self.replicas.get_mut(&node)
@@ -224,7 +225,7 @@ impl Operation {
         }
     }
 
-    /// A replica has what it was told to store, or what is higher.
+    /// Records that a replica has the stored value or a higher one.
     pub(super) fn take_written(&mut self, node: NodeId) {
         if let Phase::Store(stored) = &self.phase
             && let Some(replica) = self.replicas.get_mut(&node)
@@ -233,12 +234,12 @@ impl Operation {
         }
     }
 
-    /// True where an answer by this version of the ring is one to what was asked.
+    /// Returns true if a reply with this ring version is valid for the operation.
     pub(super) fn goes_by(&self, version: RingVersion) -> bool {
         version == self.version || self.kind == Kind::Local
     }
 
-    /// What follows from the answers so far: the end of the operation, or `None`.
+    /// Evaluates the replies so far. Returns the result, or `None` if the operation continues.
     pub(super) fn decide(&mut self, now: Instant) -> Option<Result<Found, RegisterError>> {
         let needed = majority(self.replicas.len());
         let refusals = self.count(|heard| heard == Heard::Refused);
@@ -265,7 +266,7 @@ impl Operation {
         }
     }
 
-    /// Goes on to the second phase.
+    /// Starts the second phase.
     fn store(&mut self, now: Instant, highest: Found) -> Option<Result<Found, RegisterError>> {
         let stored = match &mut self.kind {
             Kind::Read | Kind::Local => highest,
@@ -279,7 +280,7 @@ impl Operation {
             }
         };
         for replica in self.replicas.values_mut() {
-            // Who told the reader that it has the tag has it durably.
+            // A replica that reported this tag already has it durably.
             if replica.heard != Heard::Has(stored.tag) {
                 *replica = Replica { heard: Heard::Due(now), attempts: 0 };
             }
@@ -293,7 +294,7 @@ impl Operation {
         self.replicas.values().filter(|replica| is_counted(replica.heard)).count()
     }
 
-    /// Why it ended without success.
+    /// Returns the error for an operation that did not succeed.
     pub(super) fn failure(&self) -> RegisterError {
         let why = if self.is_lost() {
             "the ring has no storage nodes".to_owned()
@@ -304,7 +305,7 @@ impl Operation {
         };
         let is_write = matches!(self.kind, Kind::Write { .. });
         match self.phase {
-            // What one replica has may still be read and written back by others.
+            // Other clients may still read the value from one replica and write it back.
             Phase::Store(_) if is_write => {
                 RegisterError::OutcomeUnknown { address: self.address, why }
             }

@@ -1,4 +1,4 @@
-//! Operations against replicas that answer when they are told to.
+//! Tests of register operations against replicas that reply on command.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ fn ring(version: u64, nodes: std::ops::RangeInclusive<u128>) -> Ring {
     Ring::new(RingVersion(version), 16, nodes.map(member).collect()).unwrap()
 }
 
-/// What the masters tell where all registers go by `active`, one of these versions.
+/// Builds the masters' reply for these ring versions, with all registers in version `active`.
 fn told(rings: &[Ring], active: u64) -> RingAnswer {
     let (newest, older) = rings.split_last().unwrap();
     let older =
@@ -43,9 +43,9 @@ struct Table {
     registers: Registers,
     view: RingView,
     now: Instant,
-    /// What the replicas have.
+    /// The value of each replica.
     durable: BTreeMap<NodeId, Found>,
-    /// Questions that nobody answered yet.
+    /// The unanswered requests.
     asked: Vec<Ask>,
 }
 
@@ -68,7 +68,8 @@ impl Table {
         }
     }
 
-    /// Begins an operation that asks all replicas at once, so that a story may choose who answers.
+    /// Starts an operation that queries all replicas at once, so that a test can choose which
+    /// reply.
     fn begin(&mut self, request: RegisterRequest) -> OperationId {
         self.registers.slow.clear();
         self.begin_as_usual(request)
@@ -106,7 +107,7 @@ impl Table {
         self.collect();
     }
 
-    /// The first question to a node that is not answered, which is taken off the table.
+    /// Removes and returns the first unanswered request to a node.
     fn take(&mut self, node: u128) -> Ask {
         let is_it = |ask: &Ask| ask.to == NodeId(node);
         let at = self.asked.iter().position(is_it).expect("the node was asked");
@@ -117,7 +118,7 @@ impl Table {
         self.asked.iter().any(|ask| ask.to == NodeId(node))
     }
 
-    /// A node answers the first question that it has, with what it has.
+    /// Makes a node reply to its first request from its current value.
     fn answer(&mut self, node: u128) {
         let ask = self.take(node);
         self.answer_to(&ask);
@@ -163,7 +164,7 @@ impl Table {
         self.collect();
     }
 
-    /// What became of an operation; `None` while it is under way.
+    /// Returns the result of an operation, or `None` while it is in progress.
     fn ended(&mut self, operation: OperationId) -> Option<Result<Found, RegisterError>> {
         let ended = self.registers.next_ended()?;
         assert_eq!(ended.operation, operation);
@@ -190,7 +191,7 @@ fn a_write_takes_two_rounds_and_a_read_one() {
     table.answer(3);
     assert_eq!(table.value(write), "one");
     table.answer_to(&late);
-    // The third of the second round is still on its way.
+    // The third request of the second round is still in flight.
     table.asked.clear();
 
     let read = table.read();
@@ -202,7 +203,7 @@ fn a_write_takes_two_rounds_and_a_read_one() {
 }
 
 #[test]
-fn a_slow_replica_is_asked_only_when_a_quick_one_is_late_and_then_takes_its_place() {
+fn a_slow_replica_is_queried_only_if_a_fast_one_is_late() {
     let mut table = Table::new();
     let asked = |table: &Table| [1, 2, 3].map(|node| table.is_asked(node));
     let first = table.read();
@@ -227,7 +228,7 @@ fn a_slow_replica_is_asked_only_when_a_quick_one_is_late_and_then_takes_its_plac
 }
 
 #[test]
-fn what_nobody_wrote_is_told_without_a_write_back() {
+fn an_unwritten_register_is_read_without_a_write_back() {
     let mut table = Table::new();
     let read = table.read();
     table.answer(2);
@@ -237,7 +238,7 @@ fn what_nobody_wrote_is_told_without_a_write_back() {
 }
 
 #[test]
-fn a_read_writes_back_what_no_majority_has_before_it_tells_it() {
+fn a_read_writes_back_a_minority_value_before_returning_it() {
     let mut table = Table::new();
     let tag = Tag { sequence: 4, writer: 1, operation: 1 };
     let interrupted = Found { tag, value: b"half".to_vec() };
@@ -254,7 +255,7 @@ fn a_read_writes_back_what_no_majority_has_before_it_tells_it() {
 }
 
 #[test]
-fn a_write_goes_above_the_highest_tag_and_keeps_its_tag_when_it_is_tried_again() {
+fn a_write_exceeds_the_highest_tag_and_keeps_its_tag_on_retry() {
     let mut table = Table::new();
     let tag = Tag { sequence: 4, writer: u128::MAX, operation: 1 };
     table.durable.insert(NodeId(2), Found { tag, value: b"old".to_vec() });
@@ -269,7 +270,7 @@ fn a_write_goes_above_the_highest_tag_and_keeps_its_tag_when_it_is_tried_again()
     table.answer(1);
     let chosen = Tag { sequence: 5, writer: 9, operation: 2 };
     assert_eq!(table.durable[&NodeId(1)].tag, chosen);
-    // The second is asked until it answers, under the same tag.
+    // The write to node 2 is retried with the same tag until it succeeds.
     table.asked.clear();
     table.wait(Duration::from_secs(2));
     table.refuse(2, ErrorCode::Unavailable);
@@ -281,7 +282,7 @@ fn a_write_goes_above_the_highest_tag_and_keeps_its_tag_when_it_is_tried_again()
 }
 
 #[test]
-fn a_write_goes_on_with_its_tag_by_a_newer_version() {
+fn a_write_keeps_its_tag_in_a_newer_ring_version() {
     let (old, new) = (ring(1, 1..=3), ring(2, 4..=6));
     let mut table = Table::of(Some(told(std::slice::from_ref(&old), 1)));
     let write = table.write("moved");
@@ -294,7 +295,7 @@ fn a_write_goes_on_with_its_tag_by_a_newer_version() {
     table.refuse(3, ErrorCode::StaleRing);
     assert!(table.view.take_fetch(table.now), "the masters are asked");
 
-    // The part is not activated yet: who refused is asked again, and refuses again.
+    // The register shard is not active yet, so the retried replicas refuse again.
     table.tell(told(&[old.clone(), new.clone()], 1));
     table.wait(Duration::from_millis(100));
     table.refuse(2, ErrorCode::StaleRing);
@@ -308,7 +309,7 @@ fn a_write_goes_on_with_its_tag_by_a_newer_version() {
 }
 
 #[test]
-fn answers_by_two_versions_make_no_majority() {
+fn replies_from_two_ring_versions_do_not_form_a_majority() {
     let (old, new) = (ring(1, 1..=3), ring(2, 1..=3));
     let mut table = Table::of(Some(told(std::slice::from_ref(&old), 1)));
     let read = table.read();
@@ -316,7 +317,7 @@ fn answers_by_two_versions_make_no_majority() {
     let late = table.take(2);
     table.take(3);
     table.tell(told(&[old, new], 2));
-    // It was asked by the old version.
+    // This request used the old version.
     table.answer_to(&late);
     table.answer(1);
     assert_eq!(table.ended(read), None);
@@ -325,7 +326,7 @@ fn answers_by_two_versions_make_no_majority() {
 }
 
 #[test]
-fn an_interrupted_write_that_was_written_back_and_overwritten_does_no_harm_when_retried() {
+fn retrying_an_interrupted_write_does_not_undo_a_newer_write() {
     let mut table = Table::new();
     let slow = table.write("slow");
     table.answer(1);
@@ -334,7 +335,7 @@ fn an_interrupted_write_that_was_written_back_and_overwritten_does_no_harm_when_
     table.answer(1);
     let kept = table.take(2);
     table.asked.clear();
-    // Somebody reads it, writes it back, and overwrites it.
+    // Another client reads the value, writes it back, and overwrites it.
     let read = table.read();
     table.answer(1);
     table.answer(3);
@@ -350,7 +351,7 @@ fn an_interrupted_write_that_was_written_back_and_overwritten_does_no_harm_when_
     table.answer(3);
     assert_eq!(table.value(write), "newer");
     table.asked.clear();
-    // The first one's question arrives at last.
+    // The request of the first write finally arrives.
     table.answer_to(&kept);
     assert_eq!(table.value(slow), "slow");
     let read = table.read();
@@ -363,7 +364,7 @@ fn an_interrupted_write_that_was_written_back_and_overwritten_does_no_harm_when_
 }
 
 #[test]
-fn the_copy_of_one_node_is_what_it_has() {
+fn a_local_read_returns_the_replica_of_one_node() {
     let mut table = Table::new();
     let tag = Tag { sequence: 1, writer: 1, operation: 1 };
     table.durable.insert(NodeId(2), Found { tag, value: b"here".to_vec() });
@@ -380,7 +381,7 @@ fn the_copy_of_one_node_is_what_it_has() {
 }
 
 #[test]
-fn what_cannot_be_done_in_time_says_what_became_of_it() {
+fn a_timeout_reports_whether_a_write_may_have_taken_effect() {
     let mut table = Table::new();
     let read = table.read();
     let before = table.write("before");
@@ -407,7 +408,7 @@ fn what_cannot_be_done_in_time_says_what_became_of_it() {
 }
 
 #[test]
-fn a_majority_that_refuses_for_good_ends_it_at_once() {
+fn a_permanent_refusal_by_a_majority_fails_the_operation_at_once() {
     let mut table = Table::new();
     let read = table.read();
     table.refuse(1, ErrorCode::UnknownType);
