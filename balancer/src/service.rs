@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::config::Config;
 use crate::logic::{Balancer, Counters, Event, MASTER_LINK, Setting};
 
-/// How often the status is published where nothing else happens.
+/// The interval at which the status is published if nothing important changes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The status that a balancer publishes as telemetry.
