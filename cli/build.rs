@@ -1,8 +1,8 @@
-//! Tells the program which commit it is built from, where it is built inside of its repository.
+//! Embeds the commit that the program is built from.
 //!
-//! Outside of it, as from an archive, `REMUDA_COMMIT` may say so; else the program says that it
-//! does not know. Deliberately does not look for uncommitted changes: a build script would have to
-//! run at every build for that.
+//! Outside the repository, for example in a source archive, `REMUDA_COMMIT` can supply the commit.
+//! Without it, the program reports no commit. Uncommitted changes are not detected, because the
+//! script would have to run on every build.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ fn main() {
     println!("cargo:rustc-env=REMUDA_BUILT_FROM={text}");
 }
 
-/// The commit that is checked out; `None` where this is no repository, or lies in another one.
+/// Returns the checked-out commit, or `None` if the workspace is not the root of a Git repository.
 fn commit() -> Option<String> {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR")?);
     let root = package.parent()?.canonicalize().ok()?;
@@ -26,10 +26,10 @@ fn commit() -> Option<String> {
     if top.canonicalize().ok()? != root {
         return None;
     }
-    // Whatever moves to another commit writes one of these.
+    // Every change of the checked-out commit writes one of these files.
     for name in ["HEAD", "logs/HEAD"] {
         let path = root.join(git(&root, &["rev-parse", "--git-path", name])?);
-        // Cargo would run this every time where one is missing.
+        // A missing file would make Cargo rerun this script on every build.
         if path.exists() {
             println!("cargo:rerun-if-changed={}", path.display());
         }
@@ -37,7 +37,7 @@ fn commit() -> Option<String> {
     git(&root, &["rev-parse", "--short=12", "HEAD"])
 }
 
-/// What git answers; `None` where it is not there or refuses.
+/// Runs git and returns its output, or `None` if git is missing or fails.
 fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).current_dir(folder).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

@@ -1,5 +1,5 @@
-//! Whether the accounting of a job is what it should be: of tasks drawn at random, each has one
-//! entry in the segment that the masters name for it.
+//! Verifies a job's accounting: each task of a random sample must have exactly one entry in the
+//! segment that the masters list for it.
 
 use client::{Accounting, Client};
 use node::clock::Clock;
@@ -12,16 +12,17 @@ use proto::time::Duration;
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
-/// Tasks whose entries are looked at.
+/// The number of tasks to check.
 const SAMPLE: usize = 1_000;
 
-/// An entry may follow its outcome by two seconds; the rest is for a slow disk.
+/// The timeout for entries to appear. An entry may lag its outcome by two seconds; the rest allows
+/// for a slow disk.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Between two questions.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Checks the entries of tasks drawn from all `task_count`.
+/// Checks the entries of a random sample of the job's tasks.
 pub(super) fn check(
     client: &Client,
     job: JobId,
@@ -30,7 +31,7 @@ pub(super) fn check(
 ) -> Result<(), Failure> {
     let mut random = node::random::generator().during(|| "draw tasks".into())?;
     let mut drawn: Vec<u64> = (0..SAMPLE).map(|_| random.u64(0..task_count)).collect();
-    // Neighbours lie in the same segments.
+    // Neighbouring tasks share segments.
     drawn.sort_unstable();
     let mut accounting = await_listed(client, job, &drawn)?;
     let nodes = client.nodes().asked()?;
@@ -48,7 +49,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The accounting of a job, once a segment is listed for each of the drawn tasks.
+/// Waits until a segment is listed for each sampled task, and returns the job's accounting.
 fn await_listed<'a>(
     client: &'a Client,
     job: JobId,

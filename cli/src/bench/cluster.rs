@@ -1,5 +1,4 @@
-//! The cluster that figures are taken of: started for them in a folder of its own, and gone with
-//! its folder when they are taken.
+//! Starts a temporary cluster for a benchmark, and removes it with its folder afterwards.
 
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -18,32 +17,31 @@ use crate::dev;
 use crate::failure::{During, Failure};
 use crate::flags::Bench;
 
-/// Where the cluster's folder is made unless told otherwise: by custom on a disk, as /tmp is not
-/// everywhere.
+/// The default parent of the cluster's folder. Unlike /tmp, it is conventionally on a disk.
 const ROOM: &str = "/var/tmp";
 
-/// The file system type of FUSE, by what `statfs` says.
+/// The `statfs` file system type of FUSE.
 const FUSE: u64 = 0x6573_5546;
 
-/// How long a mount may take to be there.
+/// The timeout for a mount to appear.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Masters of a cluster, unless told otherwise.
+/// The default number of masters.
 pub(super) const MASTERS: u32 = 3;
 
-/// Between two looks for it.
+/// The interval between checks for the mount.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What becomes of a process of a cluster that dies.
+/// The restart policy for a cluster's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TheDead {
-    /// It is started again after a second.
+    /// A dead process is restarted after a second.
     ComeBack,
-    /// It is started again when that is asked for.
+    /// A dead process is restarted only on request.
     StayDead,
 }
 
-/// How many masters and workers a cluster has, and how many slots each worker.
+/// The size of a cluster: its masters, its workers and the slots per worker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) masters: u32,
@@ -52,7 +50,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// As the flags ask; else the cores are shared among the workers, as `remuda dev` does it.
+    /// Reads the size from the flags. By default the workers share the cores, as in `remuda dev`.
     pub(super) fn of(flags: &Bench) -> Shape {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let cores = u32::try_from(cores).unwrap_or(u32::MAX);
@@ -60,20 +58,20 @@ impl Shape {
         Shape { masters: flags.masters.unwrap_or(MASTERS), workers: flags.workers, slots }
     }
 
-    /// Slots in all.
+    /// Returns the total number of slots.
     pub(super) fn slot_count(self) -> u32 {
         self.workers.saturating_mul(self.slots)
     }
 }
 
-/// Where clusters are started, one after the other. A signal ends the one that runs.
+/// A folder in which clusters run one at a time. A signal stops the running cluster.
 pub(super) struct Room {
     folder: PathBuf,
     running: Arc<Mutex<Option<Running>>>,
 }
 
 impl Room {
-    /// The folder that the flags ask for, which must be on a real disk.
+    /// Opens the folder from the flags, which must be on a real disk.
     pub(super) fn open(flags: &Bench) -> Result<Room, Failure> {
         let folder = flags.dir.clone().unwrap_or_else(|| PathBuf::from(ROOM));
         disk::refuse_memory(&folder)?;
@@ -81,7 +79,7 @@ impl Room {
         let running = Arc::new(Mutex::new(None));
         let interrupted = Arc::clone(&running);
         stop.on_request(move || {
-            // The folder goes before this process does; 130 is what a shell reports of a Ctrl-C.
+            // Remove the folder before exiting. Shells report Ctrl-C as exit code 130.
             let _ = end(&interrupted);
             std::process::exit(130);
         });
@@ -93,7 +91,7 @@ impl Room {
         self.start_with(shape, dead, &[])
     }
 
-    /// Starts a cluster in a new folder, with more flags of `remuda dev`.
+    /// Starts a cluster in a new folder, with extra flags for `remuda dev`.
     pub(super) fn start_with(
         &self,
         shape: Shape,
@@ -129,7 +127,7 @@ impl Room {
     }
 }
 
-/// A cluster of its own. Dropping it ends it.
+/// A temporary cluster that stops when it is dropped.
 pub(super) struct BenchCluster {
     client: Client,
     running: Arc<Mutex<Option<Running>>>,
@@ -143,23 +141,23 @@ struct Running {
 }
 
 impl BenchCluster {
-    /// A client of it.
+    /// Returns a client of the cluster.
     pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Its folder.
+    /// Returns the cluster's folder.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The process of the leading master.
+    /// Returns the process ID of the leading master.
     pub(super) fn leader(&self) -> Result<u32, Failure> {
         dev::leader_pid(&self.folder)
     }
 
-    /// Mounts its files, by a process that ends with it: the folder where they are. `None` where
-    /// that cannot be; standard error says why.
+    /// Mounts the cluster's files and returns the mount point. The mount process stops with the
+    /// cluster. Returns `None` if mounting fails; standard error has the reason.
     pub(super) fn mount(&self) -> Result<Option<PathBuf>, Failure> {
         let (at, cache) = (self.folder.join("mount"), self.folder.join("mount-cache"));
         for folder in [&at, &cache] {
@@ -199,7 +197,7 @@ impl BenchCluster {
         Ok(is_there.then_some(at))
     }
 
-    /// Ends it and removes its folder.
+    /// Stops the cluster and removes its folder.
     pub(super) fn end(self) -> io::Result<()> {
         end(&self.running)
     }
@@ -207,13 +205,13 @@ impl BenchCluster {
 
 impl Drop for BenchCluster {
     fn drop(&mut self) {
-        // What fails here was tried before, or follows an error that is told already.
+        // An error here either repeats an earlier one or follows one that was already reported.
         let _ = end(&self.running);
     }
 }
 
-/// Ends what runs, if anything does. Whoever comes second waits until it is done, so that a signal
-/// at the end does not leave half of a folder behind.
+/// Stops the running cluster, if any. A second caller blocks until that is done, so that a late
+/// signal cannot leave a partly removed folder.
 fn end(running: &Mutex<Option<Running>>) -> io::Result<()> {
     let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
     running.take().map_or(Ok(()), Running::end)
@@ -221,9 +219,9 @@ fn end(running: &Mutex<Option<Running>>) -> io::Result<()> {
 
 impl Running {
     fn end(mut self) -> io::Result<()> {
-        // What is mounted in the folder goes before the folder.
+        // Stop the mount before removing the folder that contains it.
         for child in self.mount.iter_mut().chain([&mut self.supervisor]) {
-            // It has not been waited for, so the number is still its own.
+            // The child has not been reaped, so its PID cannot have been reused.
             if child.try_wait()?.is_none() {
                 kill_process(Pid::from_child(child), Signal::TERM)?;
                 child.wait()?;
@@ -252,13 +250,13 @@ fn spawn(shape: Shape, dead: TheDead, folder: &Path, flags: &[&str]) -> Result<C
         .args(flags)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
-        // A Ctrl-C is this process's matter, which ends the cluster in order.
+        // Only this process should receive Ctrl-C. It then stops the cluster cleanly.
         .process_group(0)
         .spawn()
         .during(|| "start a cluster".into())
 }
 
-/// Resident memory of a process, in bytes.
+/// Returns the resident memory of a process, in bytes.
 pub(super) fn resident_memory(pid: u32) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).during(|| format!("read {path}"))?;

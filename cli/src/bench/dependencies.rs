@@ -1,4 +1,4 @@
-//! The masters' cost of jobs that wait for jobs, beside the same jobs without dependencies.
+//! Measures the masters' cost of jobs with dependencies, compared with the same jobs without them.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ enum Graph {
     Independent,
 }
 
-/// Takes the figures, each on a new cluster.
+/// Runs the measurements, each on a new cluster.
 pub(super) fn run(room: &Room, shape: Shape, printer: Printer) -> Result<(), Failure> {
     for (graph, count, cpu, log) in [
         (Graph::Chain, 1_000, "chain_cpu_s", "chain_log_bytes"),
@@ -37,7 +37,8 @@ pub(super) fn run(room: &Room, shape: Shape, printer: Printer) -> Result<(), Fai
     Ok(())
 }
 
-/// The CPU seconds of all masters, and the log bytes of one. The first job is held until all are submitted.
+/// Returns the CPU seconds of all masters and the log bytes of one. The first job is held until all
+/// jobs are submitted.
 fn cost(room: &Room, shape: Shape, graph: Graph, count: usize) -> Result<(f64, f64), Failure> {
     let cluster = room.start(shape, TheDead::ComeBack)?;
     let client = cluster.client();
@@ -59,7 +60,8 @@ fn cost(room: &Room, shape: Shape, graph: Graph, count: usize) -> Result<(f64, f
     for job in jobs.iter().take(1) {
         client.change(*job, Change::Release).asked()?;
     }
-    // The last job first: the others have then ended, and each costs one question in every graph.
+    // Wait for the last job first. The others have ended by then, so each costs one query in every
+    // graph.
     for job in jobs.iter().rev() {
         client.wait(JobSelector::Id(*job)).asked()?;
     }
@@ -81,7 +83,7 @@ fn submission(is_held: bool, awaited: Option<JobId>) -> Result<Submission, Failu
     Ok(Submission { description: description.during(|| "make a job".into())?, ..plain })
 }
 
-/// The bytes of a new log, whose files begin as zeros and were not used twice.
+/// Returns the bytes written to a new log. Its files start as zeros and must not have been reused.
 fn written(log: &Path) -> std::io::Result<usize> {
     let mut sum = 0;
     for file in std::fs::read_dir(log)? {

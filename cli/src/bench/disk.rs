@@ -1,4 +1,4 @@
-//! What the disk under the cluster does: refusing one that is none, and the time of a sync.
+//! Checks that the cluster's folder is on a real disk, and measures the time of a sync.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -10,15 +10,15 @@ use proto::time::Duration;
 use super::quantile;
 use crate::failure::{During, Failure};
 
-/// File systems that lie in memory, by what `statfs` says: tmpfs and ramfs.
+/// The `statfs` types of the in-memory file systems tmpfs and ramfs.
 const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// A log record with one small entry, as a single task makes two of.
+/// The size of a log record with one small entry. A single task writes two of these.
 const WRITE_BYTES: usize = 256;
 
 const SYNCS: usize = 300;
 
-/// Refuses a folder that is in memory: a sync there costs nothing, and every figure would lie.
+/// Refuses a folder in memory, because its free syncs would distort every measurement.
 pub(super) fn refuse_memory(folder: &Path) -> Result<(), Failure> {
     let told = rustix::fs::statfs(folder).during(|| format!("look at {}", folder.display()))?;
     if IN_MEMORY.contains(&(told.f_type as u64 & 0xffff_ffff)) {
@@ -28,8 +28,8 @@ pub(super) fn refuse_memory(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The median time of writing a small record into preallocated space and fdatasync, as a log does
-/// it.
+/// Returns the median time to write a small record into preallocated space and fdatasync it, as the
+/// log does.
 pub(super) fn sync_p50(folder: &Path) -> Result<Duration, Failure> {
     let path = folder.join("sync");
     let failed = || format!("measure the disk in {}", path.display());

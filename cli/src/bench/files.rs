@@ -1,9 +1,8 @@
-//! Storing and fetching: one large file and many small ones, each beside the file system of this
-//! machine doing the same in the same run.
+//! Measures storing and fetching one large file and many small ones, compared with the local file
+//! system.
 //!
-//! What is stored is on the disks of as many nodes as there are replicas when it counts as stored,
-//! so the file system has to sync too. What is fetched or shown by a mount is compared with what
-//! was stored.
+//! A file counts as stored once all its replicas are on disk, so the local baseline syncs too.
+//! Fetched and mounted files are compared with the originals.
 
 use std::path::{Path, PathBuf};
 
@@ -20,12 +19,12 @@ use super::{Line, Printer, mib, mounted};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
-/// Bytes of the large file.
+/// The size of the large file.
 pub(super) const LARGE_BYTES: u64 = 1 << 30;
 
 const SMALL_BYTES: u64 = 4 << 10;
 
-/// Folders of small files, and files in each.
+/// The number of folders of small files, and the number of files in each.
 const SMALL: (usize, usize) = (100, 100);
 
 const SYNCED: &str = "the file system: copy, then fsync";
@@ -34,7 +33,7 @@ const SYNCED_AT_ONCE: &str = "the file system: copy all, then one syncfs";
 
 const WRITTEN: &str = "the file system: copy";
 
-/// Takes the figures.
+/// Runs the measurements.
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
     let place = cluster.folder().join("files");
     make_folder(&place)?;
@@ -76,8 +75,8 @@ fn large(
     let line = Line::new("files", "put_mib_per_s", per_second(put), "MiB/s");
     printer.line(&line.beside(per_second(limit), SYNCED))?;
 
-    // Both begin as a copy has just gone: where a virtual machine has to ask its host for each page
-    // that it uses anew, whoever came second would pay for it.
+    // Start both measurements right after removing a copy. If a virtual machine must request each
+    // new page from its host, the second one would otherwise pay that cost.
     remove_file(&copy)?;
     let limit = native::copy(&files, Until::Written)?;
     remove_file(&copy)?;
@@ -93,7 +92,7 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
     std::fs::remove_file(path).during(|| format!("remove {}", path.display()))
 }
 
-/// The small files' paths inside a folder of them.
+/// Returns the paths of the small files under `folder`.
 pub(super) fn small_paths(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let (folders, files) = SMALL;
     (0..folders)
@@ -101,7 +100,7 @@ pub(super) fn small_paths(folder: &Path) -> impl Iterator<Item = PathBuf> {
         .map(|inner| folder.join(inner))
 }
 
-/// A new folder with the folders of small files, without the files.
+/// Creates `folder` with the empty subfolders for the small files.
 fn make_small_folders(folder: &Path) -> Result<(), Failure> {
     make_folder(folder)?;
     (0..SMALL.0).try_for_each(|outer| make_folder(&folder.join(format!("{outer:02}"))))

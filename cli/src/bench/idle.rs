@@ -1,5 +1,5 @@
-//! What a cluster costs that has nothing to do: the CPU of its busiest process, and the entries
-//! that it adds to its log.
+//! Measures the cost of an idle cluster: the CPU use of its busiest process, and the growth of its
+//! log.
 
 use client::logic::jobs::{JobSelector, Submission};
 use node::clock::Clock;
@@ -15,18 +15,18 @@ use crate::commands::connect::Asked;
 use crate::dev;
 use crate::failure::{During, Failure};
 
-/// Time for what follows a start and a job: registrations, accounting, leases of everybody.
+/// The time allowed for the activity after a start and a job: registrations, accounting and leases.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// How long it is looked at.
+/// The duration of the measurement.
 const SPAN: Duration = Duration::from_secs(20);
 
-/// What `/proc` counts CPU time in; 100 a second wherever Linux runs.
+/// The clock ticks per second of CPU times in `/proc`. This is 100 on all Linux systems.
 pub(super) const TICKS_PER_S: f64 = 100.0;
 
 const TIERS: [Role; 4] = [Role::Master, Role::Storage, Role::Balancer, Role::Worker];
 
-/// Takes the figures.
+/// Runs the measurements.
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
     let client = cluster.client();
     let job = new_job()?;
@@ -66,7 +66,7 @@ fn pause(clock: Clock, span: Duration) {
     }
 }
 
-/// CPU time that each process of the cluster used so far, in ticks.
+/// Returns the CPU time that each process of the cluster has used so far, in ticks.
 pub(super) fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure> {
     let mut used = Vec::new();
     for tier in TIERS {
@@ -80,8 +80,8 @@ pub(super) fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure
     Ok(used)
 }
 
-/// User and system time of a line of `/proc/PID/stat`. The second field may hold anything, up to
-/// the last parenthesis.
+/// Returns the user plus system time from a `/proc/PID/stat` line. The second field can contain any
+/// characters and ends at the last parenthesis.
 fn ticks(stat: &str) -> Option<u64> {
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
     let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_process_is_read_behind_its_name() {
+    fn cpu_time_is_parsed_after_the_process_name() {
         let stat = "77 (a) b) S 1 77 77 0 -1 4194560 1 0 0 0 31 11 5 7 20 0 1 0 99 8 9";
         assert_eq!(ticks(stat), Some(42));
         assert!(ticks(&std::fs::read_to_string("/proc/self/stat").unwrap()).is_some());

@@ -1,5 +1,5 @@
-//! The time of one task on an idle cluster: submitted, run, committed and known to the client
-//! before the next is submitted.
+//! Measures the latency of one task on an idle cluster, from submission until the client knows the
+//! outcome. Tasks run one at a time.
 
 use client::logic::jobs::{JobSelector, Submission};
 use node::clock::Clock;
@@ -16,19 +16,19 @@ use crate::failure::{During, Failure};
 
 const ROUNDS: usize = 500;
 
-/// Messages one after the other on the way of one task: submission, its replication and the
-/// acknowledgement, grant, deal, outcome, its replication and the acknowledgement, answer.
+/// The number of sequential messages for one task: submission, its replication and acknowledgement,
+/// grant, dispatch, outcome, its replication and acknowledgement, and the reply.
 const MESSAGES: f64 = 9.0;
 
-/// Log entries one after the other: the submission and the outcome.
+/// The number of sequential log entries: the submission and the outcome.
 const SYNCS: f64 = 2.0;
 
-/// About what the messages of the path carry.
+/// The approximate size of those messages.
 const MESSAGE_BYTES: usize = 256;
 
 const LIMIT: &str = "9 one-way messages at half of ZeroMQ's round trip + 2 fdatasync";
 
-/// Takes the figures. `sync` is the disk's median.
+/// Runs the measurements. `sync` is the disk's median sync time.
 pub(super) fn run(cluster: &BenchCluster, sync: Duration, printer: Printer) -> Result<(), Failure> {
     let clock = Clock::start();
     let (trip, mut times) = in_turns(ROUNDS, MESSAGE_BYTES, 1, |_| one_task(cluster, clock))?;

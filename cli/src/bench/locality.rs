@@ -1,8 +1,8 @@
-//! How much of their inputs tasks read from the machine that they are on: each of four workers beside a
-//! storage node, and, to compare with, none of them beside one.
+//! Measures the share of input bytes that tasks read from their own machine.
 //!
-//! All of them are on this machine; what counts is what storage nodes sent through sockets. What is read
-//! from their files is not sent.
+//! It compares four workers that each share a machine with a storage node against four that do not.
+//! All nodes really run on this machine, so it counts the bytes that storage nodes send through
+//! sockets. Direct reads from their files do not count.
 
 use client::{Client, Draft, DraftInput, DraftProgram, InputFrom, Tasks, Times, Work};
 use proto::description::Array;
@@ -13,10 +13,10 @@ use super::{Line, Printer, mib, native};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
-/// Workers, and storage nodes.
+/// The number of workers, and also of storage nodes.
 const NODES: u32 = 4;
 
-/// Inputs, each read once by a task of its own.
+/// The number of inputs. Each is read once, by its own task.
 const INPUTS: u64 = 200;
 
 const INPUT_BYTES: u64 = 8 << 20;
@@ -25,7 +25,7 @@ const SCRIPT: &[u8] = b"#!/bin/sh\nexec cat \"$REMUDA_INPUTS/part\" >/dev/null\n
 
 const ALL_BYTES: &str = "bytes of all inputs";
 
-/// Takes the figures, each on a cluster of its own with one slot a worker.
+/// Runs the measurements, each on a new cluster with one slot per worker.
 pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Failure> {
     let all = mib(INPUTS * INPUT_BYTES);
     let mut on = 0.0;
@@ -43,7 +43,8 @@ pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Fai
     printer.line(&Line::new("locality", "local_share", 1.0 - on / all, "of the bytes"))
 }
 
-/// Has each task read its input; how many bytes the storage nodes sent for that.
+/// Runs a job in which each task reads its input. Returns the bytes that the storage nodes sent for
+/// it.
 fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
     let client = cluster.client();
     let source = cluster.folder().join("inputs");
@@ -74,7 +75,7 @@ fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
     Ok(sent_bytes(client)?.saturating_sub(before))
 }
 
-/// Bytes that the storage nodes sent since they were started.
+/// Returns the bytes that the storage nodes have sent since they started.
 fn sent_bytes(client: &Client) -> Result<u64, Failure> {
     let nodes = client.storage().asked()?;
     let sent = nodes.iter().map(|(node, state)| match state {

@@ -1,8 +1,9 @@
-//! `remuda bench`: figures of a whole cluster on this machine, each beside a limit that is measured
-//! in the same run where there is one.
+//! `remuda bench`: benchmarks a whole cluster on this machine.
 //!
-//! The cluster is a real one, as `remuda dev` starts it, with its folder on a real disk. A figure
-//! whose run did not give what it should is an error, never a number.
+//! `cluster.rs` starts a real cluster as `remuda dev` does, with its folder on a real disk. Most
+//! other modules implement one benchmark each, and this module prints their results. If possible, a
+//! result is shown next to a limit measured in the same run. A run with wrong results fails and
+//! prints no number.
 
 mod accounting;
 mod cluster;
@@ -33,7 +34,7 @@ use crate::flags::{Bench, Figure};
 use crate::output;
 use cluster::{BenchCluster, MASTERS, Room, Shape, TheDead};
 
-/// One figure, as it is printed.
+/// One result, as it is printed.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Line {
     bench: &'static str,
@@ -44,7 +45,7 @@ struct Line {
     limit: Option<Limit>,
     #[serde(flatten)]
     spread: Option<Spread>,
-    /// Masters of the cluster, where the figure is taken for several numbers of them.
+    /// The number of masters, if the benchmark runs with several numbers of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     masters: Option<u32>,
 }
@@ -58,7 +59,7 @@ struct Limit {
     ratio: f64,
 }
 
-/// How far values lie above their median.
+/// The upper tail of the measured values.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Spread {
     p95: f64,
@@ -98,7 +99,7 @@ impl Line {
     }
 }
 
-/// Three digits behind the point are more than any run repeats.
+/// Rounds to three decimal places, which is already more than any run reproduces.
 fn rounded(value: f64) -> f64 {
     (value * 1e3).round() / 1e3
 }
@@ -111,17 +112,17 @@ fn ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1e3
 }
 
-/// The value below which this share of the sorted times lies.
+/// Returns the `share` quantile of the sorted times.
 fn quantile(sorted: &[Duration], share: f64) -> Option<Duration> {
     let last = sorted.len().checked_sub(1)?;
     sorted.get((last as f64 * share).round() as usize).copied()
 }
 
-/// Prints figures as they come, for people or for programs.
+/// A printer of results, as text or JSON.
 #[derive(Clone, Copy, Debug)]
 struct Printer {
     json: bool,
-    /// Masters of the cluster, where the figure is taken for several numbers of them.
+    /// The number of masters, if the benchmark runs with several numbers of them.
     masters: Option<u32>,
 }
 
@@ -136,7 +137,7 @@ impl Printer {
     }
 }
 
-/// All figures, in the order in which they are taken.
+/// The benchmarks of `remuda bench all`, in the order in which they run.
 const ALL: [Figure; 11] = [
     Figure::Noop,
     Figure::Spawn,
@@ -151,11 +152,10 @@ const ALL: [Figure; 11] = [
     Figure::Scale,
 ];
 
-/// Figures that tell what replication costs are taken for each of these numbers of masters, the
-/// usual one last.
+/// The numbers of masters for benchmarks that show the cost of replication. The default comes last.
 const REPLICATION: [u32; 3] = [1, 5, MASTERS];
 
-/// Runs what the flags ask for, each figure on a new cluster.
+/// Runs the selected benchmarks, each on a new cluster.
 pub(crate) fn run(flags: &Bench) -> Result<(), Failure> {
     if cfg!(debug_assertions) {
         eprintln!("warning: this is not a release build; measure with target/release/remuda");
@@ -191,7 +191,7 @@ fn take(figure: Figure, room: &Room, flags: &Bench, printer: Printer) -> Result<
     }
 }
 
-/// Takes a figure on a new cluster.
+/// Runs one benchmark on a new cluster.
 fn take_on(
     room: &Room,
     shape: Shape,
@@ -200,7 +200,7 @@ fn take_on(
     printer: Printer,
 ) -> Result<(), Failure> {
     let dead = if figure == Figure::Recover { TheDead::StayDead } else { TheDead::ComeBack };
-    // Files are measured through sockets, as between machines.
+    // Measure files through sockets, as between machines.
     let machines: &[&str] = if figure == Figure::Files { &["--machines", "apart"] } else { &[] };
     let cluster = room.start_with(shape, dead, machines)?;
     let sync = print_sync(&cluster, printer)?;
@@ -226,7 +226,7 @@ fn take_on(
     cluster.end().during(|| "end the cluster".into())
 }
 
-/// Prints the disk's median time of a sync, which every figure lives on.
+/// Prints the disk's median sync time, which affects every result.
 fn print_sync(cluster: &BenchCluster, printer: Printer) -> Result<Duration, Failure> {
     let sync = disk::sync_p50(cluster.folder())?;
     printer.line(&Line::new("disk", "fdatasync_p50_ms", ms(sync), "ms"))?;

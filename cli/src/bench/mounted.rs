@@ -1,8 +1,7 @@
-//! Stored files as a task sees them among its inputs: read for the first time, and then again from
-//! what the kernel kept, beside the file system of this machine.
+//! Measures cold and cached reads of mounted task inputs, compared with the local file system.
 //!
-//! A task of a worker that tells where its inputs stand keeps them mounted meanwhile. The plain way
-//! is measured at `remuda mount`, which has no other.
+//! A helper task reports the path of its inputs and keeps them mounted during the measurement.
+//! Plain reads are measured through `remuda mount`, which has no other read path.
 
 use std::path::{Path, PathBuf};
 
@@ -24,22 +23,22 @@ const COLD: &str = "the file system, nothing cached";
 
 const WARM: &str = "the file system, all cached";
 
-/// Random pages that are read.
+/// The number of random pages to read.
 const PAGES: u32 = 200_000;
 
-/// Rounds of what is read from a cache.
+/// The number of rounds for cached reads.
 const ROUNDS: u32 = 5;
 
-/// How long a task may take until it tells where its inputs are.
+/// The timeout for the task to report the path of its inputs.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Between two looks for that.
+/// The interval between checks for that report.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What `statfs` says of inputs that are mounted: EROFS, and a file system in user space.
+/// The `statfs` types of mounted inputs: EROFS and FUSE.
 const MOUNTED: [u64; 2] = [0xe0f5_e1e2, 0x6573_5546];
 
-/// The median of some rounds of what is over in a moment.
+/// Returns the median time of several rounds of a short measurement.
 fn median(mut round: impl FnMut() -> Result<Duration, Failure>) -> Result<Duration, Failure> {
     let times: Result<Vec<Duration>, Failure> = (0..ROUNDS).map(|_| round()).collect();
     let mut times = times?;
@@ -47,7 +46,7 @@ fn median(mut round: impl FnMut() -> Result<Duration, Failure>) -> Result<Durati
     quantile(&times, 0.5).ok_or_else(|| Failure::failed("nothing was measured"))
 }
 
-/// A task that holds its inputs where they are.
+/// A task that keeps its inputs mounted.
 struct Holding<'a> {
     cluster: &'a BenchCluster,
     job: JobId,
@@ -55,7 +54,8 @@ struct Holding<'a> {
 }
 
 impl Holding<'_> {
-    /// Submits a task that does nothing but see these inputs; `None` where they are not mounted.
+    /// Submits a task that only sleeps with these inputs. Returns `None` if the inputs are not
+    /// mounted.
     fn begin<'a>(
         cluster: &'a BenchCluster,
         inputs: [(&str, InputSource); 2],
@@ -99,7 +99,7 @@ impl Holding<'_> {
     }
 }
 
-/// Takes the figures of a file and a folder of small ones, whose originals stand in `place`.
+/// Measures a large file and a folder of small files, whose originals are in `place`.
 pub(super) fn run(
     cluster: &BenchCluster,
     place: &Path,
@@ -136,7 +136,7 @@ fn one_file(
     let per_second = |time: Duration| mib(LARGE_BYTES) / time.as_secs_f64();
     native::forget(source)?;
     let limit = per_second(native::read(source)?);
-    // Its pages are free again, as they were before.
+    // Free the file's cached pages again, to restore the initial state.
     native::forget(source)?;
     let rate = per_second(native::read(shown)?);
     let line = Line::new("files", "mount_first_mib_per_s", rate, "MiB/s");
@@ -166,7 +166,7 @@ fn many_files(sources: &[PathBuf], shown: &[PathBuf], printer: Printer) -> Resul
     again(sources, shown, "small_read_per_s", printer)
 }
 
-/// Small files of which the kernel has everything.
+/// Measures reads of small files that are fully cached by the kernel.
 fn again(
     sources: &[PathBuf],
     shown: &[PathBuf],

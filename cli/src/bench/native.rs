@@ -1,5 +1,4 @@
-//! The file system of this machine doing what Remuda's files are measured at: the same bytes, the
-//! same calls, one thread.
+//! Local file system baselines for the file benchmarks: the same bytes and calls, on one thread.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -11,26 +10,26 @@ use proto::time::Duration;
 
 use crate::failure::{During, Failure};
 
-/// Bytes of one read or write of a large file.
+/// The size of one read or write of a large file.
 const PIECE: usize = 1 << 20;
 
-/// Bytes of one read where nothing is written: what `cp` and `cat` take.
+/// The size of one read in read-only measurements, the same as `cp` and `cat` use.
 const READ: usize = 128 << 10;
 
 const PAGE: usize = 4 << 10;
 
-/// What a copy waits for.
+/// The point at which a copy counts as complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Until {
-    /// The kernel has it.
+    /// The kernel has the data.
     Written,
-    /// The disk has each file.
+    /// Each file is synced.
     Synced,
-    /// The disk has all that was written to the file system.
+    /// The whole file system is synced once.
     SyncedAtOnce,
 }
 
-/// Makes a file of bytes that occur nowhere else, so that no block of it is stored already.
+/// Creates a file of random bytes, so that none of its blocks is already stored.
 pub(super) fn make(path: &Path, length: u64, random: &mut fastrand::Rng) -> Result<(), Failure> {
     let failed = || format!("make {}", path.display());
     let mut file = File::create_new(path).during(failed)?;
@@ -45,8 +44,8 @@ pub(super) fn make(path: &Path, length: u64, random: &mut fastrand::Rng) -> Resu
     file.sync_all().during(failed)
 }
 
-/// Copies files to paths where nothing is; how long that took. What is to be synced is synced when
-/// all is written: many small files at once, as one sync for each would cost many times as much.
+/// Copies files to new paths and returns the time taken. Syncing happens after all writes. Sync
+/// many small files at once, because one sync each would cost many times as much.
 pub(super) fn copy(files: &[(PathBuf, PathBuf)], until: Until) -> Result<Duration, Failure> {
     let clock = Clock::start();
     let begin = clock.now();
@@ -67,7 +66,7 @@ fn sync(files: &[(PathBuf, PathBuf)], until: Until) -> Result<(), Failure> {
     match until {
         Until::Written => Ok(()),
         Until::Synced => copies.try_for_each(|to| sync(to, File::sync_all)),
-        // Any file leads to the file system.
+        // Any one file identifies the file system.
         Until::SyncedAtOnce => {
             copies.take(1).try_for_each(|to| sync(to, |file| Ok(rustix::fs::syncfs(file)?)))
         }
@@ -85,14 +84,14 @@ fn copy_file(from: &Path, to: &Path, piece: &mut [u8]) -> io::Result<()> {
     }
 }
 
-/// Lets the kernel forget what it has of a file, which must be synced.
+/// Drops a file from the page cache. The file must be synced.
 pub(super) fn forget(path: &Path) -> Result<(), Failure> {
     let forgotten = File::open(path)
         .and_then(|file| Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?));
     forgotten.during(|| format!("forget {}", path.display()))
 }
 
-/// Reads a file from its beginning to its end; how long that took.
+/// Reads a whole file and returns the time taken.
 pub(super) fn read(path: &Path) -> Result<Duration, Failure> {
     let clock = Clock::start();
     let begin = clock.now();
@@ -102,7 +101,7 @@ pub(super) fn read(path: &Path) -> Result<Duration, Failure> {
     Ok(clock.now().since(begin))
 }
 
-/// Reads so many random pages of a file; how long that took.
+/// Reads `count` random pages of a file and returns the time taken.
 pub(super) fn read_pages(
     path: &Path,
     count: u32,
@@ -121,7 +120,7 @@ pub(super) fn read_pages(
     Ok(clock.now().since(begin))
 }
 
-/// Opens, reads and closes each of some small files; how long that took.
+/// Opens, reads and closes each small file, and returns the time taken.
 pub(super) fn read_each(paths: &[PathBuf]) -> Result<Duration, Failure> {
     let clock = Clock::start();
     let begin = clock.now();
@@ -135,7 +134,7 @@ pub(super) fn read_each(paths: &[PathBuf]) -> Result<Duration, Failure> {
     Ok(clock.now().since(begin))
 }
 
-/// Fails where two files differ.
+/// Fails if two files differ.
 pub(super) fn compare(one: &Path, other: &Path) -> Result<(), Failure> {
     let is_same = is_same(one, other).during(|| format!("compare {}", other.display()))?;
     if is_same {

@@ -1,5 +1,5 @@
-//! Tasks per second: a job of many tasks that do nothing, from its submission until the client
-//! knows what became of each.
+//! Measures tasks per second for a large job of no-op tasks, from submission until the client knows
+//! every outcome.
 
 use client::Client;
 use client::logic::answers::{JobSummary, OutcomeRun};
@@ -17,16 +17,16 @@ use crate::commands::jobs::outcomes;
 use crate::failure::{During, Failure};
 use crate::flags::Bench;
 
-/// One task of a thousand fails, with one of three exit codes: nobody can foresee which.
+/// One task in a thousand fails, with one of three exit codes. The failing tasks are unpredictable.
 const FAILED_PER_MILLION: u32 = 1_000;
 
-/// Tasks of a job, unless told otherwise.
+/// The default number of tasks per job.
 const TASKS: u64 = 1_000_000;
 
-/// A small job first, so that connections and grants are as in a cluster that works already.
+/// The size of the warm-up job, which brings connections and grants into their steady state.
 const WARM_UP_TASKS: u64 = 10_000;
 
-/// Takes the figure.
+/// Runs the measurement.
 pub(super) fn run(cluster: &BenchCluster, flags: &Bench, printer: Printer) -> Result<(), Failure> {
     let task_count = flags.tasks.unwrap_or(TASKS);
     warm_up(cluster)?;
@@ -45,22 +45,22 @@ pub(super) fn warm_up(cluster: &BenchCluster) -> Result<(), Failure> {
     job(cluster, WARM_UP_TASKS).map(|_| ())
 }
 
-/// A new random job UUID.
+/// Returns a new random job UUID.
 pub(super) fn new_job() -> Result<JobId, Failure> {
     Ok(JobId::from_random(node::random::bits().during(|| "draw a job UUID".into())?))
 }
 
-/// A job that was run.
+/// The result of running a job.
 pub(super) struct Ran {
-    /// What the masters say of it.
+    /// The masters' summary of the job.
     pub(super) ended: JobSummary,
-    /// Outcomes of its tasks, as runs.
+    /// The outcomes of its tasks, as runs.
     pub(super) runs: Vec<OutcomeRun>,
-    /// From its submission until all outcomes were known here.
+    /// The time from submission until the client knew all outcomes.
     pub(super) time: Duration,
 }
 
-/// Runs one job under a UUID that was drawn for it, and fetches what became of its tasks.
+/// Runs one job under the given new UUID and fetches its outcomes.
 pub(super) fn timed_job(
     client: &Client,
     job: JobId,
@@ -82,7 +82,7 @@ pub(super) fn timed_job(
     Ok(Ran { ended, runs, time: clock.now().since(begin) })
 }
 
-/// Runs one job and checks every outcome and some of the accounting; how long the job took.
+/// Runs one job, checks every outcome and a sample of the accounting, and returns the job's time.
 pub(super) fn job(cluster: &BenchCluster, task_count: u64) -> Result<Duration, Failure> {
     let client = cluster.client();
     let job = new_job()?;

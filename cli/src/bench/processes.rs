@@ -1,4 +1,4 @@
-//! Jobs of ordinary processes, from submission until the client knows what became of each.
+//! Times jobs of ordinary processes, from submission until the client knows every outcome.
 
 use client::Client;
 use proto::description::{JobDescription, Program, Runtime};
@@ -8,7 +8,7 @@ use proto::time::Duration;
 use super::noop::{Ran, new_job, timed_job};
 use crate::failure::Failure;
 
-/// Runs a job of a program that every worker has and that succeeds; how long it took.
+/// Runs a job and returns its time. The program must exist on every worker and succeed.
 pub(super) fn job(
     client: &Client,
     program: &str,

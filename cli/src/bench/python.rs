@@ -1,4 +1,4 @@
-//! Figures of the Python package. `python.py` takes them, each in a new interpreter.
+//! Benchmarks of the Python package. `python.py` runs each one in a new interpreter.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ const CALLS: u64 = 1_000_000;
 const POOL: &str = "ProcessPoolExecutor, which stores nothing";
 const SMALL: &str = "after 10,000 calls";
 
-/// Takes the figures of `remuda bench python`. The largest map has ten times `calls`.
+/// Runs `remuda bench python`. The largest map makes ten times `calls` calls.
 pub(super) fn run(
     room: &Room,
     shape: Shape,
@@ -53,7 +53,7 @@ pub(super) fn run(
     end(cluster)
 }
 
-/// Takes the figures of `remuda bench script`.
+/// Runs `remuda bench script`.
 pub(super) fn run_script(room: &Room, masters: u32, printer: Printer) -> Result<(), Failure> {
     speedup::compare(room, masters, printer, "script", |cluster| {
         measure(cluster, &["script", QUERY_JOB], ["seconds"]).map(|[seconds]| seconds)

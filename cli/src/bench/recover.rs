@@ -1,9 +1,10 @@
-//! How long a cluster needs after a process was killed: from the kill until work goes on that the
-//! dead process stood in the way of. The dead one stays dead until then, and is started again
-//! before the next one is killed.
+//! Measures how long a cluster takes to recover after a process is killed.
 //!
-//! The load is tasks of 10 ms that write down each of their executions, so that those which ran
-//! again are counted by what happened and not by what anybody says of it.
+//! The time runs from the kill until the work that depended on the process resumes. The process
+//! stays dead until then, and is restarted before the next kill.
+//!
+//! The load consists of 10 ms tasks that log each execution. Reruns are counted from that log, not
+//! from the cluster's own reports.
 
 mod load;
 
@@ -24,39 +25,39 @@ use crate::failure::{During, Failure};
 use crate::flags::Bench;
 use load::{Load, Moment};
 
-/// No recovery takes as long.
+/// A timeout that is longer than any recovery.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Between two looks at what is recorded.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// How long a cluster is left alone with a process that is back: time for a balancer to learn what
-/// its partner knows, and for a worker to have tasks again.
+/// The pause after a restart. It lets a balancer synchronize with its partner and a worker receive
+/// tasks again.
 const REST: Duration = Duration::from_millis(1_500);
 
-/// How long what goes on without a leader or primary is looked at: longer than workers live on
-/// what they were dealt, and than any target.
+/// The minimum time to observe the cluster after killing a leader or primary. It outlasts the
+/// workers' prefetched tasks and every recovery target.
 const LOOKED_AT: Duration = Duration::from_secs(3);
 
-/// An answer that took longer came from another master than the one that was asked first. What is
-/// new in it may have been recorded before.
+/// A slower reply came from a different master than the first one tried. Outcomes that are new in
+/// it may have been recorded earlier.
 const ANSWER: Duration = Duration::from_millis(100);
 
-/// Outcomes after a silence before it counts as over.
+/// The number of progress observations needed after a stall before it counts as over.
 const STEADY: usize = 10;
 
-/// A result that its worker sent before it died is recorded by then.
+/// The time within which a result sent just before a worker's death is recorded.
 const ON_THE_WAY: Duration = Duration::from_millis(100);
 
-/// How often a worker is killed until it is amid a task.
+/// The maximum number of tries to kill a worker in the middle of a task.
 const DRAWS: u32 = 10;
 
-/// Files of one block, so that each node is the first owner of some.
+/// The number of single-block files, enough for each node to be the first owner of some.
 const FILES: u64 = 120;
 
 const FILE_BYTES: usize = 4_096;
 
-/// Takes the figures.
+/// Runs the measurements.
 pub(super) fn run(cluster: &BenchCluster, flags: &Bench, printer: Printer) -> Result<(), Failure> {
     let mut bench = Recover {
         cluster,
@@ -76,7 +77,7 @@ pub(super) fn run(cluster: &BenchCluster, flags: &Bench, printer: Printer) -> Re
     printer.line(&line("storage_read_ms", reads))?;
     let mut again = bench.load.end(cluster, &bench.moments)?;
     again.sort_unstable();
-    // Counted as times are, to have one notion of a quantile.
+    // Wrap the counts as durations to reuse `quantile`.
     let again: Vec<Duration> = again.into_iter().map(Duration).collect();
     let share = |share| quantile(&again, share).unwrap_or_default().as_micros() as f64;
     let line = Line::new("recover", "rerun_tasks", share(0.5), "tasks");
@@ -93,12 +94,13 @@ struct Recover<'a> {
     cluster: &'a BenchCluster,
     clock: Clock,
     load: Load,
-    /// How far the load was at each kill.
+    /// The progress of the load at each kill.
     moments: Vec<Moment>,
 }
 
 impl Recover<'_> {
-    /// Kills so often, and mends what was killed each time; the times.
+    /// Calls `kill` for `kills` rounds and restarts the victim after each. Returns the recovery
+    /// times.
     fn each(
         &mut self,
         kills: u32,
@@ -113,10 +115,10 @@ impl Recover<'_> {
         Ok(times)
     }
 
-    /// Starts a dead process again, and waits until all are there and had time to find each other.
+    /// Restarts a dead process, and waits until the cluster is complete and has settled.
     fn mend(&self, dead: &str) -> Result<(), Failure> {
         let begin = self.clock.now();
-        // Its parent may not have noticed yet.
+        // The supervisor may not have noticed the death yet.
         while dev::is_running(self.cluster.folder(), dead) {
             self.check_patience(begin, self.clock.now(), dead)?;
             std::thread::park_timeout(LOOK.to_std());
@@ -144,7 +146,7 @@ impl Recover<'_> {
         }
     }
 
-    /// Kills a process, having noted how far the load is.
+    /// Records the progress of the load, then kills a process.
     fn kill(&mut self, pid: u32) -> Result<Instant, Failure> {
         let moment = self.load.moment(self.cluster.client())?;
         self.moments.push(moment);
@@ -154,12 +156,12 @@ impl Recover<'_> {
         Ok(self.clock.now())
     }
 
-    /// One worker after the other: until a task is recorded that it had begun and not ended.
+    /// Kills the workers in rotation. Measures the time until an interrupted task is recorded.
     fn worker(&mut self, round: u32) -> Result<(String, Duration), Failure> {
         for _ in 0..DRAWS {
             let processes = dev::running(self.cluster.folder(), Role::Worker)?;
             let (name, pid) = chosen(&processes, round)?;
-            // Its task sleeps just now.
+            // Wait until the worker's task has just started to sleep.
             self.load.until_begun(&name)?;
             let killed = self.kill(pid)?;
             if let Some(time) = self.held(&name, killed)? {
@@ -170,7 +172,8 @@ impl Recover<'_> {
         Err(Failure::failed("no worker was killed amid a task"))
     }
 
-    /// From a kill until a task is recorded that was held then; `None` where there was none.
+    /// Returns the time from a kill until an interrupted task is recorded, or `None` if no task was
+    /// interrupted.
     fn held(&self, name: &str, killed: Instant) -> Result<Option<Duration>, Failure> {
         let client = self.cluster.client();
         let mut open = self.load.begun_and_open(client, name)?;
@@ -178,7 +181,7 @@ impl Recover<'_> {
             let before = open.len();
             self.load.close(client, &mut open)?;
             let now = self.clock.now();
-            // Before that, it had ended, and its result was on its way.
+            // A task that is recorded sooner had already ended, and its result was in transit.
             if open.len() < before && now.since(killed) > ON_THE_WAY {
                 return Ok(Some(now.since(killed)));
             }
@@ -188,7 +191,8 @@ impl Recover<'_> {
         Ok(None)
     }
 
-    /// The primary of the only group: until a task is recorded that it did not deal.
+    /// Kills the primary of the only group. Measures the time until a task dispatched by its
+    /// successor is recorded.
     fn balancer(&mut self, _: u32) -> Result<(String, Duration), Failure> {
         let (name, pid) = dev::leading(self.cluster.folder(), Role::Balancer)?;
         let killed = self.kill(pid)?;
@@ -196,7 +200,7 @@ impl Recover<'_> {
         Ok((name, time))
     }
 
-    /// The leading master: until any task is recorded.
+    /// Kills the leading master. Measures the time until any task is recorded.
     fn leader(&mut self, _: u32) -> Result<(String, Duration), Failure> {
         let (name, pid) = dev::leading(self.cluster.folder(), Role::Master)?;
         let killed = self.kill(pid)?;
@@ -204,7 +208,7 @@ impl Recover<'_> {
         Ok((name, time))
     }
 
-    /// From a kill to the end of the longest time after it in which no outcome was recorded.
+    /// Returns the time from a kill to the end of the longest stall in recorded outcomes.
     fn silence(&self, name: &str, killed: Instant) -> Result<Duration, Failure> {
         let client = self.cluster.client();
         let mut silence = Silence::since(killed);
@@ -233,7 +237,8 @@ impl Recover<'_> {
         Err(Failure::failed(format!("nothing goes on {PATIENCE} after {name} was killed")))
     }
 
-    /// One storage node after the other: until a file is read of which it was asked first.
+    /// Kills the storage nodes in rotation. Measures the time to read a file whose first owner is
+    /// the dead node.
     fn storage(&mut self, round: u32, files: &Files) -> Result<(String, Duration), Failure> {
         let processes = dev::running(self.cluster.folder(), Role::Storage)?;
         let (name, pid) = chosen(&processes, round)?;
@@ -255,13 +260,13 @@ fn chosen(processes: &[(String, u32)], round: u32) -> Result<(String, u32), Fail
     found.cloned().ok_or_else(|| Failure::failed("there is no process to kill"))
 }
 
-/// The longest time in which nothing happened.
+/// A tracker for the longest stall between events.
 struct Silence {
     last: Instant,
     longest: Duration,
-    /// When the longest one was over.
+    /// The end of the longest stall.
     end: Instant,
-    /// What happened after it.
+    /// The number of events since the longest stall.
     after: usize,
 }
 
@@ -280,13 +285,13 @@ impl Silence {
         self.last = now;
     }
 
-    /// From a moment to the end of the longest silence.
+    /// Returns the time from `begin` to the end of the longest stall.
     fn longest_until(&self, begin: Instant) -> Duration {
         self.end.since(begin)
     }
 }
 
-/// Small files by the node that is asked for them first.
+/// Small files, grouped by the node that a read tries first.
 struct Files {
     by_owner: BTreeMap<NodeId, Vec<FileId>>,
 }
@@ -299,7 +304,7 @@ impl Files {
             let mut content = vec![0; FILE_BYTES];
             content.splice(..8, number.to_le_bytes());
             let file = client.put_bytes(content).asked()?;
-            // A file of one block has its name.
+            // A single-block file has the same UUID as its block.
             if let Some(owner) = ring.ring.owners(BlockId(file.0), ring.replica_count).first() {
                 by_owner.entry(*owner).or_default().push(file);
             }
@@ -313,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silence_ends_with_what_comes_after_the_longest_pause() {
+    fn a_stall_ends_with_the_event_after_the_longest_gap() {
         let mut silence = Silence::since(Instant(1_000));
         for now in [1_010, 1_020, 5_000, 5_010, 5_500] {
             silence.ended(Instant(now));

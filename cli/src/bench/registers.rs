@@ -1,5 +1,5 @@
-//! Registers on three storage nodes: the time of one read and one write after the other, as one
-//! client sees it, and what many writers reach together.
+//! Measures registers on three storage nodes: the read and write latency of one client, and the
+//! throughput of many writers.
 
 use client::Client;
 use node::clock::Clock;
@@ -13,19 +13,19 @@ use crate::failure::Failure;
 
 const ROUNDS: usize = 1_000;
 
-/// Writers at a time, each on registers of its own, and what each of them writes.
+/// The number of concurrent writers, each with its own register.
 const WRITERS: u64 = 16;
 const WRITES: u64 = 200;
 
 const VALUE_BYTES: usize = 64;
 
-/// Replicas whose answers an operation needs.
+/// The number of replicas that must reply to an operation.
 const MAJORITY: usize = 2;
 
 const WRITE_LIMIT: &str = "2 of ZeroMQ's round trips to two peers + 1 fdatasync";
 const READ_LIMIT: &str = "1 of ZeroMQ's round trips to two peers";
 
-/// Takes the figures. `sync` is the disk's median.
+/// Runs the measurements. `sync` is the disk's median sync time.
 pub(super) fn run(cluster: &BenchCluster, sync: Duration, printer: Printer) -> Result<(), Failure> {
     let client = cluster.client();
     let clock = Clock::start();
@@ -50,11 +50,11 @@ pub(super) fn run(cluster: &BenchCluster, sync: Duration, printer: Printer) -> R
     printer.line(&Line::new("registers", "writes_per_s_16", rate, "1/s"))
 }
 
-/// A write, and a read that must see it.
+/// Times a write, and a read that must return the written value.
 fn one_round(client: &Client, clock: Clock, round: u64) -> Result<(Duration, Duration), Failure> {
     let mut value = round.to_le_bytes().to_vec();
     value.resize(VALUE_BYTES, 7);
-    // Another register each time, so that all parts are used.
+    // Use a different register each time, to cover all register shards.
     let begin = clock.now();
     client.register_write(round, value.clone()).asked()?;
     let between = clock.now();

@@ -1,5 +1,5 @@
-//! What a task costs against the size of the job and of the cluster: jobs of tasks that do nothing,
-//! of 10^3 to 10^8 tasks, and one job on 1 to 64 workers.
+//! Measures how the cost per task scales: no-op jobs of 10^3 to 10^8 tasks, and one job on 1 to 64
+//! workers.
 
 use proto::time::Duration;
 
@@ -7,7 +7,7 @@ use super::cluster::{BenchCluster, Room, Shape, TheDead, resident_memory};
 use super::{Line, Printer, mib, ms, noop, print_sync, quantile};
 use crate::failure::{During, Failure};
 
-/// One size of a job: its tasks, how often it is run, and its metrics.
+/// One job size, with its number of rounds and its metric names.
 struct Size {
     tasks: u64,
     rounds: usize,
@@ -16,7 +16,7 @@ struct Size {
     memory: &'static str,
 }
 
-/// Small jobs vary more, large ones take long.
+/// Small jobs get more rounds, because they vary more and large jobs take long.
 const SIZES: [Size; 6] = [
     Size {
         tasks: 1_000,
@@ -62,7 +62,7 @@ const SIZES: [Size; 6] = [
     },
 ];
 
-/// Numbers of workers, of one slot each, with their metric.
+/// The numbers of single-slot workers, with their metric names.
 const WORKERS: [(u32, &str); 7] = [
     (1, "tasks_per_s_at_1"),
     (2, "tasks_per_s_at_2"),
@@ -73,14 +73,14 @@ const WORKERS: [(u32, &str); 7] = [
     (64, "tasks_per_s_at_64"),
 ];
 
-/// Tasks of the job that is run on each number of workers.
+/// The size of the job that runs on each number of workers.
 const TASKS_OF_WORKERS: u64 = 1_000_000;
 
-/// How often it is run.
+/// The number of rounds of that job.
 const ROUNDS_OF_WORKERS: usize = 3;
 
-/// Takes the figures: sizes up to `largest` tasks on a cluster of this shape, then the numbers of
-/// workers, each on a cluster of its own.
+/// Measures job sizes up to `largest` tasks on a cluster of this shape, then each number of workers
+/// on a new cluster.
 pub(super) fn run(
     room: &Room,
     shape: Shape,
@@ -111,7 +111,7 @@ pub(super) fn run(
     Ok(())
 }
 
-/// The median time of so many jobs.
+/// Returns the median time of `rounds` jobs.
 fn median(cluster: &BenchCluster, tasks: u64, rounds: usize) -> Result<Duration, Failure> {
     let mut times = Vec::with_capacity(rounds);
     for _ in 0..rounds {

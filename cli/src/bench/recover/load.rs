@@ -1,5 +1,4 @@
-//! The work of a cluster whose processes are killed: tasks of 10 ms, each of whose executions adds
-//! a line to a file.
+//! The load for the recovery benchmark: 10 ms tasks that append a line to a file on each execution.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
@@ -17,32 +16,32 @@ use crate::bench::noop::new_job;
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
-/// More than are executed in the hours that any number of kills takes.
+/// More tasks than can run in the hours that any number of kills takes.
 const TASKS: u64 = 10_000_000;
 
-/// One task: it says which it is and, by its working folder, on which worker. A line this short is
-/// written as a whole.
+/// The task's script. It logs the task index and the working folder, which identifies the worker.
+/// Such a short line is written atomically.
 const SCRIPT: &str = "echo $REMUDA_TASK $PWD >> \"$LOAD\"; exec sleep 0.01";
 
-/// Bytes at the end of the file in which the newest tasks of a worker are looked for.
+/// The number of bytes at the end of the file that are searched for a worker's newest tasks.
 const TAIL: u64 = 32 << 10;
 
-/// Runs of outcomes that are fetched at a time.
+/// The number of outcome runs fetched per request.
 const PAGE: u32 = 4_096;
 
-/// A job that runs.
+/// The running load job.
 pub(super) struct Load {
     job: JobId,
     log: PathBuf,
-    /// All below have an outcome, for good.
+    /// All tasks below this index have a final outcome.
     settled: u64,
 }
 
-/// How far the load was at a time.
+/// The progress of the load at one moment.
 pub(super) struct Moment {
-    /// Bytes of its file.
+    /// The size of the execution log.
     log_bytes: u64,
-    /// All tasks below it have an outcome, but for those that are open.
+    /// All tasks below this index have an outcome, except those in `open`.
     end: u64,
     open: BTreeSet<u64>,
 }
@@ -54,7 +53,7 @@ impl Moment {
 }
 
 impl Load {
-    /// Submits it and waits until it works.
+    /// Submits the job and waits for its first outcome.
     pub(super) fn begin(cluster: &BenchCluster) -> Result<Load, Failure> {
         let log = cluster.folder().join("load");
         std::fs::write(&log, "").during(|| format!("write {}", log.display()))?;
@@ -75,7 +74,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Tasks that have an outcome.
+    /// Returns the number of tasks that have an outcome.
     pub(super) fn ended(&self, client: &Client) -> Result<u64, Failure> {
         let it = client.status(JobSelector::Id(self.job)).asked()?;
         if it.failed_count > 0 {
@@ -84,7 +83,7 @@ impl Load {
         Ok(it.done_count)
     }
 
-    /// How far it is.
+    /// Returns the current progress.
     pub(super) fn moment(&mut self, client: &Client) -> Result<Moment, Failure> {
         let log_bytes = self.log.metadata().during(|| "look at the load".into())?.len();
         let (open, end) = self.look(client, self.settled)?;
@@ -92,7 +91,7 @@ impl Load {
         Ok(Moment { log_bytes, end, open })
     }
 
-    /// Waits until a worker begins one more task.
+    /// Waits until a worker starts another task.
     pub(super) fn until_begun(&self, worker: &str) -> Result<(), Failure> {
         let clock = Clock::start();
         let newest = || Ok::<_, Failure>(self.begun(worker)?.last().copied());
@@ -106,7 +105,7 @@ impl Load {
         Ok(())
     }
 
-    /// The newest tasks that a worker began.
+    /// Returns the newest tasks that a worker started.
     fn begun(&self, worker: &str) -> Result<Vec<u64>, Failure> {
         let failed = || format!("read {}", self.log.display());
         let file = std::fs::File::open(&self.log).during(failed)?;
@@ -114,14 +113,14 @@ impl Load {
         let mut tail = vec![0; length.min(TAIL) as usize];
         file.read_exact_at(&mut tail, length.saturating_sub(TAIL)).during(failed)?;
         let text = String::from_utf8_lossy(&tail);
-        // The first line may have lost its beginning.
+        // The first line may be truncated.
         let lines = text.lines().skip(usize::from(length > TAIL));
         let folder = format!("/{worker}/");
         let of_it = lines.filter(|line| line.contains(&folder));
         Ok(of_it.filter_map(task_of).collect())
     }
 
-    /// Tasks that a worker began lately and that have no outcome.
+    /// Returns the tasks that a worker started recently and that have no outcome.
     pub(super) fn begun_and_open(
         &self,
         client: &Client,
@@ -132,7 +131,7 @@ impl Load {
         Ok(begun)
     }
 
-    /// Takes away those that have an outcome by now.
+    /// Removes the tasks that have an outcome by now from `open`.
     pub(super) fn close(&self, client: &Client, open: &mut BTreeSet<u64>) -> Result<(), Failure> {
         let Some(first) = open.first().copied() else {
             return Ok(());
@@ -142,7 +141,8 @@ impl Load {
         Ok(())
     }
 
-    /// The open tasks from one on, and the end of the last run that has an outcome.
+    /// Returns the tasks without an outcome starting at `from`, and the end of the last run that
+    /// has one.
     fn look(&self, client: &Client, from: u64) -> Result<(BTreeSet<u64>, u64), Failure> {
         let (mut open, mut waiting) = (BTreeSet::new(), Vec::new());
         let (mut end, mut next) = (from, Some(from));
@@ -161,8 +161,8 @@ impl Load {
         Ok((open, end))
     }
 
-    /// Ends the load. How many tasks ran again after each of these moments; one of them that had
-    /// its outcome before is an error.
+    /// Cancels the load and returns the number of reruns after each moment. Fails if a task ran
+    /// again although it already had an outcome.
     pub(super) fn end(
         self,
         cluster: &BenchCluster,
@@ -174,12 +174,12 @@ impl Load {
     }
 }
 
-/// Which task a line is of.
+/// Parses the task index from a log line.
 fn task_of(line: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Tasks that were executed before and again after each moment, up to the next one.
+/// Counts the repeated executions between each moment and the next.
 fn reruns(log: &[u8], moments: &[Moment]) -> Result<Vec<u64>, Failure> {
     let mut seen = BTreeSet::new();
     let mut counts = vec![0; moments.len()];
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ran_again_is_counted_for_the_kill_before_it() {
+    fn a_rerun_is_counted_for_the_preceding_kill() {
         let log = b"0\n1\n2\n3\n2\n4\n4\n3\n";
         let moments = [moment(6, 2, &[]), moment(10, 5, &[3, 4]), moment(14, 5, &[3])];
         assert_eq!(reruns(log, &moments).unwrap(), [1, 1, 1]);
