@@ -1,5 +1,5 @@
-//! Tasks per second of a job whose tasks are processes that do nothing, beside how many of them
-//! this machine starts and waits for when nothing else is done.
+//! Measures tasks per second for trivial processes, compared with the rate at which this machine
+//! can spawn and reap them.
 
 use std::process::{Command, Stdio};
 
@@ -11,22 +11,22 @@ use super::{Line, Printer, processes};
 use crate::failure::{During, Failure};
 use crate::flags::Bench;
 
-/// The shortest program there is.
+/// A program that exits immediately.
 const PROGRAM: &str = "/bin/true";
 
-/// Tasks of a job, unless told otherwise.
+/// The default number of tasks per job.
 const TASKS: u64 = 10_000;
 
-/// A small job first, so that connections, grants and measured rates are as in a cluster that
-/// works already.
+/// The size of the warm-up job, which brings connections, grants and measured rates into their
+/// steady state.
 const WARM_UP_TASKS: u64 = 500;
 
-/// Processes that are started to know the limit, each time.
+/// The number of processes in each measurement of the limit.
 const LIMIT_PROCESSES: u32 = 4_000;
 
 const LIMIT: &str = "posix_spawn of /bin/true, as many in flight as slots";
 
-/// Takes the figure.
+/// Runs the measurement.
 pub(super) fn run(
     cluster: &BenchCluster,
     shape: Shape,
@@ -35,7 +35,7 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let task_count = flags.tasks.unwrap_or(TASKS);
     processes::job(cluster.client(), PROGRAM, &[], WARM_UP_TASKS)?;
-    // Before and behind the jobs: the limit is what the machine reached at its best.
+    // Measure the limit before and after the jobs, and keep the better value.
     let before = limit(LIMIT_PROCESSES, shape.slot_count())?;
     let mut times = Vec::new();
     for _ in 0..flags.repeat {
@@ -48,8 +48,8 @@ pub(super) fn run(
     printer.line(&Line::new("spawn", "tasks_per_s", rate, "tasks/s").beside(limit, LIMIT))
 }
 
-/// Processes a second of `count`, with so many in flight: each thread starts one and waits for its
-/// end.
+/// Spawns `count` processes from `in_flight` threads and returns the rate per second. Each thread
+/// waits for one process at a time.
 fn limit(count: u32, in_flight: u32) -> Result<f64, Failure> {
     let each = (count / in_flight.max(1)).max(1);
     let clock = Clock::start();
@@ -65,8 +65,8 @@ fn limit(count: u32, in_flight: u32) -> Result<f64, Failure> {
     Ok(f64::from(each) * f64::from(in_flight) / time.as_secs_f64())
 }
 
-/// Starts so many processes, one after the other. With nothing asked for but an argument list the
-/// standard library takes posix_spawn.
+/// Runs `count` processes in sequence. For such a plain command, the standard library uses
+/// posix_spawn.
 fn start(count: u32) -> Result<(), Failure> {
     for _ in 0..count {
         let status = Command::new(PROGRAM).stdin(Stdio::inherit()).status();

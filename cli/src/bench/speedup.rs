@@ -1,25 +1,25 @@
-//! How much faster a job of sleeping tasks gets by more workers: what dealing, starting and
-//! reporting cost beside the tasks themselves.
+//! Measures how a job of sleeping tasks speeds up with more workers. This shows the overhead of
+//! dispatching, starting and reporting tasks.
 
 use super::cluster::{BenchCluster, Room, Shape, TheDead};
 use super::{Line, Printer, print_sync, processes};
 use crate::failure::{During, Failure};
 
-/// Tasks of a job.
+/// The number of tasks per job.
 const TASKS: u64 = 500;
 
-/// What each of them sleeps, in seconds, as `sleep` reads it.
+/// The argument of `sleep` for each task, in seconds.
 const SECONDS: &str = "0.05";
 
-/// Metrics by the number of workers, from one on.
+/// The metric names for one to five workers.
 const METRICS: [&str; 5] = ["at_1", "at_2", "at_3", "at_4", "at_5"];
 
-/// Tasks of a job that comes first, so that every worker is there and the rate is known.
+/// The size of the warm-up job, after which every worker is connected and the rate is known.
 const WARM_UP_TASKS: u64 = 50;
 
 const LIMIT: &str = "as many times as there are workers";
 
-/// Takes the figures, each on a cluster of its own with one slot a worker.
+/// Runs the measurements, each on a new cluster with one slot per worker.
 pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Failure> {
     compare(room, masters, printer, "speedup", |cluster| {
         processes::job(cluster.client(), "/bin/sleep", &[SECONDS], WARM_UP_TASKS)?;
@@ -27,7 +27,7 @@ pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Fai
     })
 }
 
-/// Prints how much faster `seconds` gets on 1 to 5 workers.
+/// Prints the speedup of `seconds` on 1 to 5 workers.
 pub(super) fn compare(
     room: &Room,
     masters: u32,

@@ -1,5 +1,5 @@
-//! How long a job takes to be accepted, whatever its size, and what it costs the leading master in
-//! memory.
+//! Measures how long the masters take to accept jobs of various sizes, and the leader's memory
+//! cost.
 
 use client::logic::jobs::Submission;
 use node::clock::Clock;
@@ -13,13 +13,13 @@ use super::{Line, Printer, mib, ms, quantile};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
-/// Jobs of each size; the median counts.
+/// The number of jobs of each size. The median is reported.
 const ROUNDS: usize = 9;
 
-/// Tasks that outlast the measurement, so that no results come into it.
+/// A task duration that outlasts the measurement, so that no results interfere.
 const TASK_TIME: Duration = Duration::from_secs(600);
 
-/// A size with the metrics of its acknowledgement and, where one is kept, of its memory.
+/// A job size, with the metric names for its acknowledgement time and optionally its memory.
 type Size = (u64, &'static str, Option<&'static str>);
 
 const SIZES: [Size; 3] = [
@@ -28,9 +28,9 @@ const SIZES: [Size; 3] = [
     (100_000_000, "ack_ms_1e8", Some("leader_mib_1e8")),
 ];
 
-/// Takes the figures.
+/// Runs the measurements.
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
-    // The first of all pays for connections.
+    // Warm up: the first job pays for opening connections.
     let leader = cluster.leader()?;
     submit_and_cancel(cluster, leader, 1)?;
     for (task_count, acknowledged, memory) in SIZES {
@@ -56,7 +56,7 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
     Ok(())
 }
 
-/// The time until a job was acknowledged, and by how many bytes the leader grew.
+/// Returns the time until a job is acknowledged, and the leader's memory growth in bytes.
 fn submit_and_cancel(
     cluster: &BenchCluster,
     leader: u32,

@@ -1,7 +1,7 @@
-//! Takes a figure in turns with bare ZeroMQ round trips, so that both meet the same machine.
+//! Interleaves a measurement with bare ZeroMQ round trips, so that both see the same conditions.
 //!
-//! On a virtual machine the cost of waking a thread changes fivefold within seconds. A limit that is
-//! measured once, before the figure, says more about that moment than about the cluster.
+//! On a virtual machine, the cost of waking a thread changes fivefold within seconds. A limit
+//! measured only once would reflect that moment more than the cluster.
 
 use node::bare;
 use node::clock::Clock;
@@ -12,11 +12,11 @@ use crate::failure::{During, Failure};
 
 const TURNS: usize = 20;
 
-/// Rounds before those that count.
+/// The number of unmeasured warm-up rounds.
 const WARM_UP: usize = 50;
 
-/// Calls `round` with rising numbers. Returns the median round trip of `bytes` bytes to `peer_count`
-/// peers, and the results of `count` rounds.
+/// Calls `round` with increasing numbers. Returns the median round trip of `bytes` bytes to
+/// `peer_count` peers, and the results of `count` rounds.
 pub(super) fn in_turns<T>(
     count: usize,
     bytes: usize,

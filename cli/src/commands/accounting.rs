@@ -1,7 +1,7 @@
-//! `remuda accounting`: what the tasks of a job used, task by task, and all together.
+//! `remuda accounting`: prints the accounting of each task of a job, and a summary.
 //!
-//! Rows are printed as they are read, so that a job of a hundred million tasks needs no more memory
-//! than a small one. What a spread tells of the whole is made beside; see `Spread`.
+//! Rows are printed as they are read, so a job of a hundred million tasks needs no more memory than
+//! a small one. See `Spread` for how the summary is accumulated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
@@ -21,30 +21,30 @@ use crate::flags;
 use crate::output;
 use crate::quantity::{shown_bytes, shown_time};
 
-/// Runs of outcomes asked for at once.
+/// The number of outcome runs fetched per request.
 const PAGE: u32 = 1_000;
 
-/// Bytes of rows that are printed together.
+/// The number of output bytes buffered before printing.
 const PRINTED: usize = 64 << 10;
 
-/// What a task used may follow its outcome by so much.
+/// The longest wait for accounting that lags behind its outcome.
 const LATE: Duration = Duration::from_secs(3);
 
-/// Of a job that ended longer ago nothing is on its way any more.
+/// No accounting is still in transit for a job that ended longer ago than this.
 const LONG_AGO: Duration = Duration::from_secs(10);
 
-/// Between two looks for what is late.
+/// The interval between checks for late accounting.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A task as it is shown to programs.
+/// The JSON and CSV form of a task's accounting.
 #[derive(Debug, Serialize)]
 struct Row {
     task: u64,
     state: &'static str,
     exit_code: i32,
-    /// How often it was tried.
+    /// The number of attempts.
     attempts: u64,
-    /// The number of the attempt that has the outcome.
+    /// The attempt that produced the outcome.
     attempt: u64,
     node: String,
     start_unix_us: u64,
@@ -53,23 +53,23 @@ struct Row {
     peak_memory_bytes: u64,
 }
 
-/// The names of a row's values.
+/// The CSV header line.
 const CSV_HEAD: &str = "task,state,exit_code,attempts,attempt,node,start_unix_us,wall_us,cpu_us,\
                         peak_memory_bytes\n";
 
-/// All together, as it is shown to programs.
+/// The JSON form of the summary.
 #[derive(Debug, Serialize)]
 struct Summary {
-    /// Tasks that ended and of which it is known what they used.
+    /// The number of finished tasks with accounting.
     tasks: u64,
-    /// Tasks that ended and of which it is not known.
+    /// The number of finished tasks without accounting.
     without_accounting: u64,
     wall_us: Figures,
     cpu_us: Figures,
     peak_memory_bytes: Figures,
 }
 
-/// What is told of many values. Percentiles are exact within one in a hundred.
+/// Summary statistics. Percentiles are accurate to 1%.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 struct Figures {
     sum: u64,
@@ -79,7 +79,7 @@ struct Figures {
     max: u64,
 }
 
-/// How rows are printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Table,
@@ -87,7 +87,7 @@ enum Form {
     Json,
 }
 
-/// `remuda accounting`.
+/// Runs `remuda accounting`.
 pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
     let client = connect(&flags.place)?;
     let job = client.status(selector(&flags.job)).asked()?;
@@ -104,16 +104,16 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
         let run = outcomes.of(entry.task_index)?;
         rows.add(&row(&entry, run.as_ref()))?;
     }
-    // To count those of which nothing is known.
+    // Read all outcomes to count the tasks without accounting.
     outcomes.skip_to_end()?;
     let without = outcomes.finished_count.saturating_sub(rows.wall.count);
     rows.end(without)
 }
 
-/// Waits for what is still on its way of a job that has just ended.
+/// Waits for accounting that is still in transit, if the job has just ended.
 fn await_late(job: &JobSummary, accounting: &mut Accounting<'_>) -> Result<(), Failure> {
     let ended_count = job.done_count + job.failed_count;
-    // By the log's time, which is that of no clock here.
+    // These values are in log time, which is unrelated to any local clock.
     let ended_ago = job.finished.map(|at| job.age - (at - job.submitted));
     let is_new = ended_ago.is_some_and(|span| span < LONG_AGO);
     let mut waited = Duration::ZERO;
@@ -141,14 +141,14 @@ fn row(entry: &AccountingEntry, run: Option<&OutcomeRun>) -> Row {
     }
 }
 
-/// Outcomes of a job's tasks, read in their order.
+/// A sequential reader of a job's outcomes.
 struct Outcomes<'a> {
     client: &'a Client,
     job: JobId,
     runs: VecDeque<OutcomeRun>,
-    /// Where the next page begins; `None` behind the last.
+    /// The start of the next page, or `None` after the last.
     next: Option<u64>,
-    /// Tasks that ended, of the runs that were read.
+    /// The number of finished tasks in the runs read so far.
     finished_count: u64,
 }
 
@@ -157,7 +157,7 @@ impl Outcomes<'_> {
         Outcomes { client, job, runs: VecDeque::new(), next: Some(0), finished_count: 0 }
     }
 
-    /// The run of a task that lies behind those that were asked for before.
+    /// Returns the run that contains `task`. Tasks must be requested in increasing order.
     fn of(&mut self, task: u64) -> Result<Option<OutcomeRun>, Failure> {
         loop {
             match self.runs.front() {
@@ -172,7 +172,7 @@ impl Outcomes<'_> {
         }
     }
 
-    /// Reads a page; false where there is none.
+    /// Reads the next page. Returns false if there is none.
     fn read(&mut self) -> Result<bool, Failure> {
         let Some(first) = self.next else { return Ok(false) };
         let page = self.client.outcomes(self.job, first, PAGE).asked()?;
@@ -193,12 +193,12 @@ impl Outcomes<'_> {
     }
 }
 
-/// Rows on their way out, and what they are together.
+/// A buffer of output rows that also accumulates their summary.
 struct Rows {
     form: Form,
     job: JobId,
     is_final: bool,
-    /// Digits of the highest task.
+    /// The width of the task column.
     task_width: usize,
     text: String,
     wall: Spread,
@@ -227,7 +227,7 @@ impl Rows {
             Form::Csv => {
                 let Row { task, state, exit_code, attempts, attempt, node, .. } = row;
                 let Row { start_unix_us, wall_us, cpu_us, peak_memory_bytes, .. } = row;
-                // Writing into a text never fails. None of the values has a comma.
+                // Writing to a `String` never fails. No value contains a comma.
                 let _ = writeln!(
                     self.text,
                     "{task},{state},{exit_code},{attempts},{attempt},{node},{start_unix_us},\
@@ -292,7 +292,7 @@ impl Rows {
     }
 }
 
-/// A row for people. The widths are fixed, so that no row has to wait for the next one.
+/// Formats a table row. The widths are fixed, so that rows can be printed as they arrive.
 fn line(task_width: usize, cells: [&str; 8]) -> String {
     let widths = [task_width, 9, 8, 13, 13, 10, 19, 0];
     let cells = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
@@ -309,17 +309,17 @@ fn table(summary: &Summary) -> String {
     }
     let it = summary.peak_memory_bytes;
     let cells = [it.mean, it.p50, it.p95, it.max].map(shown_bytes);
-    // Peaks of different moments have no sum.
+    // A sum of peaks from different moments would be meaningless.
     table.row([vec!["memory".to_owned(), String::new()], cells.to_vec()].concat());
     format!("\n{}", table.render())
 }
 
-/// Day and time of day in UTC, of microseconds since 1970.
+/// Formats microseconds since the Unix epoch as a UTC date and time.
 fn utc(unix_us: u64) -> String {
     let seconds = unix_us / 1_000_000;
     let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Counted from the first of March of the year 0, so that leap days end their years; an era has
-    // 400 years and 146,097 days.
+    // Count from 1 March of year 0, so that leap days fall at the end of a year. An era has 400
+    // years and 146,097 days.
     let day = days + 719_468;
     let (era, day) = (day / 146_097, day % 146_097);
     let year_of_era = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
@@ -332,18 +332,19 @@ fn utc(unix_us: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
-/// Many values in little memory: counted by their first eight binary digits.
+/// A compact histogram that buckets values by their eight most significant bits.
 #[derive(Clone, Debug, Default)]
 struct Spread {
     count: u64,
     sum: u64,
     max: u64,
-    /// How many values begin so; by digits and the number of those that follow.
+    /// The number of values in each bucket. The key encodes the leading bits and the number of
+    /// dropped bits.
     counts: BTreeMap<u64, u64>,
 }
 
 impl Spread {
-    /// Binary digits of a value that count, but for the first.
+    /// The number of significant bits after the leading one.
     const DIGITS: u32 = 7;
 
     fn add(&mut self, value: u64) {
@@ -353,20 +354,20 @@ impl Spread {
         *self.counts.entry(Spread::bucket(value)).or_default() += 1;
     }
 
-    /// Grows with the value.
+    /// Returns a value's bucket. Buckets are ordered like their values.
     fn bucket(value: u64) -> u64 {
         let dropped = (u64::BITS - value.leading_zeros()).saturating_sub(Spread::DIGITS + 1);
         (u64::from(dropped) << Spread::DIGITS) + (value >> dropped)
     }
 
-    /// The value in the middle of a bucket.
+    /// Returns the value in the middle of a bucket.
     fn middle(bucket: u64) -> u64 {
         let dropped = (bucket >> Spread::DIGITS).saturating_sub(1);
         let digits = bucket - (dropped << Spread::DIGITS);
         (digits << dropped) + ((1u64 << dropped) >> 1)
     }
 
-    /// The value that a part of a hundred of all values does not exceed.
+    /// Returns the value that `percent` percent of all values do not exceed.
     fn percentile(&self, percent: u64) -> u64 {
         let rank = self.count.saturating_mul(percent).div_ceil(100);
         let mut seen = 0;
@@ -395,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_exact_within_one_in_a_hundred() {
+    fn percentiles_are_accurate_to_one_percent() {
         for scale in [1, 997, 1_000_003, 1 << 40] {
             let mut spread = Spread::default();
             (1..=1_000u64).rev().for_each(|value| spread.add(value * scale));
@@ -418,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn days_are_those_of_the_calendar() {
+    fn dates_match_the_calendar() {
         for (unix_s, text) in [
             (0, "1970-01-01 00:00:00"),
             (951_782_400, "2000-02-29 00:00:00"),
@@ -430,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_under_their_names() {
+    fn cells_are_aligned_with_their_headers() {
         let head = ["TASK", "STATE", "ATTEMPTS", "WALL", "CPU", "MEMORY", "STARTED", "WORKER"];
         let cells = ["7", "done", "1", "1.0 s", "2 µs", "1.0 MiB", "1970-01-01 00:00:00", "w"];
         let (head, row) = (line(4, head), line(4, cells));

@@ -1,4 +1,4 @@
-//! What is done to a job after its submission: hold, release, priority, forget.
+//! The commands that change a submitted job: `hold`, `release`, `priority` and `forget`.
 
 use client::Client;
 use client::logic::jobs::{Change, JobSelector};
@@ -9,27 +9,27 @@ use super::jobs::{awaited, selector, show, show_waiting};
 use crate::failure::Failure;
 use crate::flags::{ChangeJob, Forget, Listing, Priority};
 
-/// `remuda hold`.
+/// Runs `remuda hold`.
 pub(super) fn hold(flags: &ChangeJob) -> Result<(), Failure> {
     change(&flags.job, Change::Hold, &flags.listing)
 }
 
-/// `remuda release`.
+/// Runs `remuda release`.
 pub(super) fn release(flags: &ChangeJob) -> Result<(), Failure> {
     change(&flags.job, Change::Release, &flags.listing)
 }
 
-/// `remuda priority`.
+/// Runs `remuda priority`.
 pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
     change(&flags.job, Change::Priority(flags.priority), &flags.listing)
 }
 
-/// `remuda forget`.
+/// Runs `remuda forget`.
 pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
     change(&flags.job, Change::Forget, &flags.listing)
 }
 
-/// Changes a job and shows its state then.
+/// Changes a job and prints its new state.
 fn change(job: &str, change: Change, flags: &Listing) -> Result<(), Failure> {
     let client = connect(&flags.place)?;
     let job = one(&client, &selector(job))?;
@@ -40,7 +40,7 @@ fn change(job: &str, change: Change, flags: &Listing) -> Result<(), Failure> {
     show_waiting(&changed, &awaited(&client, &changed)?)
 }
 
-/// The UUID of a job that is meant.
+/// Resolves a selector to a job UUID.
 pub(super) fn one(client: &Client, job: &JobSelector) -> Result<JobId, Failure> {
     match job {
         JobSelector::Id(job) => Ok(*job),

@@ -1,4 +1,4 @@
-//! `remuda cluster`: makes the data folder of a master, of a new cluster's first or of another one.
+//! `remuda cluster`: creates a master's data folder, for a new cluster or an existing one.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::flags::Cluster;
 use crate::identity::identity_of;
 use crate::output;
 
-/// Does what is asked of clusters.
+/// Runs `remuda cluster`.
 pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
     match flags {
         Cluster::Init { config } => match found(config.as_deref())? {
@@ -31,7 +31,7 @@ fn is_made(cluster: ClusterId) -> Failure {
         .hint("start it: remuda serve master --config FILE")
 }
 
-/// Makes a data folder that of a master of an existing cluster.
+/// Creates the data folder of a master that joins an existing cluster.
 fn join(config: &master::Config) -> Result<ClusterId, Failure> {
     master::join(config).map_err(|error| {
         let cluster = identity_of(&config.node.data).and_then(|identity| identity.cluster);
@@ -50,16 +50,16 @@ fn join(config: &master::Config) -> Result<ClusterId, Failure> {
     })
 }
 
-/// When a master's folder became that of its cluster's first.
+/// The result of initializing the data folder of a cluster's first master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Founding {
-    /// By this call.
+    /// This call created the cluster.
     Now(ClusterId),
-    /// It held a master already and was left as it is.
+    /// The folder already belonged to a master and was left unchanged.
     Before(ClusterId),
 }
 
-/// Makes a new cluster whose first master has this configuration, unless it has one already.
+/// Creates a cluster whose first master has this configuration, unless that master already has one.
 pub(crate) fn found(config: Option<&Path>) -> Result<Founding, Failure> {
     let config: Loaded<master::Config> = super::serve::load(config, &[])?;
     let data = &config.settings.node.data;
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_founded_once() {
+    fn a_folder_is_initialized_only_once() {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("master.toml");
         let data = folder.path().join("data");

@@ -1,6 +1,6 @@
-//! `remuda completion` and `remuda man`: what shells and readers of manuals want to have as files.
+//! `remuda completion` and `remuda man`: generate shell completions and manual pages.
 //!
-//! Both are made from the same description of the command line as its parsing and its help.
+//! Both come from the same command-line definition as the parser and the help.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ pub(crate) fn print(shell: Shell) -> Result<(), Failure> {
     output::print_bytes(&script)
 }
 
-/// Writes the manual into a folder: a page for the program and one for each command.
+/// Writes the manual pages into a folder: one for the program and one per command.
 pub(crate) fn write_pages(folder: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(folder).during(|| format!("make {}", folder.display()))?;
     clap_mangen::generate_to(flags::command(), folder)

@@ -1,5 +1,5 @@
-//! `remuda config check`: all that is wrong with a configuration file, before a daemon stumbles
-//! over the first of it.
+//! `remuda config check`: reports all errors in a configuration file, whereas a daemon stops at the
+//! first.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::flags::{Config, ConfigKind};
 use crate::output;
 
-/// Does what is asked of configuration files.
+/// Runs `remuda config`.
 pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
     let Config::Check { file, kind } = flags;
     let kind = match kind {
@@ -37,13 +37,13 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks a tier's file; what a daemon would say of its addresses.
+/// Checks a tier's file. Returns the warnings that a daemon would give about its addresses.
 fn check<C: DeserializeOwned>(
     file: &Path,
     node: fn(&C) -> &NodeConfig,
 ) -> Result<Vec<String>, Failure> {
     none_of(file, &config::check::<C>(file))?;
-    // Where nothing is wrong with the file alone, it can be read.
+    // The file has no errors by itself, so it can be loaded.
     let loaded: Loaded<C> = super::serve::load_file(file)?;
     let node = node(&loaded.settings);
     let exposed = [&node.listen, &node.telemetry].into_iter().filter_map(|address| {
@@ -52,7 +52,7 @@ fn check<C: DeserializeOwned>(
     Ok(exposed.collect())
 }
 
-/// A failure that tells all errors, where there is one.
+/// Fails with a list of all errors, if there are any.
 fn none_of(file: &Path, found: &[ConfigError]) -> Result<(), Failure> {
     let lines: Vec<String> = found.iter().map(|error| node::log::chain(error)).collect();
     match lines.as_slice() {
@@ -66,11 +66,11 @@ fn none_of(file: &Path, found: &[ConfigError]) -> Result<(), Failure> {
     }
 }
 
-/// For whom a file is, as its tables tell: also where they are almost right.
+/// Guesses the kind of a file from its table names, which may be slightly misspelled.
 fn kind_of(file: &Path) -> Result<ConfigKind, Failure> {
     let text = node::text::read(file)
         .map_err(|error| Failure::usage(format!("read {}: {error}", file.display())))?;
-    // With mistakes in it, what of it can be read tells enough.
+    // The file may have syntax errors, so scan its lines without parsing it.
     let keys = keys_of(&text);
     let names = ConfigKind::TABLES.map(|(table, _)| table);
     let exact = keys.iter().find_map(|key| names.iter().find(|name| *name == key).copied());
@@ -83,7 +83,7 @@ fn kind_of(file: &Path) -> Result<ConfigKind, Failure> {
     })
 }
 
-/// The tables of a text, and the keys before the first of them.
+/// Returns the table names in `text`, and the keys before the first table.
 fn keys_of(text: &str) -> Vec<String> {
     let mut is_inside = false;
     let keys = text.lines().filter_map(|line| {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_tells_for_whom_it_is() {
+    fn the_kind_of_a_file_is_guessed_from_its_tables() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("x.toml");
         let kind = |text: &str| {

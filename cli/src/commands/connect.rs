@@ -1,5 +1,4 @@
-//! From what the user says to a client of the cluster that is meant, and from the client's errors
-//! to failures with an exit code.
+//! Connects to the cluster that the user selected, and maps client errors to exit codes.
 
 use std::path::PathBuf;
 
@@ -15,10 +14,10 @@ use crate::failure::{During, Failure};
 use crate::flags::Where;
 use crate::output;
 
-/// How long the masters are asked: several elections.
+/// The timeout for requests to the masters. It covers several elections.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A client of the cluster that is meant.
+/// Creates a client of the selected cluster.
 pub(crate) fn connect(place: &Where) -> Result<Client, Failure> {
     let found = find(place)?;
     let mut client = Client::connect(found.addresses).during(|| "start a client".into())?;
@@ -26,7 +25,7 @@ pub(crate) fn connect(place: &Where) -> Result<Client, Failure> {
     Ok(client)
 }
 
-/// Where the cluster that is meant is, without asking it anything.
+/// Locates the selected cluster without contacting it.
 pub(super) fn find(place: &Where) -> Result<Found, Failure> {
     let around = Surroundings::of_process(place.cluster.clone());
     let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
@@ -74,8 +73,8 @@ pub(super) fn find(place: &Where) -> Result<Found, Failure> {
     })
 }
 
-/// What a client's error is to the shell: 3 where nobody answers, 2 where the request makes no
-/// sense, else 1.
+/// Converts a client error to a failure. The exit code is 3 if the cluster is unreachable, 2 if the
+/// request is invalid, and 1 otherwise.
 pub(crate) fn failure(error: &ClientError) -> Failure {
     let text = node::log::chain(error);
     match error {
@@ -129,9 +128,9 @@ fn register_failure(error: &RegisterError, text: String) -> Failure {
     }
 }
 
-/// Turns a client's errors into failures.
+/// An extension trait that converts client errors to failures.
 pub(crate) trait Asked<T> {
-    /// The answer, or the failure.
+    /// Converts the error to a failure with an exit code.
     fn asked(self) -> Result<T, Failure>;
 }
 

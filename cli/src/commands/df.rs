@@ -1,4 +1,4 @@
-//! `remuda df`: what the storage nodes have, and how much room is left.
+//! `remuda df`: shows the used and free space of the storage nodes.
 
 use client::StorageState;
 use client::logic::answers::NodeSummary;
@@ -14,38 +14,38 @@ use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::shown_bytes;
 
-/// A storage node as it is shown to programs; what is not known of one that does not answer is
-/// `None`.
+/// The JSON form of a storage node. Values that only the node knows are `None` if it is
+/// unresponsive.
 #[derive(Debug, Serialize)]
 struct Shown {
     node: String,
     address: String,
     zone: String,
     answers: bool,
-    /// What it is to the ring.
+    /// The node's state in the ring.
     ring: Option<&'static str>,
-    /// Blocks that have fewer replicas than they should, as far as the node knows.
+    /// The number of under-replicated blocks that the node knows of.
     lacking: Option<u64>,
-    /// Bytes of the file system.
+    /// The size of the node's file system.
     total_bytes: Option<u64>,
-    /// Bytes that are free there.
+    /// The free space on that file system.
     free_bytes: Option<u64>,
-    /// Bytes of the blocks that are kept.
+    /// The total size of the stored blocks.
     used_bytes: Option<u64>,
     blocks: Option<u64>,
-    /// Blocks that were found damaged since the node started.
+    /// The number of damaged blocks found since the node started.
     damaged: Option<u64>,
 }
 
-/// All storage nodes as they are shown to programs.
+/// The JSON form of all storage nodes.
 #[derive(Debug, Serialize)]
 struct Space {
-    /// Replicas of a file where nothing else was asked for.
+    /// The default number of replicas per file.
     replicas: usize,
     nodes: Vec<Shown>,
 }
 
-/// `remuda df`.
+/// Runs `remuda df`.
 pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
     let client = connect(&flags.place)?;
     let replicas = client.ring().asked()?.replica_count;
@@ -88,7 +88,8 @@ fn shown(
     }
 }
 
-/// Whether a node answers, and what it is to the ring where that is worth saying.
+/// Returns the state column: `down`, `ok`, or the ring state of a node that is not a regular
+/// member.
 fn state(node: &Shown) -> &'static str {
     match node.ring {
         _ if !node.answers => "down",
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_does_not_answer_is_listed_as_such() {
+    fn an_unresponsive_node_is_listed_as_down() {
         let nodes = vec![
             Shown {
                 node: "n1".into(),

@@ -1,7 +1,7 @@
-//! `remuda submit --dry-run`: what would be stored and submitted, after every check.
+//! `remuda submit --dry-run`: runs all checks and prints the job without storing or submitting
+//! anything.
 //!
-//! Stores and submits nothing. The cluster is asked only where the draft names something that it
-//! should have; else no cluster is needed.
+//! A cluster is only needed if the draft refers to something in it.
 
 use std::collections::BTreeMap;
 
@@ -18,24 +18,24 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{self, json};
 
-/// A job that would be submitted as it is shown to programs.
+/// The JSON form of the job that would be submitted.
 #[derive(Debug, Serialize)]
 struct Shown {
     name: String,
     tasks: u64,
-    /// The number of the first task and the distance to the next; `None` with lines.
+    /// The number of the first task, or `None` if tasks come from lines. The same holds for `step`.
     first_index: Option<u64>,
     step: Option<u64>,
-    /// `None` for tasks that do nothing.
+    /// The program, or `None` for no-op tasks.
     program: Option<String>,
-    /// `worker`, `folder`, `upload` or `script`.
+    /// The origin of the program: `worker`, `upload` or `script`.
     program_from: Option<&'static str>,
     arguments: Vec<String>,
     inputs: Vec<ShownInput>,
     registers: Vec<u64>,
     outputs: Vec<String>,
     environment: BTreeMap<String, String>,
-    /// 0 for all of a worker.
+    /// The CPUs per task, or 0 for all CPUs of a worker.
     cpus: f64,
     resources: BTreeMap<String, u64>,
     memory_bytes: Option<u64>,
@@ -47,35 +47,35 @@ struct Shown {
     held: bool,
     keep_scratch: bool,
     writable_inputs: bool,
-    /// The numbers, if only some of an array or of the lines are chosen.
+    /// The selected task numbers, if only part of the array or lines is selected.
     numbers: Option<String>,
-    /// The columns of the table that the job uses; `None` without a table.
+    /// The table columns that the job uses, or `None` without a table.
     columns: Option<Vec<String>>,
     workdir: Option<String>,
     in_place: Option<String>,
     stdin: Option<String>,
     after: Vec<String>,
     after_any: Vec<String>,
-    /// The limit of this job has the empty name.
+    /// The `--at-most` limits. The job's own limit has the empty name.
     at_most: BTreeMap<String, u64>,
     grace_seconds: f64,
     time_request_seconds: Option<f64>,
-    /// At most: what the cluster has already is not sent again.
+    /// An upper bound, because data that the cluster already has is not sent again.
     upload_files: u64,
     upload_bytes: u64,
 }
 
-/// An input as it is shown to programs.
+/// The JSON form of an input.
 #[derive(Debug, Serialize)]
 struct ShownInput {
     name: String,
     source: String,
-    /// `None` where the cluster has it.
+    /// The number of files, or `None` if the input is already in the cluster.
     files: Option<u64>,
     bytes: Option<u64>,
 }
 
-/// Prints a job. `label` names the jobs that it needs.
+/// Prints a job. `label` names the jobs that it depends on.
 pub(super) fn run(
     draft: &CheckedDraft,
     survey: &Survey,
@@ -192,7 +192,7 @@ fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String)
     }
 }
 
-/// As the user would write it.
+/// Formats an input's source as the user would write it.
 fn source(input: &DraftInput) -> String {
     let inside = |root: String, path: &[u8]| match path {
         [] => root,
@@ -206,7 +206,7 @@ fn source(input: &DraftInput) -> String {
     inside(whole, input.entry.as_bytes())
 }
 
-/// The same for people.
+/// Formats the job as text.
 fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
     let mut lines: Vec<(&str, String)> = Vec::new();
     if !shown.name.is_empty() {

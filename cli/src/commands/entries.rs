@@ -1,4 +1,4 @@
-//! What is in a folder, as it is shown: of a stored tree, or of what a task wrote.
+//! Prints the entries of a stored folder or of a task's outputs.
 
 use client::{output_length, output_path};
 use proto::segment::{Output, OutputContent};
@@ -10,8 +10,7 @@ use crate::failure::Failure;
 use crate::output::human::Table;
 use crate::output::{self, json};
 
-/// Something in a folder as it is shown to programs; names that are not UTF-8 have replacement
-/// characters.
+/// The JSON form of a folder entry. Invalid UTF-8 in names becomes replacement characters.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct ShownEntry {
     pub(super) name: String,
@@ -20,13 +19,13 @@ pub(super) struct ShownEntry {
     pub(super) file: Option<String>,
     pub(super) bytes: Option<u64>,
     pub(super) target: Option<String>,
-    /// Whether a task wrote more than is kept.
+    /// True if the task wrote more than was kept.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_cut: bool,
 }
 
 impl ShownEntry {
-    /// An entry of a tree.
+    /// Converts an entry of a tree.
     pub(super) fn of_tree(entry: &Entry) -> ShownEntry {
         let (kind, file, bytes, target) = match &entry.node {
             Node::File { file, length } => ("file", Some(file.to_string()), Some(*length), None),
@@ -38,7 +37,7 @@ impl ShownEntry {
         ShownEntry { name, kind, mode, file, bytes, target, is_cut: false }
     }
 
-    /// Something that a task wrote.
+    /// Converts an output of a task.
     pub(super) fn of_output(output: &Output) -> ShownEntry {
         let (file, target) = match (&output.content, output.kind) {
             (OutputContent::File { file, .. }, _) => (Some(file.to_string()), None),
@@ -83,7 +82,7 @@ fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A name for a terminal: what would move the cursor or break the line is a question mark.
+/// Replaces control characters with question marks, so that a name is safe to print on a terminal.
 fn plain(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { '?' } else { it }).collect()
 }
@@ -95,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_shown_as_what_they_are() {
+    fn tree_entries_are_shown_with_their_kind() {
         let entry = |node| Entry { name: b"a\n\xff".to_vec(), mode: 0o755, modified: None, node };
         let file = ShownEntry::of_tree(&entry(Node::File { file: FileId(1), length: 5 }));
         assert_eq!((file.kind, file.bytes, file.mode), ("file", Some(5), Some(0o755)));
@@ -107,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_are_shown_as_what_they_are() {
+    fn outputs_are_shown_with_their_kind() {
         let output = |kind, name: &str, content| {
             ShownEntry::of_output(&Output {
                 kind,

@@ -1,6 +1,6 @@
-//! `remuda explain`: why a job or a task is where it is, in words, with what to do about it.
+//! `remuda explain`: explains the state of a job or task and suggests what to do.
 //!
-//! The one place that has the words: nodes send a reason, a number and the node that it is about.
+//! This module builds the sentences. Nodes send a reason code, a number and the node concerned.
 
 use client::logic::answers::NodeSummary;
 use client::logic::explain::Told;
@@ -18,31 +18,31 @@ use crate::flags::Explain;
 use crate::output::{self, json};
 use crate::quantity::{shown_bytes, shown_time};
 
-/// A reason as it is shown to programs.
+/// The JSON form of a reason.
 #[derive(Debug, Serialize)]
 struct ShownReason {
     reason: &'static str,
-    /// The first of the tasks that it is about.
+    /// The first task that the reason applies to.
     first_task: u64,
-    /// Number of those, which need not be consecutive.
+    /// The number of such tasks, which need not be consecutive.
     tasks: u64,
-    /// The tier of the node that says so.
+    /// The tier of the reporting node.
     told_by: &'static str,
-    /// That node.
+    /// The reporting node.
     node: String,
     /// The node that the reason is about.
     subject: Option<String>,
-    /// What it counts depends on the reason.
+    /// A number whose meaning depends on the reason.
     number: u64,
-    /// What the node says beside.
+    /// Additional text from the reporting node.
     text: String,
-    /// The sentence for people.
+    /// The human-readable sentence.
     words: String,
-    /// What to do about it; `None` where nothing has to be done.
+    /// The suggested action, or `None` if none is needed.
     advice: Option<String>,
 }
 
-/// A node that was asked and does not answer.
+/// The JSON form of an unresponsive node.
 #[derive(Debug, Serialize)]
 struct ShownSilent {
     node: String,
@@ -50,7 +50,7 @@ struct ShownSilent {
     address: String,
 }
 
-/// All of it, for programs.
+/// The JSON form of the whole explanation.
 #[derive(Debug, Serialize)]
 struct Shown {
     job: String,
@@ -60,7 +60,7 @@ struct Shown {
     silent: Vec<ShownSilent>,
 }
 
-/// `remuda explain`.
+/// Runs `remuda explain`.
 pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let task = flags.task.map(TaskIndex);
@@ -77,11 +77,11 @@ pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
     output::print(&words.text())
 }
 
-/// What was found out, on its way to people.
+/// A formatter for an explanation.
 struct Words<'a> {
     explained: &'a Explained,
     task: Option<TaskIndex>,
-    /// Time of day.
+    /// The current wall-clock time.
     now: Duration,
 }
 
@@ -117,7 +117,7 @@ impl Words<'_> {
         }
     }
 
-    /// The state of what was asked for.
+    /// Returns the state of the requested job or task.
     fn state(&self) -> &'static str {
         let Explained { job, task, told, .. } = self.explained;
         let is_running = told.iter().any(|it| it.reason == Reason::Running);
@@ -150,7 +150,7 @@ impl Words<'_> {
             let text = format!("{} {} does not answer", node.role, node.address);
             (text, Some("check the cluster: remuda health".to_owned()))
         };
-        // An auxiliary balancer that is silent keeps no task from being dealt.
+        // An unresponsive auxiliary does not prevent dispatching.
         let matters = |node: &&NodeSummary| node.role != Role::Balancer || node.leads;
         for node in silent.iter().filter(matters) {
             let (text, advice) = does_not_answer(node);
@@ -170,7 +170,7 @@ impl Words<'_> {
         lines.join("\n") + "\n"
     }
 
-    /// Which tasks a reason is about, where that is not clear.
+    /// Returns a prefix that names the tasks of a reason, unless they are obvious.
     fn tasks(&self, told: &Told) -> String {
         match told.task_count {
             _ if self.task.is_some() => String::new(),
@@ -190,7 +190,7 @@ impl Words<'_> {
         }
     }
 
-    /// One reason in words, and what to do about it.
+    /// Returns the sentence for one reason, and the suggested action.
     fn sentence(&self, told: &Told) -> (String, Option<String>) {
         let Explained { job, cpu_milli, memory_bytes, .. } = self.explained;
         let id = job.job;
@@ -386,7 +386,7 @@ impl Words<'_> {
     fn running(&self, told: &Told) -> String {
         let worker = self.name(told.subject);
         let there = self.explained.running.iter().filter(|(node, _)| Some(*node) == told.subject);
-        // Between two machines' clocks it may seem to have begun in the future.
+        // Clock skew between machines can put the start in the future.
         let since = |start: u64| Duration::from_micros(self.now.as_micros().saturating_sub(start));
         let longest = there.clone().map(|(_, activity)| since(activity.start_unix_us)).max();
         let span = longest.map(|it| format!(", for {}", shown_time(it))).unwrap_or_default();

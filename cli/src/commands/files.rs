@@ -1,4 +1,4 @@
-//! Files and folders on storage: putting one there, and getting it back.
+//! `remuda put`, `get` and `cat`: store and fetch files and folders.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -24,10 +24,11 @@ use crate::quantity::shown_bytes;
 /// Larger files than this are worth a bar of their own (eyeballed: about a second).
 const LARGE_BYTES: u64 = 64 << 20;
 
-/// `remuda put`: the source goes to standard output.
+/// Runs `remuda put`, which prints the stored file's source on standard output.
 pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     let path = &flags.path;
-    // What other commands take as a source is taken too: a name that begins so would confuse.
+    // Accept the `name:` prefix that other commands use. A name that began with it would be
+    // confusing.
     let name = flags.name.as_deref().map(|it| it.strip_prefix("name:").unwrap_or(it));
     if let Some(name) = name {
         name::key(name).map_err(|error| Failure::usage(error.to_string()))?;
@@ -74,7 +75,7 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What is worth saying about what was stored.
+/// Returns the notes to print about an upload.
 fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
     let mut notes = Vec::new();
     let PutReport { block_count, block_bytes, present_count, present_bytes, .. } = report;
@@ -95,14 +96,14 @@ fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
     notes
 }
 
-/// Shows how far a file is, where it is one that takes long.
+/// Shows a file's progress if the file is large.
 pub(super) fn show(bar: &mut Option<Progress>, so_far: FileProgress) {
     if so_far.whole > LARGE_BYTES {
         bar.get_or_insert_with(|| Progress::bytes(so_far.whole)).show(so_far.done);
     }
 }
 
-/// `remuda get`.
+/// Runs `remuda get`.
 pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
     let to = match &flags.to {
@@ -139,7 +140,8 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     }
 }
 
-/// Removes the leftovers of killed downloads next to `to`, and sees to it that a signal leaves none.
+/// Removes the leftovers of killed downloads next to `to`, and installs a signal handler that
+/// cleans up this download.
 fn guard_download(to: &Path) -> Result<(), Failure> {
     let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     for path in client::remove_leftovers(folder) {
@@ -159,7 +161,7 @@ fn guard_download(to: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses to put a folder where something is.
+/// Fails if the target path of a folder already exists.
 pub(super) fn refuse_used(to: &Path) -> Result<(), Failure> {
     if to.symlink_metadata().is_err() {
         return Ok(());
@@ -177,7 +179,7 @@ fn refuse_missing_folder(to: &Path) -> Result<(), Failure> {
     }
 }
 
-/// What is said of a link where a file is wanted.
+/// Returns the failure for a symbolic link in place of a file.
 pub(super) fn is_link(target: &[u8]) -> Failure {
     let target = String::from_utf8_lossy(target);
     Failure::failed(format!(
@@ -187,7 +189,7 @@ pub(super) fn is_link(target: &[u8]) -> Failure {
     .hint("name what it leads to, or get the whole folder")
 }
 
-/// `remuda cat`.
+/// Runs `remuda cat`.
 pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
     let client = connect(&flags.place)?;
@@ -203,8 +205,8 @@ pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
     }
 }
 
-/// Writes a file to standard output as it arrives. Pieces that overtook others wait for them; how
-/// many can is bounded by what the client has under way.
+/// Streams a file to standard output. Pieces that arrive out of order are buffered; the client's
+/// limit on outstanding requests bounds that buffer.
 pub(super) fn print(client: &Client, file: FileId) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     let mut pieces = client.stream(file, 0..u64::MAX);
@@ -226,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_there_and_too_few_nodes_are_said() {
+    fn notes_mention_existing_blocks_and_too_few_nodes() {
         let fresh = PutReport {
             block_count: 5,
             block_bytes: 20 << 20,

@@ -1,7 +1,7 @@
-//! `remuda nodes --follow`: what all nodes of the cluster say of themselves, as they say it.
+//! `remuda nodes --follow`: prints the telemetry of all nodes as it is published.
 //!
-//! Subscribes to every node of the roster; what was missed is fetched from the node itself. Nodes
-//! that join later are found when the roster is read again.
+//! It subscribes to every node in the roster and fetches missed messages from the node itself. It
+//! finds new nodes by rereading the roster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,14 +23,14 @@ use crate::failure::Failure;
 use crate::flags::Listing;
 use crate::output;
 
-/// How often the roster is read again.
+/// The interval between reads of the roster.
 const ROSTER: Duration = Duration::from_secs(5);
 
-/// How long a publication may wait until it is printed: the network is waited for, the
-/// subscription looked at.
+/// The maximum delay before a message is printed. The loop blocks on the network and only polls the
+/// subscription.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// One line for programs.
+/// The JSON form of one update.
 #[derive(Serialize)]
 struct Line<'a> {
     node: String,
@@ -44,8 +44,8 @@ struct Line<'a> {
     alert: Option<&'a str>,
 }
 
-/// Prints what the nodes say, a line each, until interrupted: all of it for programs, for people
-/// what differs from what the node said before.
+/// Prints one line per update until interrupted. JSON output has every update; text output skips
+/// unchanged statuses.
 pub(crate) fn follow(flags: &Listing) -> Result<(), Failure> {
     let failed = |error: &dyn std::error::Error| Failure::failed(node::log::chain(error));
     let client = connect(&flags.place)?;
@@ -95,7 +95,7 @@ pub(crate) fn follow(flags: &Listing) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Follows a node that publishes and is not followed yet.
+/// Subscribes to a node if it publishes telemetry and has no subscription yet.
 fn begin(
     node: &NodeSummary,
     followed: &mut BTreeSet<String>,
@@ -109,14 +109,15 @@ fn begin(
     subscriber.follow(&node.telemetry_address, link, &node.address, effects)
 }
 
-/// True unless the node said just that before. A node says its state every second, changed or not.
+/// Returns true unless the update repeats the node's previous status. Nodes publish their status
+/// every second, even if it is unchanged.
 fn is_new(update: &Update, latest: &mut BTreeMap<NodeId, Vec<u8>>) -> bool {
     let News::Status(status) = &update.news else { return true };
     let before = latest.insert(update.publisher, status.clone());
     before.as_ref() != Some(status)
 }
 
-/// A node's state for people: `leads=true term=2`.
+/// Formats a node's status as text, such as `leads=true term=2`.
 fn fields(status: &str) -> String {
     let Ok(serde_json::Value::Object(fields)) = serde_json::from_str(status) else {
         return status.to_owned();
