@@ -1,4 +1,4 @@
-//! How requests are refused, and who is answered at all.
+//! Sends replies and refusals, and checks whether the node may accept blocks.
 
 use node::logic::network::NetworkEffect;
 use node::logic::refusal::Refusal;
@@ -9,13 +9,13 @@ use proto::time::{Duration, Instant};
 
 use super::{Asker, Effect, Storage};
 
-/// Longest delay that is told with `busy`; each refusal draws its own, so that the refused do not
-/// come back together.
+/// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
+/// once.
 const BUSY_DELAY_MS: u64 = 50;
 
 impl Storage {
-    /// Whether this node may take a block on, or say that it has it, by this version of the ring;
-    /// refuses otherwise.
+    /// Returns true if this node may accept or confirm blocks under ring `version`. Otherwise,
+    /// refuses the request.
     pub(super) fn takes_blocks(
         &mut self,
         now: Instant,

@@ -1,12 +1,13 @@
-//! Reconcile: the one loop that moves blocks when the ring changes, repairs after a death, hands
-//! back what a dead owner's place was taken for, and deletes what lies where it should not.
+//! The replica check: one loop that moves blocks after a ring change, restores replicas after a
+//! node failure, returns handed-off blocks, and deletes misplaced ones.
 //!
-//! A *pass* walks over all own blocks in the order of their ids and offers each to its other owners
-//! by the newest version. One that lacks it is sent it. An owner's word counts only between two
-//! nodes at the same version and in the pass in which it was given: a newer version begins the
-//! pass anew. A block of which this node is no owner is deleted when all owners confirmed it. Why a
-//! pass is all that joining, draining and repair need: `docs/decisions/ring-changes.md`.
-//! What others offer to this node is `offers.rs`'s matter.
+//! A check walks over all local blocks in UUID order and offers each to its other owners in the
+//! newest ring version. An owner that lacks the block receives it. A misplaced block is deleted
+//! once all of its owners have confirmed it. A confirmation counts only between two nodes at the
+//! same version, and only within one check; a newer version restarts the check.
+//!
+//! See `docs/decisions/ring-changes.md` for why this suffices for joining, draining and repair, and
+//! `offers.rs` for the receiving side.
 
 mod driving;
 mod lacking;
@@ -26,52 +27,53 @@ use super::rings::Rings;
 use super::{Effect, Pending, Ticket, Upkeep, Works};
 use crate::disk::{Held, PutError};
 
-/// Blocks that are listed at once.
+/// The number of blocks listed at once.
 const LIST_COUNT: usize = 1024;
 
-/// Blocks that are deleted at once.
+/// The maximum number of blocks deleted at once.
 const DELETE_COUNT: usize = 1024;
 
-/// Confirmations of a block that is to be deleted are given anew when the first is older than this:
-/// its owners may have lost it meanwhile.
+/// The maximum age of the confirmations that allow a delete. Older ones are requested again,
+/// because an owner may have lost the block since.
 const FRESH: Duration = Duration::from_millis(10_000);
 
-/// After which time a block that came to the wrong node is offered to its owners: most have just
-/// been thought dead.
+/// The delay before a newly stored misplaced block is offered to its owners. Usually an owner was
+/// just considered dead.
 const STRAY_PAUSE: Duration = Duration::from_millis(2_000);
 
-/// Between two looks for blocks whose owners are stuck (eyeballed: a look at as many blocks as there may
-/// be takes about a millisecond).
+/// The interval between searches for blocks whose owners are stuck. A search over the maximum
+/// number of blocks takes an estimated millisecond.
 const LET_GO_PAUSE: Duration = Duration::from_millis(50);
 
-/// What reconcile needs of the rest of the node.
+/// The parts of the node's state that the replica check uses.
 pub(super) struct Scene<'a> {
     pub(super) now: Instant,
     pub(super) own: NodeId,
     pub(super) rings: &'a Rings,
-    /// The last sweep round that this node has done.
+    /// The last garbage collection round that this node has finished.
     pub(super) swept_round: u64,
     pub(super) works: &'a mut Works,
     pub(super) effects: &'a mut Vec<Effect>,
 }
 
-/// A block that is looked after.
+/// A block whose replicas are being checked.
 #[derive(Debug)]
 struct Item {
     held: Held,
-    /// Owners that have not confirmed it, in order.
+    /// The owners that have not confirmed the block, in ring order.
     missing: Vec<NodeId>,
-    /// How many of them, the first, are owners before this node.
+    /// The number of nodes at the start of `missing` that precede this node among the owners.
     ahead: usize,
-    /// An owner before this node has it, and counts it where it lacks replicas.
+    /// True if an earlier owner has the block. That owner counts the block if it is
+    /// under-replicated.
     is_counted_elsewhere: bool,
-    /// True where this node is no owner.
+    /// True if this node does not own the block.
     is_foreign: bool,
-    /// True where the pass waits for it.
+    /// True if the current check waits for the block.
     is_in_pass: bool,
-    /// An owner said that it lacks it.
+    /// True if an owner reported that it lacks the block.
     is_lacking: bool,
-    /// When its owners began to be asked.
+    /// The time at which the offers to the owners began.
     since: Instant,
     is_deleted: bool,
 }
@@ -82,8 +84,8 @@ impl Item {
         Item {
             held,
             missing: owners.iter().copied().filter(|&node| node != own).collect(),
-            // What is foreign is counted wherever it is: an owner that got it since its own pass
-            // does not look after it.
+            // Every node that has a misplaced block counts it: an owner that received the block
+            // after its own check does not track it.
             ahead: place.unwrap_or(0),
             is_counted_elsewhere: false,
             is_foreign: place.is_none(),
@@ -95,25 +97,25 @@ impl Item {
     }
 }
 
-/// One walk over all blocks.
+/// One replica check over all local blocks.
 #[derive(Debug)]
 struct Pass {
-    /// The round of passes that it is for.
+    /// The requested round that this check satisfies.
     round: u64,
-    /// Listed up to here.
+    /// The last block listed so far.
     cursor: Option<BlockId>,
     is_listed: bool,
     done: u64,
     total: u64,
-    /// Blocks that it waits for.
+    /// The number of blocks that the check waits for.
     item_count: usize,
-    /// The first block that was let go because its owners are stuck; listed again later.
+    /// The first block that was dropped because its owners are stuck. Listing resumes there later.
     dropped_from: Option<BlockId>,
-    /// Those of them that this node counts as lacking replicas.
+    /// The number of dropped blocks that this node counts as under-replicated.
     dropped_count: u64,
 }
 
-/// How far passes are, for the leader.
+/// The progress of the replica checks, as reported to the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PassProgress {
     pub(super) passed_version: u64,
@@ -126,17 +128,17 @@ pub(super) struct PassProgress {
     pub(super) moved_bytes: u64,
 }
 
-/// The loop's state.
+/// The state of the replica check.
 #[derive(Debug)]
 pub(super) struct Reconcile {
     pass_period: Duration,
-    /// Blocks that are looked after at the same time; half of them may be strays, which do not
-    /// belong here and came since the pass.
+    /// The maximum number of tracked blocks. Up to half may be misplaced blocks that arrived
+    /// outside a check.
     item_limit: usize,
-    /// The version that everything here goes by.
+    /// The ring version that all of this state refers to.
     version: RingVersion,
-    /// Puts that were taken on under an older version; a pass does not begin before they are
-    /// durable, so that none slips in behind it.
+    /// Puts that were accepted under an older version. A check starts only after they finish, so
+    /// that it cannot miss their blocks.
     barrier: BTreeSet<Ticket>,
     pass: Option<Pass>,
     passed_version: RingVersion,
@@ -147,15 +149,15 @@ pub(super) struct Reconcile {
     peers: Peers,
     throttle: Throttle,
     listing: Option<Ticket>,
-    /// Not before this are blocks looked for that can be let go.
+    /// The earliest time for the next search for blocks with stuck owners.
     next_let_go: Instant,
     to_delete: BTreeSet<BlockId>,
     deleting: Option<(Ticket, Vec<BlockId>)>,
     moved_count: u64,
     moved_bytes: u64,
-    /// The owners of the partition that was looked at last: blocks come in its order.
+    /// The cached owners of the last partition. Blocks are listed in partition order.
     owners: Option<(Partition, Vec<NodeId>)>,
-    /// Something to tell the leader at once.
+    /// True if the leader should get a report soon.
     has_news: bool,
 }
 
@@ -185,8 +187,8 @@ impl Reconcile {
         }
     }
 
-    /// A newer version is known: what was confirmed counts no more, and a pass begins as soon as
-    /// the puts that are under way are done.
+    /// Switches to a newer ring version and discards all confirmations. A new check starts once
+    /// `puts`, the puts in progress, have finished.
     pub(super) fn restart(&mut self, now: Instant, version: RingVersion, puts: BTreeSet<Ticket>) {
         self.version = version;
         self.barrier = puts;
@@ -202,12 +204,12 @@ impl Reconcile {
         self.has_news = true;
     }
 
-    /// A put is done, well or not.
+    /// Notes that a put has succeeded or failed.
     pub(super) fn put_done(&mut self, ticket: Ticket) {
         self.barrier.remove(&ticket);
     }
 
-    /// A block was stored or touched that may not belong here: it is taken home.
+    /// Handles a stored block. If it is misplaced, schedules offers to its owners.
     pub(super) fn stored(&mut self, scene: &mut Scene<'_>, held: Held) {
         let owners = scene.rings.owners(held.block, held.replica_count);
         if owners.contains(&scene.own) || owners.is_empty() {
@@ -217,7 +219,7 @@ impl Reconcile {
             return;
         }
         if self.stray_count >= self.item_limit / 2 || self.items.len() >= self.item_limit {
-            // Too many to remember: a pass finds them.
+            // There are too many to track, so let a full check find them.
             self.next_pass = Some(scene.now);
             return;
         }
@@ -230,8 +232,8 @@ impl Reconcile {
         self.items.insert(held.block, item);
     }
 
-    /// A block that is here is stored or touched again: what its owners confirmed was a lower stamp,
-    /// fewer replicas, or before somebody counted this one, and it is not deleted for it.
+    /// Handles a repeated put or a touch of a tracked block. Earlier confirmations are void if they
+    /// were for a lower stamp or replica count, or if the block is misplaced.
     pub(super) fn raised(
         &mut self,
         scene: &mut Scene<'_>,
@@ -241,8 +243,8 @@ impl Reconcile {
     ) {
         let Some(item) = self.items.get_mut(&block) else { return };
         let held = &mut item.held;
-        // Whoever asks may count this copy, so that a foreign one is not deleted for what its owners
-        // said before.
+        // The requester may count this replica, so confirmations from before must not allow
+        // deleting a misplaced block.
         if stamp <= held.stamp && replica_count <= held.replica_count && !item.is_foreign {
             return;
         }
@@ -251,7 +253,7 @@ impl Reconcile {
         self.ask_anew(scene, block, Duration::ZERO);
     }
 
-    /// All owners are asked again.
+    /// Discards a block's confirmations and offers it to all owners again after `pause`.
     fn ask_anew(&mut self, scene: &mut Scene<'_>, block: BlockId, pause: Duration) {
         let Some(item) = self.items.get_mut(&block) else { return };
         let owners = scene.rings.owners(block, item.held.replica_count);
@@ -264,7 +266,7 @@ impl Reconcile {
         }
     }
 
-    /// Begins a pass where one is due and nothing is in its way.
+    /// Starts a check if one is due and nothing blocks it.
     fn begin_pass(&mut self, scene: &mut Scene<'_>, round: u64) {
         let is_due = self.next_pass.is_some_and(|due| due <= scene.now) || round > self.round_done;
         let has_owners = scene.rings.newest().members().iter().any(|member| member.weight > 0);
@@ -273,7 +275,7 @@ impl Reconcile {
         }
         self.next_pass = None;
         if !has_owners {
-            // Nobody is left to own anything: all stays where it is until there is a newer version.
+            // No node owns anything, so all blocks stay in place until the next ring version.
             return;
         }
         self.pass = Some(Pass {
@@ -288,7 +290,7 @@ impl Reconcile {
         });
     }
 
-    /// Asks for the next blocks, where there is room to look after them.
+    /// Lists the next blocks if there is room to track them.
     fn list(&mut self, scene: &mut Scene<'_>) {
         let Some(pass) = &self.pass else { return };
         if pass.is_listed || self.listing.is_some() {
@@ -307,21 +309,21 @@ impl Reconcile {
         }
     }
 
-    /// True where there is no room to look after as many blocks as are listed at once.
+    /// Returns true if there is no room to track another full listing.
     fn is_full(&self) -> bool {
         self.items.len() + LIST_COUNT > self.item_limit
     }
 
-    /// When blocks are to be let go, where the pass cannot go on for those whose owners are stuck. To look
-    /// for them is to look at every one, so it is not done with each event.
+    /// Returns when to drop blocks with stuck owners, if they are stalling the check. The search
+    /// visits every tracked block, so it does not run on every event.
     fn lets_go_at(&self) -> Option<Instant> {
         let is_to_list = self.pass.as_ref().is_some_and(|pass| !pass.is_listed);
         let is_held_up = is_to_list && self.listing.is_none() && self.is_full();
         (is_held_up && self.peers.has_stuck()).then_some(self.next_let_go)
     }
 
-    /// Lets blocks go whose owners are silent or cannot store them, the last first, so that the others
-    /// are not held up.
+    /// Drops blocks whose owners are unresponsive or cannot store them, last block first, so that
+    /// the check can continue.
     fn let_go(&mut self) {
         let Some(pass) = &mut self.pass else { return };
         let peers = &mut self.peers;
@@ -344,7 +346,7 @@ impl Reconcile {
         }
     }
 
-    /// The next blocks of the pass.
+    /// Handles the next listed blocks of the check.
     pub(super) fn listed(
         &mut self,
         scene: &mut Scene<'_>,
@@ -392,12 +394,12 @@ impl Reconcile {
         self.to_delete.remove(&held.block);
     }
 
-    /// An owner has a block durably, as it was offered.
+    /// Records that an owner has the block durably, with the offered stamp and replica count.
     fn confirm(&mut self, scene: &mut Scene<'_>, node: NodeId, offer: Offer) {
         let Some(item) = self.items.get_mut(&offer.block) else { return };
         let held = item.held;
         if (held.stamp, held.replica_count) != (offer.stamp, offer.replica_count) {
-            // Less than is here by now: asked again.
+            // The values have risen since the offer, so offer the block again.
             self.peers.offer(node, offer.block);
             return;
         }
@@ -419,7 +421,7 @@ impl Reconcile {
         }
     }
 
-    /// Nothing is left to be done for a block.
+    /// Stops tracking a block.
     fn finish(&mut self, block: BlockId) {
         let Some(item) = self.items.remove(&block) else { return };
         self.to_delete.remove(&block);
@@ -447,7 +449,7 @@ impl Reconcile {
         scene.effects.push(Effect::Delete { ticket, blocks, below: u64::MAX });
     }
 
-    /// Blocks that do not belong here are gone.
+    /// Handles the result of deleting misplaced blocks.
     pub(super) fn deleted(
         &mut self,
         scene: &mut Scene<'_>,
@@ -458,7 +460,7 @@ impl Reconcile {
             return;
         };
         for block in blocks {
-            // What was stored again meanwhile is looked after anew.
+            // A block that was stored again in the meantime stays tracked.
             if self.items.get(&block).is_none_or(|item| !item.is_deleted) {
                 continue;
             }
@@ -475,7 +477,7 @@ impl Reconcile {
             return;
         }
         if let Some(from) = pass.dropped_from.take() {
-            // Its owners take blocks again.
+            // The stuck owners accept blocks again: list the dropped blocks once more.
             pass.cursor = from.0.checked_sub(1).map(BlockId);
             pass.is_listed = false;
             pass.dropped_count = 0;
@@ -490,12 +492,12 @@ impl Reconcile {
         self.has_news = true;
     }
 
-    /// True once after something happened that the leader should hear soon.
+    /// Returns true if the leader should get a report soon, and clears the flag.
     pub(super) fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
-    /// How far it is.
+    /// Returns the progress of the check.
     pub(super) fn progress(&self) -> PassProgress {
         let pass = self.pass.as_ref();
         let mut progress = PassProgress {
@@ -515,18 +517,18 @@ impl Reconcile {
         progress
     }
 
-    /// Blocks that wait for something, for people.
+    /// Returns the number of tracked blocks, for status output.
     pub(super) fn open_count(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether a link is one of those that blocks are offered on.
+    /// Returns true if `link` belongs to the replica check.
     pub(super) fn owns(&self, link: Link) -> bool {
         self.peers.node_at(link).is_some()
     }
 
-    /// Whether it is the node that a link is for which answers there: another one may have its
-    /// address by now, and confirms nothing for it.
+    /// Returns true if `node` is the node that `link` was opened for. Another node may have taken
+    /// over the address, and its confirmations must not count.
     pub(super) fn is_from(&self, link: Link, node: NodeId) -> bool {
         self.peers.node_at(link) == Some(node)
     }

@@ -1,8 +1,8 @@
-//! The other storage nodes as this one hands blocks over to them: what is offered to each, what it
-//! wants, what is on its way.
+//! The replica check's state for each other storage node: the blocks that are offered, requested
+//! and in flight.
 //!
-//! Knows nothing of passes and owners: it is told which blocks to offer to whom and says what
-//! became of them.
+//! This module knows nothing about checks and owners. The caller chooses which blocks to offer to
+//! which node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,34 +12,35 @@ use proto::time::{Duration, Instant};
 
 use crate::logic::{Effect, Ticket};
 
-/// Links to nodes that blocks are offered to are numbered from here on.
+/// The first link number of the replica check.
 const FIRST_LINK: u32 = 2 << 16;
 
-/// Their numbers come again after as many.
+/// The count after which link numbers wrap around.
 const LINK_NUMBERS: u32 = 1 << 16;
 
-/// Links that are kept open; with more nodes than this, idle ones are closed.
+/// The maximum number of open links. Beyond that, idle links are closed.
 const LINKS: usize = 128;
 
-/// How long a node may take to answer an offer, or to store a block: longer than a disk hesitates.
+/// The timeout for answering an offer or storing a block, which is longer than a typical disk
+/// stall.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(5_000);
 
-/// Blocks on their way to one node.
+/// The maximum number of blocks in flight to one node.
 pub(super) const IN_FLIGHT: usize = 8;
 
-/// Bytes on their way to all nodes: what their blocks take of this node's memory.
+/// The limit on the bytes in flight to all nodes, which bounds their memory use.
 const BYTES_IN_FLIGHT: u64 = 64 << 20;
 
-/// First pause after a failure, doubled up to the longest.
+/// The delay after the first failure. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Longest pause before something that failed is tried again.
+/// The maximum delay before a retry.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(2_000);
 
-/// How often a peer whose turn for a link has not come looks again.
+/// The delay before a peer tries again to get a link when all are in use.
 const LINK_PAUSE: Duration = Duration::from_millis(100);
 
-/// A block as it was offered: an answer counts only while the block is still that.
+/// A block as it was offered. A reply counts only while the block still has these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) block: BlockId,
@@ -47,7 +48,7 @@ pub(super) struct Offer {
     pub(super) replica_count: u8,
 }
 
-/// Offers that a node has not answered.
+/// An offer request that awaits its reply.
 #[derive(Debug)]
 pub(super) struct Offered {
     pub(super) request_id: RequestId,
@@ -55,7 +56,7 @@ pub(super) struct Offered {
     deadline: Instant,
 }
 
-/// A block on its way.
+/// A block that was sent and awaits its confirmation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sending {
     pub(super) offer: Offer,
@@ -63,25 +64,26 @@ pub(super) struct Sending {
     deadline: Instant,
 }
 
-/// One of the other nodes.
+/// The state for one other node.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     link: Option<Link>,
     address: String,
-    /// Blocks that are to be offered.
+    /// The blocks to offer.
     pub(super) queue: BTreeSet<BlockId>,
-    /// Blocks that are to be offered again, and when.
+    /// The blocks to offer later, with their due times.
     later: BTreeSet<(Instant, BlockId)>,
     pub(super) offered: Option<Offered>,
-    /// Blocks that it wants.
+    /// The blocks that the node has requested.
     pub(super) wanted: VecDeque<BlockId>,
-    /// Blocks that are being read for it.
+    /// The blocks that are being read from disk for the node.
     reading: BTreeMap<Ticket, (Offer, u32)>,
     sending: BTreeMap<RequestId, Sending>,
     failures: u32,
-    /// It does not answer.
+    /// True if the node is unresponsive.
     pub(super) is_silent: bool,
-    /// It answers, and did not take what it was given last: its disk is full, or failed.
+    /// True if the node responds but refused the last block, because its disk is full or has
+    /// failed.
     is_unable: bool,
     not_before: Instant,
 }
@@ -95,12 +97,12 @@ impl Peer {
         !self.wanted.is_empty() || !self.reading.is_empty() || !self.sending.is_empty()
     }
 
-    /// Blocks that are being read or sent.
+    /// Returns the number of blocks that are being read or sent.
     fn in_flight(&self) -> usize {
         self.reading.len() + self.sending.len()
     }
 
-    /// Whether a block is with the peer, asked, wanted or under way.
+    /// Returns true if the block is in a pending offer, or is being read or sent.
     fn is_busy_with(&self, block: BlockId) -> bool {
         let offered = self.offered.iter().flat_map(|offered| &offered.offers);
         let read = self.reading.values().map(|(offer, _)| offer);
@@ -108,7 +110,7 @@ impl Peer {
         offered.chain(read).chain(sent).any(|offer| offer.block == block)
     }
 
-    /// Whether it may be asked now.
+    /// Returns true if the node's retry delay has passed.
     pub(super) fn is_ready(&self, now: Instant) -> bool {
         self.not_before <= now
     }
@@ -119,7 +121,7 @@ impl Peer {
         self.not_before = now + Duration(pause);
     }
 
-    /// What was on its way is offered again.
+    /// Queues all pending blocks to be offered again. Returns the bytes that were in flight.
     fn requeue(&mut self) -> u64 {
         let offered = self.offered.take();
         self.queue.extend(offered.iter().flat_map(|it| &it.offers).map(|offer| offer.block));
@@ -132,17 +134,18 @@ impl Peer {
         bytes
     }
 
-    /// Whether it can be offered something: what it wants goes first, as that was promised.
+    /// Returns true if an offer can be sent. Requested blocks go first, because the node expects
+    /// them.
     pub(super) fn takes_offers(&self) -> bool {
         self.offered.is_none() && self.wanted.len() < IN_FLIGHT && !self.queue.is_empty()
     }
 
-    /// Whether a block that it wants can be sent.
+    /// Returns true if a requested block can be sent.
     pub(super) fn takes_blocks(&self) -> bool {
         !self.wanted.is_empty() && self.in_flight() < IN_FLIGHT
     }
 
-    /// When something is due; `sends_at` is when blocks may be sent, to whomever.
+    /// Returns the next deadline. `sends_at` is the earliest time for sending a block to any node.
     fn next_deadline(&self, sends_at: Option<Instant>) -> Option<Instant> {
         let offered = self.offered.as_ref().map(|offered| offered.deadline);
         let sending = self.sending.values().map(|sending| sending.deadline).min();
@@ -153,23 +156,23 @@ impl Peer {
     }
 }
 
-/// All of them that have been needed.
+/// The state for all nodes that the replica check has needed so far.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     next_request: u64,
     next_link: u32,
     by_node: BTreeMap<NodeId, Peer>,
-    /// Bytes of the blocks that are being read or sent, to all.
+    /// The total bytes of the blocks that are being read or sent.
     bytes_in_flight: u64,
 }
 
 impl Peers {
-    /// Whether there is room for one more block on its way.
+    /// Returns true if another block may be put in flight.
     pub(super) fn has_room(&self) -> bool {
         self.bytes_in_flight < BYTES_IN_FLIGHT
     }
 
-    /// The nodes that have been needed.
+    /// Returns the nodes that have been needed so far.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
         self.by_node.keys().copied().collect()
     }
@@ -178,42 +181,42 @@ impl Peers {
         self.by_node.entry(node).or_default()
     }
 
-    /// True where nobody has heard of it for a while.
+    /// Returns true if the node is unresponsive.
     pub(super) fn is_silent(&self, node: NodeId) -> bool {
         self.by_node.get(&node).is_some_and(|peer| peer.is_silent)
     }
 
-    /// True where some node is stuck.
+    /// Returns true if any node is stuck.
     pub(super) fn has_stuck(&self) -> bool {
         self.by_node.keys().any(|&node| self.is_stuck(node))
     }
 
-    /// True where it is not known when it will take a block.
+    /// Returns true if the node is unresponsive or unable to store blocks.
     pub(super) fn is_stuck(&self, node: NodeId) -> bool {
         self.by_node.get(&node).is_some_and(|peer| peer.is_silent || peer.is_unable)
     }
 
-    /// The node did not take a block, for a reason that is its own.
+    /// Marks the node as unable to store blocks.
     pub(super) fn takes_nothing(&mut self, node: NodeId) {
         self.get(node).is_unable = true;
     }
 
-    /// The node took a block.
+    /// Marks the node as able to store blocks.
     pub(super) fn takes_again(&mut self, node: NodeId) {
         self.get(node).is_unable = false;
     }
 
-    /// A block is to be offered to a node.
+    /// Queues a block to be offered to a node.
     pub(super) fn offer(&mut self, node: NodeId, block: BlockId) {
         self.get(node).queue.insert(block);
     }
 
-    /// The same, after a while.
+    /// Queues a block to be offered to a node at `due`.
     pub(super) fn offer_later(&mut self, node: NodeId, block: BlockId, due: Instant) {
         self.get(node).later.insert((due, block));
     }
 
-    /// Nothing of a block is offered to a node any more; false where it is with it already.
+    /// Removes a block from a node's queue. Returns false if the block is already in flight.
     pub(super) fn withdraw(&mut self, node: NodeId, block: BlockId) -> bool {
         let Some(peer) = self.by_node.get_mut(&node) else { return true };
         if peer.is_busy_with(block) {
@@ -223,7 +226,7 @@ impl Peers {
         true
     }
 
-    /// Nothing that is offered or on its way counts any more.
+    /// Discards all queued and pending blocks.
     pub(super) fn restart(&mut self) {
         for peer in self.by_node.values_mut() {
             peer.requeue();
@@ -233,8 +236,8 @@ impl Peers {
         self.bytes_in_flight = 0;
     }
 
-    /// Blocks whose time has come are offered again; who did not answer in time is given up.
-    /// Answers whether there was one.
+    /// Queues the offers that are due, and fails the nodes that timed out. Returns true if any node
+    /// timed out.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
         let mut late = Vec::new();
         for (&node, peer) in &mut self.by_node {
@@ -257,7 +260,7 @@ impl Peers {
         has_late
     }
 
-    /// A node is of no use for now: its link is closed, what it was asked is asked again later.
+    /// Marks a node as unresponsive, closes its link, and queues its pending blocks for a retry.
     pub(super) fn fail(&mut self, now: Instant, node: NodeId, effects: &mut Vec<Effect>) {
         let Some(peer) = self.by_node.get_mut(&node) else { return };
         if let Some(link) = peer.link.take() {
@@ -268,14 +271,14 @@ impl Peers {
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(peer.requeue());
     }
 
-    /// A node that blocks should go to has no address.
+    /// Fails a node that has no known address.
     pub(super) fn unreachable(&mut self, now: Instant, node: NodeId, effects: &mut Vec<Effect>) {
         self.fail(now, node, effects);
         self.get(node).not_before = now + LONGEST_PAUSE;
     }
 
-    /// The link to a node at this address, opened where it is not. `None` where as many links are
-    /// in use as may be: then its turn comes later.
+    /// Returns the link to a node at `address`, and opens it if necessary. Returns `None` and
+    /// schedules a retry if all links are in use.
     pub(super) fn link(
         &mut self,
         now: Instant,
@@ -313,7 +316,7 @@ impl Peers {
         Some(link)
     }
 
-    /// The node at the other end of a link.
+    /// Returns the node at the other end of a link.
     pub(super) fn node_at(&self, link: Link) -> Option<NodeId> {
         self.by_node.iter().find(|(_, peer)| peer.link == Some(link)).map(|(node, _)| *node)
     }
@@ -323,7 +326,7 @@ impl Peers {
         RequestId(self.next_request)
     }
 
-    /// Offers are on their way.
+    /// Records an offer request and returns its ID.
     pub(super) fn offers_sent(
         &mut self,
         now: Instant,
@@ -336,33 +339,33 @@ impl Peers {
         request_id
     }
 
-    /// The offers that a node answers; `None` where it is not asked.
+    /// Takes the offers that a reply refers to. Returns `None` if that request is not pending.
     pub(super) fn answered(&mut self, node: NodeId, request_id: RequestId) -> Option<Vec<Offer>> {
         let peer = self.by_node.get_mut(&node)?;
         peer.offered.take_if(|it| it.request_id == request_id).map(|offered| offered.offers)
     }
 
-    /// The node is heard and goes by the same version.
+    /// Clears a node's failure state after it replied at the same ring version.
     pub(super) fn agrees(&mut self, node: NodeId) {
         let peer = self.get(node);
         (peer.failures, peer.is_silent, peer.not_before) = (0, false, Instant(0));
     }
 
-    /// The node is heard and cannot help for now.
+    /// Backs off from a node that responded with a refusal.
     pub(super) fn refuses(&mut self, now: Instant, node: NodeId) {
         let peer = self.get(node);
         peer.is_silent = false;
         peer.pause(now);
     }
 
-    /// A block is read to be sent to a node.
+    /// Records that a block is being read for a node.
     pub(super) fn reads(&mut self, node: NodeId, ticket: Ticket, offer: Offer, length: u32) {
         self.bytes_in_flight += u64::from(length);
         self.get(node).reading.insert(ticket, (offer, length));
     }
 
-    /// A block was read. Where the node still waits for it, says to which peer it goes and under
-    /// which number.
+    /// Records that a read has finished. Returns the peer and request ID for sending the block, or
+    /// `None` if it cannot or need not be sent.
     pub(super) fn read(
         &mut self,
         now: Instant,
@@ -383,14 +386,14 @@ impl Peers {
         Some((NetworkPeer::Link(link), request_id))
     }
 
-    /// The block that a node answers for; `None` where none was sent to it.
+    /// Takes the sent block that a reply refers to. Returns `None` if that request is not pending.
     pub(super) fn sent(&mut self, node: NodeId, request_id: RequestId) -> Option<Sending> {
         let sending = self.by_node.get_mut(&node)?.sending.remove(&request_id)?;
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(u64::from(sending.length));
         Some(sending)
     }
 
-    /// When something is due; `ready_at` is when the throttle lets a block through.
+    /// Returns the next deadline. `ready_at` is when the throttle allows the next block.
     pub(super) fn next_deadline(&self, ready_at: Instant) -> Option<Instant> {
         let sends_at = self.has_room().then_some(ready_at);
         self.by_node.values().filter_map(|peer| peer.next_deadline(sends_at)).min()

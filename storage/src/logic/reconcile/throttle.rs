@@ -1,17 +1,17 @@
-//! How fast blocks move: a token bucket over their bytes.
+//! A token bucket that limits the rate at which blocks are sent to other nodes.
 
 use proto::time::{Duration, Instant};
 
-/// What an idle bucket gathers, as a share of a second: enough for small blocks to go in batches,
-/// too little to be felt by readers (eyeballed).
+/// The burst size is 1/N of a second's bytes: enough to batch small blocks, but too little to
+/// affect readers (an estimate).
 const BURST_SHARE: u64 = 10;
 
-/// Says when the next block may be sent.
+/// A rate limiter for sending blocks.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    /// Bytes in a second; 0 for as fast as it goes.
+    /// The rate in bytes per second; 0 means unlimited.
     rate: u64,
-    /// When all that was taken so far is paid for, at the rate.
+    /// The time at which all bytes taken so far are paid for.
     paid: Instant,
 }
 
@@ -20,13 +20,13 @@ impl Throttle {
         Throttle { rate, paid: Instant(0) }
     }
 
-    /// When something may be taken again; not in the future where it may be at once.
+    /// Returns the earliest time for taking more bytes, which may be in the past.
     pub(super) fn ready_at(&self) -> Instant {
         let burst = Duration::from_secs(1).0 / BURST_SHARE;
         Instant(self.paid.0.saturating_sub(burst))
     }
 
-    /// Takes bytes; a block larger than what was gathered is paid for afterwards.
+    /// Takes bytes from the bucket. Any excess over the available bytes delays later sends.
     pub(super) fn take(&mut self, now: Instant, bytes: u64) {
         if self.rate == 0 {
             return;
@@ -36,7 +36,7 @@ impl Throttle {
         self.paid = self.paid.max(now) + span;
     }
 
-    /// Bytes that it lets through in `span`; without end where nothing is throttled.
+    /// Returns the bytes allowed in `span`, or `u64::MAX` if the rate is unlimited.
     pub(super) fn bytes_in(&self, span: Duration) -> u64 {
         match self.rate {
             0 => u64::MAX,
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_lets_the_rate_through_and_no_more() {
+    fn throughput_matches_the_rate() {
         let mut throttle = Throttle::new(1 << 20);
         let (mut now, mut taken) = (Instant(5_000_000), 0u64);
         let end = now + Duration::from_secs(10);
@@ -61,7 +61,7 @@ mod tests {
         }
         let wanted = 10 << 20;
         assert!((wanted..wanted + (256 << 10)).contains(&taken), "{taken}");
-        // A pause does not add up to more than a short burst.
+        // A long pause allows only a short burst.
         now += Duration::from_secs(100);
         let before = now;
         let mut burst = 0u64;

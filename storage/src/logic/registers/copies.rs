@@ -1,5 +1,5 @@
-//! The copies of registers that this node has durably, and the parts that it has sealed: what it
-//! answers from.
+//! The in-memory view of this node's durable registers and sealed shards, from which it answers
+//! requests.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use proto::register::{Part, part_of};
 
 use crate::registers::{Change, Recovered, Register};
 
-/// A page of a part.
+/// One page of a shard's registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Page {
-    /// By address.
+    /// The registers, sorted by address.
     pub(super) registers: Vec<Register>,
-    /// Whether there is more behind the last of them.
+    /// True if more registers follow.
     pub(super) has_more: bool,
 }
 
-/// What is durable.
+/// The durable registers and seals.
 #[derive(Debug)]
 pub(super) struct Copies {
     part_count: u32,
@@ -38,13 +38,13 @@ impl Default for Copies {
 }
 
 impl Copies {
-    /// What a start found.
+    /// Loads the state that recovery found.
     pub(super) fn recover(&mut self, recovered: Recovered) {
         recovered.registers.into_iter().for_each(|register| self.keep(register));
         self.sealed.extend(recovered.seals);
     }
 
-    /// The ring has this number of parts, which never changes in a cluster's life.
+    /// Sets the number of shards, which never changes during a cluster's life.
     pub(super) fn divide(&mut self, part_count: u32) {
         if part_count != self.part_count {
             self.part_count = part_count;
@@ -57,17 +57,17 @@ impl Copies {
         self.registers.get(&(part_of(address, self.part_count), address))
     }
 
-    /// Whether a register would be a change.
+    /// Returns true if `register` is newer than the local copy.
     pub(super) fn wants(&self, register: &Register) -> bool {
         self.get(register.address).is_none_or(|there| there.tag < register.tag)
     }
 
-    /// The highest version under which a part is durably not served any more.
+    /// Returns the highest version for which the shard is durably sealed.
     pub(super) fn sealed(&self, part: Part) -> Option<RingVersion> {
         self.sealed.get(&part).copied()
     }
 
-    /// A change became durable.
+    /// Applies a change that has become durable.
     pub(super) fn apply(&mut self, change: Change) {
         match change {
             Change::Keep(registers) => {
@@ -95,7 +95,7 @@ impl Copies {
         *sealed = version.max(*sealed);
     }
 
-    /// A page of a part from an address on.
+    /// Returns the page of a shard that starts at `first_address`.
     pub(super) fn page(&self, part: Part, first_address: u64) -> Page {
         let mut page = Page::default();
         let mut bytes = 0;
@@ -110,7 +110,7 @@ impl Copies {
         page
     }
 
-    /// The first addresses of a part that there are copies of.
+    /// Returns the first `count` addresses of a shard that have a local copy.
     pub(super) fn addresses(&self, part: Part, count: usize) -> Vec<u64> {
         let part = self.registers.range((part, 0)..=(part, u64::MAX));
         part.take(count).map(|(&(_, address), _)| address).collect()

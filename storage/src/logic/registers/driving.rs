@@ -1,4 +1,4 @@
-//! The storage node around its registers: which events reach them and who performs what they want.
+//! Connects the registers to the rest of the storage node: passes events in and translates effects.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use super::super::{Effect, Storage};
 use super::{Act, Registers};
 use crate::registers::Recovered;
 
-/// Nodes that links are kept to.
+/// The maximum number of links to other nodes.
 const LINES: usize = 128;
 
-/// A node that is asked and silent for this long gets a new connection.
+/// The time without a reply after which a node gets a new connection.
 const SILENCE: Duration = Duration::from_millis(3_000);
 
 /// A link to another node.
@@ -24,11 +24,11 @@ const SILENCE: Duration = Duration::from_millis(3_000);
 struct Line {
     link: Link,
     address: String,
-    /// Since when it is asked and has not been heard.
+    /// The time of the first request since the node's last reply.
     silent_since: Option<Instant>,
 }
 
-/// The links to nodes that keep registers.
+/// The links to other register replicas.
 #[derive(Debug, Default)]
 pub(in crate::logic) struct Lines {
     by_node: BTreeMap<NodeId, Line>,
@@ -74,7 +74,7 @@ impl Lines {
         }
     }
 
-    /// Whether a link is one of these; its node was heard.
+    /// Records a reply on `link`. Returns false if it is not one of these links.
     fn heard(&mut self, link: Link) -> bool {
         let line = self.by_node.values_mut().find(|line| line.link == link);
         line.map(|line| line.silent_since = None).is_some()
@@ -86,12 +86,12 @@ impl Lines {
 }
 
 impl Storage {
-    /// Takes in the registers that a start found; before anything else happens.
+    /// Loads the registers that recovery found. Call this before handling any event.
     pub fn recover_registers(&mut self, recovered: Recovered) {
         self.registers.recover(recovered);
     }
 
-    /// Registers with what they need.
+    /// Calls `act` with the registers, and translates the resulting effects.
     pub(in crate::logic) fn with_registers(
         &mut self,
         now: Instant,
@@ -120,7 +120,7 @@ impl Storage {
         }
     }
 
-    /// A master answered; the ring may be another.
+    /// Passes the current ring to the registers if `record` is a `ring_reply`.
     pub(in crate::logic) fn registers_learn(
         &mut self,
         now: Instant,
@@ -138,13 +138,13 @@ impl Storage {
         self.with_registers(now, effects, |_, out| *out = acts);
     }
 
-    /// Whether a link leads to this node, of which registers are asked: another one may have its
-    /// address by now, and answers nothing for it.
+    /// Returns true, and records a reply, if `link` is the register link to `node`. Another node
+    /// may have taken over the address, and its replies must not count.
     pub(in crate::logic) fn is_register_line_to(&mut self, link: Link, node: NodeId) -> bool {
         self.register_lines.leads_to(link, node) && self.register_lines.heard(link)
     }
 
-    /// Whether a link leads to a node that was asked about registers.
+    /// Returns true, and records a reply, if `link` is a register link.
     pub(in crate::logic) fn is_register_line(&mut self, link: Link) -> bool {
         self.register_lines.heard(link)
     }

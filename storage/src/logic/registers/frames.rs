@@ -1,4 +1,4 @@
-//! The messages between replicas, as records and back.
+//! Encodes and decodes the messages between register replicas.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 
 use crate::registers::Register;
 
-/// A `register_seal`.
+/// Encodes a `register_seal`.
 pub(super) fn encode_seal(part: Part, version: RingVersion, first_address: u64) -> Vec<u8> {
     let seal = RegisterSeal {
         part: part.0,
@@ -22,14 +22,14 @@ pub(super) fn encode_seal(part: Part, version: RingVersion, first_address: u64) 
     record::encode(&seal, &[])
 }
 
-/// A `register_copy`.
+/// Encodes a `register_copy`.
 pub(super) fn encode_copy(part: Part, version: RingVersion, registers: &[Register]) -> Vec<u8> {
     let copy = RegisterCopy { part: part.0, ring_version: version.0, ..RegisterCopy::default() };
     let (entries, values) = encode_registers(registers);
     record::encode(&copy, &[bytes_of(&entries), &values])
 }
 
-/// Registers as they travel: entries, and the values one after the other.
+/// Encodes registers as a list of entries and their concatenated values.
 pub(super) fn encode_registers(registers: &[Register]) -> (Vec<RegisterEntry>, Vec<u8>) {
     let entry = |register: &Register| RegisterEntry {
         register_address: register.address,
@@ -42,8 +42,8 @@ pub(super) fn encode_registers(registers: &[Register]) -> (Vec<RegisterEntry>, V
     (registers.iter().map(entry).collect(), values.concat())
 }
 
-/// Reads registers of a part. `None` where they are of another part, not in order, or their
-/// lengths do not fit.
+/// Decodes the registers of a shard. Returns `None` if they belong to another shard, are out of
+/// order, or have invalid lengths.
 pub(super) fn read_registers(
     part: Part,
     part_count: u32,

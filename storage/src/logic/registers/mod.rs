@@ -1,10 +1,11 @@
-//! Registers on a storage node: what a replica answers, and how parts move when the ring changes.
+//! Serves this node's register replicas, and moves shards when the ring changes.
 //!
-//! - `replica.rs`: reads, writes, seals and copies; `copies.rs`: what is durable here
-//! - `mover.rs`: seal, copy, activate; `parts.rs`: who keeps what under which version
+//! - `replica.rs` handles reads, writes, seals and copies, using the durable state in `copies.rs`.
+//! - `mover.rs` seals, copies and activates shards.
+//! - `parts.rs` maps shards to nodes for each ring version.
 //!
-//! A replica shows only what is durable, and serves a part only under the version that is active
-//! for it and not sealed here. The protocol, with reasons: `docs/decisions/registers.md`.
+//! A replica returns only durable values. It serves a shard only under the shard's active version,
+//! and only until it has sealed that version. See `docs/decisions/registers.md` for the protocol.
 
 mod copies;
 mod driving;
@@ -38,40 +39,40 @@ use super::admission::{Admission, Bounds};
 use super::{Asker, Ticket};
 use crate::registers::{Change, Job, JobDone, Recovered};
 
-/// Changes that are on their way to the disk.
+/// The limits for changes that are waiting for the disk.
 const BOUNDS: Bounds =
     Bounds { peer_count: 1024, peer_bytes: 16 << 20, count: 4096, bytes: 64 << 20 };
 
-/// Copies that are forgotten with one change.
+/// The maximum number of registers that one change deletes.
 const FORGET_COUNT: usize = 4096;
 
-/// What registers want done.
+/// An effect that the registers request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Act {
-    /// To make a change durable; answered by [`Registers::done`].
+    /// Makes a change durable. Completed by [`Registers::done`].
     Change(Job),
-    /// To answer a request.
+    /// Sends a reply.
     Answer(Asker, Vec<u8>),
-    /// To refuse one.
+    /// Refuses a request.
     Refuse(Asker, Refusal),
-    /// To ask another storage node.
+    /// Sends a request to another storage node.
     Ask(NodeId, Vec<u8>),
-    /// To ask the leader.
+    /// Sends a request to the leader.
     AskLeader(Vec<u8>),
-    /// To ask the masters for the ring soon.
+    /// Fetches the ring from the masters soon.
     AskRing,
 }
 
-/// Who wants something of this replica.
+/// The source of a request to this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
-    /// Somebody else.
+    /// A client or another node.
     Asker(Asker),
     /// This node's mover.
     Mover(RequestId),
 }
 
-/// What a change is for.
+/// The reason for a change, which determines the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Write { asker: Asker, address: u64 },
@@ -80,12 +81,12 @@ enum Purpose {
     Forget,
 }
 
-/// A change that is on its way to the disk.
+/// A change that is waiting for the disk.
 #[derive(Debug)]
 struct Pending {
     purpose: Purpose,
     change: Change,
-    /// What was admitted of whom.
+    /// The peer and the bytes to release from admission control.
     admitted: Option<(Peer, usize)>,
 }
 
@@ -94,14 +95,14 @@ struct Pending {
 pub(super) struct Registers {
     parts: Parts,
     copies: Copies,
-    /// What is refused: sealed, or about to be.
+    /// The highest version that each shard refuses: it is sealed, or its seal is being written.
     refused: BTreeMap<Part, RingVersion>,
     mover: Mover,
     changes: Admission,
     pending: BTreeMap<Ticket, Pending>,
     next_ticket: u64,
-    /// The part whose copies are being forgotten: until that is durable nothing of it is taken on, as
-    /// it would be forgotten with them.
+    /// The shard whose registers are being deleted. It accepts nothing until that is durable,
+    /// because new values would be deleted too.
     forgetting: Option<Part>,
     is_damaged: bool,
     rng: Rng,
@@ -123,14 +124,14 @@ impl Registers {
         }
     }
 
-    /// Takes in what a start found, before anything else happens.
+    /// Loads the state that recovery found. Call this before anything else.
     pub(super) fn recover(&mut self, recovered: Recovered) {
         self.is_damaged = recovered.is_damaged;
         self.refused.extend(recovered.seals.iter().copied());
         self.copies.recover(recovered);
     }
 
-    /// Takes in all versions of the ring that are not left and the active one of each part.
+    /// Updates the ring versions that are still in use, and the active version of each shard.
     pub(super) fn learn(
         &mut self,
         now: Instant,
@@ -145,7 +146,7 @@ impl Registers {
         self.tick(now, acts);
     }
 
-    /// Begins what is due.
+    /// Starts the work that is due.
     pub(super) fn tick(&mut self, now: Instant, acts: &mut Vec<Act>) {
         self.mover.tick(now, &self.parts);
         self.pump(now, acts);
@@ -155,7 +156,7 @@ impl Registers {
         self.mover.next_deadline()
     }
 
-    /// Performs what the mover asks for; questions to this node at once.
+    /// Sends the mover's requests. Requests to this node are handled directly.
     fn pump(&mut self, now: Instant, acts: &mut Vec<Act>) {
         loop {
             let asks = self.mover.take_asks();
@@ -194,7 +195,7 @@ impl Registers {
         acts.push(Act::Ask(node, record));
     }
 
-    /// Another replica answered what it was asked.
+    /// Handles a reply from another replica.
     pub(super) fn answered(&mut self, now: Instant, record: &Record<'_>, acts: &mut Vec<Act>) {
         let request_id = record.request_id();
         match record.message_type() {
@@ -218,14 +219,15 @@ impl Registers {
         self.tick(now, acts);
     }
 
-    /// The leader activated what it was asked to, or found that something else was done before.
+    /// Handles the leader's reply to an activation. The leader has applied it, or another change
+    /// came first.
     pub(super) fn activated(&mut self, now: Instant, acts: &mut Vec<Act>) {
         self.mover.told();
         acts.push(Act::AskRing);
         self.pump(now, acts);
     }
 
-    /// Another replica refused what it was asked.
+    /// Handles a refusal from another replica.
     pub(super) fn refused(
         &mut self,
         now: Instant,
@@ -239,10 +241,10 @@ impl Registers {
         self.tick(now, acts);
     }
 
-    /// A change is durable, or cannot be.
+    /// Handles the result of writing a change.
     ///
     /// # Panics
-    /// Where it was never asked for: a bug of ours.
+    /// Panics if the ticket is unknown, which is a bug.
     pub(super) fn done(&mut self, now: Instant, done: JobDone, acts: &mut Vec<Act>) {
         let Some(pending) = self.pending.remove(&done.ticket) else {
             panic!("the disk changed registers under a ticket that no change has");
@@ -255,7 +257,7 @@ impl Registers {
         }
         if pending.purpose == Purpose::Forget {
             self.forgetting = None;
-            // After an error the next answer about the ring tries again.
+            // After an error, the next ring reply triggers a retry.
             if done.result.is_ok() {
                 self.forget(acts);
             }
@@ -264,7 +266,7 @@ impl Registers {
         self.tick(now, acts);
     }
 
-    /// Forgets copies of parts that are elsewhere, a number of them with each change.
+    /// Deletes the next batch of registers of shards that have moved away.
     fn forget(&mut self, acts: &mut Vec<Act>) {
         if self.forgetting.is_some() || self.is_damaged {
             return;
@@ -273,7 +275,7 @@ impl Registers {
         let found = left.find_map(|part| {
             let addresses = self.copies.addresses(part, FORGET_COUNT);
             let active = self.parts.active(part).filter(|_| !addresses.is_empty())?;
-            // Sealed below the active version: it never again says that it has nothing.
+            // Seal below the active version, so that this replica never reports the shard as empty.
             let version = RingVersion(active.0.checked_sub(1)?);
             Some((part, version, addresses))
         });
@@ -297,7 +299,7 @@ impl Registers {
         acts.push(Act::Change(Job { ticket, change }));
     }
 
-    /// Says in words what is going on; `None` where nothing is.
+    /// Describes damage or pending moves. Returns `None` if there are none.
     pub(super) fn explain(&self) -> Option<String> {
         if self.is_damaged {
             return Some(crate::registers::ChangeError::Damaged.to_string());
@@ -306,7 +308,7 @@ impl Registers {
         (count > 0).then(|| format!("{count} parts of the registers are to be moved"))
     }
 
-    /// Walks the whole state and panics on a broken invariant.
+    /// Checks the whole state and panics if an invariant is broken.
     pub(super) fn check_invariants(&self) {
         self.changes.check_invariants();
         self.mover.check_invariants();

@@ -1,11 +1,13 @@
-//! Moves parts of the registers to the newest version of the ring: seals a majority of the
-//! replicas of the version that is left, copies their highest tags to a majority of the new ones,
-//! then asks the masters to activate it.
+//! Moves register shards to the newest ring version.
 //!
-//! Every replica under the newest version tries, one after the other, so that usually the first
-//! does it all; two at once do no harm, nor does a death at any step. A part is moved page by
-//! page, so that its size does not matter. Deliberately not here: what a replica answers
-//! (`replica.rs`), and how the questions get to it (`mod.rs`).
+//! A move seals a majority of the old replicas, copies the values with the highest tags to a
+//! majority of the new replicas, and asks the masters to activate the new version. It proceeds page
+//! by page, so the size of a shard does not matter.
+//!
+//! Every new replica attempts the move, with staggered starts, so the first usually does all the
+//! work. Concurrent moves are harmless, and so is a crash at any step.
+//!
+//! See `replica.rs` for the replicas' side, and `mod.rs` for how requests reach them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,27 +24,27 @@ use super::copies::Page;
 use super::parts::Parts;
 use crate::registers::Register;
 
-/// Parts that one node moves at the same time; each holds a few pages in memory.
+/// The maximum number of concurrent moves on one node. Each holds a few pages in memory.
 pub(super) const MOVES_AT_ONCE: usize = 16;
 
-/// How much later than the replica before it a replica begins: longer than all parts take where
-/// nothing is wrong (eyeballed).
+/// The delay between the starts of successive replicas. It is longer than a trouble-free move of
+/// all shards (an estimate).
 const STAGGER: Duration = Duration::from_millis(2_000);
 
-/// How long a replica or the leader may take before it is asked again.
+/// The time after which a request to a replica or the leader is repeated.
 const AGAIN: Duration = Duration::from_millis(1_000);
 
-/// How long a move may take no step before its place is given to another.
+/// The time without progress after which a move yields its slot to another.
 const PATIENCE: Duration = Duration::from_millis(4_000);
 
-/// How soon a replica that could not answer is asked again at the earliest.
+/// The minimum delay before repeating a refused request.
 const SOON: Duration = Duration::from_millis(20);
 
-/// Waits before a part is tried again.
+/// The backoff for retrying the move of a shard.
 const RETRY: Backoff =
     Backoff { first: Duration::from_millis(200), longest: Duration::from_millis(5_000) };
 
-/// A question to a replica; this node may be that itself.
+/// A request to a replica, which may be this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ask {
     pub(super) node: NodeId,
@@ -51,45 +53,46 @@ pub(super) struct Ask {
     pub(super) what: What,
 }
 
-/// What a replica is asked.
+/// The content of a request to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// To seal, and for a page.
+    /// Seals the shard and returns a page.
     Seal { version: RingVersion, first_address: u64 },
-    /// To keep copies.
+    /// Stores copies of registers.
     Copy { version: RingVersion, registers: Vec<Register> },
 }
 
-/// A part that waits to be moved.
+/// A shard that is waiting to be moved.
 #[derive(Clone, Copy, Debug)]
 struct Due {
     at: Instant,
     failures: u32,
 }
 
-/// A part that is being moved.
+/// A move in progress.
 #[derive(Debug)]
 struct Move {
     from: RingVersion,
     to: RingVersion,
     failures: u32,
-    /// The page begins here.
+    /// The first address of the current page.
     first_address: u64,
     step: Step,
-    /// When those that have not answered are asked again.
+    /// The time at which unanswered requests are repeated.
     again: Instant,
     give_up: Instant,
 }
 
 #[derive(Debug)]
 enum Step {
-    /// Pages of replicas that have sealed the part.
+    /// Collecting pages from the old replicas that have sealed the shard.
     Seal { pages: BTreeMap<NodeId, Page> },
-    /// The highest tags of the page, the replicas that have them, and where the next page begins.
+    /// Copying the page's newest values. `done` lists the replicas that have stored them, and
+    /// `next` is the first address of the next page.
     Copy { registers: Vec<Register>, done: BTreeSet<NodeId>, next: Option<u64> },
 }
 
-/// A part that is copied.
+/// A shard that is copied and awaits activation.
 #[derive(Clone, Copy, Debug)]
 struct Finished {
     from: RingVersion,
@@ -97,13 +100,13 @@ struct Finished {
     is_told: bool,
 }
 
-/// The parts that this node moves.
+/// The shard moves of this node.
 #[derive(Debug)]
 pub(super) struct Mover {
     waiting: BTreeMap<Part, Due>,
     moves: BTreeMap<Part, Move>,
     finished: BTreeMap<Part, Finished>,
-    /// Whether the leader is asked, and when it is asked again.
+    /// True while an activation request to the leader is pending.
     is_telling: bool,
     tell_again: Instant,
     asked: BTreeMap<RequestId, (Part, NodeId)>,
@@ -127,12 +130,12 @@ impl Mover {
         }
     }
 
-    /// Parts that are still to be moved by this node, or being moved.
+    /// Returns the number of shards that this node has yet to finish moving.
     pub(super) fn count(&self) -> usize {
         self.waiting.len() + self.moves.len() + self.finished.len()
     }
 
-    /// The ring is known anew.
+    /// Schedules and cancels moves after a ring update.
     pub(super) fn learn(&mut self, now: Instant, parts: &Parts) {
         let newest = parts.newest();
         self.finished.retain(|&part, finished| parts.active(part) == Some(finished.from));
@@ -150,7 +153,7 @@ impl Mover {
             if moving == Some(true) || self.finished.contains_key(&part) {
                 continue;
             }
-            // Whoever had begun goes on with the new version at once.
+            // A replica that had already started continues with the new version at once.
             let stagger =
                 if moving.is_some() { Duration::ZERO } else { STAGGER.times(rank as u64) };
             let due = Due { at: now + stagger, failures: 0 };
@@ -158,7 +161,7 @@ impl Mover {
         }
     }
 
-    /// Begins what is due and asks again where nobody answered.
+    /// Starts the moves that are due, and repeats unanswered requests.
     pub(super) fn tick(&mut self, now: Instant, parts: &Parts) {
         let late = self.moves.iter().filter(|(_, it)| it.give_up <= now);
         let late: Vec<Part> = late.map(|(&part, _)| part).collect();
@@ -167,7 +170,7 @@ impl Mover {
         let silent: Vec<Part> = silent.map(|(&part, _)| part).collect();
         silent.into_iter().for_each(|part| self.ask(now, part, parts));
         while self.moves.len() < MOVES_AT_ONCE {
-            // The longest due first, so that parts that cannot be moved hold no others up.
+            // Take the most overdue shard first, so that stuck shards cannot starve the others.
             let due = self.waiting.iter().min_by_key(|(_, due)| due.at);
             let due = due.filter(|(_, due)| due.at <= now);
             let Some((part, due)) = due.map(|(&part, &due)| (part, due)) else { break };
@@ -184,13 +187,13 @@ impl Mover {
         moves.chain(waiting).chain(tell).min()
     }
 
-    /// The questions that have come up.
+    /// Takes the requests to send.
     pub(super) fn take_asks(&mut self) -> Vec<Ask> {
         std::mem::take(&mut self.asks)
     }
 
-    /// What the leader shall be asked to activate now; empty for nothing. While one question is
-    /// under way the next gathers, so that hundreds of parts take a few.
+    /// Returns the moves that the leader should activate now, if any. Moves accumulate while a
+    /// request is pending, so hundreds of shards need only a few requests.
     pub(super) fn take_finished(&mut self, now: Instant) -> Vec<RegisterMove> {
         let is_new = self.finished.values().any(|finished| !finished.is_told);
         if self.finished.is_empty() || !(self.tell_again <= now || (is_new && !self.is_telling)) {
@@ -207,7 +210,7 @@ impl Mover {
         told
     }
 
-    /// The leader answered; what it did is in the ring.
+    /// Notes the leader's reply. The result shows in the next ring.
     pub(super) fn told(&mut self) {
         self.is_telling = false;
     }
@@ -220,14 +223,14 @@ impl Mover {
         let it = Move { from, to, failures, first_address: 0, step, again: now, give_up };
         self.moves.insert(part, it);
         if parts.knows(from) && parts.replicas(from, part).is_empty() {
-            // Where nobody keeps a part, nothing was ever acknowledged of it.
+            // A shard without replicas has no acknowledged writes.
             self.finish(part);
         } else {
             self.ask(now, part, parts);
         }
     }
 
-    /// Asks all that have not answered yet.
+    /// Sends the current step's request to all replicas that have not replied.
     fn ask(&mut self, now: Instant, part: Part, parts: &Parts) {
         let Some(it) = self.moves.get_mut(&part) else { return };
         it.again = now + AGAIN;
@@ -253,7 +256,7 @@ impl Mover {
         }
     }
 
-    /// A replica has sealed a part.
+    /// Handles a page from a replica that has sealed the shard.
     pub(super) fn sealed(
         &mut self,
         now: Instant,
@@ -279,7 +282,7 @@ impl Mover {
         self.go_on(now, part, parts);
     }
 
-    /// A replica has copies durably.
+    /// Handles a replica's confirmation that the copies are durable.
     pub(super) fn copied(&mut self, now: Instant, request_id: RequestId, parts: &Parts) {
         let Some((part, node)) = self.asked.remove(&request_id) else { return };
         let Some(it) = self.moves.get_mut(&part) else { return };
@@ -291,7 +294,7 @@ impl Mover {
         }
     }
 
-    /// The next step of a move whose step is done, or whose page has nothing to copy.
+    /// Advances a move to its next step. Skips the copy step for an empty page.
     fn go_on(&mut self, now: Instant, part: Part, parts: &Parts) {
         self.asked.retain(|_, (of, _)| *of != part);
         let Some(it) = self.moves.get_mut(&part) else { return };
@@ -318,7 +321,7 @@ impl Mover {
         }
     }
 
-    /// A replica refused. True where the ring should be asked for.
+    /// Handles a replica's refusal. Returns true if the ring should be fetched.
     pub(super) fn refused(
         &mut self,
         now: Instant,
@@ -333,7 +336,7 @@ impl Mover {
         if !refusal.code.is_retryable() {
             tracing::warn!(%node, code = %refusal.code, text = refusal.text, "no move of registers");
         }
-        // Without a delay it is nothing that passes soon.
+        // A refusal without a retry delay will not clear up soon.
         if refusal.retry_after > Duration::ZERO
             && let Some(it) = self.moves.get_mut(&part)
         {
@@ -367,7 +370,8 @@ impl Mover {
     }
 }
 
-/// The highest tags of the pages, up to where all of them reach, and where the next page begins.
+/// Merges pages by highest tag, up to the last address that all of them cover. Also returns the
+/// first address of the next page.
 fn merge(pages: BTreeMap<NodeId, Page>) -> (Vec<Register>, Option<u64>) {
     let ends = pages.values().filter(|page| page.has_more);
     let ends = ends.filter_map(|page| page.registers.last());

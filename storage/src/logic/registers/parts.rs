@@ -1,5 +1,5 @@
-//! Which nodes keep which part of the registers under which version of the ring, and which version
-//! each part goes by.
+//! Tracks the replicas of each register shard in each ring version, and each shard's active
+//! version.
 
 use std::collections::BTreeMap;
 
@@ -8,24 +8,24 @@ use proto::limits;
 use proto::register::{self, Part};
 use proto::ring::Ring;
 
-/// The replicas under one version.
+/// The replicas in one ring version.
 #[derive(Debug)]
 struct Version {
-    /// By part.
+    /// The replica nodes, indexed by shard.
     replicas: Vec<Vec<NodeId>>,
-    /// Whether the member with this node's UUID has this node's data folder. With another one it
-    /// is a replica that lost what it had, and must not stand in for it.
+    /// True if the ring lists this node with its current data folder. With a different folder, the
+    /// node has lost its data and must not act as that replica.
     has_own_store: bool,
 }
 
-/// What this node knows of the parts.
+/// This node's view of the register shards.
 #[derive(Debug)]
 pub(super) struct Parts {
     node: NodeId,
     store: StoreId,
     part_count: u32,
     newest: RingVersion,
-    /// By part; empty before a ring is known.
+    /// The active version of each shard. Empty until a ring is known.
     active: Vec<RingVersion>,
     versions: BTreeMap<RingVersion, Version>,
 }
@@ -42,8 +42,8 @@ impl Parts {
         }
     }
 
-    /// Takes in all versions of the ring that are not left and the active one of each part.
-    /// Answers late or twice change nothing: no part goes back.
+    /// Updates the ring versions that are still in use, and the active version of each shard. Late
+    /// or duplicate replies are harmless: no shard's version decreases.
     pub(super) fn learn(&mut self, rings: &[&Ring], active: &[RingVersion]) {
         let Some(newest) = rings.iter().max_by_key(|ring| ring.version()) else { return };
         let part_count = register::part_count(newest);
@@ -70,58 +70,59 @@ impl Parts {
         }
     }
 
-    /// This node.
+    /// Returns this node's UUID.
     pub(super) fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Number of parts.
+    /// Returns the number of shards.
     pub(super) fn count(&self) -> u32 {
         self.part_count
     }
 
-    /// All parts.
+    /// Returns all shards.
     pub(super) fn all(&self) -> impl Iterator<Item = Part> + use<> {
         (0..self.part_count).map(Part)
     }
 
-    /// The part of a register.
+    /// Returns the shard of a register.
     pub(super) fn of(&self, address: u64) -> Part {
         register::part_of(address, self.part_count)
     }
 
-    /// The newest version; 0 before one is known.
+    /// Returns the newest ring version, or 0 if none is known.
     pub(super) fn newest(&self) -> RingVersion {
         self.newest
     }
 
-    /// The version that a part goes by; `None` before a ring is known, and for what is no part.
+    /// Returns a shard's active version, or `None` if no ring is known or the shard does not exist.
     pub(super) fn active(&self, part: Part) -> Option<RingVersion> {
         self.active.get(part.0 as usize).copied()
     }
 
-    /// Whether a version is known.
+    /// Returns true if the ring version is known.
     pub(super) fn knows(&self, version: RingVersion) -> bool {
         self.versions.contains_key(&version)
     }
 
-    /// The replicas of a part under a version; none where that is not known.
+    /// Returns a shard's replicas in a version. Empty if the version is unknown.
     pub(super) fn replicas(&self, version: RingVersion, part: Part) -> &[NodeId] {
         let known = self.versions.get(&version);
         let replicas = known.and_then(|known| known.replicas.get(part.0 as usize));
         replicas.map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// This node's place among the replicas of a part under a version; `None` where it is none.
+    /// Returns this node's position among a shard's replicas in a version, or `None` if it is not a
+    /// replica.
     pub(super) fn rank(&self, version: RingVersion, part: Part) -> Option<usize> {
         self.versions.get(&version).filter(|known| known.has_own_store)?;
         self.replicas(version, part).iter().position(|&node| node == self.node)
     }
 
-    /// Whether this node's copies of a part are of use: under the active version or a later one.
+    /// Returns true if this node is a replica of the shard in the active version or a later one.
     pub(super) fn is_kept(&self, part: Part) -> bool {
         let Some(active) = self.active(part) else { return true };
-        // What the masters do not list is not left: something is known wrongly, so keep it.
+        // The active version should always be listed. If not, this view is wrong, so keep the data.
         !self.knows(active)
             || self.versions.range(active..).any(|(&version, _)| self.rank(version, part).is_some())
     }

@@ -1,4 +1,4 @@
-//! What a replica answers to reads, writes, seals and copies.
+//! Handles the requests to a register replica: reads, writes, seals and copies.
 
 use std::sync::Arc;
 
@@ -19,19 +19,19 @@ use super::super::Asker;
 use super::{Act, Origin, Purpose, Registers, frames};
 use crate::registers::{Change, ChangeError, Register};
 
-/// Longest delay that is told with a refusal; each draws its own, so that the refused do not come
-/// back together.
+/// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
+/// once.
 const DELAY_MS: u64 = 50;
 
 impl Registers {
-    /// Whether a message is a request to a replica.
+    /// Returns true if the message type is a request to a replica.
     pub(in crate::logic) fn is_request(message_type: u8) -> bool {
         let requests =
             [RegisterRead::TYPE, RegisterWrite::TYPE, RegisterSeal::TYPE, RegisterCopy::TYPE];
         requests.contains(&message_type)
     }
 
-    /// Somebody asks this replica.
+    /// Handles a request to this replica.
     pub(in crate::logic) fn asked(
         &mut self,
         now: Instant,
@@ -146,7 +146,7 @@ impl Registers {
         Ok(())
     }
 
-    /// Seals a part and answers with a page of it.
+    /// Seals a shard and replies with one page of it.
     pub(super) fn seal(
         &mut self,
         now: Instant,
@@ -160,8 +160,8 @@ impl Registers {
         if let Err(refusal) = self.check_sealable(part, version, acts) {
             return self.refuse(now, origin, refusal, acts);
         }
-        // From here on, and not only when it is durable: what is admitted later would be
-        // acknowledged and not be in the page.
+        // Refuse writes now, before the seal is durable. A write admitted later would be
+        // acknowledged but missing from the page.
         self.leave(part, version);
         if self.copies.sealed(part).is_some_and(|sealed| sealed >= version) {
             return self.finish(now, purpose, Ok(()), acts);
@@ -172,7 +172,7 @@ impl Registers {
         }
     }
 
-    /// Keeps copies of a part that is moved here.
+    /// Stores copies of the registers of a shard that is moving to this node.
     pub(super) fn copy(
         &mut self,
         now: Instant,
@@ -198,7 +198,7 @@ impl Registers {
         }
     }
 
-    /// What was asked for is durable, or cannot be.
+    /// Replies to a request whose change has become durable or has failed.
     pub(super) fn finish(
         &mut self,
         now: Instant,
@@ -273,7 +273,7 @@ impl Registers {
         }
     }
 
-    /// Serves a part no longer under this version, nor under an older one.
+    /// Stops serving a shard under `version` and all older versions.
     pub(super) fn leave(&mut self, part: Part, version: RingVersion) {
         let refused = self.refused.entry(part).or_insert(version);
         *refused = version.max(*refused);
@@ -284,7 +284,7 @@ impl Registers {
         origin: Origin,
         bytes: usize,
     ) -> Result<Option<(node::logic::network::Peer, usize)>, Refusal> {
-        // The mover bounds what it asks of its own node.
+        // The mover limits its own requests to this node.
         let Origin::Asker(asker) = origin else { return Ok(None) };
         self.admit(asker, bytes)?;
         Ok(Some((asker.peer, bytes)))
@@ -300,7 +300,7 @@ impl Registers {
         Err(refusal)
     }
 
-    /// Whether reads and writes under this version are served.
+    /// Checks that reads and writes of the shard are served under `version`.
     fn check_served(
         &mut self,
         part: Part,
@@ -326,7 +326,7 @@ impl Registers {
         self.check_replica(part, version)
     }
 
-    /// Whether a part may be sealed under this version: never under the newest.
+    /// Checks that the shard may be sealed under `version`. The newest version is never sealed.
     fn check_sealable(
         &mut self,
         part: Part,
@@ -341,7 +341,7 @@ impl Registers {
         self.check_moved(part, version, is_known, acts)
     }
 
-    /// Whether copies may be kept for this version.
+    /// Checks that copies may be stored for `version`.
     fn check_copied(
         &mut self,
         part: Part,
@@ -357,7 +357,7 @@ impl Registers {
         self.check_moved(part, version, is_known, acts)
     }
 
-    /// Whether this node knows what it needs of a move, and is a replica by this version.
+    /// Checks that this node knows the versions of a move, and is a replica in `version`.
     fn check_moved(
         &mut self,
         part: Part,
@@ -372,7 +372,7 @@ impl Registers {
         self.check_replica(part, version)
     }
 
-    /// The version that is active for a part.
+    /// Returns the shard's active version, or a refusal.
     fn check_part(&mut self, part: Part, acts: &mut Vec<Act>) -> Result<RingVersion, Refusal> {
         if self.is_damaged {
             return Err(damaged());
