@@ -1,4 +1,4 @@
-//! Settings of a master: what every daemon has, and the table `[master]`.
+//! The configuration of a master: the settings common to all daemons, and the `[master]` table.
 
 use node::config::NodeConfig;
 use proto::time::Duration;
@@ -8,33 +8,34 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Table `[node]`. `masters` are those through which a new master joins; none for the one that
-    /// `remuda cluster init` made.
+    /// The `[node]` table. Its `masters` are the addresses through which a new master joins. The
+    /// list is empty for the master that `remuda cluster init` created.
     pub node: NodeConfig,
-    /// Table `[master]`.
+    /// The `[master]` table.
     #[serde(default)]
     pub master: MasterConfig,
 }
 
-/// Table `[master]`.
+/// The `[master]` table.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MasterConfig {
-    /// Its failure zone (a rack, a building); empty where there is only one.
+    /// The failure zone, such as a rack or a building. Empty if the cluster has only one.
     pub zone: String,
-    /// Bytes of applied log after which a snapshot is taken and the log cut.
+    /// The number of applied log bytes after which the master takes a snapshot and truncates the
+    /// log.
     pub snapshot_bytes: u64,
-    /// Seconds for which a storage node may be silent before it is removed from the ring and what
-    /// it has is copied from the others; at least 2. The same for all masters: the one that leads
-    /// goes by it.
+    /// The number of seconds that a storage node may be unresponsive before the leader removes it
+    /// from the ring and its blocks are copied from the other replicas. At least 2. Use the same
+    /// value on all masters, because only the leader's value counts.
     pub repair_grace_s: u64,
 }
 
-/// Seconds below which no silence is long.
+/// The lower limit of `repair_grace_s`.
 const REPAIR_GRACE_MIN_S: u64 = 2;
 
 impl MasterConfig {
-    /// How long a storage node may be silent before it is removed from the ring.
+    /// Returns how long a storage node may be unresponsive before it is removed from the ring.
     #[must_use]
     pub fn repair_grace(&self) -> Duration {
         Duration::from_secs(self.repair_grace_s.max(REPAIR_GRACE_MIN_S))

@@ -1,8 +1,10 @@
-//! The masters: the only owners of truth about jobs, results, names, membership and leases.
+//! The masters, a Raft group that is the only source of truth for jobs, results, names, membership
+//! and leases.
 //!
-//! [`logic`] decides: `logic/cluster.rs` is the replicated state, changed by nothing but the
-//! commands of `logic/commands.rs` in the order of the log; `logic/mod.rs` is what a process adds
-//! to it. `service.rs` is the event loop; the log on disk is `consensus`'s.
+//! [`logic`] makes all decisions. `logic/cluster.rs` is the replicated state, which only the
+//! commands in `logic/commands.rs` change, in log order. `logic/mod.rs` adds the state that is
+//! local to one process. `service.rs` is the event loop. The `consensus` crate keeps the log on
+//! disk.
 
 pub mod config;
 pub mod logic;

@@ -1,7 +1,8 @@
-//! What a master tells workers and users of the groups as they are now: workers that were given to
-//! another group hear of it at once, and a group's count of running tasks ends with the group.
+//! Notifies workers that were moved to another group, and keeps each group's count of running
+//! tasks.
 //!
-//! Soft state: a worker that does not hear of it asks when its balancers fall silent.
+//! Both are soft state. A worker that misses the notification asks the masters when its balancers
+//! become unresponsive. The counts of a group expire when the group stops reporting them.
 
 use std::collections::BTreeMap;
 
@@ -18,26 +19,26 @@ use super::{Effect, Master};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Assignments {
     workers: BTreeMap<NodeId, Peer>,
-    /// What was logged up to this index was told.
+    /// The log index up to which workers have been notified of moves.
     told: LogIndex,
 }
 
 impl Assignments {
-    /// A session began.
+    /// Records a new session if the sender is a worker.
     pub(super) fn joined(&mut self, sender: &Sender) {
         if sender.role == Role::Worker {
             self.workers.insert(sender.node, sender.peer);
         }
     }
 
-    /// A session ended.
+    /// Removes a worker whose session ended.
     pub(super) fn left(&mut self, sender: &Sender) {
         if self.workers.get(&sender.node) == Some(&sender.peer) {
             self.workers.remove(&sender.node);
         }
     }
 
-    /// The workers here that were given to another group and were not told so.
+    /// Returns the connected workers that were moved to another group since the last call.
     fn news(&mut self, nodes: &Nodes) -> Vec<(Peer, NodeId)> {
         if nodes.last_move <= self.told {
             return Vec::new();
@@ -50,17 +51,19 @@ impl Assignments {
     }
 }
 
-/// How long a master believes a count that is not told again: several renewals of a lease.
+/// How long a count stays valid unless it is reported again. Spans several lease renewals.
 const COUNT_LIFE: Duration = Duration::from_secs(3);
 
-/// Tasks that run, by job, as the primary of each group last told the leader, and when that was.
+/// The number of running tasks per job, as the primary of each group last reported it to the
+/// leader, with the time of the report.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Running {
     groups: BTreeMap<u64, (Instant, BTreeMap<JobId, u64>)>,
 }
 
 impl Running {
-    /// Takes the counts of a group. False where nothing ran there before and nothing runs now.
+    /// Stores the counts of a group. Returns false if the group had no running tasks and still has
+    /// none.
     pub(super) fn told(&mut self, now: Instant, group: u64, running: &[TaskRun]) -> bool {
         self.groups.retain(|_, (since, _)| now < *since + COUNT_LIFE);
         if running.is_empty() {
@@ -71,7 +74,7 @@ impl Running {
         true
     }
 
-    /// Tasks of a job that run.
+    /// Returns the number of running tasks of a job.
     pub(super) fn count(&self, now: Instant, job: JobId) -> u64 {
         let fresh = self.groups.values().filter(|(since, _)| now < *since + COUNT_LIFE);
         fresh.filter_map(|(_, counts)| counts.get(&job).copied()).fold(0, u64::saturating_add)
@@ -79,7 +82,7 @@ impl Running {
 }
 
 impl Master {
-    /// Tells workers their new group, unasked.
+    /// Pushes the new group to each worker that was moved.
     pub(super) fn tell_assignments(&mut self, effects: &mut Vec<Effect>) {
         for (peer, worker) in self.assignments.news(&self.member.state().nodes) {
             self.reply_registered(peer, RequestId(0), worker, effects);
@@ -108,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_count_of_a_group_that_is_gone_counts_for_nothing() {
+    fn counts_of_a_group_expire_when_it_stops_reporting() {
         let mut running = Running::default();
         let counts = |task_count| {
             [TaskRun { job_uuid: JobId(5).to_wire(), task_count, ..TaskRun::default() }]
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_is_told_of_a_move_once() {
+    fn a_worker_is_notified_of_a_move_once() {
         let mut nodes = with_two_groups();
         let mut assignments = Assignments::default();
         let peer = |number| Peer::Link(node::logic::network::Link(number));

@@ -1,4 +1,5 @@
-//! Lists the segments with the output of attempts that do not count: repeated, cancelled or stopped ones.
+//! Lists the segments with the output of attempts that produced no outcome because they were
+//! retried, cancelled or stopped.
 //!
 //! Part of the replicated state since format 2.
 
@@ -15,18 +16,18 @@ use serde::{Deserialize, Serialize};
 use super::cluster::Cluster;
 use super::jobs::ReportedRun;
 
-/// The newest attempts of one task that are kept.
+/// The number of attempts to keep per task. The oldest are dropped first.
 const PER_TASK: usize = 5;
-/// Runs of one job that are kept: less than a megabyte. Later ones are dropped.
+/// The number of runs to keep per job, which take less than a megabyte. Later runs are dropped.
 const PER_JOB: usize = 10_000;
 
-/// By job, then by first task and attempt.
+/// The logs by job, then by first task and attempt.
 pub(super) type AttemptLogs = OrdMap<JobId, OrdMap<(u64, u64), Log>>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Log {
     end: u64,
-    /// Counts the task's attempts from 1.
+    /// The ordinal of the attempt among those of its task, starting at 1.
     number: u32,
     state: TaskState,
     exit_code: i32,
@@ -35,7 +36,7 @@ pub(super) struct Log {
 }
 
 impl Cluster {
-    /// Lists the output of these tasks of a run that was just recorded or refused.
+    /// Keeps the output of `tasks`, which belong to a run that was just recorded or refused.
     pub(super) fn keep_log(&mut self, run: &ReportedRun, tasks: &Range<u64>, is_counted: bool) {
         let Some(job) = self.jobs.get(&run.job) else { return };
         if self.format < 2 || run.segment.is_nil() || tasks.end > job.task_count {
@@ -53,7 +54,7 @@ impl Cluster {
         }
     }
 
-    /// The reply to `attempt_query`.
+    /// Builds the reply to an `attempt_query`.
     pub(super) fn attempt_list(&self, job: JobId, tasks: &Range<u64>) -> Vec<u8> {
         let all = self.attempt_logs.get(&job).into_iter().flatten();
         let items: Vec<AttemptLog> = all

@@ -1,8 +1,8 @@
-//! Which workers go to another group, so that all groups have about as many slots: a pure plan,
-//! made by the leader and carried out by a log entry.
+//! Plans which workers to move so that all groups have about the same number of slots.
 //!
-//! A move makes the sum of the squares of the groups' slots smaller, so plans come to an end, and
-//! where none is made nothing is logged.
+//! Planning is pure: the leader makes a plan and a log entry carries it out. Every move reduces the
+//! sum of the squares of the groups' slot counts, so balancing terminates. An empty plan is not
+//! logged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,15 @@ use proto::ids::NodeId;
 use super::grants::Grants;
 use super::nodes::{Node, Nodes};
 
-/// Workers that one entry moves at most.
+/// The maximum number of workers that one entry moves.
 const MOVES: usize = 64;
 
-/// Groups differ too much where the lightest has this part of the heaviest less: one eighth. A
-/// smaller difference is not worth the links that a move costs (eyeballed).
+/// Groups are uneven if the slots of the smallest and the largest differ by more than `1 / PART` of
+/// the largest. A smaller difference is not worth the reconnections that a move causes (an
+/// estimate).
 const PART: u64 = 8;
 
-/// True where groups differ so much that a plan is worth making.
+/// Returns true if the groups differ enough to make a plan.
 pub(super) fn is_uneven(nodes: &Nodes) -> bool {
     let slots = || nodes.groups.values().map(|group| group.slot_count);
     let (heaviest, lightest) = (slots().max().unwrap_or(0), slots().min().unwrap_or(0));
@@ -29,17 +30,19 @@ fn differ(heaviest: u64, lightest: u64) -> bool {
     (heaviest - lightest) * PART > heaviest
 }
 
-/// A group as a plan sees it.
+/// The state of a group during planning.
 #[derive(Debug, Default)]
 struct Side {
     slots: u64,
-    /// Slots and UUID of each worker that may be moved.
+    /// The slot count and UUID of each worker that may be moved.
     workers: Vec<(u64, NodeId)>,
 }
 
-/// Workers with their new groups, those of `counts` only, and none for a group beside `receivers`. A
-/// group whose slots are busy gives workers only to one that has work for them: granted tasks stay
-/// where they are.
+/// Returns the workers to move, each with its new group.
+///
+/// Moves only workers that `counts` accepts, and only to groups in `receivers`. Granted tasks do
+/// not move with a worker, so a busy group gives workers only to a group that has work for them or
+/// has no slots at all.
 pub(super) fn moves(
     nodes: &Nodes,
     grants: &Grants,
@@ -67,7 +70,7 @@ pub(super) fn moves(
         }
         let gap = heaviest - lightest;
         let Some(side) = sides.get_mut(&from) else { break };
-        // The one after which they differ least.
+        // Choose the worker whose move leaves the smallest difference.
         let fits = side.workers.iter().enumerate().filter(|(_, (slots, _))| *slots < gap);
         let best = fits.min_by_key(|(_, (slots, node))| (gap.abs_diff(2 * slots), *node));
         let Some((at, &(slots, worker))) = best else { break };
@@ -79,7 +82,7 @@ pub(super) fn moves(
         }
         moves.insert(worker, to);
     }
-    // One that came back to where it was has not moved.
+    // Skip workers that ended up in their original group.
     moves.retain(|worker, to| nodes.nodes.get(worker).is_some_and(|node| node.group != *to));
     moves.into_iter().collect()
 }

@@ -1,7 +1,7 @@
-//! What users change of a job after its submission: hold, release, priority, forget.
+//! Changes a job after its submission: hold, release, priority and forget.
 //!
-//! Part of `apply`. Deliberately not here: cancelling, which ends a job as outcomes do, and who
-//! obeys: the balancers learn of a change by their feed.
+//! Part of `apply`. The balancers learn of a change through their feed. See `cluster.rs` for
+//! cancelling, which ends a job like an outcome does.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::queries;
 use super::retention::ENTRY_JOBS;
 
 impl Cluster {
-    /// The refusal of a question about a job that is not listed.
+    /// Returns the refusal for a request about a job that is not listed.
     #[must_use]
     pub fn no_job(&self, id: JobId) -> Output {
         if self.is_forgotten(id) {
@@ -27,7 +27,7 @@ impl Cluster {
         }
     }
 
-    /// Changes how a job is treated from now on. Doing it again changes nothing.
+    /// Applies a change to a job. Repeating the change has no effect.
     pub(super) fn change(
         &mut self,
         id: JobId,
@@ -88,31 +88,31 @@ impl Cluster {
             self.changed.insert((index, id), ());
             self.feed_index = index;
             if was_held && !is_held {
-                // Groups that have slots since were granted nothing of it.
+                // Groups that gained slots while the job was held have no grant of it yet.
                 self.grant_more(id, index);
             }
         }
         Output::Changed { job: id }
     }
 
-    /// True for a job that is no longer listed and whose UUID is remembered.
+    /// Returns true if the job is no longer listed but its UUID is remembered.
     pub(super) fn is_forgotten(&self, id: JobId) -> bool {
         self.retention.is_forgotten(id) || self.read_jobs.contains(id)
     }
 
-    /// Log time from which on [`Cluster::expire`] has something to do.
+    /// Returns the earliest log time at which [`Cluster::expire`] has work to do.
     pub(super) fn expiry_due_us(&self) -> Option<u64> {
         let expiry = self.expiry.due_us(|job| self.is_needed(job));
         let times = [expiry, self.retention.due_us(), self.read_jobs.due_us()];
         times.into_iter().flatten().min()
     }
 
-    /// The jobs that are due to be forgotten, as many as one entry takes.
+    /// Returns the jobs that are due to be forgotten, up to the limit for one entry.
     pub(super) fn due_jobs(&self, log_time_us: u64) -> Vec<JobId> {
         self.expiry.due_jobs(log_time_us, |job| self.is_needed(job))
     }
 
-    /// Forgets the jobs that the leader found due, and drops old UUIDs.
+    /// Forgets the jobs that the leader found due, and drops expired UUIDs.
     pub(super) fn expire(&mut self, jobs: &[JobId], log_time_us: u64) -> Output {
         let remembered = self.remembered_count();
         self.retention.drop_due(log_time_us);
@@ -126,23 +126,23 @@ impl Cluster {
         Output::Retained { is_more: jobs.len().max(dropped) >= ENTRY_JOBS }
     }
 
-    /// True if an unfinished job waits for this one or reads it.
+    /// Returns true if an unfinished job waits for this job or reads its results.
     pub(super) fn is_needed(&self, id: JobId) -> bool {
         self.dependents_of(id).next().is_some()
     }
 
-    /// UUIDs and runs of UUIDs that are remembered.
+    /// Returns the number of remembered UUIDs and ranges of UUIDs.
     pub(super) fn remembered_count(&self) -> usize {
         self.retention.remembered_count() + self.read_jobs.run_count()
     }
 
-    /// Takes a listed job in a final state out of the list, and remembers its UUID.
+    /// Removes a finished job from the list and remembers its UUID.
     pub(super) fn forget(&mut self, id: JobId, log_time_us: u64) {
         self.unlist(id);
         self.retention.remember(id, log_time_us);
     }
 
-    /// Takes a job in a final state out of the list.
+    /// Removes a finished job from the list.
     pub(super) fn unlist(&mut self, id: JobId) {
         self.forget_folds(id, self.applied);
         if let Some(job) = self.jobs.remove(&id) {

@@ -1,8 +1,8 @@
-//! The replicated state and the table of contents of `apply`.
+//! The replicated state, and `apply`, which routes each command to its handler.
 //!
-//! Pure: it changes only by commands in the order of the log, uses nothing but its arguments, and
-//! is therefore the same on every master that applied the same entries (invariant 10). Soft state
-//! that only serves waiting askers lives in `replies.rs`.
+//! The state changes only through commands in log order, and `apply` uses nothing but its
+//! arguments. All masters that applied the same entries therefore have the same state (invariant
+//! 10). See `replies.rs` for the soft state of pending requests.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,74 +35,75 @@ use super::sessions::{Admission, Sessions};
 use super::submissions::{Submission, digest};
 use super::sweeps::Sweeps;
 
-/// Jobs that may be listed. Above it a submission is answered busy.
+/// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;
 
 /// The newest data format that this version reads. Version 0.1.0 has format 1.
 pub const FORMAT: u32 = 2;
 
-/// Everything that the masters own.
+/// The replicated state of the masters.
 ///
-/// No struct in here ever gains a field that serde sees. New state is skipped, and `state.rs` writes
-/// it behind the bytes of format 1.
+/// Never add a serialized field to this struct or to one that it contains. Mark new state with
+/// `#[serde(skip)]`; `state.rs` writes it after the bytes of format 1.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Jobs by UUID.
+    /// The jobs by UUID.
     pub jobs: OrdMap<JobId, Arc<Job>>,
-    /// Jobs in the order of submission.
+    /// The jobs in submission order.
     pub jobs_by_index: OrdMap<LogIndex, JobId>,
-    /// What the groups deal.
+    /// The tasks that are granted to each balancer group.
     pub grants: Grants,
-    /// Jobs whose tasks are treated otherwise than they were granted, in the order of the log; each
-    /// unfinished job at most once.
+    /// The unfinished jobs whose priority or hold flag changed, in log order. Each job appears at
+    /// most once.
     pub(super) changed: OrdMap<(LogIndex, JobId), ()>,
-    /// Jobs that ended, in the order of the log; bounded.
+    /// The jobs that ended most recently, in log order. Bounded.
     pub(super) ended: OrdMap<(LogIndex, JobId), ()>,
-    /// A reader of the feed that has nothing behind this index must start anew.
+    /// The oldest index from which a feed can resume. A reader that is further behind must start
+    /// over.
     pub(super) feed_floor: LogIndex,
-    /// Newest index of anything in the feed.
+    /// The log index of the newest feed entry.
     pub(super) feed_index: LogIndex,
-    /// Roster, groups.
+    /// The roster and the balancer groups.
     pub nodes: Nodes,
     /// The ring of storage nodes.
     pub rings: Rings,
     /// Names and small values.
     pub keyspace: Keyspace,
-    /// Request windows of clients.
+    /// The recent replies to each client, for detecting repeated requests.
     pub sessions: Sessions,
-    /// Jobs that are or were finished, by age.
+    /// The finished and the forgotten jobs, by age.
     pub retention: Retention,
-    /// Segments that are packed into one, and the masters' own jobs that do it.
+    /// The pending segment merges and the internal jobs that perform them.
     pub folds: Folds,
-    /// Sweep rounds, which delete from storage what nobody refers to.
+    /// The state of garbage collection.
     pub sweeps: Sweeps,
-    /// Log index of the last applied command.
+    /// The log index of the last applied command.
     pub applied: LogIndex,
     /// The data format that every master reads; 0 before the first upgrade.
     #[serde(skip)]
     pub format: u32,
-    /// Jobs that were forgotten because their clients have read them.
+    /// The jobs that were forgotten early because their clients have read the results.
     #[serde(skip)]
     pub(super) read_jobs: ReadJobs,
-    /// When finished jobs are due; derived from `jobs`.
+    /// The times at which finished jobs are due to be forgotten. Derived from `jobs`.
     #[serde(skip)]
     pub(super) expiry: Expiry,
-    /// Jobs that need other jobs.
+    /// The dependencies between jobs.
     #[serde(skip)]
     pub(super) dependencies: Dependencies,
     /// The retries of each job; derived from `jobs`.
     #[serde(skip)]
     pub(super) retries: Retries,
-    /// Jobs with `--at-most`.
+    /// The jobs with `--at-most`.
     #[serde(skip)]
     pub(super) limited: Limited,
-    /// The output of attempts that do not count.
+    /// The output of attempts that produced no outcome.
     #[serde(skip)]
     pub(super) attempt_logs: AttemptLogs,
 }
 
 impl Cluster {
-    /// The state of a new cluster.
+    /// Returns the state of a new cluster.
     #[must_use]
     pub fn founded() -> Cluster {
         Cluster { format: FORMAT, ..Cluster::default() }
@@ -226,7 +227,8 @@ impl Cluster {
         index: LogIndex,
         log_time_us: u64,
     ) -> Output {
-        // A job's UUID makes a submission idempotent for ever, its number only for a window.
+        // The job UUID makes a submission idempotent even after its request number has left the
+        // window.
         let reply = match self.sessions.admit(&asker) {
             Admission::Known(reply) => return reply,
             Admission::TooOld(refusal) if !matches!(change, ClientChange::Submit { .. }) => {
@@ -280,7 +282,7 @@ impl Cluster {
                 }
                 ClientChange::Message { record } => {
                     match handlers::apply(self, Entry { index, log_time_us }, &record) {
-                        // Not remembered: the same request may succeed later.
+                        // Do not remember the reply: the same request may succeed later.
                         refusal @ Output::Refused { code, .. } if code.is_retryable() => {
                             return refusal;
                         }
@@ -293,7 +295,8 @@ impl Cluster {
         reply
     }
 
-    /// Writes keys. What a name pointed to before may be referred to by nobody now.
+    /// Applies a keyspace transaction. Overwriting or deleting a name may turn its old target into
+    /// garbage.
     fn transact(
         &mut self,
         compares: &[Compare],
@@ -393,8 +396,8 @@ impl Cluster {
         Output::Cancelled { job: id }
     }
 
-    /// Records reported runs; returns those that must be dealt again, and those that had their
-    /// outcome before.
+    /// Records reported runs. Returns the runs that must be dispatched again, and the runs that
+    /// already had an outcome.
     fn record_runs(
         &mut self,
         runs: &[ReportedRun],
@@ -438,12 +441,13 @@ impl Cluster {
         (again, refused)
     }
 
-    /// Lists segments; returns the jobs that have them.
+    /// Adds segments to the lists of their jobs and returns those jobs.
     fn add_segments(&mut self, segments: Vec<ReportedSegment>) -> Vec<JobId> {
         let mut changed = Vec::new();
         for segment in segments {
             if self.sweeps.may_lack(segment.stored_round) {
-                // Accounting only, of a worker that was cut off for long.
+                // The segment may have been collected. It holds only the accounting of a worker
+                // that was disconnected for a long time.
                 continue;
             }
             let mut tasks_of_jobs: BTreeMap<JobId, Vec<Range<u64>>> = BTreeMap::new();
@@ -458,7 +462,7 @@ impl Cluster {
         changed
     }
 
-    /// Walks the whole state and panics on a broken invariant.
+    /// Panics if any part of the state is inconsistent.
     pub fn check_invariants(&self) {
         let mut finished = 0;
         let mut changed = 0;

@@ -1,4 +1,4 @@
-//! Plans come to an end, and make groups even.
+//! Tests that balancing terminates and evens out the groups.
 
 use proptest::prelude::*;
 use proto::ids::LogIndex;
@@ -7,7 +7,7 @@ use proto::status::Role;
 use super::super::nodes::Registration;
 use super::*;
 
-/// Groups with workers of these slots, worker by worker.
+/// Creates `count` groups. `workers` gives the group and slot count of each worker.
 fn groups(count: u64, workers: &[(u64, u32)]) -> Nodes {
     let mut nodes = Nodes::default();
     for balancer in 1..count * 2 {
@@ -28,12 +28,11 @@ fn slots(nodes: &Nodes) -> Vec<u64> {
     nodes.groups.values().map(|group| group.slot_count).collect()
 }
 
-/// All groups.
 fn all(nodes: &Nodes) -> BTreeSet<u64> {
     nodes.groups.keys().copied().collect()
 }
 
-/// The moves where these groups have so much to do.
+/// Plans moves for groups with the given numbers of outstanding tasks.
 fn with(nodes: &Nodes, outstanding: &[(u64, u64)]) -> Vec<(NodeId, u64)> {
     moves(nodes, &Grants::of(outstanding), |_| true, &all(nodes))
 }
@@ -43,7 +42,7 @@ fn plan(nodes: &Nodes) -> Vec<(NodeId, u64)> {
 }
 
 #[test]
-fn workers_of_one_group_are_shared_with_a_new_one() {
+fn workers_are_shared_with_a_new_group() {
     let mut nodes = groups(2, &[(1, 4), (1, 4), (1, 4), (1, 4)]);
     assert!(is_uneven(&nodes));
     let moves = plan(&nodes);
@@ -54,7 +53,7 @@ fn workers_of_one_group_are_shared_with_a_new_one() {
 }
 
 #[test]
-fn a_single_worker_stays_and_so_does_what_is_even_enough() {
+fn a_single_worker_and_nearly_even_groups_cause_no_move() {
     assert!(plan(&groups(2, &[(1, 4)])).is_empty());
     assert!(plan(&groups(1, &[(1, 4), (1, 4)])).is_empty());
     // 8 and 9 slots differ by less than an eighth of 9.
@@ -62,19 +61,19 @@ fn a_single_worker_stays_and_so_does_what_is_even_enough() {
 }
 
 #[test]
-fn a_group_whose_slots_are_busy_gives_one_worker_and_no_more_to_an_idle_one() {
+fn a_busy_group_gives_only_one_worker_to_an_idle_group() {
     let mut nodes = groups(2, &[(1, 4), (1, 4), (1, 4), (1, 4)]);
     let first = with(&nodes, &[(1, 100)]);
     assert_eq!(first.len(), 1, "so that the new group is granted tasks at all");
     nodes.move_workers(&first, LogIndex(200));
     assert!(with(&nodes, &[(1, 100)]).is_empty(), "what is granted stays where it is");
-    // The new group has work for more; or the old one less than it has slots.
+    // More move if the new group has work for them, or the old group has fewer tasks than slots.
     assert_eq!(with(&nodes, &[(1, 100), (2, 4)]).len(), 1);
     assert_eq!(with(&nodes, &[(1, 11)]).len(), 1);
 }
 
 #[test]
-fn workers_that_do_not_count_are_not_moved() {
+fn excluded_workers_are_not_moved() {
     let nodes = groups(2, &[(1, 4), (1, 4), (1, 4), (1, 4)]);
     let is_alive = |node: &Node| node.registration.node.0 >= 1002;
     let moves = moves(&nodes, &Grants::default(), is_alive, &all(&nodes));
@@ -83,7 +82,7 @@ fn workers_that_do_not_count_are_not_moved() {
 }
 
 #[test]
-fn a_group_that_receives_none_is_given_none_and_may_give() {
+fn workers_move_only_to_receiving_groups() {
     let nodes = groups(3, &[(1, 4), (1, 4), (1, 4), (1, 4), (2, 4)]);
     let moves = |receivers: &[u64]| {
         let receivers = receivers.iter().copied().collect();
@@ -99,7 +98,7 @@ fn a_group_that_receives_none_is_given_none_and_may_give() {
 
 proptest! {
     #[test]
-    fn plans_end_and_leave_no_move_that_would_help(
+    fn balancing_terminates_and_leaves_no_useful_move(
         count in 1u64..5,
         workers in prop::collection::vec((1u64..5, 0u32..40), 0..150),
     ) {

@@ -1,4 +1,5 @@
-//! `apply` against a plain model: one task, one entry in an array.
+//! Tests of `apply`, including a comparison with a simple model that has one array element per
+//! task.
 
 use proptest::prelude::*;
 use proto::description::{Input, InputSource, JobDescription, Noop, Runtime};
@@ -20,7 +21,7 @@ mod explaining;
 mod groups;
 mod rings;
 
-/// A cluster that is driven entry by entry.
+/// A cluster to which a test applies entries one at a time.
 struct Driven {
     cluster: Cluster,
     index: u64,
@@ -61,7 +62,7 @@ impl Driven {
     }
 }
 
-/// What a plain program would remember of one task.
+/// The simple model of one task.
 #[derive(Clone, Default)]
 struct PlainTask {
     outcome: Option<TaskState>,
@@ -72,7 +73,7 @@ struct PlainTask {
 }
 
 impl PlainTask {
-    /// Applies one report; returns true where the task must be dealt again.
+    /// Applies one report. Returns true if the task must be dispatched again.
     fn report(&mut self, attempt: u64, state: TaskState, retries: u32, max_crashes: u32) -> bool {
         if self.outcome.is_some() {
             return false;
@@ -112,7 +113,7 @@ fn reports() -> impl Strategy<Value = Vec<(u64, u64, u64, usize)>> {
 
 proptest! {
     #[test]
-    fn outcomes_agree_with_a_plain_model(reports in reports(), retries in 0u32..3) {
+    fn outcomes_agree_with_a_simple_model(reports in reports(), retries in 0u32..3) {
         const STATES: [TaskState; 5] = [
             TaskState::Done, TaskState::Failed, TaskState::Crashed, TaskState::Lost,
             TaskState::Returned,
@@ -158,7 +159,7 @@ proptest! {
 }
 
 #[test]
-fn a_submission_is_accepted_once_and_refused_with_another_content() {
+fn a_job_is_accepted_once_and_refused_with_different_content() {
     let id = JobId(5);
     let mut driven = Driven::new();
     let record = job_record(id, 10, |_| {});
@@ -198,7 +199,7 @@ fn pointer(is_tree: bool, file: u128) -> Option<Vec<u8>> {
     Some(Pointer { is_tree, file: FileId(file), length: 7 }.encode())
 }
 
-/// A job one of whose two inputs is given by name.
+/// Builds a submission with two inputs, one of which is given by name.
 fn named_record(id: JobId, name: &str, files: &[u128]) -> Vec<u8> {
     let mut description = JobDescription::new(Runtime::Noop(Noop::default()));
     let plain = InputSource::File { file: FileId(5), length: 1, is_executable: true };
@@ -216,7 +217,7 @@ fn named_record(id: JobId, name: &str, files: &[u128]) -> Vec<u8> {
     encode(&submit, &[b"", bytes_of(&files), &description])
 }
 
-/// What the balancers get of a job: its input files, and the description's inputs.
+/// Returns the input files and input sources from the job record that the balancers receive.
 fn kept(cluster: &Cluster, id: JobId) -> (Vec<u128>, Vec<InputSource>) {
     let record = &cluster.jobs[&id].record;
     let record = Records::of(record).next().expect("one").expect("a record");
@@ -247,7 +248,7 @@ fn a_name_is_resolved_once_for_each_job() {
     let file = InputSource::File { file: FileId(41), length: 7, is_executable: false };
     assert_eq!(kept(&driven.cluster, JobId(2)), (vec![5, 41], vec![plain, file]));
 
-    // What the first job became is not what was submitted: the same files, but not the name.
+    // The resolved record differs from the submitted one: it has the same files but not the name.
     let resolved = driven.cluster.jobs[&JobId(1)].record.to_vec();
     let other = driven.submit(2, 3, JobId(1), resolved);
     assert!(matches!(other, Output::Refused { code: ErrorCode::JobDiffers, .. }), "{other:?}");
@@ -257,7 +258,7 @@ fn a_name_is_resolved_once_for_each_job() {
 }
 
 #[test]
-fn a_name_that_is_not_there_refuses_the_submission() {
+fn a_submission_with_an_unknown_name_is_refused() {
     let mut driven = Driven::new();
     let unknown = driven.submit(1, 1, JobId(1), named_record(JobId(1), "data", &[5, 0]));
     let Output::Refused { code: ErrorCode::NotFound, text } = unknown else {
@@ -265,7 +266,7 @@ fn a_name_that_is_not_there_refuses_the_submission() {
     };
     assert!(text.contains("\"data\"") && text.contains("remuda put PATH data"), "{text}");
     assert!(driven.cluster.jobs.is_empty());
-    // Once it is there, the same job is accepted under another number.
+    // Once the name exists, the same job is accepted under a new request number.
     set_name(&mut driven, "data", pointer(false, 41));
     let accepted = driven.submit(1, 2, JobId(1), named_record(JobId(1), "data", &[5, 0]));
     assert!(matches!(accepted, Output::Accepted { .. }), "{accepted:?}");
@@ -279,7 +280,7 @@ fn a_name_that_is_not_there_refuses_the_submission() {
 }
 
 #[test]
-fn names_that_resolve_to_too_much_are_refused() {
+fn a_job_that_is_too_large_after_name_resolution_is_refused() {
     let mut driven = Driven::new();
     set_name(&mut driven, "n", pointer(false, u128::MAX));
     let inputs: Vec<Input> =
@@ -300,7 +301,7 @@ fn names_that_resolve_to_too_much_are_refused() {
 }
 
 #[test]
-fn what_was_read_as_cancelled_stays_so() {
+fn a_cancelled_job_ignores_later_outcomes() {
     let id = JobId(5);
     let mut driven = Driven::new();
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
@@ -341,11 +342,11 @@ fn a_large_job_is_granted_in_parts() {
 }
 
 #[test]
-fn ranges_of_a_segment_are_joined_also_behind_other_segments() {
+fn ranges_of_a_segment_are_joined_despite_interleaved_reports() {
     let mut driven = Driven::new();
     let id = JobId(1);
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
-    // Two workers report one task at a time, in turns.
+    // Two workers take turns reporting one task at a time.
     for task in 0..10u64 {
         let segment = FileId(7 + u128::from(task % 2));
         let tasks = task / 2 + 5 * (task % 2);

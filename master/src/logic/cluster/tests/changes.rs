@@ -1,4 +1,4 @@
-//! Hold, release, priority, forget, and what is forgotten by itself.
+//! Tests of hold, release, priority and forget, and of the automatic forgetting of finished jobs.
 
 use super::*;
 use crate::logic::commands::JobChange;
@@ -10,7 +10,7 @@ fn ask(driven: &mut Driven, request: u64, change: ClientChange) -> Output {
     driven.apply(Command::Client(asker, change))
 }
 
-/// Asks under a number of its own.
+/// Requests a change under a new request number.
 fn change(driven: &mut Driven, job: JobId, change: JobChange) -> Output {
     let request = driven.index + 1;
     ask(driven, request, ClientChange::Change { job, change })
@@ -27,7 +27,7 @@ fn refused(output: Output, code: ErrorCode, part: &str) {
     assert!(found == code && text.contains(part), "{found}: {text}");
 }
 
-/// What the feed says of changes behind an index.
+/// Returns the job changes in the feed after the given index.
 fn changed(cluster: &Cluster, after: u64) -> Vec<(u64, JobId)> {
     let entries = cluster.feed(1, LogIndex(after)).into_iter();
     entries
@@ -60,7 +60,7 @@ fn a_change_is_in_the_feed_once_until_the_job_ends() {
 }
 
 #[test]
-fn a_job_can_be_submitted_on_hold_and_what_runs_of_it_counts() {
+fn a_job_can_be_submitted_on_hold_and_still_records_outcomes() {
     let id = JobId(5);
     let mut driven = Driven::new();
     driven.submit(1, 1, id, job_record(id, 2, |job| job.is_held = true));
@@ -74,7 +74,7 @@ fn a_job_can_be_submitted_on_hold_and_what_runs_of_it_counts() {
 }
 
 #[test]
-fn a_change_that_is_repeated_has_the_effect_of_one() {
+fn a_repeated_change_takes_effect_once() {
     let id = JobId(5);
     let mut driven = Driven::new();
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
@@ -86,7 +86,7 @@ fn a_change_that_is_repeated_has_the_effect_of_one() {
 }
 
 #[test]
-fn only_what_ended_is_forgotten_and_its_uuid_is_remembered() {
+fn only_finished_jobs_are_forgotten_and_their_uuids_remembered() {
     let id = JobId(5);
     let record = job_record(id, 10, |_| {});
     let mut driven = Driven::new();
@@ -98,7 +98,7 @@ fn only_what_ended_is_forgotten_and_its_uuid_is_remembered() {
     assert!(matches!(&first, Output::Reply { record } if !record.is_empty()), "{first:?}");
     assert_eq!(ask(&mut driven, 77, forget()), first, "a repetition gets the same reply");
     assert!(driven.cluster.jobs.is_empty() && driven.cluster.jobs_by_index.is_empty());
-    // Whoever asks anew learns why, and nothing runs a second time.
+    // New requests are refused with the reason, and the job does not run a second time.
     refused(change(&mut driven, id, JobChange::Forget), ErrorCode::Forgotten, "was forgotten");
     refused(cancel(&mut driven, id), ErrorCode::Forgotten, "was forgotten");
     refused(driven.submit(1, 3, id, record), ErrorCode::Forgotten, "was forgotten");
@@ -110,7 +110,7 @@ fn only_what_ended_is_forgotten_and_its_uuid_is_remembered() {
 }
 
 #[test]
-fn finished_jobs_are_forgotten_by_log_time_and_others_never() {
+fn only_finished_jobs_expire_by_log_time() {
     let mut driven = Driven::new();
     for id in [1, 2, 3] {
         driven.submit(1, id, JobId(id.into()), job_record(JobId(id.into()), 1, |_| {}));
@@ -133,7 +133,7 @@ fn finished_jobs_are_forgotten_by_log_time_and_others_never() {
 }
 
 #[test]
-fn ten_thousand_finished_jobs_stay_listed_and_young_ones_in_any_number() {
+fn jobs_beyond_ten_thousand_are_forgotten_only_after_a_minimum_age() {
     let mut cluster = Cluster::default();
     let apply = |cluster: &mut Cluster, log_time_us, command| {
         let index = cluster.applied.next();
@@ -158,7 +158,7 @@ fn ten_thousand_finished_jobs_stay_listed_and_young_ones_in_any_number() {
 }
 
 #[test]
-fn a_frame_that_comes_again_after_a_leader_change_counts_nothing_twice() {
+fn a_frame_resent_after_a_leader_change_is_counted_once() {
     let id = JobId(5);
     let mut driven = Driven::new();
     driven.submit(1, 1, id, job_record(id, 10, |job| job.retries = 3));
@@ -171,13 +171,13 @@ fn a_frame_that_comes_again_after_a_leader_change_counts_nothing_twice() {
         segments: Vec::new(),
     };
     let first = driven.apply(frame(1));
-    // The next leader knows what the log said, from a snapshot or entry by entry.
+    // The next leader has the same state, from a snapshot or from the log.
     let bytes = <Cluster as consensus::StateMachine>::encode(&driven.cluster);
     let restored = <Cluster as consensus::StateMachine>::restore(&bytes).expect("it is read");
     assert_eq!(restored, driven.cluster);
     driven.cluster = restored;
     assert_eq!(driven.apply(frame(1)), first);
-    // A worker that was restarted meanwhile tells it under its new incarnation's first number.
+    // A restarted worker reports the run again in the first frame of its new incarnation.
     driven.apply(Command::Register(worker(2)));
     driven.apply(frame(2));
     let counted = driven.cluster.jobs[&id].attempts.iter().next().map(|(_, kept)| kept.failed);

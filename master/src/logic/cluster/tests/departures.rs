@@ -1,4 +1,4 @@
-//! Nodes that left for good: who may be forgotten, and what becomes of those that come back.
+//! Tests which nodes can be forgotten, and how they are treated if they return.
 
 use proto::ids::Epoch;
 
@@ -11,7 +11,7 @@ const AUXILIARY: NodeId = NodeId(2);
 const JOB: JobId = JobId(5);
 
 impl Driven {
-    /// A group with two balancers and two workers.
+    /// Creates a group with two balancers and two workers.
     fn with_pair() -> Driven {
         let mut driven = Driven::new();
         for balancer in [PRIMARY, AUXILIARY] {
@@ -22,7 +22,7 @@ impl Driven {
         driven
     }
 
-    /// A worker of four slots.
+    /// Registers a worker with four slots.
     fn worker(&mut self, node: NodeId, incarnation: u64) -> Output {
         let incarnation = Incarnation(incarnation);
         let bare = Registration::bare(node, Role::Worker);
@@ -36,7 +36,7 @@ impl Driven {
         self.apply(Command::Client(asker, ClientChange::ForgetNode { node, incarnation }))
     }
 
-    /// What a forgetting is refused with, which then changes nothing.
+    /// Tries to forget a node, asserts that the roster is unchanged, and returns the refusal.
     #[track_caller]
     fn refusal(&mut self, node: NodeId, incarnation: u64) -> (ErrorCode, String) {
         let before = self.cluster.nodes.clone();
@@ -54,7 +54,7 @@ impl Driven {
 }
 
 #[test]
-fn a_worker_that_left_counts_for_nothing_and_is_a_new_one_when_it_comes_back() {
+fn a_forgotten_worker_loses_its_slots_and_returns_as_a_new_node() {
     let mut driven = Driven::with_pair();
     let Output::Registered { index: before } = driven.worker(WORKER, 1) else { panic!() };
     assert_eq!(driven.slot_count(), 8);
@@ -62,7 +62,8 @@ fn a_worker_that_left_counts_for_nothing_and_is_a_new_one_when_it_comes_back() {
     assert_eq!(forgotten, Output::NodeForgotten { index: LogIndex(driven.index) });
     assert_eq!(driven.slot_count(), 4);
     assert_eq!(driven.refusal(WORKER, 1).0, ErrorCode::NotFound);
-    // Also one that was forgotten by mistake: its place has a newer number, so that it is told.
+    // A worker that was forgotten by mistake also gets a newer assignment index, so it learns of
+    // its new assignment.
     let Output::Registered { index } = driven.worker(WORKER, 1) else { panic!() };
     assert!(index > before);
     assert_eq!(driven.slot_count(), 8);
@@ -74,7 +75,7 @@ fn a_worker_that_left_counts_for_nothing_and_is_a_new_one_when_it_comes_back() {
 }
 
 #[test]
-fn a_retried_forgetting_has_the_effect_of_one() {
+fn a_repeated_forget_request_takes_effect_once() {
     let mut driven = Driven::with_pair();
     let asker = Asker { client: NodeId(3), request: RequestId(1), session_index: LogIndex(0) };
     let change = ClientChange::ForgetNode { node: WORKER, incarnation: Incarnation(1) };
@@ -86,7 +87,7 @@ fn a_retried_forgetting_has_the_effect_of_one() {
 }
 
 #[test]
-fn what_a_forgotten_worker_still_reports_is_recorded_once() {
+fn reports_of_a_forgotten_worker_are_recorded_once() {
     let mut driven = Driven::with_pair();
     driven.submit(1, 1, JOB, job_record(JOB, 10, |_| {}));
     driven.forget_node(WORKER, 1);
@@ -105,7 +106,7 @@ fn what_a_forgotten_worker_still_reports_is_recorded_once() {
 }
 
 #[test]
-fn a_balancer_is_forgotten_when_its_seat_is_free() {
+fn a_balancer_can_be_forgotten_only_after_it_left_its_group() {
     let mut driven = Driven::with_pair();
     for balancer in [PRIMARY, AUXILIARY] {
         let (code, text) = driven.refusal(balancer, 1);
@@ -122,7 +123,7 @@ fn a_balancer_is_forgotten_when_its_seat_is_free() {
 }
 
 #[test]
-fn what_keeps_data_or_a_vote_is_not_forgotten() {
+fn ring_members_and_masters_cannot_be_forgotten() {
     let mut driven = Driven::new();
     let storage =
         |node, weight| Registration { weight, ..Registration::bare(NodeId(node), Role::Storage) };
@@ -133,12 +134,12 @@ fn what_keeps_data_or_a_vote_is_not_forgotten() {
     assert_eq!(code, ErrorCode::NotAllowed);
     assert!(text.contains("would be lost"), "{text}");
     assert!(driven.refusal(NodeId(9), 1).1.contains("is a master"));
-    // One that is no member of the ring keeps nothing.
+    // A storage node outside the ring holds no data.
     assert!(matches!(driven.forget_node(NodeId(8), 1), Output::NodeForgotten { .. }));
 }
 
 #[test]
-fn slots_of_a_silent_worker_count_again_when_it_registers() {
+fn slots_of_an_unresponsive_worker_count_again_when_it_registers() {
     let mut driven = Driven::with_pair();
     let Output::Registered { index } = driven.worker(WORKER, 1) else { panic!() };
     driven.submit(1, 1, JOB, job_record(JOB, 10, |_| {}));
@@ -164,7 +165,7 @@ fn slots_of_a_silent_worker_count_again_when_it_registers() {
         driven.apply(silent(1, 1, WORKER, 1));
         assert_eq!(driven.slot_count(), 4);
     }
-    // It was cut off, and is the same as before: what it reported is known.
+    // The worker was only disconnected. It keeps its incarnation and its last frame number.
     assert_eq!(driven.worker(WORKER, 1), Output::Registered { index });
     assert_eq!(driven.slot_count(), 8);
     assert_eq!(driven.cluster.nodes.nodes[&WORKER].last_frame, 7);
@@ -177,7 +178,7 @@ fn slots_of_a_silent_worker_count_again_when_it_registers() {
 }
 
 #[test]
-fn a_group_whose_workers_are_all_silent_is_granted_nothing() {
+fn a_group_whose_workers_are_all_unresponsive_is_granted_nothing() {
     let mut driven = Driven::with_pair();
     for balancer in [3, 4] {
         driven.apply(Command::Register(Registration::bare(NodeId(balancer), Role::Balancer)));
@@ -199,9 +200,10 @@ fn a_group_whose_workers_are_all_silent_is_granted_nothing() {
     let other = JobId(6);
     driven.submit(1, 2, other, job_record(other, 1_000, |_| {}));
     assert_eq!(shares(&driven), [true, false]);
-    // Not all of it: its primary may reach it again, and what is granted is not taken back.
+    // The first group does not get the whole job. The other primary may reach its worker again, and
+    // grants cannot be revoked.
     assert!(driven.cluster.grants.outstanding(1) < 1_000);
-    // One more job is shared as soon as the worker is back.
+    // The next job is shared again as soon as the worker is back.
     driven.worker(third, 1);
     let last = JobId(7);
     driven.submit(1, 3, last, job_record(last, 1_000, |_| {}));

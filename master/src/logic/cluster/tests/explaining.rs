@@ -1,4 +1,4 @@
-//! What the masters know of why tasks are where they are.
+//! Tests how the masters explain the state of tasks.
 
 use proto::messages::job::{ExplainReply, Explanation};
 use proto::status::Reason;
@@ -11,10 +11,10 @@ use crate::logic::queries::Surroundings;
 
 const JOB: JobId = JobId(5);
 
-/// A group whose lease nobody holds.
+/// A group whose lease has no holder.
 const UNLED: u64 = 3;
 
-/// Reasons with first task, number of tasks and number, and the group.
+/// Returns the reasons as `(reason, first task, task count, number)`, and the group in the reply.
 fn why(driven: &Driven, task: Option<u64>) -> (Vec<(Reason, u64, u64, u64)>, u64) {
     let job = &driven.cluster.jobs[&JOB];
     let around = Surroundings {
@@ -49,7 +49,7 @@ fn a_job_waits_for_a_balancer_then_for_a_worker_then_for_a_large_one() {
     assert_eq!(why(&driven, Some(2)).0, [(Reason::NoWorker, 2, 1, 0)]);
     register(&mut driven, Role::Worker);
     assert_eq!(why(&driven, None).0, [(Reason::TooLarge, 0, 3, 2_000)]);
-    // One that left is none.
+    // An unresponsive worker does not count.
     let worker = NodeId(u128::from(Role::Worker.to_wire()) + 70);
     let incarnation = driven.cluster.nodes.incarnation_of(worker).expect("it registered");
     let (epoch, workers) = (driven.cluster.nodes.groups[&1].epoch, vec![(worker, incarnation)]);
@@ -58,7 +58,7 @@ fn a_job_waits_for_a_balancer_then_for_a_worker_then_for_a_large_one() {
 }
 
 #[test]
-fn what_is_held_tried_again_not_granted_or_over_is_told() {
+fn held_retried_ungranted_and_finished_tasks_are_explained() {
     let mut driven = Driven::new();
     register(&mut driven, Role::Balancer);
     register(&mut driven, Role::Worker);
@@ -87,7 +87,7 @@ fn what_is_held_tried_again_not_granted_or_over_is_told() {
 }
 
 #[test]
-fn groups_that_nobody_leads_are_told_and_whose_a_task_is() {
+fn explanations_name_the_group_of_a_task_and_groups_without_a_primary() {
     let mut driven = Driven::new();
     for balancer in 0..6 {
         let bare = Registration::bare(NodeId(200 + balancer), Role::Balancer);
@@ -98,12 +98,13 @@ fn groups_that_nobody_leads_are_told_and_whose_a_task_is() {
         driven.apply(Command::Register(Registration { node, ..worker(1) }));
     }
     driven.submit(1, 1, JOB, job_record(JOB, 60, |_| {}));
-    // Ten, eight and seven tasks; the rest is granted later.
+    // The groups get ten, eight and seven tasks. The rest is granted later.
     let later = (Reason::NotGranted, 25, 35, 25);
     assert_eq!(why(&driven, None), (vec![(Reason::NoBalancer, 18, 7, UNLED), later], 1));
     assert_eq!(why(&driven, Some(20)), (vec![(Reason::NoBalancer, 20, 1, UNLED)], UNLED));
     assert_eq!(why(&driven, Some(12)), (vec![], 2));
-    // What the first group had is done: the job is asked about where it goes on.
+    // Once the first group has finished its tasks, the reply names the group of the next unfinished
+    // task.
     driven.report(reported(JOB, 0..10, 1, TaskState::Done));
     assert_eq!(why(&driven, None).1, 2);
 }

@@ -1,4 +1,4 @@
-//! Several balancer groups: who is granted what, and what becomes of it when a group is lost.
+//! Tests how tasks are granted to several balancer groups, and reassigned when a group is lost.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::logic::grants::GRANT_TASKS;
 const JOB: JobId = JobId(5);
 
 impl Driven {
-    /// So many groups of one balancer and an auxiliary, each with workers of these slots.
+    /// Creates `count` groups, each with a primary and an auxiliary, and one worker per element of
+    /// `slots`.
     fn with_groups(count: u64, slots: &[u32]) -> Driven {
         let mut driven = Driven::new();
         for balancer in 0..2 * count {
@@ -51,7 +52,8 @@ impl Driven {
         self.cluster.grants.outstanding(group)
     }
 
-    /// What a group deals of a job, by its complete feed: first task, number, move number.
+    /// Returns the grants of a job in a group's complete feed, as `(first task, task count, move
+    /// number)`.
     fn has(&self, group: u64, id: JobId) -> Vec<(u64, u64, u64)> {
         let (entries, next) = self.cluster.complete_feed(group, (JobId(0), 0), 100_000);
         assert_eq!(next, None);
@@ -66,7 +68,7 @@ impl Driven {
 }
 
 #[test]
-fn a_job_is_granted_to_all_groups_at_once_and_one_task_to_the_lightest() {
+fn a_job_is_shared_by_all_groups_and_one_task_goes_to_the_least_loaded() {
     let mut driven = Driven::with_groups(3, &[8, 8, 8]);
     driven.submit_tasks(JOB, 600);
     assert_eq!(driven.has(1, JOB), [(0, 100, 0)]);
@@ -75,7 +77,7 @@ fn a_job_is_granted_to_all_groups_at_once_and_one_task_to_the_lightest() {
     driven.submit_tasks(JobId(6), 1);
     assert_eq!(driven.has(3, JobId(6)), [(0, 1, 0)], "it has the fewest");
     assert_eq!([1, 2, 3].map(|group| driven.outstanding(group)), [100, 83, 70]);
-    // A job that fits into the slots of one group is one group's.
+    // A job that fits into the slots of one group goes to a single group.
     driven.submit_tasks(JobId(7), 5);
     assert_eq!(driven.has(3, JobId(7)), [(0, 5, 0)]);
 }
@@ -89,7 +91,7 @@ fn groups_without_workers_are_granted_nothing_until_they_have_some() {
     driven.submit_tasks(JOB, 4 * GRANT_TASKS);
     assert_eq!((driven.outstanding(1), driven.outstanding(2)), (GRANT_TASKS + 10, 0));
     assert!(driven.cluster.grants.has_ungranted());
-    // A worker joins the other group: it begins at once with what nobody has yet.
+    // A worker joins the other group, which immediately gets tasks that were not granted yet.
     driven.add_worker(101, 4);
     assert!(driven.outstanding(2) > GRANT_TASKS / 2);
     let before = driven.outstanding(2);
@@ -99,7 +101,7 @@ fn groups_without_workers_are_granted_nothing_until_they_have_some() {
 }
 
 #[test]
-fn one_group_is_granted_a_large_job_as_if_there_were_no_groups() {
+fn a_single_group_is_granted_a_large_job_in_full_size_parts() {
     let mut driven = Driven::with_groups(1, &[4]);
     driven.submit_tasks(JOB, 3 * GRANT_TASKS);
     assert_eq!(driven.has(1, JOB), [(0, GRANT_TASKS, 0)]);
@@ -110,11 +112,11 @@ fn one_group_is_granted_a_large_job_as_if_there_were_no_groups() {
 }
 
 #[test]
-fn parts_get_smaller_and_no_group_runs_dry_before_the_end() {
+fn grants_shrink_and_no_group_runs_out_of_tasks_early() {
     let slots = [4u32, 16];
     let mut driven = Driven::with_groups(2, &slots);
     driven.submit_tasks(JOB, 5_000);
-    // The second group is faster: its tasks end three at a time.
+    // The second group is faster: it finishes three tasks per round.
     let mut round = 0;
     while driven.cluster.jobs[&JOB].state != JobState::Done {
         round += 1;
@@ -127,12 +129,13 @@ fn parts_get_smaller_and_no_group_runs_dry_before_the_end() {
             assert!(!is_dry || !job.has_ungranted(), "group {group} in round {round}");
         }
     }
-    // 5,000 tasks at four in a round. Parts go by slots, so the slower group has some to the end.
+    // 5,000 tasks at four per round. Grant sizes depend on slots, so the slower group still has
+    // tasks at the end.
     assert!((1_250..1_350).contains(&round), "{round} rounds");
 }
 
 #[test]
-fn what_a_lost_group_has_goes_to_the_others_under_a_newer_number() {
+fn grants_of_a_lost_group_move_to_its_successor_with_a_new_move_number() {
     let mut driven = Driven::with_groups(3, &[8, 8, 8]);
     driven.submit_tasks(JOB, 600);
     driven.submit_tasks(JobId(6), 50);
@@ -146,7 +149,7 @@ fn what_a_lost_group_has_goes_to_the_others_under_a_newer_number() {
     assert!(after >= before, "nothing is lost: {before} before, {after} after");
     let moved = last_epoch.next().0;
     assert!(driven.has(3, JOB).contains(&(150, 33, moved)), "what is unfinished of the range");
-    // The heir's feed goes on from where it was with the whole range, at the entry's index.
+    // The successor's incremental feed contains the whole range, at the index of the entry.
     let feed = driven.cluster.feed(3, LogIndex(index - 1));
     let grant = FeedEntry::Grant {
         index: LogIndex(index),
@@ -157,12 +160,12 @@ fn what_a_lost_group_has_goes_to_the_others_under_a_newer_number() {
     };
     assert!(feed.contains(&grant), "{feed:?}");
     assert!(driven.cluster.nodes.last_epoch.0 == moved, "later leases have higher ones still");
-    // A late entry of the same leader changes nothing but the index.
+    // A late entry from the same leader changes only the applied index.
     let mut same = driven.cluster.clone();
     driven.apply(Command::GroupLost { group: 2, epoch: Epoch(2), heir: 3 });
     same.applied = driven.cluster.applied;
     assert_eq!(driven.cluster, same);
-    // An outcome of before is recorded all the same.
+    // The outcome of an attempt from before the move is still recorded.
     driven.report(reported(JOB, 150..151, 2 << 32, TaskState::Done));
     assert!(driven.cluster.jobs[&JOB].done.contains(150));
 }
@@ -175,31 +178,32 @@ impl Driven {
 }
 
 #[test]
-fn what_is_held_is_no_load_of_its_group() {
+fn held_tasks_do_not_count_as_load_of_their_group() {
     let mut driven = Driven::with_groups(2, &[4, 4]);
     driven.submit_held(JOB, 4);
     assert_eq!(driven.has(1, JOB), [(0, 4, 0)], "it is granted all the same");
     assert_eq!([1, 2].map(|group| driven.outstanding(group)), [0, 0]);
     driven.submit_tasks(JobId(6), 4);
     assert_eq!(driven.has(1, JobId(6)), [(0, 4, 0)], "nothing else keeps the first group busy");
-    // What is held is shared by what is granted at all, so that it is not all one group's.
+    // Held jobs are distributed by the total of granted tasks, so that they do not all go to one
+    // group.
     driven.submit_held(JobId(7), 4);
     driven.submit_held(JobId(8), 4);
     assert_eq!([7, 8].map(|id| driven.has(2, JobId(id)).len()), [1, 1]);
     assert_eq!([1, 2].map(|group| driven.outstanding(group)), [4, 0]);
-    // It counts when it is released, and no more when it is held again.
+    // The job counts as load when it is released, and stops counting when it is held again.
     driven.ask(ClientChange::Change { job: JOB, change: JobChange::Release });
     assert_eq!(driven.outstanding(1), 8);
     driven.report(reported(JOB, 0..1, 1, TaskState::Done));
     driven.ask(ClientChange::Change { job: JOB, change: JobChange::Hold });
     driven.ask(ClientChange::Change { job: JOB, change: JobChange::Hold });
     assert_eq!(driven.outstanding(1), 4);
-    // What runs of it ends; then it is cancelled.
+    // A running task of the held job finishes, then the job is cancelled.
     driven.report(reported(JOB, 1..2, 1, TaskState::Done));
     assert_eq!(driven.outstanding(1), 4);
     driven.ask(ClientChange::Cancel { job: JOB });
     assert_eq!(driven.outstanding(1), 4);
-    // A lost group's is the heir's, held as before.
+    // The grants of a lost group go to its successor and stay held.
     driven.lose(2, 1);
     assert_eq!(driven.outstanding(1), 4);
     driven.ask(ClientChange::Change { job: JobId(7), change: JobChange::Release });
@@ -207,13 +211,13 @@ fn what_is_held_is_no_load_of_its_group() {
 }
 
 #[test]
-fn of_a_job_that_is_held_nothing_waits_to_be_granted() {
+fn a_held_job_does_not_count_as_waiting_for_grants() {
     let mut driven = Driven::with_groups(2, &[4]);
     driven.submit_tasks(JOB, 3 * GRANT_TASKS);
     assert!(driven.cluster.grants.has_ungranted());
     driven.ask(ClientChange::Change { job: JOB, change: JobChange::Hold });
     assert!(!driven.cluster.grants.has_ungranted());
-    // A group that has workers meanwhile gets its part when it is released.
+    // A group that gains workers in the meantime gets its share when the job is released.
     driven.add_worker(101, 4);
     assert_eq!(driven.has(2, JOB), []);
     driven.ask(ClientChange::Change { job: JOB, change: JobChange::Release });
@@ -222,7 +226,7 @@ fn of_a_job_that_is_held_nothing_waits_to_be_granted() {
 }
 
 #[test]
-fn a_snapshot_has_groups_grants_and_their_sums() {
+fn a_snapshot_contains_groups_grants_and_their_sums() {
     let mut driven = Driven::with_groups(3, &[8, 8, 8]);
     driven.submit_tasks(JOB, 100_000);
     driven.report(reported(JOB, 3..9, 1, TaskState::Done));
@@ -233,7 +237,7 @@ fn a_snapshot_has_groups_grants_and_their_sums() {
     restored.check_invariants();
 }
 
-/// One step of a random walk, by kind and three numbers.
+/// One step of a random walk: its kind and three arguments.
 type Step = (u8, u64, u64, u64);
 
 const JOBS: u64 = 4;
@@ -297,7 +301,8 @@ impl Driven {
         self.apply(Command::Client(asker, change));
     }
 
-    /// What a leader proposes of itself may come twice, and then does nothing more.
+    /// Applies a command twice and asserts that the repetition has no effect. A leader may propose
+    /// its own commands more than once.
     fn twice(&mut self, command: Command) {
         self.apply(command.clone());
         let mut same = self.cluster.clone();
@@ -306,7 +311,8 @@ impl Driven {
         assert_eq!(self.cluster, same);
     }
 
-    /// Every unfinished task is one group's that exists, or is granted later.
+    /// Asserts that every unfinished task is granted to exactly one existing group, or is not
+    /// granted yet.
     fn check_that_all_is_dealt(&self) {
         for (&id, job) in self.cluster.jobs.iter().filter(|(_, job)| !job.state.is_final()) {
             let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
@@ -332,7 +338,7 @@ impl Driven {
 
 proptest! {
     #[test]
-    fn whatever_happens_to_groups_every_task_is_somebodys(
+    fn every_granted_task_has_one_group_after_any_group_changes(
         steps in prop::collection::vec((0u8..12, 0u64..1000, 0u64..1000, 0u64..1000), 1..60),
     ) {
         let mut driven = Driven::new();
