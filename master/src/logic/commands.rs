@@ -1,7 +1,7 @@
-//! What may be proposed to the log, and what `apply` answers.
+//! The commands that can be proposed to the log, and the outputs of `apply`.
 //!
-//! A command holds everything that `apply` decides by: nothing is read from a clock or a
-//! configuration there. The encoding is postcard behind one version byte.
+//! A command contains all inputs of `apply`, which never reads a clock or the configuration.
+//! Commands are encoded as one version byte followed by postcard.
 
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId};
 use proto::messages::session::Done;
@@ -13,17 +13,17 @@ use super::jobs::ReportedRun;
 use super::nodes::Registration;
 use super::ring::PartMove;
 
-/// Version of the encoding below.
+/// The version of the command encoding.
 const VERSION: u8 = 1;
 
-/// Who asks for a change, and under which number its reply is remembered.
+/// The identity of a client request, under which the masters remember its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asker {
     /// The client.
     pub client: NodeId,
-    /// Number of the request within the client's life.
+    /// The request number, unique for this client.
     pub request: RequestId,
-    /// Log index that the client was told when its session began.
+    /// The log index that the client received when its session began.
     pub session_index: LogIndex,
 }
 
@@ -32,7 +32,7 @@ pub struct Asker {
 pub struct Compare {
     /// The key.
     pub key: Vec<u8>,
-    /// Log index of its last change; 0 where it must not exist.
+    /// The expected log index of the key's last change, or 0 if the key must not exist.
     pub version: LogIndex,
 }
 
@@ -41,269 +41,271 @@ pub struct Compare {
 pub struct Write {
     /// The key.
     pub key: Vec<u8>,
-    /// Its new value; absent to delete it.
+    /// The new value, or `None` to delete the key.
     pub value: Option<Vec<u8>>,
 }
 
-/// What a client asks for.
+/// A change that a client requests.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ClientChange {
-    /// Accept a job.
+    /// Submits a job.
     Submit {
         /// The job.
         job: JobId,
-        /// Its `job_submit` record, stamps cleared.
+        /// The job's `job_submit` record, with its stamps cleared.
         record: Vec<u8>,
-        /// Lowest sweep round that the files which it names are stamped with; 0 for unknown.
+        /// The lowest garbage collection stamp of the files that the job refers to, or 0 if
+        /// unknown.
         stored_round: u64,
     },
-    /// Cancel a job.
+    /// Cancels a job.
     Cancel {
         /// The job.
         job: JobId,
     },
-    /// Change how a job is treated from now on.
+    /// Holds, releases, reprioritizes or forgets a job.
     Change {
         /// The job.
         job: JobId,
-        /// What is changed.
+        /// The change.
         change: JobChange,
     },
-    /// Write keys if all conditions hold.
+    /// Writes keys if all conditions hold.
     Transaction {
         /// The conditions.
         compares: Vec<Compare>,
         /// The writes.
         writes: Vec<Write>,
-        /// Lowest sweep round that files named by the values are stamped with; 0 for unknown.
+        /// The lowest garbage collection stamp of the files that the values refer to, or 0 if
+        /// unknown.
         stored_round: u64,
     },
-    /// Replace segments by one that holds what was accepted from them.
+    /// Replaces segments with a merged segment that holds their accepted results.
     Fold {
-        /// The job whose segments they are.
+        /// The job that owns the segments.
         job: JobId,
-        /// Number of the fold.
+        /// The number of the merge.
         fold: u64,
-        /// The new segment; nil where nothing was accepted.
+        /// The merged segment, or nil if the segments held no accepted results.
         file: proto::ids::FileId,
-        /// How many of the fold's segments it holds, the first ones.
+        /// The number of segments that `file` replaces, counted from the first segment of the
+        /// merge.
         segment_count: u64,
-        /// The worker whose task it is.
+        /// The worker that ran the merge task.
         worker: NodeId,
-        /// Its incarnation.
+        /// The worker's incarnation.
         incarnation: Incarnation,
-        /// Lowest sweep round that the new segment is stamped with; 0 for unknown.
+        /// The lowest garbage collection stamp of the merged segment, or 0 if unknown.
         stored_round: u64,
     },
-    /// Take a node that left for good out of the roster.
+    /// Removes a node that has left permanently from the roster.
     ForgetNode {
         /// The node.
         node: NodeId,
-        /// The incarnation that is gone.
+        /// The incarnation that left.
         incarnation: Incarnation,
     },
-    /// Change the ring.
+    /// Changes the ring.
     Ring {
-        /// What is changed.
+        /// The change.
         change: RingChange,
-        /// Also while an earlier change is under way.
+        /// True to apply the change even while an earlier change is in progress.
         is_forced: bool,
     },
-    /// What is referred to is marked for a sweep round.
+    /// Delivers the live set for a garbage collection round.
     Mark {
         /// The round.
         round: u64,
-        /// The pages of the mark.
+        /// The pages of the live set.
         pages: Vec<proto::ids::FileId>,
-        /// The worker whose task it is.
+        /// The worker that built the live set.
         worker: NodeId,
-        /// Its incarnation.
+        /// The worker's incarnation.
         incarnation: Incarnation,
     },
-    /// Every later request: `handlers.rs` reads it. Since format 2.
+    /// Any newer kind of request, which `handlers.rs` decodes. Since format 2.
     Message {
-        /// The request, as [`proto::record::Record::to_keep`] cuts it.
+        /// The request, as trimmed by [`proto::record::Record::to_keep`].
         record: Vec<u8>,
     },
 }
 
-/// What is changed of the ring.
+/// A change to the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RingChange {
-    /// A node becomes a member, or gets another weight or zone.
+    /// Makes a node a member, or changes its weight or zone.
     Add {
         /// The node.
         node: NodeId,
-        /// Its weight; 0 for the one that it has.
+        /// The new weight, or 0 to keep the current one.
         weight: u32,
-        /// Its zone; the one that it has where none is given.
+        /// The new zone, or `None` to keep the current one.
         zone: Option<String>,
     },
-    /// A node hands over what it has and owns nothing any more.
+    /// Makes a node hand over all its data and leave the ring.
     Drain {
         /// The node.
         node: NodeId,
     },
-    /// A node is no longer waited for.
+    /// Removes a node without waiting for it to hand over its data.
     Remove {
         /// The node.
         node: NodeId,
     },
-    /// Every node looks at once whether all that it has lies where it belongs.
+    /// Starts a replica check on every node now.
     Rebalance,
-    /// Every node checks the digests of all that it has at once.
+    /// Makes every node verify the digests of all its blocks now.
     Scrub,
-    /// What nobody refers to any more is deleted now.
+    /// Starts garbage collection now.
     Sweep,
 }
 
-/// What is changed of a job.
+/// A change to a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobChange {
-    /// None of its tasks is dealt any more.
+    /// Stops dispatching the job's tasks.
     Hold,
-    /// Its tasks are dealt again.
+    /// Resumes dispatching the job's tasks.
     Release,
-    /// It has another priority.
+    /// Sets the job's priority.
     Priority(i32),
-    /// It is no longer listed. Only for a job in a final state.
+    /// Removes the job from the list. Allowed only for a finished job.
     Forget,
 }
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// What a client asks for.
+    /// A client request.
     Client(Asker, ClientChange),
-    /// A node of another tier says that it is there.
+    /// The registration of a node.
     Register(Registration),
     /// A worker's status frame.
     Complete {
         /// The worker.
         worker: NodeId,
-        /// Its incarnation.
+        /// The worker's incarnation.
         incarnation: Incarnation,
-        /// Number of the frame within the incarnation.
+        /// The frame number within the incarnation.
         frame: u64,
-        /// What became of tasks.
+        /// The results of attempts.
         runs: Vec<ReportedRun>,
-        /// Segments stored after the outcome of their tasks was reported.
+        /// Segments that were stored after the outcomes of their tasks were reported.
         segments: Vec<ReportedSegment>,
     },
-    /// The leader found the lease of a group's epoch over: its auxiliary becomes the primary.
+    /// Promotes the auxiliary of a group because the leader found the primary's lease expired.
     LeaseExpired {
         /// The group.
         group: u64,
-        /// The epoch that is over.
+        /// The epoch that ended.
         epoch: Epoch,
         /// The auxiliary.
         successor: NodeId,
-        /// Its incarnation.
+        /// The auxiliary's incarnation.
         incarnation: Incarnation,
     },
-    /// A primary says whether its auxiliary knows how far it may have dealt.
+    /// A primary's report on whether its auxiliary is in sync.
     AuxiliaryNoted {
         /// The group.
         group: u64,
         /// The primary's epoch.
         epoch: Epoch,
-        /// The auxiliary's incarnation that is meant.
+        /// The incarnation of the auxiliary that the report refers to.
         incarnation: Incarnation,
-        /// True where it knows.
+        /// True if the auxiliary is in sync.
         is_in_step: bool,
     },
-    /// A balancer cannot tell what became of runs.
+    /// Runs whose outcome a balancer cannot determine.
     RunsLost {
-        /// The runs, as lost or returned.
+        /// The runs, in the state lost or returned.
         runs: Vec<ReportedRun>,
     },
     /// Forgets jobs by the rule of format 1. Only masters of version 0.1.0 propose it.
     Retain,
-    /// The leader heard nothing of an auxiliary for long: its seat is free for another balancer.
+    /// Removes an unresponsive auxiliary from its group, so that another balancer can replace it.
     SeatVacated {
         /// The group.
         group: u64,
-        /// Its epoch.
+        /// The group's epoch.
         epoch: Epoch,
         /// The auxiliary.
         node: NodeId,
-        /// Its incarnation.
+        /// The auxiliary's incarnation.
         incarnation: Incarnation,
     },
-    /// The leader found that nobody deals for a group, or that those who do reach no worker: what it
-    /// has goes to another group.
+    /// Gives the workers and grants of a group to another group. The leader proposes this if the
+    /// group has no live balancer or its balancers reach no worker.
     GroupLost {
         /// The group.
         group: u64,
-        /// The epoch that is over.
+        /// The epoch that ended.
         epoch: Epoch,
-        /// The group that goes on with it.
+        /// The group that takes over.
         heir: u64,
     },
-    /// The primary of a group has not heard of workers for long.
+    /// Marks workers as unresponsive, as reported by the primary of their group.
     WorkersSilent {
         /// The group.
         group: u64,
-        /// Its epoch.
+        /// The group's epoch.
         epoch: Epoch,
         /// The workers, each with its incarnation.
         workers: Vec<(NodeId, Incarnation)>,
     },
-    /// The leader balances the groups: workers go to others.
+    /// Moves workers between groups to even out their slots.
     WorkersMoved {
         /// Each worker, with its new group.
         moves: Vec<(NodeId, u64)>,
     },
-    /// Storage nodes reported to the leader that their pass was full.
+    /// Records that storage nodes completed a replica check.
     RingPassed {
-        /// Each node, with its store and the version of the ring that it passed.
+        /// Each node, with its store and the ring version that it checked.
         passes: Vec<(NodeId, StoreId, RingVersion)>,
     },
-    /// The leader has not heard members of the ring for as long as dead ones are waited for.
+    /// Removes ring members that were unresponsive for the whole repair grace period.
     RingRemoved {
         /// Each node, with its store.
         nodes: Vec<(NodeId, StoreId)>,
     },
-    /// The leader hears storage nodes again that were removed because they were silent.
+    /// Readmits storage nodes that were removed as unresponsive and are reporting again.
     RingReturned {
         /// Each node, with its store.
         nodes: Vec<(NodeId, StoreId)>,
     },
-    /// Storage nodes moved parts of the registers to another version of the ring.
+    /// Records that storage nodes moved register shards to another ring version.
     RegistersActivated {
-        /// The parts.
+        /// The moved shards.
         moves: Vec<PartMove>,
     },
-    /// A sweep round begins, or is marked for once more.
+    /// Starts a garbage collection round, or retries building its live set.
     Sweep {
         /// The round.
         round: u64,
     },
-    /// Every master reads this data format, so its commands may follow. Since format 2.
+    /// Enables the commands of a data format, once every master can read it. Since format 2.
     Upgrade {
         /// The format.
         format: u32,
     },
-    /// Forgets jobs that the leader found due, and drops UUIDs that were remembered long enough.
-    /// Since format 2.
+    /// Forgets the jobs that the leader found due, and drops expired UUIDs. Since format 2.
     Expire {
         /// The jobs.
         jobs: Vec<JobId>,
     },
 }
 
-/// A segment that a worker reports for tasks whose outcome it reported before.
+/// A segment that a worker reports after the outcomes of its tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedSegment {
     /// The segment.
     pub file: proto::ids::FileId,
-    /// The tasks whose entries it holds, with the attempt that the entry is of.
+    /// The jobs and tasks for which the segment has entries.
     pub runs: Vec<(JobId, std::ops::Range<u64>)>,
-    /// Lowest sweep round that it is stamped with; 0 for unknown.
+    /// The lowest garbage collection stamp of the segment, or 0 if unknown.
     pub stored_round: u64,
 }
 
-/// A run that was not recorded as it was reported, or that was asked about.
+/// A run in a reply. It must be dispatched again, or it already had an outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnsweredRun {
     /// The job.
@@ -314,14 +316,14 @@ pub struct AnsweredRun {
     pub attempt: u64,
 }
 
-/// What `apply` answers, to whom it may concern.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Output {
-    /// The job is accepted.
+    /// The job was accepted.
     Accepted {
         /// The job.
         job: JobId,
-        /// Log index of its entry.
+        /// The log index of the submission.
         index: LogIndex,
     },
     /// The job is in a final state.
@@ -329,90 +331,91 @@ pub enum Output {
         /// The job.
         job: JobId,
     },
-    /// The job is treated as asked for.
+    /// The job was changed as requested.
     Changed {
         /// The job.
         job: JobId,
     },
-    /// The client gets a record as it is.
+    /// A record to send to the client unchanged.
     Reply {
-        /// At most 1 KiB, because the masters remember it.
+        /// The encoded record. At most 1 KiB, because the masters remember it.
         record: Vec<u8>,
     },
-    /// What was due is forgotten.
+    /// The jobs that were due have been forgotten.
     Retained {
-        /// There may be more: one entry forgets so many and no more.
+        /// True if the entry reached its limit, so more jobs may be due.
         is_more: bool,
     },
-    /// Whether the transaction was applied, and where.
+    /// The result of a keyspace transaction.
     Transaction {
-        /// The conditions held.
+        /// True if all conditions held.
         is_applied: bool,
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
     },
     /// The node is in the roster.
     Registered {
-        /// Log index of the entry that registered this incarnation.
+        /// The log index of the entry that registered this incarnation.
         index: LogIndex,
     },
-    /// Answers a status frame, or a question about runs.
+    /// The reply to a status frame or to a balancer's report of lost runs.
     Runs {
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
-        /// The unfinished ones.
+        /// The runs that are unfinished and must be dispatched again.
         again: Vec<AnsweredRun>,
-        /// Those that had their outcome before, so that what was reported now is dropped.
+        /// The runs that already had an outcome. Their new reports were discarded.
         refused: Vec<AnsweredRun>,
     },
     /// The node is no longer in the roster.
     NodeForgotten {
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
     },
-    /// What became of a fold.
+    /// The result of a merge.
     Folded {
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
-        /// The new segment is listed.
+        /// True if the merged segment is listed.
         is_listed: bool,
     },
-    /// The ring is as asked for.
+    /// The ring was changed as requested.
     RingChanged {
-        /// Its newest version.
+        /// The newest ring version.
         version: RingVersion,
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
     },
-    /// What is active of the moved parts of the registers is in the ring.
+    /// The moves of register shards were processed. The ring shows which version is active for each
+    /// shard.
     RegistersActivated {
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
     },
-    /// The round has a mark, or it is over.
+    /// The round has a live set, or has already ended.
     Marked {
-        /// Log index of the entry.
+        /// The log index of the entry.
         index: LogIndex,
     },
-    /// What the leader proposed of itself is carried out, or came too late.
+    /// A command that the leader itself proposed took effect or was outdated.
     Noted,
-    /// Refused.
+    /// The command was refused.
     Refused {
-        /// Why.
+        /// The error code.
         code: ErrorCode,
-        /// In words.
+        /// The error message.
         text: String,
     },
 }
 
 impl Output {
-    /// The reply to a change that has nothing else to tell.
+    /// Returns the reply to a change that has no other result.
     #[must_use]
     pub fn done(index: LogIndex) -> Output {
         Output::Reply { record: encode(&Done { index: index.0, ..Done::default() }, &[]) }
     }
 
-    /// A refusal.
+    /// Creates a refusal.
     #[must_use]
     pub fn refused(code: ErrorCode, text: impl Into<String>) -> Output {
         Output::Refused { code, text: text.into() }
@@ -426,17 +429,17 @@ impl From<RecordError> for Output {
 }
 
 impl Command {
-    /// The bytes that go into the log.
+    /// Encodes the command for the log.
     ///
     /// # Panics
-    /// Never for a value of this type: it has no maps with unknown length and no custom encoding.
+    /// Never in practice: this type has no maps of unknown length and no custom encoding.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_extend(self, vec![VERSION]).expect("commands have an encoding")
     }
 
-    /// The command of an entry; `None` where the bytes are none, which `apply` answers and counts
-    /// but never panics on.
+    /// Decodes a log entry. Returns `None` if the bytes are not a valid command; `apply` then
+    /// refuses the entry instead of panicking.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Command> {
         match bytes.split_first() {
@@ -446,7 +449,7 @@ impl Command {
     }
 }
 
-/// True for a role that registers with the masters.
+/// Returns true if nodes with this role register with the masters.
 #[must_use]
 pub fn registers(role: Role) -> bool {
     matches!(role, Role::Balancer | Role::Worker | Role::Storage | Role::Gateway)

@@ -1,10 +1,12 @@
-//! Nodes that left: workers that are silent, whose slots do not count, and nodes that are
-//! forgotten.
+//! Handles nodes that have left: unresponsive workers, whose slots stop counting, and forgotten
+//! nodes.
 //!
-//! Part of `apply`. Whether a node is alive is not known here, only what was said of it and what it
-//! holds; whether the ring still needs a storage node is told by `ring`. One that was forgotten by mistake, or is silent to its primary alone, registers again:
-//! workers and balancers ask for their place every ten seconds. Deliberately not here: masters, who
-//! are replaced and not forgotten.
+//! Part of `apply`, which cannot know whether a node is alive and relies on reports and on the
+//! node's duties. `ring` decides whether a storage node is still needed. Masters are replaced,
+//! never forgotten.
+//!
+//! Workers and balancers register every ten seconds. A node therefore returns by itself if it was
+//! forgotten by mistake, or if only its primary could not reach it.
 
 use proto::ids::{Epoch, Incarnation, LogIndex, NodeId};
 use proto::status::{ErrorCode, Role};
@@ -13,14 +15,14 @@ use super::commands::Output;
 use super::nodes::{Node, Nodes};
 
 impl Nodes {
-    /// True where the slots of a worker, in this incarnation, count for a group.
+    /// Returns true if the slots of this worker incarnation count towards `group`.
     pub(super) fn counts(&self, group: u64, (id, incarnation): (NodeId, Incarnation)) -> bool {
         let node = self.nodes.get(&id).filter(|node| node.group == group && !node.is_silent);
         node.is_some() && self.is_worker(id, incarnation)
     }
 
-    /// The primary of an epoch has not heard of workers for long: their slots do not count until
-    /// they register again.
+    /// Marks workers as unresponsive, so that their slots do not count until they register again.
+    /// Does nothing if `epoch` is outdated.
     pub(super) fn silence(&mut self, group: u64, epoch: Epoch, workers: &[(NodeId, Incarnation)]) {
         if self.groups.get(&group).is_none_or(|group| group.epoch != epoch) {
             return;
@@ -35,7 +37,7 @@ impl Nodes {
         }
     }
 
-    /// A node that was silent said that it is there.
+    /// Marks a worker as responsive again.
     pub(super) fn end_silence(&mut self, id: NodeId) {
         if let Some(node) = self.nodes.get(&id).filter(|node| node.is_silent).cloned() {
             let node = Node { is_silent: false, ..node };
@@ -44,9 +46,8 @@ impl Nodes {
         }
     }
 
-    /// Takes a node in the incarnation that is gone out of the roster. Refused where it is another
-    /// incarnation by now, and where something is bound to the node; `ring_bond` says what of the
-    /// ring is.
+    /// Removes a node from the roster. Refuses if another incarnation has registered or the cluster
+    /// still needs the node. `ring_bond` is the reason why the ring needs it, if any.
     pub(super) fn forget(
         &mut self,
         id: NodeId,
@@ -70,7 +71,7 @@ impl Nodes {
         Output::NodeForgotten { index }
     }
 
-    /// True where this is the newest incarnation of a worker of the roster.
+    /// Returns true if this is the newest incarnation of a worker in the roster.
     #[must_use]
     pub fn is_worker(&self, id: NodeId, incarnation: Incarnation) -> bool {
         let registration = self.nodes.get(&id).map(|node| &node.registration);
@@ -78,7 +79,7 @@ impl Nodes {
     }
 }
 
-/// Why a node has to stay, in words; `None` where it may go.
+/// Returns the reason why a node must stay in the roster, or `None` if it can be forgotten.
 fn bond(id: NodeId, node: &Node) -> Option<String> {
     match node.registration.role {
         Role::Balancer if node.group != 0 => Some(format!(

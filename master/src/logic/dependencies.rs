@@ -19,7 +19,7 @@ use super::cluster::Cluster;
 use super::commands::Output;
 use super::jobs::Job;
 
-/// The most items of one `awaited_list`: about 1 MiB.
+/// The maximum number of items in one `awaited_list`, about 1 MiB.
 const LISTED: usize = 20_000;
 const LAST: JobId = JobId(u128::MAX);
 
@@ -27,7 +27,7 @@ const LAST: JobId = JobId(u128::MAX);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Dependencies {
     dependents: OrdMap<JobId, Dependent>,
-    /// The original of each needed job, with the job that needs it.
+    /// Pairs of a needed job's original and the job that needs it.
     by_original: OrdSet<(JobId, JobId)>,
 }
 
@@ -38,18 +38,19 @@ struct Dependent {
     originals: Vec<JobId>,
 }
 
-/// For each original and retry, the job that the retry was made from. Derived from the jobs.
+/// Maps `(original, retry)` to the job that the retry was created from. Derived from the jobs.
 pub(super) type Retries = OrdMap<(JobId, JobId), JobId>;
 
 impl Job {
-    /// The job that first had this one's tasks. A job of chosen numbers is a retry of the nil job.
+    /// Returns the job that first had this job's tasks. A job with explicitly chosen task indices
+    /// is stored as a retry of the nil job, and is its own original.
     fn original(&self, id: JobId) -> JobId {
         self.retry_of.filter(|job| !job.is_nil()).unwrap_or(id)
     }
 }
 
 impl Cluster {
-    /// Refuses a new job that names a job which is not listed.
+    /// Refuses a new job that depends on a job that is not listed.
     pub(super) fn refuse_unknown_jobs(&self, options: &Options) -> Option<Output> {
         let is_listed = |id: &JobId| self.jobs.contains_key(id) && !self.is_internal(*id);
         let unknown = needed(options).find(|id| !is_listed(id))?;
@@ -57,7 +58,7 @@ impl Cluster {
         Some(Output::refused(ErrorCode::NotFound, text))
     }
 
-    /// Notes what a new job needs, before any of it is granted.
+    /// Records the dependencies of a new job. Must run before any of its tasks are granted.
     pub(super) fn add_dependencies(&mut self, id: JobId, options: &Options) {
         self.add_retry(id, options);
         let original = |other| Some(self.jobs.get(&other)?.original(other));
@@ -73,7 +74,7 @@ impl Cluster {
         self.dependencies.dependents.insert(id, Dependent { awaited, originals });
     }
 
-    /// Lets the jobs begin that waited only for this one, which has ended.
+    /// Starts the jobs that were waiting only for job `id`, which has just ended.
     pub(super) fn resolve_dependencies(&mut self, id: JobId, index: LogIndex) {
         if let Some(own) = self.dependencies.dependents.remove(&id) {
             self.set_waiting(id, false);
@@ -91,7 +92,7 @@ impl Cluster {
         }
     }
 
-    /// Replaces the conditions of a waiting job. Without any it begins.
+    /// Replaces the conditions of a waiting job, and starts the job if none are left.
     pub(super) fn await_only(&mut self, id: JobId, awaited: Vec<After>, index: LogIndex) {
         let Some(dependent) = self.dependencies.dependents.get_mut(&id) else { return };
         dependent.awaited = awaited;
@@ -101,20 +102,21 @@ impl Cluster {
         }
     }
 
-    /// The unfinished jobs that wait for this job or read it. Such a job is not forgotten.
+    /// Returns the unfinished jobs that wait for job `id` or read its results. A job with
+    /// dependents is not forgotten.
     pub(super) fn dependents_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
         let original = self.jobs.get(&id).map_or(id, |job| job.original(id));
         let all = self.dependencies.by_original.range((original, JobId(0))..=(original, LAST));
         all.map(|(_, dependent)| *dependent)
     }
 
-    /// The jobs that a job still waits for. A retry stands in the place of the job that it completes.
+    /// Returns the jobs that job `id` still waits for. A retry replaces the job that it completes.
     pub(super) fn awaited_by(&self, id: JobId) -> impl Iterator<Item = JobId> {
         let awaited = self.dependencies.dependents.get(&id).map(|it| it.awaited.as_slice());
         awaited.unwrap_or_default().iter().map(|it| self.standing_for(it.job))
     }
 
-    /// The reply to `awaited_query`.
+    /// Builds the reply to an `awaited_query`.
     pub(super) fn awaited_list(&self, mut jobs: Vec<JobId>, is_deep: bool) -> Vec<u8> {
         let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
         while let Some(id) = jobs.pop().filter(|_| items.len() < LISTED) {
@@ -133,12 +135,12 @@ impl Cluster {
         )
     }
 
-    /// Drops a job that is forgotten from the index of retries.
+    /// Removes a forgotten job from the index of retries.
     pub(super) fn remove_retry(&mut self, id: JobId, job: &Job) {
         self.retries.remove(&(job.original(id), id));
     }
 
-    /// Rebuilds the parts that a snapshot leaves out.
+    /// Rebuilds the derived state that a snapshot omits.
     pub(super) fn restore_dependencies(&mut self) {
         for (id, job) in self.jobs.clone().iter().filter(|(_, job)| job.retry_of.is_some()) {
             self.add_retry(*id, &job.options());
@@ -186,8 +188,11 @@ impl Cluster {
         }
     }
 
-    /// The job itself, or a retry that has all of its missing tasks: one that is done, else one that
-    /// has not ended, else the newest. A retry has only missing tasks, so equal counts mean all.
+    /// Returns the job that decides a dependency on `id`: the job itself, or a retry that has all
+    /// of its missing tasks.
+    ///
+    /// Prefers a job that is done, then an unfinished one, then the newest. A retry contains only
+    /// missing tasks, so equal counts mean that it has all of them.
     fn standing_for(&self, id: JobId) -> JobId {
         let rank = |job: &Job| (job.state == JobState::Done, !job.state.is_final(), job.index);
         let Some(mut best) = self.jobs.get(&id).map(|job| (id, job)) else { return id };

@@ -1,4 +1,4 @@
-//! For tests: a cluster with one worker that is driven entry by entry, and what workers report.
+//! Test helpers: a cluster with one worker, and builders for submissions and reports.
 
 use std::ops::Range;
 
@@ -13,10 +13,10 @@ use super::commands::{Asker, ClientChange, Command, Output, ReportedSegment};
 use super::jobs::ReportedRun;
 use super::nodes::Registration;
 
-/// The worker.
+/// The UUID of the only worker.
 pub(super) const WORKER: NodeId = NodeId(7);
 
-/// The cluster.
+/// A cluster to which a test applies entries one at a time.
 #[derive(Default)]
 pub(super) struct Driven {
     pub(super) cluster: Cluster,
@@ -46,7 +46,7 @@ impl Driven {
         output
     }
 
-    /// What a client asks for, a request of its own each time.
+    /// Applies a client's change under a new request number.
     pub(super) fn change(&mut self, change: ClientChange) -> Output {
         self.request += 1;
         let request = RequestId(self.request);
@@ -59,7 +59,7 @@ impl Driven {
         self.change(ClientChange::Submit { job, record, stored_round })
     }
 
-    /// What the worker reports, a frame of its own each time.
+    /// Applies a status frame from the worker under a new frame number.
     pub(super) fn complete(
         &mut self,
         runs: Vec<ReportedRun>,
@@ -71,7 +71,7 @@ impl Driven {
     }
 }
 
-/// The submission of a job whose tasks do nothing.
+/// Builds the submission of a job whose tasks do nothing.
 pub(super) fn job_record(
     id: JobId,
     task_count: u64,
@@ -89,7 +89,7 @@ pub(super) fn job_record(
     encode(&submit, &[b"", b"", &description])
 }
 
-/// What is reported of tasks that wrote nothing.
+/// Builds the report of tasks that wrote no output.
 pub(super) fn reported(
     job: JobId,
     tasks: Range<u64>,

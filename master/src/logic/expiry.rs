@@ -1,7 +1,8 @@
-//! When each finished job is due to be forgotten: the rule of retention.
+//! The retention policy: decides when each finished job is due to be forgotten.
 //!
-//! An index over the jobs, which no snapshot holds and `apply` decides nothing by. The leader reads it
-//! and names the jobs in its entry, so a later version can change the rule without a new format.
+//! This index is derived from the jobs. Snapshots omit it, and `apply` bases no decision on it. The
+//! leader reads it and names the due jobs in its entry, so a later version can change the policy
+//! without a new data format.
 
 use imbl::{OrdMap, OrdSet};
 use proto::ids::JobId;
@@ -12,18 +13,18 @@ use super::retention::{ENTRY_JOBS, FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
 /// A log time and a job.
 type Dated = (u64, JobId);
 
-/// Finished jobs by owner and by the time at which they are due.
+/// The finished jobs, indexed by owner and by due time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Expiry {
-    /// By owner, and by whether the jobs have names.
+    /// The quotas by owner and by whether the jobs have names.
     quotas: OrdMap<(String, bool), Quota>,
     due: OrdSet<Dated>,
 }
 
-/// One owner's named jobs, or the others, by the time at which they ended.
+/// One owner's named or unnamed jobs, ordered by end time.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Quota {
-    /// At most [`FINISHED_JOBS`].
+    /// The jobs within the quota, at most [`FINISHED_JOBS`].
     newest: OrdSet<Dated>,
     surplus: OrdSet<Dated>,
 }
@@ -37,7 +38,7 @@ fn after((since_us, job): Dated, span_us: u64) -> Dated {
 }
 
 impl Expiry {
-    /// A job has ended.
+    /// Adds a job that has ended.
     pub(super) fn add(&mut self, id: JobId, job: &Job) {
         let quota = self.quotas.entry(quota_of(job)).or_default();
         let ended = (job.finished_us, id);
@@ -55,7 +56,7 @@ impl Expiry {
         }
     }
 
-    /// A finished job is no longer listed.
+    /// Removes a finished job that is no longer listed.
     pub(super) fn remove(&mut self, id: JobId, job: &Job) {
         let key = quota_of(job);
         let Some(quota) = self.quotas.get_mut(&key) else { return };
@@ -78,18 +79,19 @@ impl Expiry {
         }
     }
 
-    /// Log time at which a job is due; `None` where it has not ended or stays until it is removed.
+    /// Returns the log time at which a job is due, or `None` if it is unfinished or stays until a
+    /// user removes it.
     pub(super) fn due_us_of(&self, id: JobId, job: &Job) -> Option<u64> {
         let times = [YOUNGEST_US, RETENTION_US].map(|span| after((job.finished_us, id), span));
         times.into_iter().find(|due| self.due.contains(due)).map(|(due_us, _)| due_us)
     }
 
-    /// Log time at which the next job is due.
+    /// Returns the log time at which the next job is due.
     pub(super) fn due_us(&self, is_needed: impl Fn(JobId) -> bool) -> Option<u64> {
         self.due.iter().find(|(_, job)| !is_needed(*job)).map(|&(due_us, _)| due_us)
     }
 
-    /// The jobs that are due, as many as one entry takes.
+    /// Returns the jobs that are due, up to the limit for one entry.
     pub(super) fn due_jobs(
         &self,
         log_time_us: u64,

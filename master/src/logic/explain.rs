@@ -1,8 +1,8 @@
-//! Why tasks are where they are, as far as the masters know: what has its outcome, what is held or
-//! not granted yet, what was tried before, and what no worker of the roster can take.
+//! Explains the state of tasks from the masters' point of view: finished, held, not granted yet,
+//! attempted before, or too large for any worker.
 //!
-//! Deliberately not here: where a granted task waits or runs. That is soft state of balancers and
-//! workers, who are asked themselves.
+//! Only balancers and workers know where a granted task is queued or running, so clients query them
+//! directly.
 
 use std::ops::Range;
 
@@ -18,11 +18,12 @@ use super::jobs::{Attempts, Job};
 use super::nodes::Node;
 use super::queries::Surroundings;
 
-/// The most awaited jobs that a reply names.
+/// The maximum number of awaited jobs in a reply.
 const AWAITED: usize = 16;
 
-/// The reply about a task of a job, or about the job as a whole. The group that it names is that of
-/// the first task that has no outcome: a large job is several groups'.
+/// Builds the explanation of one task, or of the whole job if `task` is `None`.
+///
+/// A large job spans several groups. The reply names the group of the first unfinished task.
 #[must_use]
 pub fn explain(
     cluster: &Cluster,
@@ -59,7 +60,7 @@ fn length(range: &Range<u64>) -> u64 {
     range.end - range.start
 }
 
-/// A reason for the tasks of all pieces together; `None` where they are none.
+/// Returns one reason that covers the tasks of all `pieces`, or `None` if there are no tasks.
 fn why(reason: Reason, pieces: &[Range<u64>]) -> Option<Why> {
     let first = pieces.iter().find(|piece| !piece.is_empty())?;
     Some(Why::new(reason, first.start, pieces.iter().map(length).sum()))
@@ -71,7 +72,8 @@ fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<Why>) {
     finished.sort_by_key(|run| run.start);
     let finished = why(Reason::Finished, &finished);
     let finished_count = finished.as_ref().map_or(0, |why| why.task_count);
-    // What has no outcome never gets one, also where the job failed before.
+    // The remaining tasks will never get an outcome. They count as cancelled even if the job
+    // failed.
     let left = length(asked) - finished_count;
     if left > 0 {
         whys.push(Why::new(Reason::Cancelled, asked.start, left));
@@ -101,7 +103,7 @@ fn explain_unfinished(
     whys.extend(explain_attempts(job, unfinished));
 }
 
-/// Groups that nobody deals for, with the tasks that they were granted.
+/// Returns a reason for each group that has unfinished tasks of the job but no active primary.
 fn explain_groups(
     cluster: &Cluster,
     job: &Job,
@@ -127,7 +129,7 @@ fn explain_groups(
     whys
 }
 
-/// Whether a worker of the roster that is not silent could execute one of the tasks.
+/// Returns a reason if no responsive worker in the roster is large enough for a task of the job.
 fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Option<Why> {
     let needs = needs_of(job);
     let room = |node: &Node| Room {
@@ -153,20 +155,20 @@ fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Opti
     })
 }
 
-/// What one task of a job uses.
+/// Returns the CPU and memory that one task of the job needs.
 fn needs_of(job: &Job) -> Room {
     let kept = Records::of(&job.record).next().and_then(Result::ok);
     let opened = kept.as_ref().and_then(|record| record.open::<JobSubmit, 3>().ok());
-    // The record was read before it was kept; an empty description is that of the defaults.
+    // The record was validated on submission. An empty description means the defaults.
     let description = opened.and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
     description.map_or(Room { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 }, |it| {
-        // Every worker has all of its CPUs.
+        // Any worker can satisfy a request for all of its CPUs.
         let cpu_milli = if it.cpu_milli == ALL_CPUS { 0 } else { it.cpu_milli.into() };
         Room { cpu_milli, memory_bytes: it.memory_bytes }
     })
 }
 
-/// The tasks that were tried before, and what became of the one that was tried most often.
+/// Returns a reason for the tasks with earlier attempts, with details of the most attempted task.
 fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<Why> {
     let tried = unfinished.iter().flat_map(|piece| job.attempts.split(piece.clone()));
     let tried: Vec<(Range<u64>, Attempts)> =

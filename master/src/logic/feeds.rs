@@ -1,4 +1,4 @@
-//! Balancers that wait for news of their group, and the batches that they get.
+//! Serves the balancers' long polls for their group's feed.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use proto::wire::bytes_of;
 
 use super::cluster::{Cluster, FeedEntry};
 
-/// Items of one batch.
+/// The target number of items in one batch.
 const ITEMS: usize = 1_000;
 
-/// Bytes of job records of one batch, at which it is cut at the next log index.
+/// The size of job records at which a batch ends, after the current log index is complete.
 const JOB_BYTES: usize = 1 << 20;
 
-/// A balancer's open question.
+/// A balancer's pending long poll.
 #[derive(Clone, Copy, Debug)]
 struct Pull {
     request: RequestId,
@@ -27,26 +27,26 @@ struct Pull {
     resume: (JobId, u64),
 }
 
-/// The open questions, at most one for each connection.
+/// The pending long polls, at most one per connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Feeds {
     pulls: BTreeMap<Peer, Pull>,
 }
 
 impl Feeds {
-    /// A balancer asks for what is behind `after_index`.
+    /// Stores a balancer's request for the feed entries after `after_index`.
     pub(super) fn pull(&mut self, peer: Peer, request: RequestId, pull: &FeedPull) {
         let resume = (pull.resume_job_uuid.into(), pull.resume_task);
         let after = LogIndex(pull.after_index);
         self.pulls.insert(peer, Pull { request, group: pull.group, after, resume });
     }
 
-    /// A connection ended.
+    /// Drops the long poll of a closed connection.
     pub(super) fn forget(&mut self, peer: Peer) {
         self.pulls.remove(&peer);
     }
 
-    /// The answers that can be given now.
+    /// Removes the long polls that can be answered now, and returns their replies.
     pub(super) fn answers(&mut self, cluster: &Cluster) -> Vec<(Peer, RequestId, Vec<u8>)> {
         let mut answers = Vec::new();
         self.pulls.retain(|&peer, pull| match batch(cluster, pull) {
@@ -60,7 +60,7 @@ impl Feeds {
     }
 }
 
-/// What a balancer gets; `None` where there is nothing new.
+/// Builds the batch for a long poll, or returns `None` if there is nothing new.
 fn batch(cluster: &Cluster, pull: &Pull) -> Option<Vec<u8>> {
     let is_resumed = !pull.resume.0.is_nil();
     if is_resumed || !cluster.feed_reaches(pull.after) {
@@ -76,20 +76,21 @@ fn batch(cluster: &Cluster, pull: &Pull) -> Option<Vec<u8>> {
         up_to = entries.last().map_or(up_to, FeedEntry::index);
     }
     if bytes_in(cluster, &entries) > FRAME_BYTES / 2 {
-        // One entry may give a group all that another one had, and only whole entries are told.
+        // One log entry can give a group all grants of another group, and an incremental batch
+        // cannot split a log entry.
         return Some(complete(cluster, pull));
     }
     let batch = FeedBatch { group: pull.group, up_to_index: up_to.0, ..FeedBatch::default() };
     Some(record(cluster, batch, &entries))
 }
 
-/// All that is granted to the group, or the next part of it.
+/// Builds the next page of the complete list of the group's grants.
 fn complete(cluster: &Cluster, pull: &Pull) -> Vec<u8> {
     let (entries, next) = cluster.complete_feed(pull.group, pull.resume, ITEMS);
     let (next_job, next_task) = next.unwrap_or_default();
     let batch = FeedBatch {
         group: pull.group,
-        // Never 0, so that the next pull is not taken for another first one.
+        // Never 0, because a pull after index 0 starts the feed over.
         up_to_index: cluster.applied.0.max(1),
         is_complete: 1,
         next_job_uuid: next_job.to_wire(),
@@ -99,7 +100,7 @@ fn complete(cluster: &Cluster, pull: &Pull) -> Vec<u8> {
     record(cluster, batch, &entries)
 }
 
-/// What these take in a batch at most.
+/// Returns an upper bound on the encoded size of `entries`.
 fn bytes_in(cluster: &Cluster, entries: &[FeedEntry]) -> usize {
     let of_entry = |entry: &FeedEntry| {
         let job = match entry {
@@ -111,7 +112,8 @@ fn bytes_in(cluster: &Cluster, entries: &[FeedEntry]) -> usize {
     entries.iter().map(of_entry).sum()
 }
 
-/// Where a batch that is too long ends: behind a whole log index. `None` where it is not too long.
+/// Returns the position at which to cut an oversized batch, or `None` if the batch fits. Never cuts
+/// between entries with the same log index.
 fn cut(cluster: &Cluster, entries: &[FeedEntry]) -> Option<usize> {
     let mut bytes = 0;
     for (at, entry) in entries.iter().enumerate() {

@@ -1,11 +1,12 @@
-//! Folds: where a job has many segments, they are packed into one by a task of the masters' own.
+//! Schedules merges, which pack many segments of a job into one.
 //!
-//! Everything here is part of the replicated state and changes only inside `apply`. A fold marks
-//! the segments that it replaces and makes an internal job of one task, which is granted and dealt
-//! as any other, to whichever worker. What that worker stored takes the place of the marked segments
-//! in one entry, which has no effect where they are no longer listed. An internal job has no place
-//! among the jobs of users, and whatever becomes of its task, theirs goes on. Deliberately not here:
-//! how segments are packed.
+//! A merge reserves the segments that it replaces and creates an internal job with one task. That
+//! task is granted and dispatched like any other, to any worker. One log entry then replaces the
+//! reserved segments with the segment that the worker stored; the entry has no effect if they are
+//! no longer listed. Internal jobs are hidden from users, and users' jobs continue even if a merge
+//! fails.
+//!
+//! All state here is replicated and changes only in `apply`. The worker does the actual packing.
 
 pub mod patience;
 
@@ -26,95 +27,96 @@ use super::jobs::Job;
 use super::segments::FULL;
 use super::submissions::{Resolved, digest};
 
-/// Segments of one level of a job that are folded. A worker reads them once, four MiB at a time;
-/// a job of 10^7 tasks that print a line makes about two thousand.
+/// The number of segments of one job and level that triggers a merge. A worker reads them once, 4
+/// MiB at a time. A job of 10^7 tasks that each print a line produces about two thousand segments.
 const FOLD_AT: u64 = 1_024;
 
-/// Listed segments of all jobs at which workers are slowed down while a fold is under way. A
-/// segment with its ranges takes a few hundred bytes of each master, so this is some 20 MiB.
+/// The total number of listed segments at which workers are slowed down while a merge is running. A
+/// segment and its ranges take a few hundred bytes on each master, so this is about 20 MiB.
 const LISTED: u64 = 65_536;
 
-/// Where half of that is listed, so many of one level are worth a fold (eyeballed).
+/// The number of segments of one level that triggers a merge once the total reaches half its limit
+/// (an estimate).
 const WORTH_WHILE: u64 = 16;
 
-/// Folds that may be planned for no other reason (eyeballed).
+/// The number of pending merges at which the total stops triggering further merges (an estimate).
 const PRESSED: usize = 8;
 
-/// How long a fold rests that came to nothing, in microseconds of log time; twice as long each
-/// time.
+/// The backoff after the first failure of a merge, in microseconds of log time. Doubles with each
+/// failure.
 const FIRST_REST_US: u64 = 10_000_000;
 
-/// How long it rests at most.
+/// The maximum backoff.
 const LONGEST_REST_US: u64 = 600_000_000;
 
-/// The key whose value takes the place of [`FOLD_AT`], in decimal digits.
+/// The key whose value overrides [`FOLD_AT`], as a decimal number.
 pub const FOLD_AT_KEY: &[u8] = b"setting/fold_segments";
 
-/// The key whose value takes the place of [`LISTED`], in decimal digits.
+/// The key whose value overrides [`LISTED`], as a decimal number.
 pub const LISTED_KEY: &[u8] = b"setting/listed_segments";
 
-/// A fold that is not over.
+/// A pending merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fold {
     /// The level of the segments that it replaces.
     pub level: u8,
-    /// How many they are.
+    /// The number of segments that it replaces.
     pub segment_count: u64,
-    /// Internal jobs that came to nothing.
+    /// The number of its internal jobs that failed.
     pub failures: u32,
-    /// The internal job; `None` while the fold rests.
+    /// The internal job, or `None` during a backoff.
     pub task: Option<JobId>,
-    /// Log time until which it rests.
+    /// The log time at which the backoff ends.
     pub rests_until_us: u64,
 }
 
-/// All folds. Part of the replicated state.
+/// All pending merges. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Folds {
-    /// By job and number.
+    /// The merges by job and merge number.
     folds: OrdMap<(JobId, u64), Fold>,
-    /// Internal jobs, with the fold that each belongs to, whether that is over or not.
+    /// The internal jobs, each with its merge. The merge may already have ended.
     tasks: OrdMap<JobId, (JobId, u64)>,
-    /// Folds that rest, by the time until which they do.
+    /// The merges that are backing off, ordered by the end of the backoff.
     resting: OrdMap<(u64, JobId, u64), ()>,
-    /// Levels of jobs by the number of segments that no fold has, where it is two or more.
+    /// Each job and level with at least two unreserved segments, ordered by their count.
     foldable: OrdMap<(u64, JobId, u8), ()>,
-    /// Segments listed for all jobs.
+    /// The total number of listed segments.
     listed: u64,
     last_number: u64,
 }
 
 impl Folds {
-    /// True for an internal job.
+    /// Returns true if `job` is the internal job of a merge.
     #[must_use]
     pub fn is_task(&self, job: JobId) -> bool {
         self.tasks.contains_key(&job)
     }
 
-    /// Number of internal jobs.
+    /// Returns the number of internal jobs for merges.
     #[must_use]
     pub fn task_count(&self) -> usize {
         self.tasks.len()
     }
 
-    /// Segments listed for all jobs.
+    /// Returns the total number of listed segments.
     #[must_use]
     pub fn listed(&self) -> u64 {
         self.listed
     }
 
-    /// A fold that is not over.
+    /// Returns a pending merge.
     #[must_use]
     pub fn get(&self, job: JobId, number: u64) -> Option<&Fold> {
         self.folds.get(&(job, number))
     }
 
-    /// The folds that are not over.
+    /// Iterates over the pending merges, each with its job and number.
     pub fn iter(&self) -> impl Iterator<Item = (JobId, u64, &Fold)> {
         self.folds.iter().map(|(&(job, number), fold)| (job, number, fold))
     }
 
-    /// Forgets what is known of the segments of a job; `add` undoes it.
+    /// Removes a job's segments from the counts. The inverse of `add`.
     fn remove(&mut self, id: JobId, job: &Job) {
         self.listed = self.listed.saturating_sub(job.segments.len() as u64);
         for (level, count) in job.segments.free_levels() {
@@ -133,14 +135,14 @@ impl Folds {
 }
 
 impl Cluster {
-    /// A setting of the cluster in the keyspace, in decimal digits.
+    /// Reads a cluster setting, which the keyspace stores as a decimal number.
     pub(super) fn setting(&self, key: &[u8], default: u64) -> u64 {
         let value = self.keyspace.get(key).and_then(|value| str::from_utf8(&value.bytes).ok());
         value.and_then(|text| text.trim().parse().ok()).unwrap_or(default)
     }
 
     fn fold_at(&self) -> u64 {
-        // More than the default would be more than a worker is built for.
+        // Workers are not built to merge more than the default.
         self.setting(FOLD_AT_KEY, FOLD_AT).clamp(2, FOLD_AT)
     }
 
@@ -148,16 +150,17 @@ impl Cluster {
         self.setting(LISTED_KEY, LISTED).max(2)
     }
 
-    /// False where segments are to wait: many are listed and a fold that makes them fewer is under
-    /// way. Where none is, waiting would help nobody. How long they wait is bounded by
-    /// [`Patience`](patience::Patience).
+    /// Returns false if new segments should wait, because too many are listed and a running merge
+    /// will reduce their number.
+    ///
+    /// Waiting is useless if no merge is running. [`Patience`](patience::Patience) limits the wait.
     #[must_use]
     pub fn has_room_for_segments(&self) -> bool {
         let is_folding = || self.folds.folds.values().any(|fold| fold.task.is_some());
         self.folds.listed < self.listed_limit() || !is_folding()
     }
 
-    /// Changes a job in a way that may add segments.
+    /// Applies a change that may add segments to a job, and updates the counts.
     pub(super) fn with_segments<R>(&mut self, id: JobId, change: impl FnOnce(&mut Job) -> R) -> R
     where
         R: Default,
@@ -178,7 +181,8 @@ impl Cluster {
         result
     }
 
-    /// Begins the folds for which there are segments enough, and those that have rested.
+    /// Starts a merge for each level with enough segments, and retries the merges whose backoff has
+    /// ended.
     pub(super) fn begin_folds(&mut self, changed: &[JobId], index: LogIndex, log_time_us: u64) {
         let fold_at = self.fold_at();
         for &id in changed {
@@ -217,14 +221,14 @@ impl Cluster {
         self.begin_task(id, number, index, log_time_us);
     }
 
-    /// Makes the internal job of a fold.
+    /// Creates the internal job of a merge.
     fn begin_task(&mut self, id: JobId, number: u64, index: LogIndex, log_time_us: u64) {
         let Some(fold) = self.folds.folds.get_mut(&(id, number)) else { return };
         let name = format!("fold {number} of job {id}");
         let runtime = Runtime::Fold { job: id, fold: number };
         let (task, resolved) = internal_job(&name, fold.failures, runtime, &Options::default());
         if self.jobs.contains_key(&task) {
-            // Somebody took the UUID for a job of their own.
+            // A user's job already has this UUID.
             return self.rest(id, number, log_time_us);
         }
         fold.task = Some(task);
@@ -244,8 +248,8 @@ impl Cluster {
         self.folds.resting.insert((until_us, id, number), ());
     }
 
-    /// An internal job has its outcome: it is forgotten. Where its fold is not over and nobody said
-    /// before that it came to nothing, the fold rests and is tried again.
+    /// Removes an internal job that has finished. If its merge still waits for that job, the merge
+    /// backs off and is retried later.
     pub(super) fn fold_task_ended(&mut self, task: JobId, log_time_us: u64) {
         self.jobs.remove(&task);
         let Some((id, number)) = self.folds.tasks.remove(&task) else { return };
@@ -255,9 +259,11 @@ impl Cluster {
         }
     }
 
-    /// A worker stored the segment that takes the place of the first `segment_count` of a fold; or
-    /// it says with no file and none of them that the fold came to nothing. The outcome of its task
-    /// may be late: it can wait behind a status frame for which there is no room.
+    /// Replaces the first `segment_count` segments of a merge with `file`, which a worker stored.
+    ///
+    /// A nil `file` with a count of 0 reports that the merge failed. The task's own outcome may
+    /// arrive much later, because it can be queued behind a status frame that is refused for too
+    /// many segments.
     pub(super) fn end_fold(
         &mut self,
         id: JobId,
@@ -271,7 +277,7 @@ impl Cluster {
             return Output::refused(ErrorCode::NotFound, format!("there is no job {id}"));
         };
         let Some(fold) = self.folds.folds.get(&(id, number)) else {
-            // The same was asked before, or by another worker with the same result.
+            // This is a repeated request, or another worker has already finished the merge.
             let is_listed = job.segments.iter().any(|segment| segment.file == file);
             return Output::Folded { index, is_listed };
         };
@@ -299,7 +305,8 @@ impl Cluster {
         Output::Folded { index, is_listed: true }
     }
 
-    /// A job is forgotten: so are its segments and folds. Called while the job is still there.
+    /// Drops the segments and merges of a job that is being forgotten. The job must still be
+    /// listed.
     pub(super) fn forget_folds(&mut self, id: JobId, index: LogIndex) {
         let Some(job) = self.jobs.get(&id) else { return };
         self.folds.remove(id, job);
@@ -316,7 +323,7 @@ impl Cluster {
         }
     }
 
-    /// Walks the folds and panics on a broken invariant.
+    /// Panics if the state of the merges is inconsistent.
     pub(super) fn check_folds(&self) {
         let folds = &self.folds;
         let listed: usize = self.jobs.values().map(|job| job.segments.len()).sum();
@@ -344,14 +351,15 @@ impl Cluster {
     }
 }
 
-/// A job of the masters' own with one task: the first under its name, or one that follows failures.
+/// Builds an internal job with one task. Its UUID depends on `name` and `failures`, so each retry
+/// gets a new one.
 pub(super) fn internal_job(
     name: &str,
     failures: u32,
     runtime: Runtime,
     options: &Options,
 ) -> (JobId, Resolved) {
-    // A UUIDv8 of a digest: it is the same on every master, and nobody meets it by accident.
+    // A UUIDv8 made from a digest is the same on every master and does not collide by accident.
     let origin = format!("remuda: {name}, failures {failures}");
     let task = JobId(Digest::of(BlockKind::Content, origin.as_bytes()).file_id().0);
     let mut description = JobDescription::new(runtime);

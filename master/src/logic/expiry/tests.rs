@@ -1,4 +1,4 @@
-//! Which finished jobs the masters keep, and the bytes of format 2 that say so.
+//! Tests which finished jobs the masters keep, and the encoding of format 2.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ use crate::logic::driven::job_record;
 
 const QUOTA: u128 = FINISHED_JOBS as u128;
 
-/// Each entry is a microsecond later, and of a client of its own.
+/// Applies a change from a new client, one microsecond after the previous entry.
 fn change(cluster: &mut Cluster, change: ClientChange) -> Output {
     let index = cluster.applied.next();
     let asker =
@@ -35,7 +35,7 @@ fn finish(cluster: &mut Cluster, jobs: Range<u128>, owner: &str, name: &str) {
     }
 }
 
-/// Does what a leader does at this time; the jobs that went.
+/// Expires jobs as a leader would at this time, and returns the forgotten jobs.
 fn expire(cluster: &mut Cluster, log_time_us: u64) -> Vec<u128> {
     let mut gone = Vec::new();
     while cluster.expiry_due_us().is_some_and(|due_us| due_us <= log_time_us) {
@@ -54,7 +54,7 @@ fn read(first: u128, last: u128) -> ClientChange {
 }
 
 #[test]
-fn a_loop_of_small_jobs_pushes_out_only_its_owners_oldest_unnamed_jobs() {
+fn many_small_jobs_evict_only_their_owners_oldest_unnamed_jobs() {
     let mut cluster = Cluster::founded();
     finish(&mut cluster, 1..2, "ben", "");
     finish(&mut cluster, 2..3, "anna", "thesis");
@@ -67,7 +67,7 @@ fn a_loop_of_small_jobs_pushes_out_only_its_owners_oldest_unnamed_jobs() {
 }
 
 #[test]
-fn named_jobs_have_a_quota_of_their_own_and_a_removed_one_makes_room() {
+fn named_jobs_have_their_own_quota_and_forgetting_one_makes_room() {
     let mut cluster = Cluster::founded();
     finish(&mut cluster, 1..3 + QUOTA, "anna", "step");
     let due =
@@ -78,7 +78,7 @@ fn named_jobs_have_a_quota_of_their_own_and_a_removed_one_makes_room() {
 }
 
 #[test]
-fn jobs_that_were_read_are_remembered_as_runs_and_never_run_again() {
+fn read_jobs_are_remembered_as_ranges_and_never_run_again() {
     let mut cluster = Cluster::founded();
     finish(&mut cluster, 1..31, "anna", "");
     finish(&mut cluster, 31..32, "anna", "named");
@@ -101,7 +101,7 @@ fn jobs_that_were_read_are_remembered_as_runs_and_never_run_again() {
 }
 
 #[test]
-fn format_2_keeps_its_bytes_and_a_later_one_is_refused() {
+fn format_2_encoding_is_stable_and_a_later_format_is_refused() {
     assert_eq!(Command::Upgrade { format: 2 }.encode(), [1, 16, 2]);
     assert_eq!(Command::Expire { jobs: vec![JobId(7)] }.encode(), [1, 17, 1, 7]);
     let asker = Asker { client: NodeId(3), request: RequestId(4), session_index: LogIndex(5) };

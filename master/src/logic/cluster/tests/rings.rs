@@ -1,4 +1,4 @@
-//! The ring as its nodes come, go, die and pass: what the masters keep of it.
+//! Tests the masters' ring state as storage nodes join, leave, fail and complete replica checks.
 
 use consensus::StateMachine;
 use proto::ids::{RingVersion, StoreId};
@@ -12,12 +12,12 @@ use super::*;
 use crate::logic::commands::RingChange;
 use crate::logic::ring::PartMove;
 
-/// What is read from a `ring_reply`.
+/// The contents of a `ring_reply`.
 struct Told {
     newest: Ring,
-    /// The versions before it, the newest first, and what goes by them.
+    /// The older versions, newest first, each with the reason why it is kept.
     older: Vec<(Ring, RingUse)>,
-    /// By which version each part of the registers goes.
+    /// The active version of each register shard.
     parts: Vec<RingVersion>,
     addresses: String,
 }
@@ -33,7 +33,8 @@ impl Driven {
         output
     }
 
-    /// Storage nodes 1 to `count`, each with a store of its own number; nothing moves.
+    /// Creates a settled ring of storage nodes 1 to `count`. Each node's store ID equals its
+    /// number.
     fn with_storage(count: u128) -> Driven {
         let mut driven = Driven::new();
         for node in 1..=count {
@@ -48,7 +49,8 @@ impl Driven {
         self.apply(Command::RingPassed { passes: passes.iter().map(pass).collect() });
     }
 
-    /// Every node reports a full pass under the newest version, until nothing moves.
+    /// Reports a complete replica check of the newest version for every node, until the ring has
+    /// settled.
     fn pass_all(&mut self) {
         for _ in 0..3 {
             let newest = self.cluster.rings.newest();
@@ -75,14 +77,14 @@ impl Driven {
         self.apply(Command::Client(asker, ClientChange::Ring { change, is_forced }))
     }
 
-    /// A change that is carried out.
+    /// Applies a change and asserts that it succeeds.
     #[track_caller]
     fn change(&mut self, change: RingChange) {
         let output = self.ring(change, false);
         assert!(matches!(output, Output::RingChanged { .. }), "{output:?}");
     }
 
-    /// What a change is refused with, which then changes nothing.
+    /// Tries a change, asserts that the ring is unchanged, and returns the refusal.
     #[track_caller]
     fn no_change(&mut self, change: RingChange, is_forced: bool) -> (ErrorCode, String) {
         let before = self.cluster.rings.clone();
@@ -101,12 +103,12 @@ impl Driven {
         self.apply(Command::Client(asker, ClientChange::ForgetNode { node, incarnation }))
     }
 
-    /// The oldest and the newest version.
+    /// Returns the oldest and the newest version.
     fn versions(&self) -> (u64, u64) {
         (self.cluster.rings.oldest().0, self.cluster.rings.newest().0)
     }
 
-    /// Nodes and weights of the newest version.
+    /// Returns the nodes and weights of the newest version.
     fn members(&self) -> Vec<(u128, u32)> {
         let members = self.cluster.rings.members(self.cluster.rings.newest());
         members.iter().map(|place| (place.node.0, place.weight)).collect()
@@ -145,7 +147,7 @@ impl Driven {
         }
     }
 
-    /// Has all parts moved to the newest version.
+    /// Moves all register shards to the newest version.
     fn move_parts(&mut self) {
         let to = self.cluster.rings.newest();
         let active = self.told().parts;
@@ -155,7 +157,7 @@ impl Driven {
     }
 }
 
-/// The versions before the newest, and what goes by them.
+/// Returns the older versions, each with the reason why it is kept.
 fn uses(driven: &Driven) -> Vec<(u64, RingUse)> {
     driven.told().older.iter().map(|(ring, by_it)| (ring.version().0, *by_it)).collect()
 }
@@ -173,7 +175,7 @@ fn remove(node: u128) -> RingChange {
 }
 
 #[test]
-fn nodes_join_by_themselves_and_a_spare_waits_to_be_added() {
+fn nodes_join_automatically_and_a_spare_waits_to_be_added() {
     let mut driven = Driven::new();
     assert_eq!(driven.versions(), (0, 0));
     assert_eq!(driven.told().newest.members(), []);
@@ -182,7 +184,7 @@ fn nodes_join_by_themselves_and_a_spare_waits_to_be_added() {
     driven.storage(2, 2, 0, "");
     assert_eq!(driven.versions(), (1, 1), "it owns nothing");
     assert_eq!(driven.state(2), RingState::Spare);
-    // Again, and at another address: the same member.
+    // Registering again, even at another address, keeps the same member.
     driven.storage(1, 1, 100, "");
     let moved = Registration {
         incarnation: Incarnation(2),
@@ -203,7 +205,7 @@ fn nodes_join_by_themselves_and_a_spare_waits_to_be_added() {
 }
 
 #[test]
-fn a_version_is_dropped_only_when_all_passed() {
+fn a_version_is_dropped_only_after_all_replica_checks() {
     let mut driven = Driven::with_storage(3);
     let (_, before) = driven.versions();
     driven.storage(4, 4, 100, "");
@@ -224,12 +226,12 @@ fn a_version_is_dropped_only_when_all_passed() {
 }
 
 #[test]
-fn two_changes_in_a_row_are_both_waited_for() {
+fn a_second_change_needs_new_replica_checks_from_all_nodes() {
     let mut driven = Driven::with_storage(3);
     let (_, first) = driven.versions();
     driven.storage(4, 4, 100, "");
     driven.pass(&[(1, first + 1), (2, first + 1), (3, first + 1)]);
-    // Before the last one passed, the next change: all have to pass again.
+    // The next change comes before the last node has finished, so all nodes must check again.
     driven.storage(5, 5, 100, "");
     driven.pass(&[(4, first + 1), (5, first + 2), (4, first + 2)]);
     assert_eq!(driven.versions(), (first, first + 2));
@@ -238,7 +240,7 @@ fn two_changes_in_a_row_are_both_waited_for() {
 }
 
 #[test]
-fn a_hundred_nodes_that_register_at_once_make_few_versions() {
+fn a_hundred_nodes_that_register_at_once_create_few_versions() {
     let mut driven = Driven::new();
     for node in 1..=100 {
         driven.storage(node, node, 100, "");
@@ -254,7 +256,7 @@ fn a_hundred_nodes_that_register_at_once_make_few_versions() {
 }
 
 #[test]
-fn a_member_that_never_answers_is_waited_for_until_it_is_removed() {
+fn an_unresponsive_member_blocks_draining_until_it_is_removed() {
     let mut driven = Driven::with_storage(3);
     driven.storage(4, 4, 100, "");
     let (oldest, newest) = driven.versions();
@@ -262,7 +264,7 @@ fn a_member_that_never_answers_is_waited_for_until_it_is_removed() {
     driven.remove_silent(&[4]);
     assert_eq!(driven.versions(), (oldest, newest + 1));
     assert_eq!(driven.state(4), RingState::Removed);
-    // Once more, and of another store: nothing happens.
+    // A repeated removal has no effect, nor has one for another store.
     driven.remove_silent(&[4]);
     driven.apply(Command::RingRemoved { nodes: vec![(NodeId(3), StoreId(9))] });
     assert_eq!(driven.versions(), (oldest, newest + 1));
@@ -290,13 +292,13 @@ fn the_last_node_with_a_weight_stays() {
 }
 
 #[test]
-fn one_change_at_a_time_unless_it_is_forced() {
+fn concurrent_ring_changes_need_force() {
     let mut driven = Driven::with_storage(4);
     driven.change(remove(4));
     let (code, text) = driven.no_change(remove(3), false);
     assert_eq!(code, ErrorCode::NotAllowed);
     assert!(text.contains("an earlier change is under way"), "{text}");
-    // What is so already is no change, and rounds are none of the ring's versions.
+    // A change to the current state is allowed. Rebalance and scrub rounds create no ring version.
     driven.change(add(1));
     driven.change(RingChange::Rebalance);
     driven.change(RingChange::Scrub);
@@ -305,7 +307,7 @@ fn one_change_at_a_time_unless_it_is_forced() {
     let output = driven.ring(remove(3), true);
     let version = RingVersion(newest + 1);
     assert_eq!(output, Output::RingChanged { version, index: LogIndex(driven.index) });
-    // By force too only as long as there is room for what the dead need.
+    // Even forced changes must leave enough versions for removing dead nodes.
     for weight in 1.. {
         let heavier = RingChange::Add { node: NodeId(1), weight, zone: None };
         if driven.versions().1 - driven.versions().0 == 11 {
@@ -322,7 +324,7 @@ fn one_change_at_a_time_unless_it_is_forced() {
 }
 
 #[test]
-fn nobody_is_removed_where_there_is_no_room_for_a_version_without_it() {
+fn no_node_is_removed_at_the_version_limit() {
     let mut driven = Driven::with_storage(4);
     let most = limits::RING_VERSIONS as u64;
     for round in 0..most {
@@ -337,7 +339,7 @@ fn nobody_is_removed_where_there_is_no_room_for_a_version_without_it() {
 }
 
 #[test]
-fn changes_of_what_is_no_member_are_refused() {
+fn changes_to_non_members_are_refused() {
     let mut driven = Driven::with_storage(3);
     driven.apply(Command::Register(Registration::bare(NodeId(50), Role::Worker)));
     for node in [50, 51] {
@@ -358,7 +360,7 @@ fn changes_of_what_is_no_member_are_refused() {
 }
 
 #[test]
-fn a_retried_change_has_the_effect_of_one() {
+fn a_repeated_change_takes_effect_once() {
     let mut driven = Driven::with_storage(3);
     let asker = Asker { client: NodeId(3), request: RequestId(900), session_index: LogIndex(0) };
     let change = ClientChange::Ring { change: RingChange::Rebalance, is_forced: false };
@@ -368,7 +370,7 @@ fn a_retried_change_has_the_effect_of_one() {
 }
 
 #[test]
-fn a_drained_node_is_a_member_until_it_has_handed_over_everything() {
+fn a_draining_node_is_a_member_until_it_has_handed_over_everything() {
     let mut driven = Driven::with_storage(4);
     driven.move_parts();
     driven.change(drain(4));
@@ -383,7 +385,7 @@ fn a_drained_node_is_a_member_until_it_has_handed_over_everything() {
     driven.move_parts();
     assert_eq!(driven.state(4), RingState::Drained);
     assert_eq!(driven.members(), [(1, 100), (2, 100), (3, 100)]);
-    // It stays out, also when it is started again.
+    // The node stays out of the ring, even after a restart.
     driven.storage(4, 4, 100, "");
     driven.storage(4, 44, 100, "");
     driven.take_back(4);
@@ -393,7 +395,7 @@ fn a_drained_node_is_a_member_until_it_has_handed_over_everything() {
 }
 
 #[test]
-fn a_draining_node_is_kept_by_adding_it_again() {
+fn adding_a_draining_node_keeps_it_in_the_ring() {
     let mut driven = Driven::with_storage(3);
     driven.change(drain(3));
     assert!(matches!(driven.ring(add(3), true), Output::RingChanged { .. }));
@@ -403,7 +405,7 @@ fn a_draining_node_is_kept_by_adding_it_again() {
 }
 
 #[test]
-fn one_that_was_silent_comes_back_when_it_is_heard_and_one_that_was_removed_stays_out() {
+fn an_unresponsive_node_rejoins_but_one_removed_by_a_user_does_not() {
     let mut driven = Driven::with_storage(4);
     driven.remove_silent(&[4]);
     driven.pass_all();
@@ -411,7 +413,7 @@ fn one_that_was_silent_comes_back_when_it_is_heard_and_one_that_was_removed_stay
     assert!(driven.cluster.rings.wants_back(NodeId(4), StoreId(4)));
     driven.take_back(4);
     assert_eq!((driven.state(4), driven.versions()), (RingState::Member, (newest, newest + 1)));
-    // What it passed before it was away does not count.
+    // A replica check from before the node's removal does not count.
     driven.pass(&[(1, newest + 1), (2, newest + 1), (3, newest + 1), (4, newest)]);
     assert_eq!(driven.versions(), (newest, newest + 1));
     driven.pass_all();
@@ -429,11 +431,11 @@ fn one_that_was_silent_comes_back_when_it_is_heard_and_one_that_was_removed_stay
 }
 
 #[test]
-fn what_only_silent_nodes_may_have_is_away_until_they_are_back_or_given_up() {
+fn blocks_on_unresponsive_nodes_are_unavailable_until_return_or_removal() {
     let mut driven = Driven::with_storage(6);
     driven.move_parts();
     let (_, before) = driven.versions();
-    // One by one, with a pass between them, they leave nothing that another one has not.
+    // A node that leaves alone, followed by a replica check, takes no last replica with it.
     driven.remove_silent(&[6]);
     driven.pass_all();
     driven.move_parts();
@@ -441,7 +443,7 @@ fn what_only_silent_nodes_may_have_is_away_until_they_are_back_or_given_up() {
     driven.take_back(6);
     driven.pass_all();
     driven.move_parts();
-    // The version that all are members of again.
+    // The version in which all nodes are members again.
     let before = before + 2;
     driven.remove_silent(&[5, 6]);
     assert_eq!(uses(&driven), [(before, RingUse::Blocks)]);
@@ -450,7 +452,7 @@ fn what_only_silent_nodes_may_have_is_away_until_they_are_back_or_given_up() {
     assert_eq!(uses(&driven), [(before, RingUse::Absent)]);
     assert_eq!(driven.cluster.rings.missed().len(), 2);
 
-    // One is back: what it has is there when it has passed.
+    // One node returns. Its blocks are available again after its replica check.
     let mut back = Driven { cluster: driven.cluster.clone(), index: driven.index };
     back.take_back(5);
     assert_eq!(uses(&back), [(before + 1, RingUse::Blocks), (before, RingUse::Absent)]);
@@ -458,7 +460,8 @@ fn what_only_silent_nodes_may_have_is_away_until_they_are_back_or_given_up() {
     back.move_parts();
     assert_eq!(uses(&back), []);
 
-    // One is given up, either way: what it alone had is lost, and nobody waits for it.
+    // A user gives up one node, by either command. Blocks that only this node had are lost, and the
+    // ring stops waiting for it.
     for is_forgotten in [true, false] {
         let mut given_up = Driven { cluster: driven.cluster.clone(), index: driven.index };
         if is_forgotten {
@@ -474,7 +477,7 @@ fn what_only_silent_nodes_may_have_is_away_until_they_are_back_or_given_up() {
 }
 
 #[test]
-fn a_silent_node_after_one_that_lost_its_store_may_have_the_last_replicas() {
+fn an_unresponsive_node_may_hold_the_last_replicas_after_a_store_loss() {
     let mut driven = Driven::with_storage(4);
     driven.move_parts();
     let (_, before) = driven.versions();
@@ -493,7 +496,7 @@ fn a_silent_node_after_one_that_lost_its_store_may_have_the_last_replicas() {
 }
 
 #[test]
-fn another_store_is_another_member() {
+fn a_node_with_a_new_store_is_a_new_member() {
     let mut driven = Driven::with_storage(3);
     let (_, before) = driven.versions();
     driven.storage(3, 33, 100, "");
@@ -506,7 +509,7 @@ fn another_store_is_another_member() {
     driven.apply(Command::RingPassed { passes });
     assert_eq!(driven.versions(), (before + 1, before + 1));
 
-    // A hundred that lost their stores while versions wait for them.
+    // A node loses its store a hundred times while older versions are still draining.
     for round in 0..100 {
         driven.storage(2, 200 + round, 100, "");
     }
@@ -516,7 +519,7 @@ fn another_store_is_another_member() {
 }
 
 #[test]
-fn what_changes_in_the_configuration_of_a_node_counts() {
+fn changed_weight_and_zone_in_a_nodes_configuration_take_effect() {
     let mut driven = Driven::with_storage(3);
     driven.change(RingChange::Add { node: NodeId(1), weight: 70, zone: Some("a".into()) });
     driven.pass_all();
@@ -537,7 +540,7 @@ fn what_changes_in_the_configuration_of_a_node_counts() {
 }
 
 #[test]
-fn a_storage_node_is_forgotten_when_nothing_lies_by_it() {
+fn a_storage_node_can_be_forgotten_only_when_it_holds_no_data() {
     let mut driven = Driven::with_storage(4);
     driven.move_parts();
     let refusal = |driven: &mut Driven| match driven.forget_storage(4) {
@@ -551,13 +554,13 @@ fn a_storage_node_is_forgotten_when_nothing_lies_by_it() {
     assert!(refusal(&mut driven).contains("still being moved"), "registers go by its version");
     driven.move_parts();
     assert!(matches!(driven.forget_storage(4), Output::NodeForgotten { .. }));
-    // Whoever comes back is a new one.
+    // A forgotten node that returns joins as a new node.
     driven.storage(4, 4, 100, "");
     assert_eq!(driven.state(4), RingState::Member);
 }
 
 #[test]
-fn a_storage_node_does_not_become_something_else() {
+fn a_storage_node_cannot_change_its_role() {
     let mut driven = Driven::with_storage(2);
     let worker = Registration::bare(NodeId(2), Role::Worker);
     let output = driven.apply(Command::Register(worker));
@@ -566,7 +569,7 @@ fn a_storage_node_does_not_become_something_else() {
 }
 
 #[test]
-fn zones_have_the_same_numbers_in_all_versions_of_an_answer() {
+fn zones_have_the_same_numbers_in_all_versions_of_a_reply() {
     let mut driven = Driven::new();
     for (node, zone) in [(1, "m"), (2, "z"), (3, "a"), (4, "m")] {
         driven.storage(node, node, 100, zone);
@@ -578,14 +581,14 @@ fn zones_have_the_same_numbers_in_all_versions_of_an_answer() {
         let zone = [1, 2, 0, 1][member.node.0 as usize - 1];
         assert_eq!(member.zone, zone, "{member:?}");
     }
-    // Addresses stand for each member of each version, the newest first.
+    // The reply has an address for each member of each version, newest version first.
     let newest = "tcp://1/tcp://2/tcp://3/tcp://4/";
     let older = "tcp://1/tcp://2/tcp://3/tcp://1/tcp://2/tcp://1/";
     assert_eq!(told.addresses, format!("{newest}{older}"));
 }
 
 #[test]
-fn parts_with_the_same_replicas_go_by_the_newest_version_at_once_and_others_are_moved() {
+fn only_shards_with_unchanged_replicas_switch_version_at_once() {
     let mut driven = Driven::with_storage(3);
     driven.move_parts();
     let before = driven.told();
@@ -608,7 +611,7 @@ fn parts_with_the_same_replicas_go_by_the_newest_version_at_once_and_others_are_
     let elsewhere = driven.cluster.rings.part_count_elsewhere();
     assert_eq!(elsewhere, (told.parts.len() - stays) as u64);
 
-    // The same nodes, but one lost what it had.
+    // The nodes are the same, but one has lost its store.
     driven.pass_all();
     driven.move_parts();
     driven.storage(1, 11, 100, "");
@@ -644,14 +647,14 @@ fn a_stale_activation_is_refused() {
         assert_eq!(activate(from, to), first, "{from} to {to}");
     }
     assert_eq!(activate(3, 5), newest);
-    // Whoever moved it to the version between comes too late.
+    // A node that moved the shard to the intermediate version is too late.
     for (from, to) in [(3, 4), (5, 4)] {
         assert_eq!(activate(from, to), newest);
     }
 }
 
 #[test]
-fn a_version_is_kept_while_registers_go_by_it() {
+fn a_version_is_kept_while_register_shards_use_it() {
     let mut driven = Driven::with_storage(3);
     driven.move_parts();
     driven.storage(4, 4, 100, "");
@@ -663,7 +666,7 @@ fn a_version_is_kept_while_registers_go_by_it() {
 }
 
 #[test]
-fn a_snapshot_has_the_whole_ring() {
+fn a_snapshot_contains_the_whole_ring() {
     let mut driven = Driven::with_storage(4);
     driven.move_parts();
     driven.storage(5, 5, 100, "zone");
@@ -682,14 +685,14 @@ fn a_snapshot_has_the_whole_ring() {
     assert_eq!(restored.digest(), driven.cluster.digest());
 }
 
-/// One step of the walk below: what happens, and to which node.
+/// Generates the steps of a random walk: an action, a node and the force flag.
 fn steps() -> impl Strategy<Value = Vec<(u8, u128, bool)>> {
     prop::collection::vec((0u8..10, 1u128..8, any::<bool>()), 1..120)
 }
 
 proptest! {
     #[test]
-    fn whatever_happens_the_invariants_hold_and_all_is_drained_in_the_end(steps in steps()) {
+    fn random_changes_keep_the_invariants_and_eventually_drain(steps in steps()) {
         let mut driven = Driven::new();
         driven.storage(1, 1, 100, "");
         let mut stores = 100;
