@@ -1,7 +1,7 @@
-//! Status frames of workers, put together from their records.
+//! Assembles the status frames of workers from their records.
 //!
-//! The records of one frame come one behind the other on one connection; where one was lost the
-//! whole frame is dropped, and the worker sends it again.
+//! The records of a frame arrive in order on one connection. If one is lost, the master drops the
+//! whole frame and the worker sends it again.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use proto::wire::items_of;
 use super::commands::ReportedSegment;
 use super::jobs::ReportedRun;
 
-/// Most records of one frame.
+/// The maximum number of records in one frame.
 const FRAME_RECORDS: u32 = 4_096;
 
-/// A whole frame.
+/// A complete frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StatusFrame {
     pub(super) number: u64,
@@ -27,7 +27,7 @@ pub(super) struct StatusFrame {
     pub(super) segments: Vec<ReportedSegment>,
 }
 
-/// A frame of which records are missing.
+/// A frame that still lacks records.
 #[derive(Clone, Debug, Default)]
 struct Partial {
     frame: StatusFrame,
@@ -35,17 +35,17 @@ struct Partial {
     next: u32,
 }
 
-/// The frames that are being put together, at most one for each connection.
+/// The incomplete frames, at most one per connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Frames {
     partial: BTreeMap<Peer, Partial>,
 }
 
 impl Frames {
-    /// Takes a record; returns the frame that it completes.
+    /// Adds a record, and returns the frame if it is now complete.
     ///
     /// # Errors
-    /// Where the record cannot be read or has values that do not exist. The frame is dropped then.
+    /// Fails and drops the frame if the record is malformed or has invalid values.
     pub(super) fn take(
         &mut self,
         sender: &Sender,
@@ -103,7 +103,7 @@ impl Frames {
         Ok(None)
     }
 
-    /// A connection ended.
+    /// Drops the incomplete frame of a closed connection.
     pub(super) fn forget(&mut self, peer: Peer) {
         self.partial.remove(&peer);
     }
@@ -137,7 +137,8 @@ fn range_of(run: &TaskRun) -> Option<std::ops::Range<u64>> {
     (end <= limits::TASKS_PER_JOB).then_some(run.first_task..end)
 }
 
-/// A run that a balancer asks about; `None` where it is neither lost nor returned.
+/// Converts a run from a balancer's report. Returns `None` unless the run is valid and is lost or
+/// returned.
 pub(super) fn lost_run(run: &TaskRun) -> Option<ReportedRun> {
     let state = TaskState::from_wire(run.state)?;
     let cause = match state {

@@ -1,9 +1,9 @@
-//! Which balancer group deals which tasks: grants, their sums, and the feeds that tell of them.
+//! Assigns tasks to balancer groups and builds the feeds that announce these grants.
 //!
-//! Part of the replicated state and of `apply`. One group is granted a job in large parts. Where
-//! several have workers, a job is shared out by guided self-scheduling: its parts get smaller
-//! towards its end, and each goes to whichever group has the fewest tasks for its slots. Deliberately
-//! not here: which worker a task goes to, and when a group counts as lost (`leases.rs`).
+//! Part of the replicated state and of `apply`. A single group is granted a job in large parts. If
+//! several groups have workers, they share the job by guided self-scheduling: parts shrink towards
+//! the end of the job, and each goes to the group with the fewest tasks per slot. The balancer
+//! chooses the worker for each task. See `leases.rs` for when a group counts as lost.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,43 +17,47 @@ use super::cluster::Cluster;
 use super::jobs::Job;
 use super::nodes::Nodes;
 
-/// Tasks of one job that are granted at once at most, and to a group that is alone always; the next
-/// part is granted when half of them have an outcome. Large enough that a grant is rare.
+/// The maximum number of tasks in one grant, large enough to make grants rare.
+///
+/// A single group always gets grants of this size. It gets the next one when at most half as many
+/// tasks are outstanding.
 pub const GRANT_TASKS: u64 = 1 << 20;
 
-/// Ended jobs that the feed still names; a balancer that is further behind reads the feed anew.
+/// The number of ended jobs that the feed keeps. A balancer that is further behind must fetch the
+/// complete feed.
 const ENDED_IN_FEED: usize = 4096;
 
-/// A range of a job's tasks that a balancer group deals.
+/// A range of a job's tasks that is assigned to a balancer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The tasks.
     pub tasks: Range<u64>,
     /// The group.
     pub group: u64,
-    /// Log index of the entry that granted it, or gave it to this group.
+    /// The log index of the entry that created the grant or moved it to this group.
     pub index: LogIndex,
-    /// Attempts are numbered from here on; 0 for a range that was never another group's.
+    /// The number from which attempts are counted, or 0 if the grant never belonged to another
+    /// group.
     pub move_number: Epoch,
 }
 
-/// What one group has of one job.
+/// One group's share of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
-    /// Tasks granted to it without an outcome.
+    /// The number of granted tasks that have no outcome yet.
     pub outstanding: u64,
-    /// How many tasks it was granted last.
+    /// The number of tasks in the group's latest grant.
     last: u64,
 }
 
 impl Job {
-    /// What a group has of the job.
+    /// Returns a group's share of the job.
     #[must_use]
     pub fn share(&self, group: u64) -> Share {
         self.shares.get(&group).copied().unwrap_or_default()
     }
 
-    /// True where tasks of the job are not granted yet.
+    /// Returns true if the job has tasks that are ready to be granted.
     #[must_use]
     pub fn has_ungranted(&self) -> bool {
         !self.state.is_final() && !self.is_waiting && self.next_grant < self.task_count
@@ -75,11 +79,11 @@ impl Job {
         added
     }
 
-    /// Tasks have their outcome now. Returns how many of them each group had.
+    /// Subtracts finished tasks from the groups' shares. Returns how many of them each group had.
     pub(super) fn leave_shares(&mut self, finished: &[Range<u64>]) -> Vec<(u64, u64)> {
         let mut counts: Vec<(u64, u64)> = Vec::new();
         for tasks in finished {
-            // Grants are in the order of their tasks, none twice.
+            // Grants are sorted by task and do not overlap.
             let from = self.grants.partition_point(|grant| grant.tasks.end <= tasks.start);
             let over = self.grants[from..].iter().take_while(|it| it.tasks.start < tasks.end);
             for grant in over {
@@ -98,8 +102,8 @@ impl Job {
         counts
     }
 
-    /// Gives the grants of one group away: each that has unfinished tasks to the heir, the others
-    /// are over. Returns what was given away, with the number of its unfinished tasks.
+    /// Moves the grants of group `from` to `heir`, and drops those without unfinished tasks.
+    /// Returns each moved grant with its number of unfinished tasks.
     fn hand_over(
         &mut self,
         from: u64,
@@ -125,7 +129,7 @@ impl Job {
         moved
     }
 
-    /// Walks the grants and panics on a broken invariant.
+    /// Panics if the job's grants and shares are inconsistent.
     pub(super) fn check_grants(&self) {
         let mut end = 0;
         let mut sums: BTreeMap<u64, u64> = BTreeMap::new();
@@ -143,37 +147,36 @@ impl Job {
     }
 }
 
-/// Where an active grant stands: its group, its place in the feed, its job and first task.
+/// The key of an active grant: group, log index, job and first task.
 type Place = (u64, LogIndex, JobId, u64);
 
-/// The grants of jobs that have no final state, and their sums. Part of the replicated state.
+/// The grants of all unfinished jobs, with totals per group. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Grants {
-    /// In the order of the log, with the task behind the last one and the number from which
-    /// attempts count.
+    /// The grants of each group in log order. The values are the exclusive end of the range and the
+    /// move number.
     active: OrdMap<Place, (u64, Epoch)>,
-    /// Tasks granted to each group without an outcome; none where there is no task.
+    /// The number of granted tasks without an outcome, per group. Zero counts are omitted.
     outstanding: OrdMap<u64, u64>,
-    /// Those of them whose job is held.
+    /// The part of `outstanding` that belongs to held jobs.
     held: OrdMap<u64, u64>,
-    /// Jobs of which some tasks are not granted yet, but for those that are held.
+    /// The jobs that have ungranted tasks and are not held.
     unfinished: OrdMap<JobId, ()>,
 }
 
 impl Grants {
-    /// Tasks that a group was granted, that have no outcome, and that it may deal: none of a job that
-    /// is held.
+    /// Returns the number of unfinished tasks that a group may dispatch. Excludes held jobs.
     #[must_use]
     pub fn outstanding(&self, group: u64) -> u64 {
         self.granted(group).saturating_sub(self.held.get(&group).copied().unwrap_or(0))
     }
 
-    /// Tasks that a group was granted and that have no outcome.
+    /// Returns the number of unfinished tasks granted to a group, including those of held jobs.
     fn granted(&self, group: u64) -> u64 {
         self.outstanding.get(&group).copied().unwrap_or(0)
     }
 
-    /// True where tasks of some job wait to be granted, and the job is not held.
+    /// Returns true if a job that is not held has ungranted tasks.
     #[must_use]
     pub fn has_ungranted(&self) -> bool {
         !self.unfinished.is_empty()
@@ -188,7 +191,7 @@ impl Grants {
         }
     }
 
-    /// So many tasks of a group are no longer its matter; their job was held, or not.
+    /// Subtracts `count` tasks from a group's totals. `is_held` is true if their job was held.
     pub(super) fn subtract(&mut self, group: u64, count: u64, is_held: bool) {
         count_out(&mut self.outstanding, group, count);
         if is_held {
@@ -196,7 +199,7 @@ impl Grants {
         }
     }
 
-    /// A job is held from now on, and was not, or the other way round.
+    /// Updates the totals after a job was held or released.
     pub(super) fn note_held(&mut self, id: JobId, job: &Job) {
         let count = if job.is_held { count_in } else { count_out };
         for (&group, share) in &job.shares {
@@ -205,7 +208,7 @@ impl Grants {
         self.note_ungranted(id, job);
     }
 
-    /// Notes whether tasks of a job wait to be granted.
+    /// Records whether the job has tasks that wait for a grant.
     fn note_ungranted(&mut self, id: JobId, job: &Job) {
         match job.has_ungranted() && !job.is_held {
             true => self.unfinished.insert(id, ()),
@@ -213,8 +216,10 @@ impl Grants {
         };
     }
 
-    /// The receiver that has the fewest tasks for its slots: of those that it may deal; for a part
-    /// of a job that is held, of all, so that what is held for long is not one group's.
+    /// Returns the receiver with the fewest tasks per slot.
+    ///
+    /// Normally only tasks that may be dispatched count. For a held job all granted tasks count, so
+    /// that held jobs do not accumulate in one group.
     fn lightest(&self, receivers: &[(u64, u64)], is_held: bool) -> u64 {
         let count = |group| if is_held { self.granted(group) } else { self.outstanding(group) };
         let load = |&&(group, slots): &&(u64, u64)| (count(group), slots.max(1));
@@ -225,8 +230,8 @@ impl Grants {
         lightest.map_or(FIRST_GROUP, |(group, _)| *group)
     }
 
-    /// To which group the next part of a job goes, and how many tasks; `None` where no group has so
-    /// little left of the job that it is due.
+    /// Returns the group and size of a job's next grant, or `None` if every group still has enough
+    /// of its tasks.
     fn next_part(
         &self,
         job: &Job,
@@ -237,8 +242,8 @@ impl Grants {
         if left == 0 {
             return None;
         }
-        // Where others only lost sight of their workers, they will have slots again, and what is
-        // granted is not taken back.
+        // Grants cannot be revoked, so use the full size only if no other group has workers. A
+        // group whose workers are merely unresponsive will get its slots back.
         if let [(group, slots)] = *receivers
             && (is_one_group || slots == 0)
         {
@@ -258,14 +263,14 @@ impl Grants {
     }
 }
 
-/// Adds to the count of a group; none is kept where there is nothing to count.
+/// Adds to the count of a group, without ever storing a zero.
 fn count_in(counts: &mut OrdMap<u64, u64>, group: u64, count: u64) {
     if count > 0 {
         *counts.entry(group).or_insert(0) += count;
     }
 }
 
-/// Takes from the count of a group.
+/// Subtracts from the count of a group, and removes the count at zero.
 fn count_out(counts: &mut OrdMap<u64, u64>, group: u64, count: u64) {
     if let Some(known) = counts.get_mut(&group) {
         *known = known.saturating_sub(count);
@@ -275,11 +280,11 @@ fn count_out(counts: &mut OrdMap<u64, u64>, group: u64, count: u64) {
     }
 }
 
-/// The group that is granted tasks while none has workers.
+/// The group that receives grants while no group has workers.
 pub(super) const FIRST_GROUP: u64 = 1;
 
-/// The groups that may be granted tasks, with their slots: those that have workers; where none
-/// has, the first one.
+/// Returns the groups that can receive grants, with their slot counts. These are the groups with
+/// workers, or else the first group.
 fn receivers(nodes: &Nodes) -> Vec<(u64, u64)> {
     let groups = nodes.groups.iter().map(|(&number, group)| (number, group.slot_count));
     let mut receivers: Vec<(u64, u64)> = groups.filter(|(_, slots)| *slots > 0).collect();
@@ -290,32 +295,33 @@ fn receivers(nodes: &Nodes) -> Vec<(u64, u64)> {
     receivers
 }
 
-/// One thing in a group's feed.
+/// An entry in a group's feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FeedEntry {
     /// A range of a job is granted to the group.
     Grant {
-        /// Log index of the grant.
+        /// The log index of the grant.
         index: LogIndex,
         /// The job.
         job: JobId,
-        /// First task.
+        /// The first task.
         first_task: u64,
-        /// Number of tasks.
+        /// The number of tasks.
         task_count: u64,
-        /// Attempts are numbered from here on; 0 for a range that was never another group's.
+        /// The number from which attempts are counted, or 0 if the grant never belonged to another
+        /// group.
         move_number: Epoch,
     },
-    /// A job has another priority, or is held, or no longer.
+    /// A job was held, released or given another priority.
     Changed {
-        /// Log index of the entry that changed it last.
+        /// The log index of the job's latest change.
         index: LogIndex,
         /// The job.
         job: JobId,
     },
     /// A job ended.
     Ended {
-        /// Log index of the entry that ended it.
+        /// The log index of the entry that ended the job.
         index: LogIndex,
         /// The job.
         job: JobId,
@@ -323,7 +329,7 @@ pub enum FeedEntry {
 }
 
 impl FeedEntry {
-    /// Log index of the entry that made it.
+    /// Returns the index of the log entry that caused this feed entry.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         match self {
@@ -335,7 +341,7 @@ impl FeedEntry {
 }
 
 impl Cluster {
-    /// Grants more of a job to groups that have little left of it.
+    /// Grants more tasks of a job to the groups that are running low on them.
     pub(super) fn grant_more(&mut self, id: JobId, index: LogIndex) {
         if !self.jobs.get(&id).is_some_and(|job| job.has_ungranted()) {
             return;
@@ -360,15 +366,14 @@ impl Cluster {
         self.grants.note_ungranted(id, job);
     }
 
-    /// Grants more of all jobs: groups have other slots than before.
+    /// Grants more tasks of all jobs, after the slots of the groups have changed.
     pub(super) fn grant_more_of_all(&mut self, index: LogIndex) {
         let waiting: Vec<JobId> = self.grants.unfinished.keys().copied().collect();
         waiting.into_iter().for_each(|id| self.grant_more(id, index));
     }
 
-    /// A group that has nobody to deal, or nobody to deal to, is given up: its workers and its
-    /// unfinished ranges go to one other group. Changes nothing where the epoch is over, or the heir
-    /// is gone.
+    /// Dissolves a group that has no live balancer or reaches no worker. Its workers and unfinished
+    /// grants go to `heir`. Does nothing if `epoch` is outdated or `heir` does not exist.
     pub(super) fn lose_group(&mut self, group: u64, epoch: Epoch, heir: u64, index: LogIndex) {
         let lost = self.nodes.lose_group(group, epoch, heir, index);
         let Some(move_number) = lost else { return };
@@ -395,7 +400,8 @@ impl Cluster {
         self.grant_more_of_all(index);
     }
 
-    /// Replaces a job's grants and changes in the feed by the news that it ended. It is held no more.
+    /// Replaces a job's grants and changes in the feed with an entry that says it ended. Also
+    /// clears its hold flag.
     pub(super) fn leave_feed(&mut self, id: JobId, index: LogIndex) {
         let is_internal = self.is_internal(id);
         if let Some(job) = self.jobs.get_mut(&id) {
@@ -428,19 +434,19 @@ impl Cluster {
         }
     }
 
-    /// Newest log index of anything in a feed.
+    /// Returns the log index of the newest entry in any feed.
     #[must_use]
     pub fn feed_index(&self) -> LogIndex {
         self.feed_index
     }
 
-    /// True where a reader that has everything up to `after` can go on from there.
+    /// Returns true if a reader that has all entries up to `after` can resume from there.
     #[must_use]
     pub fn feed_reaches(&self, after: LogIndex) -> bool {
         after >= self.feed_floor && after.0 > 0
     }
 
-    /// A group's feed behind `after`, in the order of the log.
+    /// Returns the entries of a group's feed after `after`, in log order.
     #[must_use]
     pub fn feed(&self, group: u64, after: LogIndex) -> Vec<FeedEntry> {
         let from = (group, after.next(), JobId(0), 0);
@@ -462,8 +468,8 @@ impl Cluster {
         entries
     }
 
-    /// The unfinished tasks granted to a group, from a position on, at most `limit` runs; and where
-    /// to go on.
+    /// Returns at most `limit` runs of a group's unfinished tasks, starting at `from`, and the
+    /// position of the next page.
     #[must_use]
     pub fn complete_feed(
         &self,
@@ -493,14 +499,14 @@ impl Cluster {
         (entries, None)
     }
 
-    /// The jobs that ended behind a log index; `None` where not all of them are remembered.
+    /// Returns the jobs that ended after `index`, or `None` if the feed no longer has all of them.
     #[must_use]
     pub fn ended_since(&self, index: LogIndex) -> Option<Vec<JobId>> {
         let behind = self.ended.range((index.next(), JobId(0))..);
         (index >= self.feed_floor).then(|| behind.map(|((_, job), ())| *job).collect())
     }
 
-    /// Walks the grants and panics on a broken invariant.
+    /// Panics if the grants and their totals are inconsistent.
     pub(super) fn check_grants(&self) {
         let grants = &self.grants;
         let (mut active, mut waiting) = (0, 0);
@@ -539,7 +545,7 @@ impl Cluster {
 
 #[cfg(test)]
 impl Grants {
-    /// So many unfinished tasks of these groups, of no job.
+    /// Creates grants with the given number of outstanding tasks per group, without any job.
     pub(super) fn of(outstanding: &[(u64, u64)]) -> Grants {
         Grants { outstanding: outstanding.iter().copied().collect(), ..Grants::default() }
     }

@@ -1,8 +1,8 @@
-//! Balancer groups as the log has them: who holds the lease under which epoch, whether the
-//! auxiliary knows how far the primary may have dealt, and which workers belong to whom.
+//! The replicated state of balancer groups: the lease holder and its epoch, whether the auxiliary
+//! is in sync, and the workers of each group.
 //!
-//! When a lease is over, a seat free or a group lost is the leader's matter (`leases.rs`); here is
-//! what becomes of it then.
+//! The leader decides when a lease expires, an auxiliary is removed or a group is lost; see
+//! `leases.rs`. This module applies those decisions.
 
 use std::collections::BTreeMap;
 
@@ -16,29 +16,31 @@ use super::nodes::{Node, Nodes};
 /// A primary balancer and its auxiliary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Holds the lease.
+    /// The balancer that holds the lease.
     pub primary: Option<NodeId>,
-    /// Follows.
+    /// The standby balancer.
     pub auxiliary: Option<NodeId>,
     /// The epoch of the primary's lease.
     pub epoch: Epoch,
-    /// Log index of the entry that granted the epoch.
+    /// The log index of the entry that started the epoch.
     pub epoch_index: LogIndex,
-    /// True where the primary, when it got the epoch, did not know how far the one before may have
-    /// dealt: it takes all that was granted for dealt.
+    /// True if the primary started its epoch without knowing how far its predecessor had
+    /// dispatched. It must then treat all granted tasks as in doubt.
     pub is_all_dealt: bool,
-    /// The incarnation of the auxiliary that knows how far the primary may have dealt.
+    /// The incarnation of the auxiliary that is in sync, if any.
     in_step: Option<Incarnation>,
-    /// Slots of its workers but for those that are silent.
+    /// The total slots of the group's responsive workers.
     pub slot_count: u64,
-    /// Number of those workers.
+    /// The number of responsive workers with slots.
     pub worker_count: u64,
 }
 
 impl Nodes {
-    /// Gives a balancer a seat: the one that it has, else the first that is free, else a new
-    /// group's. Whoever was restarted knows nothing any more: a primary gets a new epoch, an
-    /// auxiliary must be told everything again.
+    /// Assigns a balancer to a group and returns the group's number.
+    ///
+    /// The balancer keeps its current role if it has one. Otherwise it fills the first vacancy or
+    /// starts a new group. A restarted balancer has lost its state, so a primary gets a new epoch
+    /// and an auxiliary must be synced again.
     pub(super) fn seat_balancer(&mut self, balancer: NodeId, index: LogIndex) -> u64 {
         let seats = |group: &Group| [group.primary, group.auxiliary];
         let has =
@@ -59,24 +61,24 @@ impl Nodes {
         number
     }
 
-    /// A group under the next number.
+    /// Creates a group with the next number.
     fn new_group(&mut self) -> (u64, Group) {
         self.last_group += 1;
         let number = self.last_group;
-        // Workers that came before any balancer belong to the first group.
+        // Workers that registered before any balancer belong to the first group.
         let of_group = self.workers().filter(|node| node.group == number);
         let slots: Vec<u64> = of_group.map(Node::slot_count).filter(|slots| *slots > 0).collect();
         let (slot_count, worker_count) = (slots.iter().sum(), slots.len() as u64);
         (number, Group { slot_count, worker_count, ..Group::default() })
     }
 
-    /// The group with the fewest slots.
+    /// Returns the group with the fewest slots.
     pub(super) fn lightest_group(&self) -> u64 {
         let lightest = self.groups.iter().min_by_key(|(_, group)| group.slot_count);
         lightest.map_or(FIRST_GROUP, |(&number, _)| number)
     }
 
-    /// Number of the groups that have workers.
+    /// Returns the number of groups that have workers.
     #[must_use]
     pub fn ready_groups(&self) -> usize {
         self.groups.values().filter(|group| group.slot_count > 0).count()
@@ -96,8 +98,8 @@ impl Nodes {
         }
     }
 
-    /// An auxiliary is silent: its seat is free, and it must register again. Changes nothing where
-    /// the epoch is another one by now, or the auxiliary is not the one that is meant.
+    /// Removes an unresponsive auxiliary from its group; the balancer must then register again.
+    /// Does nothing if the epoch or the auxiliary has changed.
     pub fn vacate_seat(&mut self, number: u64, epoch: Epoch, auxiliary: (NodeId, Incarnation)) {
         let (node, incarnation) = auxiliary;
         let is_meant = self.incarnation_of(node) == Some(incarnation);
@@ -115,10 +117,13 @@ impl Nodes {
         }
     }
 
-    /// A group is given up: its balancers must register again, its workers all go to the heir, and
-    /// the ranges as well: what a worker runs then stays with whoever deals its range; the workers
-    /// are balanced later. Returns the number from which attempts of its tasks count now; `None`
-    /// where nothing was changed, because the epoch is another one by now, or the heir is gone.
+    /// Dissolves a group and moves all its workers to `heir`. Its balancers must register again.
+    ///
+    /// The grants go to `heir` as well, so running tasks stay in the group that dispatches their
+    /// range. The workers are rebalanced later.
+    ///
+    /// Returns the number from which attempts of the moved tasks are counted. Returns `None` and
+    /// changes nothing if `epoch` is outdated or `heir` does not exist.
     pub(super) fn lose_group(
         &mut self,
         number: u64,
@@ -142,8 +147,8 @@ impl Nodes {
         Some(self.last_epoch)
     }
 
-    /// Gives workers to other groups, under the number of this entry. What is no worker, or no
-    /// group, is passed over.
+    /// Moves workers to other groups, with `index` as the number of their new assignment. Skips
+    /// moves that name an unknown worker or group.
     pub fn move_workers(&mut self, moves: &[(NodeId, u64)], index: LogIndex) {
         for &(worker, group) in moves {
             let Some(mut node) = self.nodes.get(&worker).cloned() else { continue };
@@ -159,7 +164,7 @@ impl Nodes {
         }
     }
 
-    /// Walks the groups and panics on a broken invariant.
+    /// Panics if the groups are inconsistent.
     pub(super) fn check_groups(&self) {
         let mut slots: BTreeMap<u64, u64> = BTreeMap::new();
         let mut workers: BTreeMap<u64, u64> = BTreeMap::new();
@@ -196,9 +201,10 @@ impl Nodes {
         group.in_step = None;
     }
 
-    /// The lease of an epoch is over: the auxiliary becomes the primary under the next one, and the
-    /// other way round. Changes nothing where the epoch is another one by now, or the auxiliary is
-    /// not the one that is meant. Returns true where it was promoted.
+    /// Ends a lease: the primary and the auxiliary swap roles under a new epoch.
+    ///
+    /// Returns true if the auxiliary was promoted. Does nothing if the epoch or the auxiliary has
+    /// changed.
     pub fn expire_lease(
         &mut self,
         number: u64,
@@ -219,7 +225,7 @@ impl Nodes {
         true
     }
 
-    /// The primary of an epoch says whether its auxiliary knows how far it may have dealt.
+    /// Records a primary's report on whether its auxiliary is in sync.
     pub fn note_auxiliary(
         &mut self,
         number: u64,
@@ -235,7 +241,7 @@ impl Nodes {
         }
     }
 
-    /// The auxiliary of a group: who, in which incarnation, and whether it is in step.
+    /// Returns the auxiliary of a group, its incarnation, and whether it is in sync.
     #[must_use]
     pub fn auxiliary_of(&self, group: &Group) -> Option<(NodeId, Incarnation, bool)> {
         let node = group.auxiliary?;
@@ -243,7 +249,7 @@ impl Nodes {
         Some((node, incarnation, group.in_step == Some(incarnation)))
     }
 
-    /// The newest incarnation of a node that registered.
+    /// Returns the newest registered incarnation of a node.
     #[must_use]
     pub fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
         self.nodes.get(&node).map(|node| node.registration.incarnation)

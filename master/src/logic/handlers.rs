@@ -1,8 +1,8 @@
-//! The table of changes that the log keeps as their wire records.
+//! The handler table for changes that the log stores as wire records.
 //!
-//! A handler reads a record and returns the change. A master calls it where the request comes in, so
-//! that no unreadable record reaches the log, and again in `apply`. A released handler never changes
-//! what it accepts or does: see `CONTRIBUTING.md`.
+//! A handler decodes a record and returns the change. A master calls it when the request arrives,
+//! so that no malformed record reaches the log, and again in `apply`. Once released, a handler must
+//! never change which records it accepts or how it applies them. See `CONTRIBUTING.md`.
 
 use proto::ids::LogIndex;
 use proto::messages::job::JobsRead;
@@ -19,10 +19,10 @@ pub(super) struct Entry {
     pub(super) log_time_us: u64,
 }
 
-/// A request that was read, ready to be applied.
+/// A decoded request, ready to be applied.
 pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;
 
-/// The data format that brought a request, and its change.
+/// Decodes a request. Returns the data format that introduced it, and its change.
 pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
     Ok(match record.message_type() {
         JobsRead::TYPE => (2, read_jobs::handle(record)?),
@@ -30,7 +30,7 @@ pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
     })
 }
 
-/// Applies a record of the log.
+/// Applies a record from the log.
 pub(super) fn apply(cluster: &mut Cluster, entry: Entry, record: &[u8]) -> Output {
     match Record::first(record).and_then(|record| read(&record)) {
         Ok((_, change)) => change(cluster, entry),

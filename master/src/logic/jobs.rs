@@ -1,7 +1,7 @@
-//! Jobs: what was submitted, which ranges are granted, what became of the tasks.
+//! The state of a job: its submission, its grants and the outcomes of its tasks.
 //!
-//! Everything here is part of the replicated state and changes only inside `apply`. It knows
-//! nothing of balancers' or workers' addresses; who holds which task is soft state of a balancer.
+//! All of it is replicated and changes only in `apply`. Only a balancer knows which worker has
+//! which task, as soft state.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,33 +21,33 @@ use super::segments::SegmentList;
 use super::submissions::{Digest, Resolved};
 use super::tasks::{RunMap, TaskSet, outside};
 
-/// Outcome of a task for good.
+/// The outcome of a task that failed permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Failure {
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
-    /// Why.
+    /// The cause of the failure.
     pub cause: Cause,
 }
 
-/// What is remembered of an unfinished task's ended attempts.
+/// The ended attempts of an unfinished task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
-    /// Ended with another exit code than 0.
+    /// The number of attempts that failed.
     pub failed: u32,
-    /// Took their worker with them.
+    /// The number of attempts that crashed their worker.
     pub crashed: u32,
-    /// Numbers of the attempts that were lost; at most [`MAX_LOST_ATTEMPTS`].
+    /// The numbers of the lost attempts, at most [`MAX_LOST_ATTEMPTS`].
     pub lost: Vec<u64>,
-    /// The newest attempt that was counted in any of these ways.
+    /// The newest attempt that was counted as failed, crashed or lost.
     pub newest: u64,
 }
 
 impl Attempts {
-    /// How many ended.
+    /// Returns the number of ended attempts.
     #[must_use]
     pub fn ended(&self) -> u32 {
-        // At most MAX_LOST_ATTEMPTS + 1 of them.
+        // `lost` has at most `MAX_LOST_ATTEMPTS + 1` elements.
         let lost = u32::try_from(self.lost.len()).unwrap_or(u32::MAX);
         self.failed.saturating_add(self.crashed).saturating_add(lost)
     }
@@ -62,20 +62,21 @@ pub struct ReportedRun {
     pub tasks: Range<u64>,
     /// The attempt that ran.
     pub attempt: u64,
-    /// What became of them: done, failed, crashed, lost or returned.
+    /// The result of the attempt: done, failed, crashed, lost or returned.
     pub state: TaskState,
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the tasks.
     pub exit_code: i32,
-    /// Why, where the state alone does not say it.
+    /// The cause, if the state alone does not explain the result.
     pub cause: Cause,
-    /// The segment that holds what they wrote; nil where there is none yet.
+    /// The segment that holds the tasks' output, or nil if there is none yet.
     pub segment: FileId,
-    /// Lowest sweep round that the segment, and what it names, is stamped with; 0 for unknown.
+    /// The lowest garbage collection stamp of the segment and the files that it refers to, or 0 if
+    /// unknown.
     pub stored_round: u64,
 }
 
 impl ReportedRun {
-    /// The same run as an attempt that was lost: what it wrote cannot be kept.
+    /// Returns the same run as a lost attempt, for use when its output cannot be kept.
     #[must_use]
     pub fn in_vain(&self) -> ReportedRun {
         ReportedRun {
@@ -92,78 +93,79 @@ impl ReportedRun {
 /// One job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Job {
-    /// The `job_submit` record, stamps cleared and names resolved: what the balancers get.
+    /// The `job_submit` record that the balancers receive, with stamps cleared and names resolved.
     pub record: Arc<[u8]>,
-    /// Digest of the record as it was submitted, which tells whether a second submission is the
-    /// same: names may have moved meanwhile.
+    /// The digest of the record as submitted. It identifies a repeated submission even if a name
+    /// has changed its target since.
     pub submitted: Digest,
-    /// Its name, for people.
+    /// The human-readable name.
     pub name: String,
-    /// Who submitted it, for people.
+    /// The human-readable name of the submitter.
     pub owner: String,
-    /// Number of tasks.
+    /// The number of tasks.
     pub task_count: u64,
-    /// Times that a task is tried again after a failure.
+    /// The number of times that a failed task is retried.
     pub retries: u32,
-    /// Crashes after which a task fails.
+    /// The number of crashes after which a task fails.
     pub max_crashes: u32,
-    /// Failed tasks after which the job fails; no bound where absent.
+    /// The number of failed tasks above which the job fails, or `None` for no limit.
     pub max_fails: Option<u64>,
-    /// Higher is dealt first.
+    /// The priority. Jobs with a higher priority are dispatched first.
     pub priority: i32,
-    /// None of its tasks is dealt until it is released.
+    /// True if no tasks are dispatched until the job is released.
     pub is_held: bool,
-    /// Log index of the newest change of the two above that the feed has; 0 where there is none.
+    /// The log index of the latest change to `priority` or `is_held` in the feed, or 0 if there is
+    /// none.
     pub changed: LogIndex,
-    /// The job some of whose tasks this one tries again.
+    /// The job whose tasks this job retries, if any.
     pub retry_of: Option<JobId>,
-    /// Never goes back.
+    /// The state, which never goes back (invariant 3).
     pub state: JobState,
-    /// Log index of the submission.
+    /// The log index of the submission.
     pub index: LogIndex,
-    /// Log time of the submission, in microseconds.
+    /// The log time of the submission, in microseconds.
     pub submitted_us: u64,
-    /// Log time at which the state became final; 0 until then.
+    /// The log time at which the state became final, or 0 until then.
     pub finished_us: u64,
-    /// Tasks that are done.
+    /// The tasks that are done.
     pub done: TaskSet,
-    /// Tasks that failed for good, by how.
+    /// The tasks that failed permanently, grouped by exit code and cause.
     pub failed: BTreeMap<Failure, TaskSet>,
-    /// What is remembered of unfinished tasks whose attempts ended.
+    /// The ended attempts of unfinished tasks.
     pub attempts: RunMap<Attempts>,
-    /// Attempts of finished tasks before the one that has the outcome: the tasks by how many there
-    /// were, none of those that had none.
+    /// The finished tasks, grouped by the number of attempts before the one that produced the
+    /// outcome. Tasks without earlier attempts are omitted.
     pub earlier: BTreeMap<u32, TaskSet>,
-    /// Attempts that were lost, of all tasks, finished ones included.
+    /// The number of lost attempts of all tasks, including finished ones.
     pub lost_attempts: u64,
-    /// Attempts that took their worker with them, of all tasks.
+    /// The number of attempts of all tasks that crashed their worker.
     pub crashed_attempts: u64,
-    /// Ranges that groups deal, in the order of their tasks.
+    /// The grants, sorted by task.
     pub grants: Vec<Grant>,
-    /// What of them each group has.
+    /// Each group's share of the grants.
     pub shares: BTreeMap<u64, Share>,
     /// The first task that no group has been granted yet.
     pub next_grant: u64,
-    /// Where outputs and accounting are.
+    /// The segments that hold outputs and accounting.
     pub segments: SegmentList,
-    /// True while it waits for other jobs. See `dependencies.rs`.
+    /// True while the job waits for other jobs. See `dependencies.rs`.
     #[serde(skip)]
     pub is_waiting: bool,
 }
 
-/// What a report did to a job.
+/// The effect of a report on a job.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
-    /// Runs that are not final: to be dealt again.
+    /// The runs that have no outcome yet and must be dispatched again.
     pub again: Vec<Range<u64>>,
-    /// Runs that had their outcome before: what was reported of them is dropped.
+    /// The runs that already had an outcome. Their new reports are discarded.
     pub refused: Vec<Range<u64>>,
-    /// Groups, with how many of their tasks have their outcome now.
+    /// The number of newly finished tasks per group.
     pub finished: Vec<(u64, u64)>,
 }
 
 impl Job {
-    /// A job as submitted, nothing granted.
+    /// Creates a newly submitted job without grants.
     #[must_use]
     pub fn new(resolved: Resolved, submitted: Digest, index: LogIndex, submitted_us: u64) -> Job {
         let Resolved { record, task_count, description } = resolved;
@@ -198,7 +200,7 @@ impl Job {
         }
     }
 
-    /// The options in its record.
+    /// Decodes the options in the job's record.
     #[must_use]
     pub fn options(&self) -> Options {
         let opened = Record::first(&self.record).and_then(|it| it.open::<JobSubmit, 3>());
@@ -206,19 +208,19 @@ impl Job {
         full.map(|it| it.options()).unwrap_or_default()
     }
 
-    /// Number of tasks that failed for good.
+    /// Returns the number of tasks that failed permanently.
     #[must_use]
     pub fn failed_count(&self) -> u64 {
         self.failed.values().map(TaskSet::len).sum()
     }
 
-    /// Number of tasks that have their outcome.
+    /// Returns the number of tasks that have an outcome.
     #[must_use]
     pub fn finished_count(&self) -> u64 {
         self.done.len() + self.failed_count()
     }
 
-    /// The pieces of `range` whose tasks have no outcome.
+    /// Returns the subranges of `range` whose tasks have no outcome.
     #[must_use]
     pub fn unfinished(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let range = range.start..range.end.min(self.task_count);
@@ -230,8 +232,10 @@ impl Job {
         outside(range, &sets)
     }
 
-    /// Records what became of a run. Idempotent: tasks that have their outcome keep it (the first
-    /// completion that commits wins), an attempt is counted once.
+    /// Records the result of a run.
+    ///
+    /// This is idempotent. The first completion that commits wins (invariant 2), and each attempt
+    /// is counted once.
     pub fn record(&mut self, run: &ReportedRun) -> Recorded {
         let mut recorded = Recorded::default();
         let mut accepted = Vec::new();
@@ -272,13 +276,13 @@ impl Job {
         recorded
     }
 
-    /// What one report means for `count` tasks with these earlier attempts.
+    /// Decides the effect of a report on `count` tasks that share the same earlier attempts.
     fn decide(&mut self, run: &ReportedRun, count: u64, mut attempts: Attempts) -> Decision {
         let failure = Failure { exit_code: run.exit_code, cause: run.cause };
         let is_newer = run.attempt > attempts.newest;
         let earlier = attempts.ended();
         match run.state {
-            // One that was given up as lost has the outcome after all.
+            // An attempt that was presumed lost has succeeded after all.
             TaskState::Done if attempts.lost.contains(&run.attempt) => {
                 self.lost_attempts = self.lost_attempts.saturating_sub(count);
                 Decision::Done(earlier - 1)
@@ -324,8 +328,8 @@ impl Job {
         }
     }
 
-    /// Makes the state final where every task has an outcome, or too many failed. Returns true
-    /// where it became final now.
+    /// Ends the job if every task has an outcome or too many have failed. Returns true if this call
+    /// ended it.
     pub fn settle(&mut self, log_time_us: u64) -> bool {
         if self.state.is_final() {
             return false;
@@ -339,8 +343,8 @@ impl Job {
         true
     }
 
-    /// Puts the job into a final state and keeps only what is still asked for. Its grants are taken
-    /// out of the feed by the caller, and whether it is held with them.
+    /// Puts the job into a final state and keeps only the data that queries still need. The caller
+    /// must remove its grants from the feed and clear its hold flag.
     pub fn end(&mut self, state: JobState, log_time_us: u64) {
         self.state = state;
         self.finished_us = log_time_us;
@@ -352,8 +356,11 @@ impl Job {
         self.earlier.values_mut().for_each(TaskSet::compress);
     }
 
-    /// How many attempts of tasks ended before the one that has the outcome, or at all where none
-    /// has: for the first tasks of `range`, up to where that changes.
+    /// Returns the longest prefix of `range` whose tasks have the same number of earlier attempts,
+    /// and that number.
+    ///
+    /// For a finished task, this counts the attempts before the one that produced the outcome. For
+    /// any other task, it counts all ended attempts.
     #[must_use]
     pub fn earlier_attempts(&self, range: Range<u64>) -> (Range<u64>, u32) {
         let finished = self.earlier.iter().filter_map(|(&count, tasks)| {
@@ -368,7 +375,7 @@ impl Job {
         }
     }
 
-    /// Walks the job and panics on a broken invariant.
+    /// Panics if the job's state is inconsistent.
     pub fn check_invariants(&self) {
         let mut sets: Vec<&TaskSet> = vec![&self.done];
         sets.extend(self.failed.values());
@@ -390,24 +397,24 @@ impl Job {
     }
 }
 
-/// What becomes of tasks after a report.
+/// The effect of a report on a run of tasks.
 enum Decision {
-    /// After so many earlier attempts.
+    /// The tasks are done, after this many earlier attempts.
     Done(u32),
-    /// After so many earlier attempts.
+    /// The tasks failed permanently, after this many earlier attempts.
     Failed(Failure, u32),
-    /// To be dealt again, with what is remembered of them where that changed.
+    /// The tasks must be dispatched again. Contains their attempts if those changed.
     Again(Option<Attempts>),
 }
 
-/// Notes how many attempts finished tasks had before the one that counts.
+/// Records how many attempts of `tasks` preceded the final one.
 fn remember(earlier: &mut BTreeMap<u32, TaskSet>, tasks: Range<u64>, count: u32) {
     if count > 0 {
         earlier.entry(count).or_default().insert(tasks);
     }
 }
 
-/// A run with a verdict, as it travels.
+/// Builds the wire form of a run with a verdict.
 #[must_use]
 pub fn verdict_run(job: JobId, tasks: &Range<u64>, attempt: u64, verdict: Verdict) -> TaskRun {
     TaskRun {

@@ -1,5 +1,6 @@
-//! One ordered keyspace with versions and compare-then-write transactions: names of files, limits,
-//! small values of users. A prefix per use.
+//! An ordered key-value store with versions and compare-then-write transactions.
+//!
+//! It holds file names, limits and small user values, each under its own prefix.
 
 use imbl::OrdMap;
 use proto::ids::LogIndex;
@@ -10,7 +11,7 @@ use super::commands::{Compare, Output, Write};
 /// A value and the log index of its last change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Value {
-    /// Log index of the entry that wrote it.
+    /// The log index of the entry that wrote the value.
     pub version: LogIndex,
     /// The bytes.
     pub bytes: Vec<u8>,
@@ -48,13 +49,13 @@ impl Keyspace {
         Output::Transaction { is_applied, index }
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&Value> {
         self.keys.get(key)
     }
 
-    /// Keys that begin with `prefix` and lie behind `after`, in order.
+    /// Iterates in order over the keys that start with `prefix` and sort after `after`.
     pub fn range<'a>(
         &'a self,
         prefix: &'a [u8],
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_applied_whole_or_not_at_all() {
+    fn a_transaction_is_atomic() {
         let mut keyspace = Keyspace::default();
         let absent = Compare { key: "name/a".into(), version: LogIndex(0) };
         let first = vec![put("name/a", "1"), put("name/b", "2")];

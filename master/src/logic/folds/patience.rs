@@ -1,27 +1,27 @@
-//! How long the leader has workers wait until a fold makes room for what they report.
+//! Limits how long the leader makes workers wait for a merge to free room for their segments.
 //!
-//! Known to one process only: a new leader begins anew. A fold may be long about it, wait for a slot
-//! itself or never succeed, and no result may depend on that. Deliberately not here: where there is
-//! room, which is a matter of the replicated state.
+//! A merge may be slow, wait for a slot itself, or never succeed, and results must not depend on
+//! it. This is soft state, so a new leader starts over. See `folds.rs` for how the replicated state
+//! decides whether there is room.
 
 use proto::time::{Duration, Instant};
 
 use crate::logic::cluster::Cluster;
 
-/// How long workers are refused while nothing makes the list shorter. A fold of a thousand segments
-/// of usual size takes less; beyond that the list grows until one succeeds.
+/// How long workers are refused while the segment list does not shrink. Merging a thousand typical
+/// segments takes less time. After this, the list grows until a merge succeeds.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
-/// Whether workers are still to wait.
+/// The timer that limits how long workers wait for a merge.
 #[derive(Debug, Default)]
 pub struct Patience {
-    /// While there is no room: the segments that were listed when somebody last asked, and since
-    /// when the list has not become shorter.
+    /// The number of listed segments at the last request, and the time since which the list has not
+    /// shrunk. `None` while there is room.
     refused: Option<(u64, Instant)>,
 }
 
 impl Patience {
-    /// True where a worker that has segments to list is to ask again later.
+    /// Returns true if a worker that reports segments must retry later.
     pub fn must_wait(&mut self, now: Instant, cluster: &Cluster) -> bool {
         if cluster.has_room_for_segments() {
             self.refused = None;

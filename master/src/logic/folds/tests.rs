@@ -1,5 +1,5 @@
-//! Folds, entry by entry: when one begins, what takes effect, and what becomes of it where workers
-//! or jobs go away.
+//! Tests when merges start, which results take effect, and how merges handle lost workers and
+//! forgotten jobs.
 
 use proto::ids::{Incarnation, NodeId};
 use proto::record::Records;
@@ -17,11 +17,11 @@ use crate::logic::nodes::Registration;
 const JOB: JobId = JobId(1);
 const GROUP: u64 = 1;
 
-/// Of a job.
+/// The number of tasks per job.
 const TASKS: u64 = 10_000;
 
 impl Driven {
-    /// A cluster that folds four segments, with a worker and a job of many tasks.
+    /// Creates a cluster that merges at four segments, with one worker and a large job.
     fn with_job() -> Driven {
         let mut driven = Driven::with_worker();
         driven.set(FOLD_AT_KEY, "4");
@@ -34,7 +34,7 @@ impl Driven {
         self.change(ClientChange::Transaction { compares: Vec::new(), writes, stored_round: 0 });
     }
 
-    /// Ten tasks of a job are done, and what they wrote is in a segment with the same number.
+    /// Reports the `number`th ten tasks of a job as done, with their output in a new segment.
     fn segment(&mut self, job: JobId, number: u64) {
         let segment = FileId(u128::from(number) + 1);
         let tasks = number * 10..number * 10 + 10;
@@ -48,7 +48,7 @@ impl Driven {
         self.fold_as((WORKER, Incarnation(1)), job, fold, file, segment_count)
     }
 
-    /// The same in the name of some node.
+    /// Reports the result of a merge on behalf of the given node.
     fn fold_as(
         &mut self,
         (worker, incarnation): (NodeId, Incarnation),
@@ -69,7 +69,7 @@ impl Driven {
         })
     }
 
-    /// The internal jobs that balancers have been told of, with the fold of each.
+    /// Returns the granted internal jobs, as `(internal job, merged job, merge number)`.
     fn tasks(&self) -> Vec<(JobId, JobId, u64)> {
         let feed = self.cluster.complete_feed(GROUP, (JobId(0), 0), 100).0;
         let told = feed.iter().filter_map(|entry| match entry {
@@ -100,7 +100,7 @@ fn is_listed(output: &Output) -> bool {
 }
 
 #[test]
-fn segments_are_folded_by_a_worker_of_the_roster_and_nobody_else() {
+fn only_a_registered_worker_can_complete_a_merge() {
     let mut driven = Driven::with_job();
     let balancer = NodeId(11);
     driven.apply(&Command::Register(Registration::bare(balancer, Role::Balancer)));
@@ -125,7 +125,7 @@ fn segments_are_folded_by_a_worker_of_the_roster_and_nobody_else() {
 }
 
 #[test]
-fn enough_segments_of_one_level_are_folded_into_one_of_the_next() {
+fn enough_segments_of_one_level_are_merged_into_one_of_the_next() {
     let mut driven = Driven::with_job();
     for number in 0..3 {
         driven.segment(JOB, number);
@@ -134,7 +134,7 @@ fn enough_segments_of_one_level_are_folded_into_one_of_the_next() {
     driven.segment(JOB, 3);
     let [(task, of, fold)] = driven.tasks()[..] else { panic!("one fold has begun") };
     assert_eq!((of, driven.cluster.jobs[&task].priority), (JOB, i32::MAX));
-    // Segments that come meanwhile stay.
+    // Segments that arrive during the merge stay listed.
     driven.segment(JOB, 4);
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
     assert_eq!(driven.numbers(JOB), [5, 6]);
@@ -144,7 +144,7 @@ fn enough_segments_of_one_level_are_folded_into_one_of_the_next() {
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Done)], vec![]);
     assert!(driven.tasks().is_empty() && !driven.cluster.jobs.contains_key(&task));
 
-    // Four of level 1 make one of level 2; those of level 0 are counted on their own.
+    // Four segments of level 1 become one of level 2. Level 0 is counted separately.
     for number in 5..17 {
         driven.segment(JOB, number);
         if let Some(&(task, _, fold)) = driven.tasks().last() {
@@ -161,7 +161,7 @@ fn enough_segments_of_one_level_are_folded_into_one_of_the_next() {
 }
 
 #[test]
-fn accounting_that_comes_later_is_folded_as_well() {
+fn late_accounting_segments_are_merged_too() {
     let mut driven = Driven::with_job();
     for number in 0..4u64 {
         let tasks = number * 10..number * 10 + 10;
@@ -174,13 +174,13 @@ fn accounting_that_comes_later_is_folded_as_well() {
 }
 
 #[test]
-fn only_the_first_of_two_workers_with_one_fold_has_an_effect() {
+fn only_the_first_result_of_a_merge_takes_effect() {
     let mut driven = Driven::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let fold = driven.tasks()[0].2;
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
     let before = driven.numbers(JOB);
-    // The same again, and another one that is too late.
+    // Send the same result again, then results that are too late.
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
     assert!(!is_listed(&driven.fold(JOB, fold, 1_001, 4)));
     assert!(!is_listed(&driven.fold(JOB, fold + 1, 1_002, 4)));
@@ -188,7 +188,7 @@ fn only_the_first_of_two_workers_with_one_fold_has_an_effect() {
 }
 
 #[test]
-fn a_fold_takes_effect_for_its_own_segments_only() {
+fn a_merge_replaces_only_its_own_segments() {
     let mut driven = Driven::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let fold = driven.tasks()[0].2;
@@ -199,7 +199,7 @@ fn a_fold_takes_effect_for_its_own_segments_only() {
     let output = driven.fold(JobId(55), fold, 1_000, 4);
     assert!(matches!(output, Output::Refused { code: ErrorCode::NotFound, .. }), "{output:?}");
     assert_eq!(driven.numbers(JOB), [1, 2, 3, 4]);
-    // What did not fit is free again, and what it made is as large as one may be.
+    // The segment that did not fit is released, and the merged segment counts as full.
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 3)));
     let left: Vec<_> =
         driven.cluster.jobs[&JOB].segments.iter().map(|it| (it.number, it.level)).collect();
@@ -207,7 +207,7 @@ fn a_fold_takes_effect_for_its_own_segments_only() {
 }
 
 #[test]
-fn a_fold_whose_task_fails_rests_and_is_tried_again() {
+fn a_failed_merge_backs_off_and_is_retried() {
     let mut driven = Driven::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (first, _, fold) = driven.tasks()[0];
@@ -219,7 +219,7 @@ fn a_fold_whose_task_fails_rests_and_is_tried_again() {
     driven.segment(JOB, 5);
     let [(second, _, again)] = driven.tasks()[..] else { panic!("it is tried again") };
     assert!(second != first && again == fold);
-    // A worker that was cut off delivers while the fold rests once more.
+    // A worker that was disconnected delivers its result during the second backoff.
     driven.complete(vec![reported(second, 0..1, 1, TaskState::Failed)], vec![]);
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
     driven.log_time_us += LONGEST_REST_US;
@@ -229,7 +229,7 @@ fn a_fold_whose_task_fails_rests_and_is_tried_again() {
 }
 
 #[test]
-fn a_fold_whose_worker_is_lost_is_dealt_again() {
+fn a_merge_whose_worker_is_lost_is_dispatched_again() {
     let mut driven = Driven::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, ..) = driven.tasks()[0];
@@ -242,7 +242,7 @@ fn a_fold_whose_worker_is_lost_is_dealt_again() {
 }
 
 #[test]
-fn a_fold_goes_on_where_its_job_ended_and_ends_where_it_is_forgotten() {
+fn a_merge_continues_after_its_job_ends_until_the_job_is_forgotten() {
     let mut driven = Driven::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, _, fold) = driven.tasks()[0];
@@ -254,13 +254,13 @@ fn a_fold_goes_on_where_its_job_ended_and_ends_where_it_is_forgotten() {
     assert_eq!(driven.cluster.folds, Folds { last_number: 1, ..Folds::default() });
     let output = driven.fold(JOB, fold, 1_000, 4);
     assert!(matches!(output, Output::Refused { .. }), "{output:?}");
-    // Its balancer hears that it ended.
+    // The feed informs the balancer that the internal job ended.
     let feed = driven.cluster.feed(GROUP, LogIndex(1));
     assert!(feed.iter().any(|it| matches!(it, FeedEntry::Ended { job, .. } if *job == task)));
 }
 
 #[test]
-fn users_neither_see_nor_touch_the_masters_own_jobs() {
+fn users_cannot_see_or_change_internal_jobs() {
     let mut driven = Driven::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, ..) = driven.tasks()[0];
@@ -277,15 +277,15 @@ fn users_neither_see_nor_touch_the_masters_own_jobs() {
 }
 
 #[test]
-fn where_much_is_listed_less_is_worth_a_fold_and_the_rest_has_to_wait() {
+fn a_long_segment_list_triggers_early_merges_and_backpressure() {
     let mut driven = Driven::with_job();
     driven.set(FOLD_AT_KEY, "1024");
     driven.set(LISTED_KEY, "60");
     driven.submit(JobId(2), TASKS, 0);
-    // Below half of the bound nothing is hurried.
+    // Below half the limit, no merge starts early.
     (0..29).for_each(|number| driven.segment(JOB, number));
     assert!(driven.tasks().is_empty());
-    // At half of it the job that has the most is folded.
+    // At half the limit, the job with the most segments is merged.
     driven.segment(JobId(2), 0);
     let [(task, of, fold)] = driven.tasks()[..] else { panic!("one fold has begun") };
     assert_eq!(of, JOB);
@@ -299,7 +299,7 @@ fn where_much_is_listed_less_is_worth_a_fold_and_the_rest_has_to_wait() {
     assert!(driven.cluster.has_room_for_segments());
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Done)], vec![]);
 
-    // Where no fold is under way, waiting helps nobody.
+    // Workers do not wait if no merge is running.
     driven.set(LISTED_KEY, "2");
     for (task, ..) in driven.tasks() {
         driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
@@ -307,7 +307,7 @@ fn where_much_is_listed_less_is_worth_a_fold_and_the_rest_has_to_wait() {
     assert!(driven.tasks().is_empty() && driven.cluster.has_room_for_segments());
 }
 
-/// A cluster that lists as much as it may while a fold is under way.
+/// Creates a cluster that is at its segment limit and has a running merge.
 fn full() -> (Driven, JobId, u64) {
     let mut driven = Driven::with_job();
     driven.set(LISTED_KEY, "4");
@@ -318,14 +318,14 @@ fn full() -> (Driven, JobId, u64) {
 }
 
 #[test]
-fn a_fold_that_came_to_nothing_keeps_nobody_waiting_for_the_outcome_of_its_task() {
+fn a_failed_merge_ends_backpressure_before_its_task_has_an_outcome() {
     let (mut driven, task, fold) = full();
     assert!(!is_listed(&driven.fold(JOB, fold, 0, 0)));
     assert!(driven.cluster.has_room_for_segments());
     assert_eq!(driven.numbers(JOB), [1, 2, 3, 4]);
     let rests = driven.cluster.folds.get(JOB, fold).unwrap().clone();
     assert_eq!((rests.failures, rests.task), (1, None));
-    // Once more, and its outcome: it rests as long as it did.
+    // Neither a repeated failure report nor the task's outcome extends the backoff.
     assert!(!is_listed(&driven.fold(JOB, fold, 0, 0)));
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
     assert_eq!(driven.cluster.folds.get(JOB, fold), Some(&rests));
@@ -339,7 +339,7 @@ fn a_fold_that_came_to_nothing_keeps_nobody_waiting_for_the_outcome_of_its_task(
 }
 
 #[test]
-fn a_late_outcome_of_a_fold_does_not_end_the_task_that_came_after_it() {
+fn a_late_outcome_of_a_merge_task_does_not_end_its_retry() {
     let (mut driven, task, fold) = full();
     driven.fold(JOB, fold, 0, 0);
     driven.log_time_us += FIRST_REST_US;
@@ -355,7 +355,7 @@ fn a_late_outcome_of_a_fold_does_not_end_the_task_that_came_after_it() {
 }
 
 #[test]
-fn nobody_waits_for_ever_for_a_fold_that_is_under_way() {
+fn waiting_for_a_running_merge_is_bounded() {
     let (mut driven, _, fold) = full();
     let mut patience = Patience::default();
     let at = |seconds| Instant(0) + Duration::from_secs(seconds);
@@ -365,13 +365,13 @@ fn nobody_waits_for_ever_for_a_fold_that_is_under_way() {
     driven.segment(JOB, 4);
     assert!(!patience.must_wait(at(131), &driven.cluster), "it goes on");
     (5..8).for_each(|number| driven.segment(JOB, number));
-    // One of two folds succeeds: waiting helps again, for as long.
+    // One of two merges succeeds, which restarts the full waiting time.
     assert!(!patience.must_wait(at(140), &driven.cluster));
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
     assert!(patience.must_wait(at(141), &driven.cluster));
     assert!(patience.must_wait(at(170), &driven.cluster));
     assert!(!patience.must_wait(at(171), &driven.cluster));
-    // Where there was room between, it begins anew.
+    // The timer also restarts if there was room in between.
     driven.set(LISTED_KEY, "100");
     assert!(!patience.must_wait(at(172), &driven.cluster));
     driven.set(LISTED_KEY, "4");
@@ -379,7 +379,7 @@ fn nobody_waits_for_ever_for_a_fold_that_is_under_way() {
 }
 
 #[test]
-fn masters_that_applied_the_same_have_the_same_folds() {
+fn masters_with_the_same_log_have_the_same_merges() {
     let (mut one, mut other) = (Driven::with_job(), Driven::with_job());
     for driven in [&mut one, &mut other] {
         (0..9).for_each(|number| driven.segment(JOB, number));

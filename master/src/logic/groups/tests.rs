@@ -1,4 +1,4 @@
-//! Seats, and what becomes of groups by entries of the log.
+//! Tests how log entries assign balancers and workers to groups.
 
 use proto::status::Role;
 
@@ -26,7 +26,7 @@ fn pair() -> Nodes {
 }
 
 #[test]
-fn an_auxiliary_in_step_is_promoted_with_what_it_knows() {
+fn an_auxiliary_in_sync_is_promoted_with_its_state() {
     let mut nodes = pair();
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     assert!(nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(9)));
@@ -35,13 +35,13 @@ fn an_auxiliary_in_step_is_promoted_with_what_it_knows() {
     assert_eq!((group.epoch, group.epoch_index), (Epoch(2), LogIndex(9)));
     assert!(!group.is_all_dealt);
     assert_eq!(nodes.auxiliary_of(&group), Some((FIRST, Incarnation(1), false)), "absent");
-    // The entry comes a second time, from a leader that did not know of the first.
+    // A leader that did not know of the first entry proposes it again.
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(10)));
     assert_eq!(nodes.groups[&1], group);
 }
 
 #[test]
-fn an_auxiliary_that_is_absent_is_promoted_as_if_all_had_been_dealt() {
+fn promoting_an_auxiliary_out_of_sync_puts_all_tasks_in_doubt() {
     let mut nodes = pair();
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), false);
@@ -50,13 +50,13 @@ fn an_auxiliary_that_is_absent_is_promoted_as_if_all_had_been_dealt() {
 }
 
 #[test]
-fn an_auxiliary_that_was_restarted_is_absent_until_it_is_in_step_again() {
+fn a_restarted_auxiliary_is_out_of_sync() {
     let mut nodes = pair();
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     register(&mut nodes, SECOND, 2, 7);
     let group = nodes.groups[&1].clone();
     assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(2), false)));
-    // What the primary says of its predecessor is void.
+    // A report about the auxiliary's previous incarnation is ignored.
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(8)));
     assert!(nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(2)), LogIndex(9)));
@@ -64,7 +64,7 @@ fn an_auxiliary_that_was_restarted_is_absent_until_it_is_in_step_again() {
 }
 
 #[test]
-fn a_primary_that_was_restarted_gets_an_epoch_of_its_own_and_knows_nothing() {
+fn a_restarted_primary_gets_a_new_epoch_with_all_tasks_in_doubt() {
     let mut nodes = pair();
     assert!(!nodes.groups[&1].is_all_dealt, "nobody dealt before the first");
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
@@ -75,7 +75,7 @@ fn a_primary_that_was_restarted_gets_an_epoch_of_its_own_and_knows_nothing() {
 }
 
 #[test]
-fn what_a_primary_says_after_its_epoch_is_void() {
+fn a_report_from_an_old_epoch_is_ignored() {
     let mut nodes = pair();
     assert!(nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(9)));
     let group = nodes.groups[&1].clone();
@@ -83,7 +83,7 @@ fn what_a_primary_says_after_its_epoch_is_void() {
     assert_eq!(nodes.groups[&1], group);
 }
 
-/// `count` balancers that register one after the other, the first at index 1.
+/// Registers `count` balancers in order, starting at log index 1.
 fn balancers(count: u64) -> Nodes {
     let mut nodes = Nodes::default();
     for node in 1..=count {
@@ -100,14 +100,14 @@ fn add_worker(nodes: &mut Nodes, number: u128, slot_count: u32, index: u64) -> u
     nodes.nodes[&NodeId(100 + number)].group
 }
 
-/// The seats of all groups: number, primary, auxiliary.
+/// Returns `(number, primary, auxiliary)` for each group.
 fn seats(nodes: &Nodes) -> Vec<(u64, u128, u128)> {
     let id = |seat: Option<NodeId>| seat.map_or(0, |node| node.0);
     nodes.groups.iter().map(|(&it, group)| (it, id(group.primary), id(group.auxiliary))).collect()
 }
 
 #[test]
-fn two_balancers_are_a_pair_and_others_make_groups_of_their_own() {
+fn balancers_form_groups_of_two() {
     assert_eq!(seats(&balancers(1)), [(1, 1, 0)]);
     assert_eq!(seats(&balancers(2)), [(1, 1, 2)]);
     assert_eq!(seats(&balancers(3)), [(1, 1, 2), (2, 3, 0)]);
@@ -119,7 +119,7 @@ fn two_balancers_are_a_pair_and_others_make_groups_of_their_own() {
 }
 
 #[test]
-fn whoever_is_restarted_keeps_its_seat() {
+fn a_restarted_balancer_keeps_its_role() {
     let mut nodes = balancers(5);
     let before = seats(&nodes);
     for (at, node) in [3, 4, 5, 1, 2].into_iter().enumerate() {
@@ -129,14 +129,14 @@ fn whoever_is_restarted_keeps_its_seat() {
     assert_eq!(nodes.groups[&2].epoch, Epoch(4), "a primary has a new epoch");
     assert!(nodes.groups[&2].is_all_dealt);
     assert_eq!(nodes.last_epoch, Epoch(6), "an auxiliary has none");
-    // The same incarnation asks again: nothing changes.
+    // Registering the same incarnation again changes nothing.
     let same = nodes.clone();
     register(&mut nodes, NodeId(3), 2, 20);
     assert_eq!(nodes, same);
 }
 
 #[test]
-fn a_vacated_seat_is_the_next_ones_and_its_owner_gets_another() {
+fn a_removed_auxiliary_can_be_replaced_and_joins_another_group() {
     let mut nodes = balancers(2);
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     let same = nodes.clone();
@@ -149,26 +149,26 @@ fn a_vacated_seat_is_the_next_ones_and_its_owner_gets_another() {
     nodes.check_invariants();
     assert_eq!(seats(&nodes), [(1, 1, 0)]);
     assert!(nodes.nodes[&SECOND].has_lost_seat());
-    // Nobody can be promoted who has no seat.
+    // A balancer that has left the group cannot be promoted.
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(8)));
-    // It comes back in the same incarnation, and finds its seat free.
+    // The balancer returns in the same incarnation, and its role is still vacant.
     register(&mut nodes, SECOND, 1, 9);
     assert_eq!(seats(&nodes), [(1, 1, 2)]);
     assert_eq!(nodes.nodes[&SECOND].index, LogIndex(9));
     let group = nodes.groups[&1].clone();
     assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1), false)), "absent");
-    // Now another one comes first.
+    // This time another balancer registers first.
     nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(1)));
     register(&mut nodes, NodeId(3), 1, 10);
     register(&mut nodes, SECOND, 1, 11);
     assert_eq!(seats(&nodes), [(1, 1, 3), (2, 2, 0)]);
-    // The word of the primary of an earlier auxiliary is void.
+    // A removal that names the previous auxiliary is ignored.
     nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(1)));
     assert_eq!(seats(&nodes), [(1, 1, 3), (2, 2, 0)]);
 }
 
 #[test]
-fn a_lost_group_gives_its_workers_to_the_heir_and_its_balancers_begin_anew() {
+fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     let mut nodes = balancers(5);
     let groups: Vec<u64> = (0..6).map(|it| add_worker(&mut nodes, it, 4, 20 + it as u64)).collect();
     assert_eq!(groups, [1, 2, 3, 1, 2, 3], "a new worker goes to the lightest group");
@@ -185,11 +185,11 @@ fn a_lost_group_gives_its_workers_to_the_heir_and_its_balancers_begin_anew() {
     for (worker, index) in [(101, 30), (104, 30), (100, 20), (102, 22)] {
         assert_eq!(nodes.nodes[&NodeId(worker)].index, LogIndex(index), "worker {worker}");
     }
-    // The same entry from a leader that did not know of the first.
+    // A leader that did not know of the first entry proposes it again.
     let same = nodes.clone();
     assert_eq!(nodes.lose_group(2, Epoch(2), 1, LogIndex(31)), None);
     assert_eq!(nodes, same);
-    // Both balancers come back, in the same incarnation: the free seats, in order.
+    // Both balancers return in the same incarnation and fill the vacancies in order.
     register(&mut nodes, NodeId(4), 1, 32);
     register(&mut nodes, NodeId(3), 1, 33);
     assert_eq!(seats(&nodes), [(1, 1, 2), (3, 5, 4), (4, 3, 0)], "no number is given twice");
@@ -199,7 +199,7 @@ fn a_lost_group_gives_its_workers_to_the_heir_and_its_balancers_begin_anew() {
 }
 
 #[test]
-fn a_worker_that_is_moved_has_the_number_of_the_entry() {
+fn a_moved_worker_gets_the_index_of_the_entry() {
     let mut nodes = balancers(3);
     add_worker(&mut nodes, 0, 4, 20);
     let moves = [(NodeId(100), 2), (NodeId(1), 2), (NodeId(55), 2), (NodeId(100), 9)];
@@ -208,11 +208,11 @@ fn a_worker_that_is_moved_has_the_number_of_the_entry() {
     let worker = &nodes.nodes[&NodeId(100)];
     assert_eq!((worker.group, worker.index), (2, LogIndex(30)));
     assert_eq!(nodes.nodes[&NodeId(1)].group, 1, "a balancer is not moved");
-    // To where it is already: the same entry again.
+    // Repeating the entry changes nothing.
     let same = nodes.clone();
     nodes.move_workers(&moves, LogIndex(31));
     assert_eq!(nodes, same);
-    // It is restarted with more slots: its group stays.
+    // The worker restarts with more slots and keeps its group.
     let bare = Registration::bare(NodeId(100), Role::Worker);
     let again = Registration { slot_count: 6, incarnation: Incarnation(2), ..bare };
     nodes.register(again, LogIndex(32));
@@ -221,7 +221,7 @@ fn a_worker_that_is_moved_has_the_number_of_the_entry() {
 }
 
 #[test]
-fn workers_that_came_before_any_balancer_are_the_first_groups() {
+fn workers_registered_before_any_balancer_join_the_first_group() {
     let mut nodes = Nodes::default();
     assert_eq!(add_worker(&mut nodes, 0, 4, 1), 1);
     assert_eq!(add_worker(&mut nodes, 1, 4, 2), 1);

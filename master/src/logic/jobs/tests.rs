@@ -1,4 +1,4 @@
-//! Each sentence of what becomes of attempts, on one job.
+//! Tests each rule for counting attempts, on a single job.
 
 use proto::description::{JobDescription, Noop, Runtime};
 
@@ -14,7 +14,7 @@ fn job(change: impl FnOnce(&mut JobDescription)) -> Job {
     Job::new(resolved, [0; 32], LogIndex(1), 5)
 }
 
-/// Reports one task; true where it is to be dealt again.
+/// Reports an attempt of one task. Returns true if the task must be dispatched again.
 fn report(job: &mut Job, task: u64, attempt: u64, state: TaskState) -> bool {
     let run = reported(JobId(1), task..task + 1, attempt, state);
     let recorded = job.record(&run);
@@ -58,7 +58,7 @@ fn an_attempt_that_reached_its_time_limit_uses_up_a_retry() {
 }
 
 #[test]
-fn a_task_fails_at_the_last_crash_that_is_allowed() {
+fn a_task_fails_when_it_reaches_max_crashes() {
     let mut job = job(|it| it.max_crashes = 3);
     assert!(report(&mut job, 0, 1, TaskState::Crashed));
     assert!(report(&mut job, 0, 2, TaskState::Crashed));
@@ -69,7 +69,7 @@ fn a_task_fails_at_the_last_crash_that_is_allowed() {
 }
 
 #[test]
-fn crashes_and_failures_are_counted_apart() {
+fn crashes_and_failures_are_counted_separately() {
     let mut job = job(|it| {
         it.retries = 1;
         it.max_crashes = 2;
@@ -82,7 +82,7 @@ fn crashes_and_failures_are_counted_apart() {
 }
 
 #[test]
-fn a_report_that_comes_twice_counts_once() {
+fn a_repeated_report_counts_once() {
     for state in [TaskState::Failed, TaskState::Crashed, TaskState::Lost] {
         let mut job = job(|it| it.retries = 3);
         for _ in 0..5 {
@@ -106,7 +106,7 @@ fn a_superseded_attempt_can_only_succeed() {
 }
 
 #[test]
-fn the_first_completion_wins_and_a_finished_task_stays_so() {
+fn the_first_completion_wins_and_a_finished_task_stays_finished() {
     let mut job = job(|_| {});
     assert!(!report(&mut job, 0, 1, TaskState::Failed));
     let late = ReportedRun {
@@ -126,7 +126,7 @@ fn the_first_completion_wins_and_a_finished_task_stays_so() {
 }
 
 #[test]
-fn late_evidence_makes_a_lost_attempt_a_crashed_one_once_in_either_order() {
+fn an_attempt_reported_lost_and_crashed_counts_as_one_crash() {
     let mut lost_first = job(|it| it.max_crashes = 2);
     assert!(report(&mut lost_first, 0, 1, TaskState::Lost));
     assert!(report(&mut lost_first, 0, 2, TaskState::Lost));
@@ -158,7 +158,7 @@ fn lost_attempts_fail_a_task_only_beyond_their_own_limit() {
 }
 
 #[test]
-fn what_never_started_counts_nothing() {
+fn returned_attempts_are_not_counted() {
     let mut job = job(|_| {});
     for attempt in 1..=2 * u64::from(MAX_LOST_ATTEMPTS) {
         assert!(report(&mut job, 0, attempt, TaskState::Returned));
@@ -169,7 +169,7 @@ fn what_never_started_counts_nothing() {
 }
 
 #[test]
-fn lost_attempts_are_counted_once_for_each_task_however_the_run_is_cut() {
+fn lost_attempts_are_counted_once_per_task_however_the_run_is_split() {
     let mut job = job(|_| {});
     assert!(!report(&mut job, 3, 1, TaskState::Done));
     assert!(report(&mut job, 5, 1, TaskState::Lost));
@@ -188,7 +188,7 @@ fn lost_attempts_are_counted_once_for_each_task_however_the_run_is_cut() {
 }
 
 #[test]
-fn the_job_fails_once_more_tasks_failed_than_are_allowed() {
+fn a_job_fails_when_it_exceeds_max_fails() {
     let mut job = job(|it| it.max_fails = Some(2));
     for task in 0..2 {
         report(&mut job, task, 1, TaskState::Failed);
@@ -211,7 +211,7 @@ fn the_attempts_before_an_outcome_are_remembered() {
         report(&mut job, task, 2, TaskState::Done);
     }
     report(&mut job, 4, 1, TaskState::Lost);
-    // The attempt that was given up as lost was not: it is the one that counts.
+    // The attempt that was presumed lost succeeds, so it does not count as an earlier attempt.
     report(&mut job, 4, 1, TaskState::Done);
     let told = |job: &Job| {
         let mut pieces = Vec::new();
