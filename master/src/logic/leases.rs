@@ -1,11 +1,12 @@
-//! When the lease of a balancer group is over, a seat free, or a group lost: the leader's soft
-//! state, on its own clock.
+//! Decides when a balancer's lease expires, an auxiliary is removed or a group is lost.
 //!
-//! Renewals are no log entries, so a new leader knows none: it gives every lease a full term. What
-//! becomes of a group whose lease is over is a log entry (`groups.rs`); from the moment when it is
-//! proposed no renewal of that epoch is answered. A renewal that is answered was waited for: the
-//! leader does not end a lease before its holder takes it for over. To whom a lost group goes, and
-//! which workers are moved, stands in `losing.rs`.
+//! This is the leader's soft state, timed by its own clock. Renewals are not logged, so a new
+//! leader gives every lease its full duration. The end of a lease is a log entry (see `groups.rs`).
+//! Once the leader has proposed that entry, it grants no more renewals for the epoch. The leader
+//! waits out every renewal that it granted, so a lease never ends before its holder considers it
+//! expired.
+//!
+//! See `losing.rs` for which group takes over a lost group, and for moving workers.
 
 mod losing;
 
@@ -21,49 +22,52 @@ use super::commands::Command;
 use super::grants::Grants;
 use super::nodes::{Group, Nodes};
 
-/// How long a balancer's lease lasts from the moment when it asked.
+/// The duration of a balancer's lease, counted from the time of its request.
 pub const LEASE: Duration = Duration::from_millis(900);
 
-/// Only a balancer that was heard of within this is promoted: four renewals.
+/// An auxiliary is promoted only if it contacted the leader within this time, which spans four
+/// renewals.
 const LATELY: Duration = Duration::from_secs(1);
 
-/// How long a primary may reach no worker while its auxiliary reaches some. Whom it reaches is
-/// known to it only after the worker timeout, so this is short.
+/// How long a primary may reach no worker while its auxiliary reaches some. Short, because the
+/// primary notices only after the worker timeout.
 const UNREACHABLE: Duration = Duration::from_secs(2);
 
-/// How long a group may have nobody who holds its lease, or nobody who reaches a worker, before it
-/// is given up, and an auxiliary be silent before its seat is free. Longer than a restart.
+/// How long a group may have no lease holder, or reach no worker, before it is dissolved. Also how
+/// long an auxiliary may be unresponsive before it is removed. Longer than a restart.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number under which what concerns all groups is proposed.
+/// The group number for proposals that concern all groups.
 const ALL_GROUPS: u64 = 0;
 
-/// A leader that did not look for so long may have renewals lying before it: it begins anew.
+/// The gap between ticks at which the leader restarts its timers, because unread renewals may be
+/// queued.
 const STALL: Duration = Duration::from_millis(400);
 
-/// One proposal of a leader's own.
+/// The serial number of one of the leader's own proposals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Serial(u64);
 
-/// How a proposal ended.
+/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It was carried out.
+    /// The proposal was applied.
     Applied,
-    /// It had no effect and never will.
+    /// The proposal had no effect and never will.
     Nothing,
-    /// It may still be carried out.
+    /// The proposal may still be applied.
     Unknown,
 }
 
-/// An entry that the leader proposed of itself, and that may be carried out at any time.
+/// A command that the leader itself proposed and that may be applied at any time.
 #[derive(Clone, Debug)]
 struct Proposed {
     command: Command,
-    /// The proposal under way. Where none is, the last one ended, the entry may still come, and it
-    /// is proposed again: when that is applied, the first one was, or is void.
+    /// The proposal in flight. `None` means that the last proposal ended but may still be applied,
+    /// so the leader proposes the command again. Once the repetition is applied, the earlier
+    /// proposal has either been applied or become void.
     under_way: Option<Serial>,
-    /// An earlier proposal may still be carried out.
+    /// True if an earlier proposal may still be applied.
     is_doubtful: bool,
 }
 
@@ -72,7 +76,7 @@ impl Proposed {
         Proposed { command, under_way: Some(serial), is_doubtful: false }
     }
 
-    /// What is left of it when one proposal ended.
+    /// Handles the end of one proposal. Returns the command's state if it may still be applied.
     fn after(mut self, fate: Fate) -> Option<Proposed> {
         self.under_way = None;
         self.is_doubtful |= fate == Fate::Unknown;
@@ -80,19 +84,19 @@ impl Proposed {
     }
 }
 
-/// What a balancer says with a renewal.
+/// The contents of a balancer's renewal request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Renewal {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
-    /// The epoch that it holds; 0 from an auxiliary.
+    /// The epoch that the balancer holds, or 0 for an auxiliary.
     pub(super) epoch: Epoch,
     pub(super) reachable_count: u32,
-    /// How a primary's auxiliary stands, and which incarnation of it that is.
+    /// The state and incarnation of the auxiliary, as its primary reports them.
     pub(super) auxiliary: Option<(AuxiliaryState, Incarnation)>,
 }
 
-/// When and in which incarnation a balancer was heard of last.
+/// The last contact with a balancer.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     incarnation: Incarnation,
@@ -105,19 +109,21 @@ struct Heard {
 struct Lease {
     epoch: Epoch,
     until: Instant,
-    /// Since when it was renewed again and again; `None` while nobody holds it.
+    /// The time since which the lease has been renewed without a gap, or `None` if it has no
+    /// holder.
     held_since: Option<Instant>,
-    /// Since when the primary reaches no worker and its auxiliary some.
+    /// The time since which the primary has reached no worker while its auxiliary has reached some.
     alone_since: Option<Instant>,
-    /// Since when neither reaches one, and another group would.
+    /// The time since which neither balancer has reached a worker while another group has reached
+    /// some.
     stranded_since: Option<Instant>,
-    /// The auxiliary, and when it was first seen in this seat.
+    /// The auxiliary, and when the leader first saw it in this role.
     auxiliary: Option<(NodeId, Incarnation, Instant)>,
-    /// Its end, once it is proposed: that another one is promoted, or that the group is lost.
+    /// The pending proposal that ends the lease by promoting the auxiliary or dissolving the group.
     ending: Option<Proposed>,
-    /// How the auxiliary stands, where that is proposed.
+    /// The pending proposal that records whether the auxiliary is in sync.
     noting: Option<Proposed>,
-    /// That the auxiliary's seat is free, where that is proposed.
+    /// The pending proposal that removes the auxiliary.
     vacating: Option<Proposed>,
 }
 
@@ -136,12 +142,12 @@ impl Lease {
         }
     }
 
-    /// True where somebody holds it, for as long as `span`.
+    /// Returns true if the lease has been held for at least `span` and is not being ended.
     fn is_held(&self, now: Instant, span: Duration) -> bool {
         self.ending.is_none() && self.held_since.is_some_and(|since| now >= since + span)
     }
 
-    /// False where no renewal is answered any more.
+    /// Returns false if the leader no longer grants renewals of this lease.
     fn may_be_renewed(&self, now: Instant) -> bool {
         let is_long = |since: Option<Instant>, span| since.is_some_and(|at| now >= at + span);
         let is_alone = is_long(self.alone_since, UNREACHABLE);
@@ -149,34 +155,34 @@ impl Lease {
     }
 }
 
-/// What a leader proposes: of which group, under which number.
+/// A proposal of the leader: group number, serial number and command.
 pub(super) type Proposal = (u64, Serial, Command);
 
-/// All leases, at the leader.
+/// The leader's state of all leases.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
-    /// The term in which they are counted; none where this master does not lead.
+    /// The Raft term to which this state belongs, or `None` if this master is not the leader.
     term: Option<Term>,
     looked_at: Instant,
     leases: BTreeMap<u64, Lease>,
-    /// Of balancers of the roster only.
+    /// The last contact with each balancer. Contains only balancers in the roster.
     heard: BTreeMap<NodeId, Heard>,
-    /// The last proposal's; never given twice by this process.
+    /// The serial number of the last proposal. This process never reuses one.
     last_serial: Serial,
-    /// Workers that go to other groups, where that is proposed.
+    /// The pending proposal that moves workers between groups.
     moving: Option<Proposed>,
-    /// Workers are not moved before this time.
+    /// The earliest time at which workers may be moved.
     move_due: Instant,
-    /// Workers that nobody of their group reached when it was given up, in which incarnation: they
-    /// are not moved again, so that no group is made of the dead.
+    /// The worker incarnations that their group could not reach when it was dissolved. They are not
+    /// moved again, so that no group ends up with only dead workers.
     suspects: BTreeMap<NodeId, Incarnation>,
-    /// Balancers whose group was given up because they reached no worker.
+    /// The balancers whose group was dissolved because they reached no worker.
     back_offs: BTreeMap<NodeId, BackOff>,
 }
 
 impl Leases {
-    /// Takes note of the groups as the log has them, and of who leads. Returns what is to be
-    /// proposed.
+    /// Updates the leases from the replicated groups and the current leader term. Returns the
+    /// commands to propose.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -217,7 +223,7 @@ impl Leases {
         proposals
     }
 
-    /// What may still be carried out, and is not under way, is proposed again.
+    /// Repeats each proposal that may still be applied and is not in flight.
     fn again(&mut self) -> Vec<Proposal> {
         let Leases { leases, moving, last_serial, .. } = self;
         let of_groups = leases.iter_mut().flat_map(|(&number, lease)| {
@@ -236,13 +242,13 @@ impl Leases {
         proposals
     }
 
-    /// What was heard of a balancer in this incarnation.
+    /// Returns the last contact with this incarnation of a balancer.
     fn heard_of(&self, node: NodeId, incarnation: Incarnation) -> Option<Heard> {
         let heard = self.heard.get(&node).copied();
         heard.filter(|heard| heard.incarnation == incarnation)
     }
 
-    /// Frees the seat of an auxiliary that is silent.
+    /// Proposes to remove the group's auxiliary if it is unresponsive.
     fn vacate(
         &mut self,
         now: Instant,
@@ -269,7 +275,7 @@ impl Leases {
         Some((number, serial, command))
     }
 
-    /// Ends a lease that is over: the auxiliary is promoted, or the group given up.
+    /// Proposes to end an expired lease, by promoting the auxiliary or dissolving the group.
     fn end(
         &mut self,
         now: Instant,
@@ -287,7 +293,7 @@ impl Leases {
         let reached = self.heard.get(&primary).map(|heard| heard.reachable_count);
         let reached_beside = auxiliary.map_or(0, |(_, heard)| heard.reachable_count);
         let is_alone = reached == Some(0) && reached_beside > 0;
-        // A primary that is silent is no matter of whom it reaches.
+        // The reachable count of an unresponsive primary is stale.
         let is_there = self.heard.get(&primary).is_some_and(is_lately);
         let is_stranded = reached == Some(0)
             && is_there
@@ -323,14 +329,14 @@ impl Leases {
         Some((number, serial, command))
     }
 
-    /// False where this master leads and knows that nobody holds a group's lease.
+    /// Returns false if this master is the leader and knows that the group's lease has no holder.
     pub(super) fn is_led(&self, number: u64) -> bool {
         let is_over = |lease: &Lease| lease.held_since.is_none() && self.looked_at >= lease.until;
         self.term.is_none() || !self.leases.get(&number).is_some_and(is_over)
     }
 
-    /// A balancer asks for a renewal. Returns what its word of its auxiliary makes the leader
-    /// propose.
+    /// Handles a balancer's renewal request. Returns a proposal if the request reports a change in
+    /// the auxiliary's state.
     pub(super) fn renewed(
         &mut self,
         now: Instant,
@@ -370,9 +376,11 @@ impl Leases {
         Some((serial, command))
     }
 
-    /// True where a renewal that came at `asked_at`, in this term, may be granted now: this leader
-    /// waits for as long as the lease lasts then. One that was not counted when it came is granted
-    /// only where the lease began later, or was lengthened by another.
+    /// Returns true if a renewal that arrived at `asked_at`, in this term, may be granted now.
+    ///
+    /// The leader must honour the lease for the full duration that it grants. A renewal that did
+    /// not extend the lease on arrival is therefore granted only if the lease began later or
+    /// another renewal extended it.
     pub(super) fn may_grant(
         &self,
         now: Instant,
@@ -380,23 +388,23 @@ impl Leases {
         epoch: Epoch,
         asked_at: Instant,
     ) -> bool {
-        // Where the epoch is news, its lease begins with the next look at the groups.
+        // The lease of a new epoch begins at the next tick.
         let lasts = |lease: &Lease| lease.epoch != epoch || lease.until >= asked_at + LEASE;
         self.may_answer(now, number, epoch) && self.leases.get(&number).is_none_or(lasts)
     }
 
-    /// False where no renewal of this epoch of the group is answered any more.
+    /// Returns false if the leader no longer grants renewals for this epoch of the group.
     fn may_answer(&self, now: Instant, number: u64, epoch: Epoch) -> bool {
         let lease = self.leases.get(&number).filter(|lease| lease.epoch == epoch);
         lease.is_none_or(|lease| lease.may_be_renewed(now))
     }
 
-    /// True where the log may have another word of the auxiliary in a moment.
+    /// Returns true if a change of the auxiliary's state is proposed but not applied yet.
     pub(super) fn is_noting(&self, number: u64) -> bool {
         self.leases.get(&number).is_some_and(|lease| lease.noting.is_some())
     }
 
-    /// What was proposed ended. What may still be carried out goes on to count as proposed.
+    /// Handles the end of a proposal. A command that may still be applied remains pending.
     pub(super) fn settled(&mut self, number: u64, serial: Serial, fate: Fate) {
         let lease = self.leases.get_mut(&number);
         let of_group = lease.map(|it| [&mut it.ending, &mut it.noting, &mut it.vacating]);
@@ -408,7 +416,7 @@ impl Leases {
         }
     }
 
-    /// When the next lease may be over, or a group be given up.
+    /// Returns the next time at which a lease may expire or a group may be dissolved.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let ends = self.leases.values().flat_map(|it| [it.until, it.until + GROUP_TIMEOUT]);
         ends.filter(|&until| until > self.looked_at).min()
@@ -422,7 +430,7 @@ impl Serial {
     }
 }
 
-/// The group in which a balancer has registered in this incarnation.
+/// Returns the group of a balancer, if this incarnation is registered and has one.
 pub(super) fn group_of(nodes: &Nodes, node: NodeId, incarnation: Incarnation) -> Option<u64> {
     let known = nodes.nodes.get(&node)?;
     let registration = &known.registration;

@@ -15,7 +15,7 @@ use super::jobs::Job;
 pub(super) struct Limited {
     /// Each job, and whether one of its limits has a name.
     jobs: OrdMap<JobId, bool>,
-    /// The jobs with named limits that a group was granted.
+    /// The jobs with named limits that have been granted to a group.
     granted: OrdSet<JobId>,
 }
 
@@ -31,8 +31,8 @@ impl Limited {
         self.granted.remove(&id);
     }
 
-    /// The one group that may be granted a limited job; `free` if no other grant decides it. Returns
-    /// `None` for a job without limits.
+    /// Returns the only group to which a limited job may be granted, or `None` for a job without
+    /// limits. Calls `free` to choose if no earlier grant determines the group.
     pub(super) fn choose_group(
         &mut self,
         id: JobId,

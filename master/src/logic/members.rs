@@ -1,8 +1,9 @@
-//! The other masters: links to them, joining them, and making newcomers voters.
+//! Manages the links to the other masters, joins the cluster, and promotes new masters to voters.
 //!
-//! The log has the address with which a master joined. One that moved is found by its own word: it
-//! introduces itself on each of its links, and its `hello` has its address. Where several moved at
-//! once, they reach each other through the `masters` of their configurations.
+//! The log records the address with which a master joined. A master that has moved announces its
+//! new address: it introduces itself on each of its links, and its `hello` contains the address. If
+//! several masters move at once, they find each other through the `masters` in their
+//! configurations.
 
 use std::collections::BTreeMap;
 
@@ -19,57 +20,58 @@ use super::cluster::FORMAT;
 use super::nodes::Nodes;
 use super::{Effect, Setting};
 
-/// The link through which a new master asks for its place.
+/// The link on which a new master asks to join.
 const JOIN_LINK: Link = Link(0);
 
 /// The first link to another master.
 const FIRST_LINK: u32 = 1;
 
-/// How often a new master asks, and the leader looks whether a newcomer has caught up.
+/// The base interval for join requests, and for the leader's checks whether a new master has caught
+/// up.
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A link that the other end refused is opened again after this.
+/// The delay before reopening a link that the other end refused.
 const REOPEN: Duration = Duration::from_millis(1_000);
 
-/// How long a master is without a leader before it tries the addresses of its configuration: longer
-/// than most elections.
+/// How long a master waits without a leader before it tries its configured addresses. Longer than
+/// most elections.
 const SEARCH_AFTER: Duration = Duration::from_millis(1_500);
 
-/// How long it tries them at a time.
+/// The duration of one attempt at the configured addresses.
 const SEARCH: Duration = Duration::from_millis(500);
 
-/// What a member said of itself.
+/// The address and data format that a member announced.
 #[derive(Clone, Debug)]
 struct Introduction {
     address: String,
     format: u32,
 }
 
-/// A connection to another master, under its address: one that lost its folder and came back under
-/// a new number is reached where it was.
+/// A link to another master. Links are keyed by address, so a master that lost its data folder and
+/// rejoined under a new member ID is reached on the same link.
 #[derive(Clone, Debug)]
 struct Other {
     link: Link,
-    /// When the link is opened again, where it was refused.
+    /// The time to reopen the link, if it was refused.
     reopen_at: Option<Instant>,
 }
 
-/// The other masters as this one is connected to them.
+/// This master's connections to the other masters.
 #[derive(Clone, Debug)]
 pub(super) struct Members {
     others: BTreeMap<String, Other>,
     own: MemberId,
     own_address: String,
-    /// Where the other members are reached.
+    /// The addresses of the other members.
     addresses: BTreeMap<MemberId, String>,
     introductions: BTreeMap<MemberId, Introduction>,
     /// The masters that the configuration names.
     configured: Vec<String>,
-    /// Whether links to those are open.
+    /// True if links to the configured masters are open.
     is_searching: bool,
-    /// When the search begins or ends; `None` while a leader is known.
+    /// The time at which the search starts or ends, or `None` while a leader is known.
     search_due: Option<Instant>,
-    /// Where masters that connected to this one say that they are reached.
+    /// The addresses that the masters on inbound connections announced.
     inbound: BTreeMap<Peer, String>,
     last_link: u32,
     is_member: bool,
@@ -100,7 +102,7 @@ impl Members {
         }
     }
 
-    /// The log says who the masters are.
+    /// Handles a change of the Raft membership.
     pub(super) fn changed(
         &mut self,
         now: Instant,
@@ -115,8 +117,8 @@ impl Members {
         self.is_promoting = false;
     }
 
-    /// Keeps a link to each member: at the address that it gave itself, else at the one that it last
-    /// registered, else at the one with which it joined.
+    /// Keeps a link to each member. Prefers the address that the member announced, then the one
+    /// that it last registered, then the one with which it joined.
     pub(super) fn locate(
         &mut self,
         members: &BTreeMap<MemberId, MemberInfo>,
@@ -139,7 +141,7 @@ impl Members {
         self.relink(effects);
     }
 
-    /// Where a member is reached, this one included.
+    /// Returns the address of a member, which may be this master.
     pub(super) fn address_of(&self, member: MemberId) -> Option<&str> {
         if member == self.own {
             Some(&self.own_address)
@@ -148,7 +150,7 @@ impl Members {
         }
     }
 
-    /// The newest data format that a member reads; 0 where it has not said.
+    /// Returns the newest data format that a member reads, or 0 if it has not announced one.
     pub(super) fn format_of(&self, member: MemberId) -> u32 {
         if member == self.own {
             FORMAT
@@ -157,8 +159,8 @@ impl Members {
         }
     }
 
-    /// Tries the addresses of the configuration now and then, while no leader is known. Raft's ticks
-    /// call this often enough.
+    /// Periodically tries the configured addresses while no leader is known. Raft's ticks call this
+    /// often enough.
     pub(super) fn search(
         &mut self,
         now: Instant,
@@ -177,7 +179,7 @@ impl Members {
         }
     }
 
-    /// Opens the links that are missing, and closes those that lead to no member.
+    /// Opens missing links and closes those that lead to no member.
     fn relink(&mut self, effects: &mut Vec<Effect>) {
         let searched = self.configured.iter().filter(|_| self.is_searching);
         let wanted = self.addresses.values().chain(searched).filter(|it| **it != self.own_address);
@@ -187,8 +189,8 @@ impl Members {
             effects.push(Effect::Network(NetworkEffect::Close { link }));
         }
         if self.others.len() < count {
-            // A closed link may have led to a member under another name. That member hears only
-            // the newest link from here.
+            // A closed link may have led to a member under another address. That member accepts
+            // only the newest link from this master, so reopen the remaining links.
             self.others.values_mut().for_each(|other| other.reopen_at = Some(Instant(0)));
         }
         wanted.iter().for_each(|address| self.open(address, effects));
@@ -205,7 +207,8 @@ impl Members {
         self.others.insert(address, Other { link, reopen_at: None });
     }
 
-    /// Two links to one node would take each other's place there, so the one for asking goes first.
+    /// Closes the join link. Call this before opening member links, because a second link to the
+    /// same node displaces the first.
     fn end_joining(&mut self, effects: &mut Vec<Effect>) {
         if !self.is_member {
             self.is_member = true;
@@ -213,23 +216,26 @@ impl Members {
         }
     }
 
-    /// True for a link that was opened here.
+    /// Returns true if this module opened the link.
     pub(super) fn owns(&self, link: Link) -> bool {
         link.0 <= self.last_link
     }
 
-    /// A master connected to this one.
+    /// Records an inbound connection from a master.
     pub(super) fn arrived(&mut self, peer: Peer, address: String) {
         self.inbound.insert(peer, address);
     }
 
-    /// A master's connection ended.
+    /// Forgets a closed inbound connection.
     pub(super) fn left(&mut self, peer: Peer) {
         self.inbound.remove(&peer);
     }
 
-    /// A message of a member came. True where it is somewhere else than was known. One that the log
-    /// here does not name yet (it leads, and this master has no log) must be answered all the same.
+    /// Records the sender of a Raft message. Returns true if its address differs from the known
+    /// one.
+    ///
+    /// The sender may be missing from the local log, for example if it is the leader and this
+    /// master has no log yet. It must still get replies.
     pub(super) fn heard(&mut self, message: &RaftMessage, peer: Peer) -> bool {
         let (from, format) = (MemberId(message.from_member), message.format);
         let is_meant = message.to_member == self.own.0 || self.addresses.contains_key(&from);
@@ -242,8 +248,7 @@ impl Members {
         self.addresses.get(&from) != Some(address)
     }
 
-    /// Sends a message of the consensus library; one to a master that is not known is dropped, as
-    /// the network might have dropped it.
+    /// Sends a Raft message. Drops a message to an unknown master, as the network might have done.
     pub(super) fn send(&self, to: MemberId, content: &[u8], effects: &mut Vec<Effect>) {
         effects.extend(self.link_to(to).map(|link| send(link, self.raft_message(to, content))));
     }
@@ -266,7 +271,7 @@ impl Members {
         encode(&message, &[content])
     }
 
-    /// The masters at the other end of a link.
+    /// Returns the masters at the other end of a link.
     pub(super) fn behind(&self, link: Link) -> Vec<MemberId> {
         let is_it =
             |address: &String| self.others.get(address).is_some_and(|other| other.link == link);
@@ -282,7 +287,7 @@ impl Members {
         }
     }
 
-    /// Whoever is asked for a place names the masters again.
+    /// Learns the master addresses that the peer on the join link announced.
     pub(super) fn named(&mut self, link: Link, masters: &str) {
         if link == JOIN_LINK {
             self.join.learn(masters);
@@ -299,7 +304,8 @@ impl Members {
         }
     }
 
-    /// The place is in the log. Being told so by the log itself is what ends the asking.
+    /// Stops sending join requests after the leader has accepted one. The join link stays open
+    /// until this master learns of its membership through Raft.
     pub(super) fn joined(&mut self) {
         self.join_due = Instant(u64::MAX);
     }
@@ -307,7 +313,7 @@ impl Members {
     pub(super) fn join_refused(&mut self, now: Instant, instead: &str, effects: &mut Vec<Effect>) {
         let mut network = Vec::new();
         if instead.is_empty() {
-            // It may be a newcomer as well, which knows no leader either.
+            // The peer may also be a new master that knows no leader.
             self.join.fail(now, &mut network);
         } else {
             self.join.follow(now, instead, &mut network);
@@ -319,9 +325,10 @@ impl Members {
         self.is_promoting = false;
     }
 
-    /// Newcomers that are to become voters: one that came back without its folder takes the place
-    /// of its predecessor at the same address, others come in pairs, so that the number of voters
-    /// stays odd.
+    /// Returns the next promotion of learners to voters, if any.
+    ///
+    /// A master that came back without its data folder replaces its predecessor at the same
+    /// address. Others are promoted in pairs, so that the number of voters stays odd.
     pub(super) fn promotion(
         &mut self,
         now: Instant,

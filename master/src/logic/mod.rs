@@ -1,10 +1,9 @@
-//! What a master decides. Pure: no sockets, clock, threads or randomness of its own.
+//! The decision logic of a master. It has no sockets, clock, threads or randomness of its own.
 //!
-//! `cluster` is the replicated state, changed only by `commands` in the order of the log; `Master`
-//! here is what a process adds to it: who asked for what and waits, which questions wait for a
-//! newer state, which balancers wait for news. All of that is lost with the process, and whoever
-//! waited asks again. What a record asks for stands in `requests`, what whoever waits is told in
-//! `replies`.
+//! `cluster` is the replicated state, which only `commands` change, in log order. `Master` adds the
+//! state of one process: pending requests, queries that wait for a newer state, and the balancers'
+//! long polls. That state is lost with the process, and the peers then repeat their requests.
+//! `requests` turns incoming records into commands and reads, and `replies` sends the results.
 
 mod assignments;
 mod attempt_logs;
@@ -78,52 +77,52 @@ use self::windows::Windows;
 /// How long the leader waits before it proposes the next data format again.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often jobs that are due to be forgotten are looked for, so that an idle cluster writes few
-/// entries: a minute is nothing beside an hour, the shortest that a job is kept.
+/// The minimum interval between entries that forget jobs, so that an idle cluster writes few
+/// entries. A minute is negligible, because a job is kept for at least an hour.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a master is.
+/// The identity and parameters of a master.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Its UUID.
+    /// The node's UUID.
     pub node: NodeId,
-    /// How often its data folder was started.
+    /// The number of times that the node was started with its data folder.
     pub incarnation: Incarnation,
-    /// Its number among the masters.
+    /// The Raft member ID.
     pub member: MemberId,
-    /// Where others reach it.
+    /// The address at which other nodes reach this master.
     pub address: String,
-    /// Where its telemetry is published; empty where it is not.
+    /// The address at which it publishes telemetry, or empty if it publishes none.
     pub telemetry_address: String,
-    /// Its failure zone.
+    /// The failure zone.
     pub zone: String,
-    /// Masters that it may join through; none for the first.
+    /// The masters through which it may join. Empty for the first master.
     pub join: Vec<String>,
-    /// How long a storage node may be silent before it is removed from the ring.
+    /// How long a storage node may be unresponsive before it is removed from the ring.
     pub repair_grace: Duration,
 }
 
-/// What happened.
+/// An input to the master's logic.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// Something on the network.
+    /// A network event.
     Network(NetworkEvent<'a>),
-    /// The disk did something.
+    /// A completed disk operation.
     Disk(consensus::Done),
     /// A deadline passed.
     Tick,
 }
 
-/// What is to be done, in the order given.
+/// An action for the I/O code. Effects must be performed in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// On the network.
+    /// A network operation.
     Network(NetworkEffect),
-    /// On the disk.
+    /// A disk operation.
     Disk(Box<DiskJob<Cluster>>),
-    /// What peers that say `hello` are told from now on.
+    /// Sets the reply for peers that send `hello` from now on.
     Greet(Greeting),
-    /// The member has stopped: the process ends.
+    /// Ends the process because the Raft member has stopped.
     Halt(HaltReason),
 }
 
@@ -137,42 +136,42 @@ pub struct Master {
     waiting: BTreeMap<Ticket, Waiting>,
     questions: Questions,
     windows: Windows,
-    /// Not before this time is the next data format proposed.
+    /// The earliest time at which the next data format may be proposed.
     upgrade_due: Instant,
     feeds: Feeds,
     frames: Frames,
-    /// As leader: when the leases of balancers are over.
+    /// The balancers' leases. Used only by the leader.
     leases: Leases,
-    /// As leader: what storage nodes reported.
+    /// The reports of storage nodes. Used only by the leader.
     storage: StorageWatch,
-    /// As leader: how long what names segments was refused.
+    /// How long frames with segments have been refused. Used only by the leader.
     segment_patience: Patience,
-    /// The log's time, and when it was so by this process's clock.
+    /// The latest log time, and the local time at which this master learned it.
     log_clock: (LogTime, Instant),
-    /// When this master was last told the time.
+    /// The time of the latest event.
     now: Instant,
-    /// An entry that forgets jobs is under way.
+    /// True while an entry that forgets jobs is in flight.
     is_retaining: bool,
-    /// Not before this time is the next one proposed.
+    /// The earliest time at which the next entry that forgets jobs may be proposed.
     retention_due: Instant,
-    /// An entry of a sweep round is under way.
+    /// True while a garbage collection entry is in flight.
     is_sweeping: bool,
-    /// What the masters refer to, as it is told to the worker that marks.
+    /// The roots that are being served to the worker that builds the live set.
     roots: Option<Roots>,
-    /// Tasks that run, by job, as each balancer group last told.
+    /// The number of running tasks per job, as each balancer group last reported it.
     running: Running,
-    /// Workers that are told when they belong to another group.
+    /// The workers to notify when they are moved to another group.
     assignments: Assignments,
-    /// As leader: workers that were logged as silent lately.
+    /// The workers that were recently logged as unresponsive. Used only by the leader.
     silences: Silences,
     is_registered: bool,
     register_due: Instant,
-    /// Addresses of the masters as newcomers are told them, the leader's first.
+    /// The masters' addresses for the greeting, with the leader first.
     addresses: String,
 }
 
 impl Master {
-    /// A master around its member, as it was recovered from the disk.
+    /// Creates a master from the Raft member that was recovered from disk.
     #[must_use]
     pub fn new(
         setting: Setting,
@@ -212,25 +211,25 @@ impl Master {
         }
     }
 
-    /// The replicated state as this master has applied it.
+    /// Returns the replicated state as far as this master has applied it.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         self.member.state()
     }
 
-    /// The member below.
+    /// Returns the Raft member.
     #[must_use]
     pub fn member(&self) -> &Member<Cluster> {
         &self.member
     }
 
-    /// Decides what to do about one event.
+    /// Handles one event and appends the resulting effects.
     pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
         self.now = now;
         match event {
             Event::Network(event) => self.on_network(now, event, effects),
             Event::Disk(done) => self.consensus(now, consensus::Event::Disk(done), effects),
-            // The member says at its first event who the masters are.
+            // The member announces the Raft membership on its first event.
             Event::Tick => self.consensus(now, consensus::Event::Tick, effects),
         }
         let is_due = self.member.next_deadline().is_some_and(|due| now >= due);
@@ -240,39 +239,40 @@ impl Master {
         self.tick(now, effects);
     }
 
-    /// When to call [`Master::handle`] with [`Event::Tick`] if nothing else happens.
+    /// Returns when to call [`Master::handle`] with [`Event::Tick`] if nothing else happens.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let register = (!self.is_registered).then_some(self.register_due);
         let leases = self.leases.next_deadline();
         let (member, members) = (self.member.next_deadline(), self.members.next_deadline());
         let (storage, retention) = (self.storage.next_deadline(), self.next_retention());
-        // Where one is due already it waits for storage nodes, and their reports are events.
+        // An overdue round is waiting for storage nodes. Their reports are events, so it needs no
+        // deadline.
         let sweep = self.next_sweep().map(|(_, due)| due).filter(|due| *due > self.now);
         let questions = self.questions.next_deadline();
         let deadlines = [member, questions, members, register, leases, storage, retention, sweep];
         deadlines.into_iter().flatten().min()
     }
 
-    /// The log's time by now in microseconds: the leader knows it, another master goes on from the
-    /// last entry by its own clock.
+    /// Returns the current log time in microseconds. The leader knows it; a follower extrapolates
+    /// from the last entry with its own clock.
     fn log_time_us(&self) -> u64 {
         let (stamp, at) = self.log_clock;
         let known = self.member.leader_time(self.now).map(|time| time.0);
         known.unwrap_or_else(|| stamp.0.saturating_add(self.now.since(at).as_micros()))
     }
 
-    /// When jobs are to be forgotten next; `None` where this master does not lead, or none is ever
-    /// due as things are.
+    /// Returns when to forget jobs next, or `None` if this master is not the leader or no job will
+    /// become due.
     fn next_retention(&self) -> Option<Instant> {
-        // While an older master is a member, all jobs stay.
+        // No job expires while a master with an older data format is a member.
         let may_expire = self.leads() && self.cluster().format >= 2;
         let due = self.cluster().expiry_due_us().filter(|_| may_expire)?;
         let wait = Duration::from_micros(due.saturating_sub(self.log_time_us()));
         (!self.is_retaining).then(|| self.retention_due.max(self.now + wait))
     }
 
-    /// Proposes that jobs are forgotten where some are due.
+    /// Proposes to forget the jobs that are due, if any.
     fn retain(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.next_retention().is_some_and(|due| now >= due) {
             self.is_retaining = true;
@@ -282,7 +282,7 @@ impl Master {
         }
     }
 
-    /// Proposes this version's data format once every master has said that it reads it.
+    /// Proposes this version's data format once every master has announced that it can read it.
     fn upgrade(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let is_due = self.cluster().format < FORMAT && self.leads() && now >= self.upgrade_due;
         if is_due && self.member.members().keys().all(|id| self.members.format_of(*id) >= FORMAT) {
@@ -292,8 +292,8 @@ impl Master {
         }
     }
 
-    /// The next entry of a sweep round, and when it is to be proposed; `None` where this master does
-    /// not lead.
+    /// Returns the next garbage collection round to propose and its due time, or `None` if this
+    /// master is not the leader.
     fn next_sweep(&self) -> Option<(u64, Instant)> {
         if !self.leads() || self.is_sweeping {
             return None;
@@ -304,8 +304,8 @@ impl Master {
         Some((round, self.now + wait))
     }
 
-    /// A round begins when all storage nodes have done the one before; without any there is nothing
-    /// to sweep.
+    /// Returns true if the round may start, because all storage nodes have finished the previous
+    /// one. Without storage nodes there is nothing to collect.
     fn may_sweep(&self, round: u64) -> bool {
         let Cluster { sweeps, rings, .. } = self.cluster();
         let last = sweeps.round();
@@ -313,7 +313,7 @@ impl Master {
         is_over && rings.newest().0 > 0
     }
 
-    /// Proposes what is due of a sweep round.
+    /// Proposes the next garbage collection entry if it is due.
     fn sweep(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let due = self.next_sweep().filter(|(_, due)| now >= *due);
         if let Some((round, _)) = due.filter(|(round, _)| self.may_sweep(*round)) {
@@ -323,19 +323,19 @@ impl Master {
         self.drop_roots();
     }
 
-    /// Tasks of a job that run, as far as the balancers told.
+    /// Returns the number of running tasks of a job, as the balancers reported it.
     fn running_count(&self, job: JobId) -> u64 {
         self.running.count(self.now, job)
     }
 
-    /// Walks the whole state and panics on a broken invariant.
+    /// Panics if any part of the state is inconsistent.
     pub fn check_invariants(&self) {
         self.member.check_invariants();
         self.cluster().check_invariants();
         self.questions.check_invariants();
     }
 
-    /// True where this master leads, as far as it knows.
+    /// Returns true if this master believes that it is the leader.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.member.role() == consensus::Role::Leader
@@ -359,7 +359,7 @@ impl Master {
         self.consensus(now, consensus::Event::Read { ticket }, effects);
     }
 
-    /// A read that may wait for the next heartbeat.
+    /// Starts a read that may wait for the next heartbeat.
     fn read_patiently(&mut self, now: Instant, who: Waiting, effects: &mut Vec<Effect>) {
         let ticket = self.next_ticket();
         self.wait(ticket, who);
@@ -412,14 +412,14 @@ impl Master {
         }
     }
 
-    /// What was sent over a link may have been lost.
+    /// Notifies Raft that messages sent on a link may have been lost.
     fn unreachable(&mut self, now: Instant, link: Link, effects: &mut Vec<Effect>) {
         for member in self.members.behind(link) {
             self.consensus(now, consensus::Event::Unreachable(member), effects);
         }
     }
 
-    /// Hands an event to the member and carries out what it wants.
+    /// Passes an event to the Raft member and handles its effects.
     fn consensus(&mut self, now: Instant, event: consensus::Event, effects: &mut Vec<Effect>) {
         let mut wanted = Vec::new();
         self.member.handle(now, event, &mut wanted);
@@ -465,7 +465,7 @@ impl Master {
         }
     }
 
-    /// Links to the masters where they are now, and tells peers their addresses, the leader's first.
+    /// Updates the links to the masters, and the addresses in the greeting, with the leader first.
     fn locate_masters(&mut self, effects: &mut Vec<Effect>) {
         self.members.locate(self.member.members(), &self.member.state().nodes, effects);
         let mut masters: Vec<MemberId> = self.member.members().keys().copied().collect();
@@ -475,7 +475,7 @@ impl Master {
         self.greet(effects);
     }
 
-    /// Says what newcomers are told from now on.
+    /// Updates the greeting that new peers receive.
     fn greet(&self, effects: &mut Vec<Effect>) {
         effects.push(Effect::Greet(Greeting {
             applied_index: self.cluster().applied,
@@ -484,7 +484,7 @@ impl Master {
         }));
     }
 
-    /// The state is newer: answers what waited for that.
+    /// Answers the requests that were waiting for the state to advance.
     fn on_applied(&mut self, effects: &mut Vec<Effect>) {
         self.answer_waiting(effects);
         self.tell_assignments(effects);
@@ -498,10 +498,11 @@ impl Master {
         }
     }
 
-    /// What is due at its time: this master's own registration, links, joining, promotions, ends of
-    /// leases.
+    /// Does the timed work: this master's own registration, links, joining, promotions and lease
+    /// expiry.
     fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        // One that has no vote yet is not shown as a master: losing another would stop the cluster.
+        // Register only as a voter. A learner in the roster would suggest that the cluster can
+        // survive the loss of another master.
         let members = self.member.members();
         let votes = members.get(&self.setting.member).is_some_and(|info| info.voter);
         if !self.is_registered && now >= self.register_due && votes {

@@ -1,4 +1,4 @@
-//! The roster: nodes of the other tiers, and where they belong.
+//! The roster: all registered nodes and the groups that they belong to.
 
 use imbl::OrdMap;
 use proto::ids::{Epoch, Incarnation, LogIndex, MachineId, NodeId, StoreId};
@@ -8,40 +8,40 @@ use serde::{Deserialize, Serialize};
 use super::commands::Output;
 pub use super::groups::Group;
 
-/// What a node says of itself when it registers.
+/// The data that a node sends when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The node.
     pub node: NodeId,
-    /// Its tier.
+    /// The node's tier.
     pub role: Role,
-    /// How often its data folder was started.
+    /// The number of times that the node was started with its data folder.
     pub incarnation: Incarnation,
-    /// Where others reach it.
+    /// The address at which other nodes reach it.
     pub address: String,
-    /// Where its PUB socket is bound.
+    /// The address of its PUB socket.
     pub telemetry_address: String,
-    /// Its failure zone.
+    /// The failure zone.
     pub zone: String,
-    /// The machine that it is on; nil where that is not known.
+    /// The machine that the node runs on, or nil if unknown.
     pub machine: MachineId,
-    /// Slots of a worker.
+    /// A worker's number of slots.
     pub slot_count: u32,
-    /// Thousandths of a CPU of a worker.
+    /// A worker's CPU capacity, in thousandths of a CPU.
     pub cpu_milli: u64,
-    /// Bytes of memory of a worker, of disk of a storage node.
+    /// A worker's memory or a storage node's disk space, in bytes.
     pub capacity_bytes: u64,
-    /// A storage node's data folder.
+    /// The ID of a storage node's data folder.
     pub store: StoreId,
     /// A storage node's weight on the ring.
     pub weight: u32,
-    /// A master's number among the masters; 0 for others.
+    /// A master's Raft member ID, or 0 for other nodes.
     pub member: u64,
 }
 
 #[cfg(test)]
 impl Registration {
-    /// What a node says at its first start that has nothing to say beside its role.
+    /// Creates the registration of a first incarnation with only a UUID and a role.
     pub(crate) fn bare(node: NodeId, role: Role) -> Registration {
         Registration {
             node,
@@ -64,28 +64,30 @@ impl Registration {
 /// A node of the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// What it said when this incarnation registered.
+    /// The registration of the current incarnation.
     pub registration: Registration,
-    /// Log index of that entry; for a worker the number of its assignment.
+    /// The log index of the registration. For a worker, the index of its latest assignment to a
+    /// group.
     pub index: LogIndex,
-    /// Its balancer group; 0 for none.
+    /// The node's balancer group, or 0 for none.
     pub group: u64,
-    /// Number of the last status frame of this incarnation, and the reply that it got.
+    /// The number of the last status frame of this incarnation.
     pub last_frame: u64,
-    /// See `last_frame`.
+    /// The reply to the frame `last_frame`.
     pub frame_reply: Option<Output>,
-    /// A worker of which its primary has not heard for long, nor the masters since.
+    /// True for a worker that its primary reported as unresponsive and that has not registered
+    /// since.
     pub is_silent: bool,
 }
 
 impl Node {
-    /// True for a balancer whose group was given up, or whose seat another one may take.
+    /// Returns true for a balancer that was removed from its group or whose group was dissolved.
     #[must_use]
     pub fn has_lost_seat(&self) -> bool {
         self.registration.role == Role::Balancer && self.group == 0
     }
 
-    /// Slots that the node adds to its group.
+    /// Returns the number of slots that the node adds to its group.
     #[must_use]
     pub fn slot_count(&self) -> u64 {
         match self.registration.role {
@@ -102,18 +104,20 @@ pub struct Nodes {
     pub nodes: OrdMap<NodeId, Node>,
     /// The balancer groups, by number from 1.
     pub groups: OrdMap<u64, Group>,
-    /// The last number that a group was given. None is given twice: whoever comes back with the number
-    /// of a group that is gone must not be taken for one of another.
+    /// The last group number that was assigned. Numbers are never reused, so that a node that
+    /// returns with the number of a dissolved group is not mistaken for a member of another.
     pub last_group: u64,
-    /// The last epoch that was given; one counter for the whole cluster.
+    /// The last epoch that was assigned. All groups share this counter.
     pub last_epoch: Epoch,
-    /// Log index of the last entry that gave workers to another group.
+    /// The log index of the last entry that moved workers to another group.
     pub last_move: LogIndex,
 }
 
 impl Nodes {
-    /// Puts a node into the roster and gives it its place. Registering the same incarnation again
-    /// changes nothing, but for a balancer that lost its seat and a worker that was silent.
+    /// Adds a node to the roster and assigns it to a group if its role needs one.
+    ///
+    /// Registering the same incarnation again changes nothing, except for a balancer that lost its
+    /// group and a worker that was unresponsive.
     pub fn register(&mut self, registration: Registration, index: LogIndex) -> Output {
         let known = self.nodes.get(&registration.node).cloned();
         if let Some(node) = &known
@@ -166,22 +170,22 @@ impl Nodes {
         Output::Registered { index }
     }
 
-    /// All workers.
+    /// Iterates over all workers.
     pub fn workers(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.registration.role == Role::Worker)
     }
 
-    /// All storage nodes, by UUID.
+    /// Iterates over all storage nodes in UUID order.
     pub fn storage(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.registration.role == Role::Storage)
     }
 
-    /// The registrations of the masters.
+    /// Iterates over the registrations of the masters.
     pub fn masters(&self) -> impl Iterator<Item = &Registration> {
         self.nodes.values().map(|node| &node.registration).filter(|it| it.role == Role::Master)
     }
 
-    /// Addresses of a group's balancers, the primary first, separated by a comma.
+    /// Returns the comma-separated addresses of a group's balancers, with the primary first.
     #[must_use]
     pub fn balancer_addresses(&self, group: u64) -> String {
         let Some(group) = self.groups.get(&group) else {

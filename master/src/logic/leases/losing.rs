@@ -1,7 +1,7 @@
-//! To whom a group goes that is given up, and which workers go to other groups where all are led.
+//! Chooses the group that takes over a lost group, and decides when to move workers between groups.
 //!
-//! The leader's soft state, as the leases are. Deliberately not here: when a lease is over
-//! (`leases.rs`), and which moves make the groups even (`balance.rs`).
+//! Like the leases, this is the leader's soft state. See `leases.rs` for when a lease expires, and
+//! `balance.rs` for which moves even out the groups.
 
 use std::collections::BTreeSet;
 
@@ -14,29 +14,33 @@ use super::super::grants::Grants;
 use super::super::nodes::{Node, Nodes};
 use super::{ALL_GROUPS, Leases, Proposal, Proposed};
 
-/// How long all leases must have been held before workers are moved, and the time between two
-/// entries that move some.
+/// How long all leases must have been held before workers are moved. Also the minimum time between
+/// two entries that move workers.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// How long a balancer is left out whose group was given up because it reached no worker, the
-/// first time; twice as long each time after. What it was granted stands still for some seven
-/// seconds before the group is given up, a third of this (eyeballed).
+/// The first backoff of a balancer whose group was dissolved because it reached no worker. Doubles
+/// each time.
+///
+/// The group's grants stall for about seven seconds before it is dissolved, which is a third of
+/// this time (an estimate).
 pub(super) const FIRST_REST: Duration = Duration::from_secs(20);
 
-/// How often that is doubled at most: to some twenty minutes.
+/// The maximum number of doublings, which gives about twenty minutes.
 const DOUBLINGS: u32 = 6;
 
-/// A balancer whose group was given up because it reached no worker: it is given none for a while.
+/// The backoff of a balancer whose group was dissolved because it reached no worker. It gets no
+/// workers during this time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BackOff {
-    /// How often that was so since it last reached one.
+    /// The number of earlier backoffs since the balancer last reached a worker.
     times: u32,
-    /// It is given workers again then.
+    /// The end of the backoff.
     until: Instant,
 }
 
 impl Leases {
-    /// Other groups that somebody leads, and whether that one reaches a worker.
+    /// Returns the other groups whose lease is held, each with whether its primary reaches a
+    /// worker.
     fn heirs(&self, now: Instant, lost: u64, nodes: &Nodes) -> impl Iterator<Item = (u64, bool)> {
         let others = nodes.groups.iter().filter(move |(number, _)| **number != lost);
         others.filter_map(move |(number, group)| {
@@ -47,14 +51,17 @@ impl Leases {
         })
     }
 
-    /// True where another group is led by a balancer that reaches workers.
+    /// Returns true if another group has an active primary that reaches workers.
     pub(super) fn is_other_reaching(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
         self.heirs(now, number, nodes).any(|(_, reaches)| reaches)
     }
 
-    /// Who goes on with what a lost group has: the lightest of those that reach workers, one that
-    /// has workers before one that has none. Where nobody reaches any and nobody leads the group,
-    /// the lightest that is led: its workers come with it. `None` where there is none.
+    /// Chooses the group that takes over a lost group, or returns `None` if no group qualifies.
+    ///
+    /// Picks the group with the fewest slots among those that reach workers, and prefers groups
+    /// that have slots. `is_left` means that the lost group has no live balancer. In that case, if
+    /// no group reaches workers, any group with an active primary qualifies, because it inherits
+    /// the workers too.
     pub(super) fn heir(
         &self,
         now: Instant,
@@ -69,15 +76,15 @@ impl Leases {
         numbers.min_by_key(|number| (slots(number) == 0, slots(number)))
     }
 
-    /// The workers of a group that nobody of it reached.
+    /// Marks all workers of a group as suspects, because its balancers reached none of them.
     pub(super) fn suspect(&mut self, group: u64, nodes: &Nodes) {
         let of_group = nodes.workers().filter(|node| node.group == group);
         let known = of_group.map(|node| (node.registration.node, node.registration.incarnation));
         self.suspects.extend(known);
     }
 
-    /// These balancers reached no worker, and are left out for longer each time. Where that is
-    /// said again of the same time, it counts once.
+    /// Starts a backoff for balancers that reached no worker, longer each time. Leaves a running
+    /// backoff unchanged.
     pub(super) fn leave_out(
         &mut self,
         now: Instant,
@@ -96,8 +103,8 @@ impl Leases {
         }
     }
 
-    /// True where a group is given no workers: all its balancers are left out, and another group is
-    /// there that reaches some.
+    /// Returns true if a group must get no workers, because all its balancers are backing off and
+    /// another group reaches workers.
     fn is_left_out(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
         let Some(group) = nodes.groups.get(&number) else { return false };
         let is_off = |node: NodeId| self.back_offs.get(&node).is_some_and(|it| now < it.until);
@@ -105,8 +112,8 @@ impl Leases {
         seats.all(is_off) && self.is_other_reaching(now, number, nodes)
     }
 
-    /// True where the primary of a group that has workers reaches none of them, and another group is
-    /// there that reaches some: more workers would be lost to it as well.
+    /// Returns true if a group's primary reaches none of its workers while another group reaches
+    /// some. Workers that move to such a group would be unreachable too.
     fn has_lost_sight(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
         let primary = nodes.groups.get(&number).and_then(|group| group.primary);
         let heard = primary.and_then(|primary| self.heard.get(&primary));
@@ -115,7 +122,7 @@ impl Leases {
         has_workers && !reaches && self.is_other_reaching(now, number, nodes)
     }
 
-    /// Balances the groups' workers where all are led.
+    /// Proposes to rebalance workers if every group has an active primary.
     pub(super) fn balance(
         &mut self,
         now: Instant,
@@ -149,8 +156,8 @@ impl Leases {
         Some((ALL_GROUPS, serial, command))
     }
 
-    /// Suspects nobody any more where all workers of all groups are reached but those that the log
-    /// has as silent.
+    /// Clears the suspects once every group reaches all its workers, except those logged as
+    /// unresponsive.
     fn clear_suspects(&mut self, nodes: &Nodes) {
         if self.suspects.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Leases on a clock of the test: who is renewed, who is replaced, and what is proposed.
+//! Tests renewals, promotions and the leader's proposals on a simulated clock.
 
 use proto::ids::LogIndex;
 
@@ -11,7 +11,7 @@ const TERM: Option<Term> = Some(Term(3));
 
 mod losing;
 
-/// A leader with one group, and what it proposed.
+/// A leader with one group, and the commands that it proposed.
 struct Scene {
     now: Instant,
     nodes: Nodes,
@@ -39,7 +39,7 @@ impl Scene {
         scene
     }
 
-    /// Time passes, as a leader sees it that looks every 50 ms.
+    /// Advances time, with a leader tick every 50 ms.
     fn wait(&mut self, span_ms: u64) {
         let until = self.now + Duration::from_millis(span_ms);
         loop {
@@ -79,7 +79,7 @@ impl Scene {
         self.proposed.extend(commands);
     }
 
-    /// The proposal that was made last ends.
+    /// Ends the latest proposal with the given outcome.
     fn settle(&mut self, fate: Fate) {
         let serial = *self.serials.last().unwrap();
         self.leases.settled(1, serial, fate);
@@ -104,7 +104,7 @@ impl Scene {
 }
 
 #[test]
-fn a_lease_that_is_not_renewed_is_ended_once_and_its_renewals_count_for_nothing() {
+fn an_expired_lease_is_ended_once_and_late_renewals_are_ignored() {
     let mut scene = Scene::new();
     scene.renew(PRIMARY, 1, 2);
     for _ in 0..3 {
@@ -118,7 +118,7 @@ fn a_lease_that_is_not_renewed_is_ended_once_and_its_renewals_count_for_nothing(
     scene.renew(PRIMARY, 1, 2);
     scene.wait(500);
     assert!(!scene.may_answer() && scene.promotes());
-    // The entry is applied: the next epoch has a full term.
+    // After the entry is applied, the next epoch gets a full lease.
     let successor = (AUXILIARY, Incarnation(1));
     assert!(scene.nodes.expire_lease(1, Epoch(1), successor, LogIndex(9)));
     scene.settle(Fate::Applied);
@@ -138,11 +138,11 @@ fn a_primary_that_renews_keeps_its_lease() {
 }
 
 #[test]
-fn without_an_auxiliary_that_was_heard_of_lately_the_first_that_asks_is_taken() {
+fn an_expired_lease_goes_to_the_first_balancer_that_renews() {
     let mut scene = Scene::new();
     scene.wait(4_000);
     assert!(scene.proposed.is_empty() && scene.may_answer());
-    // The primary comes first: its lease goes on.
+    // The primary renews first and keeps its lease.
     scene.renew(PRIMARY, 1, 2);
     scene.wait(100);
     scene.renew(AUXILIARY, 0, 2);
@@ -181,7 +181,7 @@ fn a_primary_that_reaches_no_worker_is_replaced_by_one_that_does() {
         scene.wait(250);
     }
     assert!(scene.promotes());
-    // Where the auxiliary reaches none either, nothing would be better.
+    // A promotion is useless if the auxiliary reaches no worker either.
     let mut scene = Scene::new();
     for _ in 0..40 {
         scene.renew(PRIMARY, 1, 0);
@@ -192,7 +192,7 @@ fn a_primary_that_reaches_no_worker_is_replaced_by_one_that_does() {
 }
 
 #[test]
-fn a_renewal_that_was_not_counted_is_not_granted_when_the_state_was_read() {
+fn a_renewal_that_did_not_extend_the_lease_is_not_granted_later() {
     let mut scene = Scene::new();
     for _ in 0..9 {
         scene.renew(PRIMARY, 1, 0);
@@ -208,7 +208,7 @@ fn a_renewal_that_was_not_counted_is_not_granted_when_the_state_was_read() {
     scene.renew(PRIMARY, 1, 1);
     scene.wait(10);
     assert!(scene.leases.may_grant(scene.now, 1, epoch, asked_at));
-    // Whoever asked before it was promoted has a lease that began later.
+    // A request from before the promotion is granted, because the new lease began later.
     let successor = (AUXILIARY, Incarnation(1));
     assert!(scene.nodes.expire_lease(1, epoch, successor, LogIndex(9)));
     assert!(scene.leases.may_grant(scene.now, 1, Epoch(2), asked_at), "not looked at yet");
@@ -217,7 +217,7 @@ fn a_renewal_that_was_not_counted_is_not_granted_when_the_state_was_read() {
 }
 
 #[test]
-fn an_end_that_may_still_come_is_proposed_again_and_nothing_is_renewed_before_it_came() {
+fn an_uncertain_expiry_is_proposed_again_and_blocks_renewals() {
     let mut scene = Scene::new();
     scene.wait(800);
     scene.renew(AUXILIARY, 0, 2);
@@ -225,7 +225,7 @@ fn an_end_that_may_still_come_is_proposed_again_and_nothing_is_renewed_before_it
     assert_eq!(scene.proposed.len(), 1);
     scene.settle(Fate::Unknown);
     let first = scene.serials[0];
-    // The auxiliary was restarted meanwhile, and nobody else would be promoted.
+    // The auxiliary has restarted, so the leader would not propose a new promotion.
     let mut node: Node = scene.nodes.nodes[&AUXILIARY].clone();
     node.registration.incarnation = Incarnation(2);
     scene.nodes.nodes.insert(AUXILIARY, node);
@@ -233,7 +233,7 @@ fn an_end_that_may_still_come_is_proposed_again_and_nothing_is_renewed_before_it
     scene.wait(0);
     assert_eq!(scene.proposed.len(), 2);
     assert_eq!(scene.proposed[0], scene.proposed[1]);
-    // That the second came to nothing says nothing of the first.
+    // The failure of the second proposal leaves the first one uncertain.
     scene.settle(Fate::Nothing);
     scene.renew(PRIMARY, 1, 2);
     assert!(!scene.may_answer());
@@ -249,7 +249,7 @@ fn an_end_that_may_still_come_is_proposed_again_and_nothing_is_renewed_before_it
 }
 
 #[test]
-fn an_end_that_had_no_effect_is_over_and_is_proposed_anew() {
+fn an_expiry_without_effect_is_dropped_and_proposed_afresh() {
     let mut scene = Scene::new();
     scene.wait(800);
     scene.renew(AUXILIARY, 0, 2);
@@ -262,7 +262,7 @@ fn an_end_that_had_no_effect_is_over_and_is_proposed_anew() {
 }
 
 #[test]
-fn only_a_balancer_of_the_roster_is_in_a_group() {
+fn only_a_registered_balancer_has_a_group() {
     let mut scene = Scene::new();
     let group =
         |scene: &Scene, node, incarnation| group_of(&scene.nodes, node, Incarnation(incarnation));
@@ -276,7 +276,7 @@ fn only_a_balancer_of_the_roster_is_in_a_group() {
 }
 
 #[test]
-fn a_new_leader_and_one_that_stood_still_give_every_lease_a_full_term() {
+fn a_new_or_stalled_leader_gives_every_lease_its_full_duration() {
     let mut scene = Scene::new();
     scene.renew(AUXILIARY, 0, 2);
     scene.now += Duration::from_secs(60);
@@ -289,7 +289,7 @@ fn a_new_leader_and_one_that_stood_still_give_every_lease_a_full_term() {
 }
 
 #[test]
-fn the_word_of_a_primary_about_its_auxiliary_is_proposed_where_it_is_news() {
+fn the_auxiliary_state_is_proposed_only_when_it_changes() {
     let mut scene = Scene::new();
     let of = |state| Some((state, Incarnation(1)));
     scene.says(PRIMARY, 1, 2, of(AuxiliaryState::Unknown));

@@ -1,15 +1,15 @@
-//! Seats that become free, groups that are given up, workers that are moved.
+//! Tests removing auxiliaries, dissolving groups and moving workers.
 
 use super::super::losing::FIRST_REST;
 use super::*;
 
 const TIMEOUT_MS: u64 = 5_000;
 
-/// The step in which balancers renew.
+/// The interval between renewals.
 const STEP_MS: u64 = 250;
 
 impl Scene {
-    /// So many balancers, and workers of four slots each.
+    /// Creates a scene with the given numbers of balancers and workers. Each worker has four slots.
     fn with(balancers: u128, workers: u128) -> Scene {
         let mut scene = Scene::new();
         for node in 3..=balancers {
@@ -23,7 +23,7 @@ impl Scene {
         scene
     }
 
-    /// A balancer renews in its seat.
+    /// Sends a renewal from a balancer in its current role.
     fn speak(&mut self, node: u128, reachable_count: u32) {
         let node = NodeId(node);
         let known = &self.nodes.nodes[&node];
@@ -35,7 +35,7 @@ impl Scene {
         assert!(proposed.is_none());
     }
 
-    /// Time passes in which these balancers renew, each with the number of workers it reaches.
+    /// Advances time while `balancers` renew, each with the number of workers that it reaches.
     fn pass(&mut self, span_ms: u64, balancers: &[(u128, u32)]) {
         for _ in 0..span_ms / STEP_MS {
             for &(node, reachable_count) in balancers {
@@ -45,7 +45,7 @@ impl Scene {
         }
     }
 
-    /// The last proposal is applied.
+    /// Applies the latest proposal.
     fn carry_out(&mut self) {
         let command = self.proposed.last().expect("something was proposed").clone();
         let number = match command {
@@ -87,7 +87,7 @@ fn vacated(group: u64, epoch: u64, node: u128) -> Command {
 }
 
 #[test]
-fn a_group_that_nobody_leads_is_lost_after_five_seconds_and_not_before() {
+fn a_group_without_a_primary_is_lost_after_five_seconds() {
     let mut scene = Scene::with(3, 4);
     scene.pass(2_000, &[(1, 2), (2, 2), (3, 2)]);
     assert!(scene.proposed.is_empty(), "{:?}", scene.proposed);
@@ -95,7 +95,7 @@ fn a_group_that_nobody_leads_is_lost_after_five_seconds_and_not_before() {
     assert!(scene.proposed.is_empty() && scene.may_renew(2) && !scene.leases.is_led(2));
     scene.pass(1_000, &[(1, 2), (2, 2)]);
     assert_eq!(scene.proposed, [lost(2, 2, 1)]);
-    // Whoever comes now is too late, also while it is unknown what became of the entry.
+    // A renewal is now too late, even while the outcome of the proposal is unknown.
     scene.pass(1_000, &[(1, 2), (2, 2), (3, 2)]);
     assert!(!scene.may_renew(2) && scene.proposed.len() == 1);
     let serial = *scene.serials.last().unwrap();
@@ -120,7 +120,7 @@ fn a_primary_that_comes_back_in_time_keeps_its_group() {
 }
 
 #[test]
-fn nobody_inherits_where_no_other_group_is_led() {
+fn no_group_is_dissolved_unless_another_has_a_primary() {
     let mut scene = Scene::with(1, 4);
     scene.nodes.vacate_seat(1, Epoch(1), (AUXILIARY, Incarnation(1)));
     scene.pass(20_000, &[]);
@@ -129,19 +129,19 @@ fn nobody_inherits_where_no_other_group_is_led() {
     scene.pass(2_000, &[(1, 2), (3, 2)]);
     scene.pass(20_000, &[]);
     assert_eq!(scene.proposed, [vacated(1, 1, 2)], "all are silent");
-    // The first that comes back inherits.
+    // The first group that comes back takes over.
     scene.carry_out();
     scene.pass(1_000, &[(3, 2)]);
     assert_eq!(scene.proposed[1..], [lost(1, 1, 2)]);
 }
 
 #[test]
-fn a_pair_that_is_gone_goes_to_a_new_balancer_that_has_no_worker_yet() {
+fn a_new_balancer_without_workers_takes_over_from_a_dead_pair() {
     let mut scene = Scene::with(2, 4);
     scene.pass(1_000, &[(1, 4), (2, 4)]);
     scene.nodes.register(Registration::bare(NodeId(3), Role::Balancer), LogIndex(8));
     scene.pass(1_000, &[(3, 0)]);
-    // Both died at once: the auxiliary was heard of lately.
+    // Both died at once, so the auxiliary's last contact is still recent.
     assert!(scene.promotes(), "{:?}", scene.proposed);
     scene.carry_out();
     scene.pass(TIMEOUT_MS + 1_000, &[(3, 0)]);
@@ -149,7 +149,7 @@ fn a_pair_that_is_gone_goes_to_a_new_balancer_that_has_no_worker_yet() {
 }
 
 #[test]
-fn an_auxiliary_is_promoted_before_a_group_is_lost_and_the_dead_primary_loses_its_seat() {
+fn the_auxiliary_is_promoted_and_the_dead_primary_is_removed() {
     let mut scene = Scene::with(3, 4);
     scene.pass(1_000, &[(1, 2), (2, 2), (3, 2)]);
     scene.pass(1_000, &[(2, 2), (3, 2)]);
@@ -163,7 +163,7 @@ fn an_auxiliary_is_promoted_before_a_group_is_lost_and_the_dead_primary_loses_it
 }
 
 #[test]
-fn a_group_that_reaches_no_worker_is_lost_where_it_has_work_and_another_would_do_it() {
+fn a_group_with_work_that_reaches_no_worker_is_lost_to_one_that_does() {
     let everybody = [(1, 2), (2, 2), (3, 0)];
     let mut scene = Scene::with(3, 4);
     scene.pass(10_000, &everybody);
@@ -179,7 +179,7 @@ fn a_group_that_reaches_no_worker_is_lost_where_it_has_work_and_another_would_do
     scene.pass(1_000, &everybody);
     assert_eq!(scene.proposed, [lost(2, 2, 1)]);
     scene.carry_out();
-    // Its balancer begins a new group, which is not made of the workers that nobody reached.
+    // Its balancer starts a new group, which gets none of the unreachable workers.
     scene.grants = Grants::default();
     scene.nodes.register(Registration::bare(NodeId(3), Role::Balancer), LogIndex(60));
     let dead: Vec<NodeId> = scene.leases.suspects.keys().copied().collect();
@@ -200,8 +200,8 @@ fn a_group_that_reaches_no_worker_is_lost_where_it_has_work_and_another_would_do
     assert_eq!((scene.proposed.len(), moves.len()), (3, 1), "now they are");
 }
 
-/// The third balancer's group is given up because it reaches no worker, and the balancer begins
-/// another one. Returns after how many steps that one is given workers.
+/// Dissolves the third balancer's group because it reaches no worker, and lets the balancer start a
+/// new group. Returns the number of steps until that group gets workers.
 fn rest_of_the_third(scene: &mut Scene, everybody: &[(u128, u32)]) -> u64 {
     let number = scene.nodes.nodes[&NodeId(3)].group;
     scene.grants = Grants::of(&[(number, 5)]);
@@ -225,8 +225,8 @@ fn rest_of_the_third(scene: &mut Scene, everybody: &[(u128, u32)]) -> u64 {
 }
 
 #[test]
-fn a_balancer_that_no_worker_reaches_is_left_out_for_longer_each_time() {
-    // The others reach all workers again as soon as these are theirs.
+fn the_backoff_of_a_balancer_that_reaches_no_worker_doubles() {
+    // The other balancers reach all workers as soon as they take them over.
     let everybody = [(1, 4), (2, 4), (3, 0)];
     let mut scene = Scene::with(3, 4);
     scene.pass(1_000, &everybody);
@@ -236,14 +236,14 @@ fn a_balancer_that_no_worker_reaches_is_left_out_for_longer_each_time() {
         let expected = first << times.min(6);
         assert!((expected - 8..expected + 8).contains(&rest), "{rest} steps after {times} times");
     }
-    // A worker reaches it, if only for a moment: that is over.
+    // Reaching a worker, even briefly, resets the backoff.
     scene.pass(STEP_MS, &[(1, 4), (2, 4), (3, 1)]);
     let rest = rest_of_the_third(&mut scene, &everybody);
     assert!((first - 8..first + 8).contains(&rest), "{rest} steps");
 }
 
 #[test]
-fn a_balancer_is_left_out_only_while_another_one_reaches_workers() {
+fn a_backoff_applies_only_while_another_group_reaches_workers() {
     let mut scene = Scene::with(3, 4);
     scene.grants = Grants::of(&[(2, 5)]);
     scene.pass(TIMEOUT_MS + 2_000, &[(1, 4), (2, 4), (3, 0)]);
@@ -260,7 +260,7 @@ fn a_balancer_is_left_out_only_while_another_one_reaches_workers() {
 }
 
 #[test]
-fn an_idle_group_that_lost_sight_of_its_workers_gets_none_of_another() {
+fn an_idle_group_that_cannot_reach_its_workers_gets_no_more() {
     let moves = |reached: u32| {
         let mut scene = Scene::with(3, 6);
         let moved: Vec<_> = (101..106).map(|worker| (NodeId(worker), 2)).collect();
@@ -273,7 +273,7 @@ fn an_idle_group_that_lost_sight_of_its_workers_gets_none_of_another() {
 }
 
 #[test]
-fn the_heir_is_the_lightest_of_those_that_reach_workers() {
+fn the_smallest_group_that_reaches_workers_takes_over() {
     let mut scene = Scene::with(7, 0);
     for (number, slot_count) in [(1, 8), (2, 4), (3, 6), (4, 4)] {
         let worker = NodeId(100 + u128::from(number));
@@ -303,7 +303,7 @@ fn a_primary_that_reaches_workers_again_in_time_is_renewed_again() {
 }
 
 #[test]
-fn a_silent_auxiliary_loses_its_seat_once() {
+fn an_unresponsive_auxiliary_is_removed_once() {
     let mut scene = Scene::with(2, 4);
     scene.pass(1_000, &[(1, 2), (2, 2)]);
     scene.pass(TIMEOUT_MS - 2 * STEP_MS, &[(1, 2)]);
@@ -313,7 +313,7 @@ fn a_silent_auxiliary_loses_its_seat_once() {
     scene.carry_out();
     scene.pass(20_000, &[(1, 2)]);
     assert_eq!(scene.proposed.len(), 1);
-    // It comes back, and has its time again.
+    // The auxiliary returns and gets the full timeout again.
     scene.nodes.register(Registration::bare(AUXILIARY, Role::Balancer), LogIndex(60));
     scene.pass(TIMEOUT_MS - 2 * STEP_MS, &[(1, 2)]);
     assert_eq!(scene.proposed.len(), 1);
@@ -322,7 +322,7 @@ fn a_silent_auxiliary_loses_its_seat_once() {
 }
 
 #[test]
-fn workers_are_balanced_once_all_groups_are_led() {
+fn workers_are_balanced_once_all_groups_have_a_primary() {
     let mut scene = Scene::with(3, 0);
     for worker in 0..4 {
         let bare = Registration::bare(NodeId(100 + worker), Role::Worker);
