@@ -1,7 +1,7 @@
-//! Questions that any master answers from the state that it applied.
+//! Answers queries from the applied state. Any master can do this.
 //!
-//! A question carries the highest log index that its asker has seen; a master that lags keeps it
-//! until it has caught up, so that nobody sees a job's state go back.
+//! A query carries the highest log index that its client has seen. A lagging master holds the query
+//! until it has caught up, so a client never sees the state of a job go back.
 
 mod watch;
 
@@ -25,43 +25,45 @@ use super::jobs::Job;
 use super::segments::Segment;
 use super::storage_watch::StorageWatch;
 
-/// Records, or runs, of one answer.
+/// The maximum number of records or runs in one reply.
 const ANSWER_RECORDS: usize = 1_000;
 
-/// Ranges of segments after which an answer ends: 8 MiB.
+/// The number of segment ranges after which a reply ends, which take 8 MiB.
 const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
 
-/// Bytes of keys and values after which an answer ends: so that a client which asks for several at
-/// a time gets them all, with what may wait for one.
+/// The size of keys and values after which a reply ends. Small enough that the replies to several
+/// concurrent queries fit into the client's send queue.
 const ANSWER_BYTES: usize = 1 << 20;
 
 pub use super::ring::REPLICAS;
 
-/// The answer to a question.
+/// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// These records.
+    /// The records to send now.
     Now(Vec<Vec<u8>>),
-    /// None yet: the master asks again when one of these jobs ends. With a patience it also asks
-    /// when jobs make progress, and answers an empty listing after that time.
+    /// No answer yet. The master evaluates the query again when one of `jobs` ends.
+    ///
+    /// If `patience` is set, the master also evaluates it when jobs make progress, and sends an
+    /// empty list after that timeout.
     Later { jobs: Vec<JobId>, patience: Option<Duration> },
 }
 
-/// What is known outside the replicated state and belongs into an answer.
+/// The information from outside the replicated state that answers need.
 pub struct Surroundings<'a> {
-    /// Tasks that run, by job, as far as the balancers told this master.
+    /// Returns the number of running tasks of a job, as the balancers reported it.
     pub running: &'a dyn Fn(JobId) -> u64,
-    /// Whether somebody leads a group, as far as this master knows.
+    /// Returns true if a group has an active primary, as far as this master knows.
     pub is_led: &'a dyn Fn(u64) -> bool,
-    /// The log's time by now, in microseconds.
+    /// The current log time, in microseconds.
     pub log_time_us: u64,
-    /// The master that leads, where it is known.
+    /// The leader, if known.
     pub leader: Option<consensus::MemberId>,
-    /// What storage nodes reported, where this master leads.
+    /// The reports of the storage nodes, if this master is the leader.
     pub(super) storage: Option<&'a StorageWatch>,
 }
 
-/// Answers a question. The error is the refusal that the client gets.
+/// Answers a query. The error is the refusal to send to the client.
 pub(super) fn answer(
     record: &Record<'_>,
     cluster: &Cluster,
@@ -132,13 +134,14 @@ fn limit(asked: u32) -> usize {
     if asked == 0 { ANSWER_RECORDS } else { (asked as usize).min(ANSWER_RECORDS) }
 }
 
-/// The job of a UUID, or of a selector where the UUID is nil.
+/// Returns the job with this UUID, or resolves `selector` if the UUID is nil.
 fn meant(cluster: &Cluster, job: WireUuid, selector: &[u8]) -> Result<JobId, Output> {
     let job = JobId::from(job);
     if job.is_nil() { select(cluster, &String::from_utf8_lossy(selector)) } else { Ok(job) }
 }
 
-/// The job that a person means: `last`, a UUID or its beginning, a name (the newest job of it).
+/// Resolves a job selector: `last`, a UUID, a UUID prefix, or a name, which selects the newest job
+/// with that name.
 fn select(cluster: &Cluster, selector: &str) -> Result<JobId, Output> {
     let not_found = |text: String| Output::refused(ErrorCode::NotFound, text);
     let newest = || cluster.jobs_by_index.iter().rev().map(|(_, id)| *id);
@@ -168,7 +171,7 @@ fn job(cluster: &Cluster, id: JobId) -> Result<&Job, Output> {
     found.ok_or_else(|| cluster.no_job(id))
 }
 
-/// A job's state as a record, at a log time in microseconds.
+/// Encodes a `job_status` record as of the given log time in microseconds.
 #[must_use]
 pub fn job_status(
     cluster: &Cluster,
@@ -201,9 +204,9 @@ pub fn job_status(
     encode(&status, &[job.name.as_bytes(), job.owner.as_bytes()])
 }
 
-/// What a job is, from the record that the balancers get.
+/// Encodes a `job_described` record from the job record that the balancers receive.
 fn job_described(cluster: &Cluster, id: JobId, job: &Job) -> Result<Vec<u8>, Output> {
-    // The record was read before it was kept.
+    // The record was validated on submission.
     let kept = Records::of(&job.record).next().and_then(Result::ok);
     let opened = kept.as_ref().and_then(|record| record.open::<JobSubmit, 3>().ok());
     let Some((submit, parts)) = opened else {
@@ -244,7 +247,7 @@ pub(super) fn list_end(cluster: &Cluster, count: usize, next: u64) -> Vec<u8> {
     encode(&end, &[])
 }
 
-/// The state of tasks that have no outcome of their own.
+/// Returns the state to report for the tasks of a job that have no outcome.
 fn without_outcome(job: &Job) -> TaskState {
     match job.state {
         JobState::Queued | JobState::Running => TaskState::Queued,
@@ -358,7 +361,7 @@ fn nodes(cluster: &Cluster, around: &Surroundings<'_>) -> Vec<Vec<u8>> {
             machine_uuid: known.machine.to_wire(),
             ..NodeEntry::default()
         };
-        // Users may have given a storage node another zone than the one that it registered with.
+        // A user may have changed a storage node's zone since it registered.
         let zone = cluster.rings.standing(*id).map_or(&known.zone, |it| &it.place.zone);
         let parts = [&known.address, &known.telemetry_address, zone];
         records.push(encode(&entry, &parts.map(|part| part.as_bytes())));

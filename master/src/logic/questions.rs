@@ -1,6 +1,7 @@
-//! Questions that wait at a master: for a newer state, for the end of a job, or for its progress.
+//! Holds queries that wait for a newer state, for the end of a job, or for its progress.
 //!
-//! Soft state: a client whose master died asks another one. `queries.rs` makes the answers.
+//! This is soft state: if a master dies, its clients ask another one. See `queries.rs` for the
+//! answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,18 +17,21 @@ use super::replies::send;
 use super::windows::OPEN_REQUESTS;
 use super::{Effect, Master};
 
-/// Questions that wait, each counted once for each of its jobs; more are answered busy.
+/// The maximum number of waiting queries, each counted once per job. Further queries are refused as
+/// busy.
 const WAITING: usize = 200_000;
 
 const FULL: &str = "too many questions wait at this master";
 
-/// The pause between two looks at the progress of watched jobs. The end of a job is told at once.
+/// The minimum interval between progress checks of watched jobs. The end of a job is reported
+/// immediately.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
 
-/// More of it for each job, so that looking takes a small part of a master's time (eyeballed).
+/// The additional interval per job, so that the checks take only a small part of a master's time
+/// (an estimate).
 const LOOK_PAUSE_PER_JOB: Duration = Duration::from_micros(10);
 
-/// A question and its client.
+/// A query and the client that sent it.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
     pub(super) peer: Peer,
@@ -35,7 +39,7 @@ pub(super) struct Asked {
     pub(super) record: Vec<u8>,
 }
 
-/// A peer and a number that rises with each question.
+/// A peer and the sequence number of its query.
 type Key = (Peer, u64);
 
 #[derive(Debug)]
@@ -45,30 +49,30 @@ struct Parked {
     until: Option<Instant>,
 }
 
-/// All questions that wait.
+/// All waiting queries.
 #[derive(Debug, Default)]
 pub(super) struct Questions {
-    /// Those that need a newer state.
+    /// The queries that need a newer state, each with the log index that it needs.
     late: Vec<(LogIndex, Asked)>,
     parked: BTreeMap<Key, Parked>,
     by_job: BTreeSet<(JobId, Option<Key>)>,
-    /// Those that wait for progress, by the end of their patience.
+    /// The queries that wait for progress, ordered by their timeout.
     watching: BTreeSet<(Instant, Key)>,
     last_number: u64,
-    /// Jobs that ended up to this index were told.
+    /// The log index up to which ended jobs have been reported.
     told: LogIndex,
-    /// Jobs may have made progress since the last look.
+    /// True if jobs may have made progress since the last check.
     has_progress: bool,
     next_look: Instant,
 }
 
 impl Questions {
-    /// Counts of jobs may have changed.
+    /// Records that the task counts of jobs may have changed.
     pub(super) fn note_progress(&mut self) {
         self.has_progress = !self.watching.is_empty();
     }
 
-    /// A connection ended.
+    /// Drops the queries of a closed connection.
     pub(super) fn forget(&mut self, peer: Peer) {
         self.late.retain(|(_, asked)| asked.peer != peer);
         for key in self.of_peer(peer).collect::<Vec<_>>() {
@@ -91,8 +95,8 @@ impl Questions {
         self.late.len() + self.by_job.len() >= WAITING
     }
 
-    /// Returns the peer's oldest question where it has too many: a client that gives up waiting does
-    /// not say so.
+    /// Stores a long poll. If the peer now has too many, removes and returns its oldest, because
+    /// clients abandon long polls without notice.
     fn park(&mut self, parked: Parked) -> Option<Asked> {
         self.last_number += 1;
         let key @ (peer, _) = (parked.asked.peer, self.last_number);
@@ -125,7 +129,7 @@ impl Questions {
 }
 
 impl Master {
-    /// Answers a question from a state at least as new as `seen`, now or later.
+    /// Answers a query as soon as the state has reached log index `seen`.
     pub(super) fn ask(&mut self, seen: LogIndex, asked: Asked, effects: &mut Vec<Effect>) {
         if seen <= self.cluster().applied {
             let answer = self.answer(&asked);
@@ -169,7 +173,7 @@ impl Master {
         self.send_refusal(asked.peer, asked.request, 0, &refusal, effects);
     }
 
-    /// The state is newer: answers the questions that waited for that, or for a job that ended.
+    /// Answers the queries that waited for the newly applied state or for a job that has ended.
     pub(super) fn answer_waiting(&mut self, effects: &mut Vec<Effect>) {
         let applied = self.cluster().applied;
         let ready = self.questions.late.extract_if(.., |(seen, _)| *seen <= applied);
@@ -193,7 +197,7 @@ impl Master {
         self.questions.note_progress();
     }
 
-    /// Answers the questions whose jobs made progress, and those whose patience is over.
+    /// Answers the long polls whose jobs made progress or whose timeout expired.
     pub(super) fn answer_watching(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let questions = &mut self.questions;
         if questions.has_progress && now >= questions.next_look {
@@ -202,7 +206,7 @@ impl Master {
                 now + LOOK_PAUSE + LOOK_PAUSE_PER_JOB.times(questions.by_job.len() as u64);
             for key in questions.watching.iter().map(|(_, key)| *key).collect::<Vec<_>>() {
                 let answer = self.answer(&self.questions.parked[&key].asked);
-                // A watch without news stays parked, so its patience runs on.
+                // A watch without news stays in place and keeps its original timeout.
                 if !matches!(answer, Ok(Answer::Later { .. }))
                     && let Some(asked) = self.questions.take(key)
                 {

@@ -1,7 +1,8 @@
-//! `jobs_read`: a client has read its jobs from A to B, so the masters forget them early.
+//! Handles `jobs_read`, with which a client lets the masters forget a range of finished jobs early.
 //!
-//! Their UUIDs are remembered as those of all forgotten jobs are, so that none runs twice. They are
-//! kept as runs: a client that numbers its jobs in a row costs one entry, however many it submits.
+//! The masters remember these UUIDs like those of all forgotten jobs, so that no job runs twice.
+//! They store them as ranges, so a client with consecutive job UUIDs needs one entry for any number
+//! of jobs.
 
 use imbl::{OrdMap, OrdSet};
 use proto::ids::JobId;
@@ -16,13 +17,14 @@ use super::retention::{ENTRY_JOBS, RETENTION_US};
 /// The UUIDs of jobs that were read. Part of the replicated state since format 2.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct ReadJobs {
-    /// By the first UUID of each run: its last one, and the log time at which it last grew.
+    /// Maps the first UUID of each range to its last UUID and the log time at which the range last
+    /// grew.
     runs: OrdMap<JobId, (JobId, u64)>,
-    /// The first UUIDs by that time.
+    /// The first UUID of each range, ordered by the time at which the range last grew.
     by_age: OrdSet<(u64, JobId)>,
 }
 
-/// Reads a `jobs_read`.
+/// Decodes a `jobs_read` record into its change.
 pub(super) fn handle(record: &Record<'_>) -> Result<Change, RecordError> {
     let (read, [owner]) = record.open::<JobsRead, 1>()?;
     let (first, last) = (JobId::from(read.first_uuid), JobId::from(read.last_uuid));
@@ -51,12 +53,12 @@ impl ReadJobs {
         self.runs.len()
     }
 
-    /// Log time at which the oldest run is dropped.
+    /// Returns the log time at which the oldest range expires.
     pub(super) fn due_us(&self) -> Option<u64> {
         self.by_age.get_min().map(|(since_us, _)| since_us.saturating_add(RETENTION_US))
     }
 
-    /// Drops runs that were remembered long enough, as many as one entry takes.
+    /// Drops expired ranges, up to the limit for one entry.
     pub(super) fn drop_due(&mut self, log_time_us: u64) {
         for _ in 0..ENTRY_JOBS {
             let is_due = self.due_us().is_some_and(|due_us| due_us <= log_time_us);
@@ -73,7 +75,7 @@ impl ReadJobs {
         self.by_age.insert((log_time_us, first));
     }
 
-    /// The first UUID of the run that has a job.
+    /// Returns the first UUID of the range that contains `job`.
     fn run_of(&self, job: JobId) -> Option<JobId> {
         self.runs.get_prev(&job).filter(|(_, (last, _))| job <= *last).map(|(first, _)| *first)
     }

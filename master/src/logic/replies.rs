@@ -1,4 +1,4 @@
-//! Who waits for what, and what they are told in the end: replies and refusals.
+//! Tracks who waits for each command or read, and sends the replies and refusals.
 
 use consensus::{Failure, Term};
 use node::logic::network::{NetworkEffect, Peer, Sender};
@@ -27,39 +27,39 @@ use super::ring_requests::TellWanted;
 use super::storage_watch::Matter;
 use super::{Effect, Master};
 
-/// What a refused asker waits before it asks again, in milliseconds.
+/// How long a refused peer waits before it retries, in milliseconds.
 const RETRY_MS: u32 = 50;
 
-/// What a worker waits before it reports segments again that are too many, in milliseconds: a
-/// fold takes seconds.
+/// How long a worker waits before it resends a frame that was refused for too many segments, in
+/// milliseconds. A merge takes seconds.
 const SEGMENTS_RETRY_MS: u32 = 1_000;
 
-/// What is said where the disk is full and no other master has room.
+/// The error text for a full disk when no other master has room either.
 const NO_ROOM: &str = "the masters' disk is full: free space on the leading master's, or forget \
                        finished jobs (remuda forget)";
 
-/// Who waits for a command or a read.
+/// The party that waits for the result of a command or a read.
 #[derive(Clone, Debug)]
 pub(super) enum Waiting {
-    /// Whoever sent a record.
+    /// The peer that sent a request.
     Peer(Waiter),
     /// This master, for its own registration.
     OwnRegistration,
-    /// This master, for members that it promoted.
+    /// This master, for a promotion of members.
     Promotion,
-    /// This master, for what it proposed of a balancer group.
+    /// This master, for a proposal about a balancer group.
     Group(u64, Serial),
-    /// This master, for jobs that are due to be forgotten.
+    /// This master, for an entry that forgets jobs.
     Retention,
-    /// This master, for a sweep round.
+    /// This master, for a garbage collection round.
     Sweep,
-    /// Nobody: this master proposes it again where it is lost.
+    /// The result is ignored. This master proposes the command again if it is lost.
     Nobody,
-    /// This master, for what it proposed of storage nodes.
+    /// This master, for a proposal about storage nodes.
     Storage(Matter),
 }
 
-/// A peer that waits for an answer.
+/// A peer that waits for a reply.
 #[derive(Clone, Debug)]
 pub(super) struct Waiter {
     pub(super) peer: Peer,
@@ -67,50 +67,50 @@ pub(super) struct Waiter {
     wanted: Wanted,
 }
 
-/// What a peer waits for.
+/// The kind of reply that a peer waits for.
 #[derive(Clone, Debug)]
 pub(super) enum Wanted {
-    /// A client, its change.
+    /// The result of a client's change.
     Change,
-    /// A node, its registration.
+    /// The result of a node's registration.
     Registration { node: NodeId, incarnation: Incarnation },
-    /// A worker, its status frame.
+    /// The reply to a worker's status frame.
     Frame { incarnation: Incarnation, frame: u64 },
-    /// A balancer, which of the runs that it asked about are unfinished.
+    /// The unfinished runs among those that a balancer reported as lost.
     Unfinished,
-    /// A balancer, its lease.
+    /// The renewal of a balancer's lease.
     Lease(LeaseWanted),
-    /// A storage node, what is wanted of it.
+    /// The instructions and the lease for a storage node.
     Told(TellWanted),
-    /// A storage node, that what it moved of the registers is active.
+    /// The activation of register shards that a storage node moved.
     Activation,
-    /// Anybody, an answer from a state that has all that was acknowledged before.
+    /// The answer to this query, from a state that includes all previously acknowledged changes.
     Answer(Vec<u8>),
-    /// A new master, its place.
+    /// The admission of a new master.
     Place,
 }
 
-/// Which lease a balancer wants.
+/// A balancer's request for a lease.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaseWanted {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
-    /// The epoch that it holds; 0 from an auxiliary.
+    /// The epoch that the balancer holds, or 0 for an auxiliary.
     pub(super) epoch: Epoch,
-    /// When it was asked for, and in which term of this leader.
+    /// The time at which the request arrived, during the Raft term `term`.
     pub(super) asked_at: Instant,
     pub(super) term: Term,
 }
 
 impl Waiting {
-    /// Whoever sent this record.
+    /// Creates a waiter for the sender of `record`.
     pub(super) fn peer(sender: &Sender, record: &Record<'_>, wanted: Wanted) -> Waiting {
         Waiting::Peer(Waiter { peer: sender.peer, request: record.request_id(), wanted })
     }
 }
 
 impl Master {
-    /// A command was carried out.
+    /// Delivers the output of an applied command.
     pub(super) fn on_completed(
         &mut self,
         who: Waiting,
@@ -156,7 +156,7 @@ impl Master {
             (_, Output::Cancelled { job } | Output::Changed { job }) => {
                 let cluster = self.cluster();
                 let Some(state) = cluster.jobs.get(&job) else {
-                    // It was forgotten after this was done.
+                    // The job was forgotten after the change was applied.
                     let refusal = cluster.no_job(job);
                     return self.send_refusal(peer, request, 0, &refusal, effects);
                 };
@@ -218,7 +218,7 @@ impl Master {
         }
     }
 
-    /// The members were changed as somebody asked.
+    /// Delivers the result of a Raft membership change.
     pub(super) fn on_changed(&mut self, who: &Waiting, index: LogIndex, effects: &mut Vec<Effect>) {
         match who {
             Waiting::Peer(Waiter { peer, request, .. }) => {
@@ -239,7 +239,7 @@ impl Master {
         }
     }
 
-    /// A command, a read or a change of members ended without an answer.
+    /// Handles a command, read or membership change that ended without a result.
     pub(super) fn on_failed(
         &mut self,
         now: Instant,
@@ -276,7 +276,7 @@ impl Master {
             Failure::Unknown => ErrorCode::OutcomeUnknown,
             Failure::TooLarge => ErrorCode::TooLarge,
             Failure::Refused => ErrorCode::Invalid,
-            // A worker keeps its outcomes and asks the same master again.
+            // On `Busy`, a worker keeps its outcomes and retries with the same master.
             Failure::NoRoom if matches!(wanted, Wanted::Frame { .. }) => ErrorCode::Busy,
             Failure::NoRoom => ErrorCode::DiskFull,
         };
@@ -289,7 +289,8 @@ impl Master {
         self.send_refusal(*peer, *request, refused, &refusal, effects);
     }
 
-    /// The state has all that was acknowledged before the read.
+    /// Completes a read. The state now includes all changes that were acknowledged before the read
+    /// began.
     pub(super) fn on_read_ready(&mut self, who: Waiting, effects: &mut Vec<Effect>) {
         let Waiting::Peer(Waiter { peer, request, wanted }) = who else { return };
         let wanted = match wanted {
@@ -299,7 +300,8 @@ impl Master {
             Wanted::Registration { node, incarnation } => {
                 let known = self.cluster().nodes.nodes.get(&node);
                 if known.is_none_or(|known| known.has_lost_seat()) {
-                    // This master lagged when it was asked. The next question makes a log entry.
+                    // This master was lagging when the request arrived. The node's next request
+                    // creates a log entry.
                     let text = "its group was given up, or its seat, or it was forgotten: register \
                                 again";
                     let refusal = Output::refused(ErrorCode::Busy, text);
@@ -319,7 +321,7 @@ impl Master {
         let LeaseWanted { node, incarnation, epoch, asked_at, term } = wanted;
         let cluster = self.cluster();
         if !self.leads() {
-            // Whoever leads now may have promoted another one.
+            // The new leader may have promoted another balancer.
             return self.refuse_follower(peer, request, LeaseRenew::TYPE, effects);
         }
         let known = cluster.nodes.nodes.get(&node);
@@ -337,7 +339,7 @@ impl Master {
         let is_primary = is_this_one
             && group.primary == Some(node)
             && (epoch == group.epoch || epoch == Epoch(0))
-            // What an earlier term counted is no matter of the leases of this one.
+            // A renewal from an earlier term does not count for the leases of this term.
             && self.member.term() == term
             && self.leases.may_grant(self.now, known.group, group.epoch, asked_at);
         let auxiliary = cluster.nodes.auxiliary_of(&group);
@@ -345,7 +347,7 @@ impl Master {
             auxiliary.unwrap_or((NodeId(0), Incarnation(0), false));
         let state = match (auxiliary, is_in_step) {
             (None, _) => AuxiliaryState::Unknown,
-            // What is being logged may say otherwise in a moment.
+            // A pending proposal may be about to change the state.
             _ if self.leases.is_noting(known.group) => AuxiliaryState::Unknown,
             (_, true) => AuxiliaryState::InStep,
             (_, false) => AuxiliaryState::Absent,
@@ -367,7 +369,7 @@ impl Master {
         send(peer, request, encode(&reply, &[address.as_bytes()]), effects);
     }
 
-    /// Tells a node its place.
+    /// Sends a node its group assignment.
     pub(super) fn reply_registered(
         &self,
         peer: Peer,
@@ -379,7 +381,8 @@ impl Master {
         let Some(known) = nodes.nodes.get(&node) else { return };
         let group = nodes.groups.get(&known.group).cloned().unwrap_or_default();
         let reply = NodeRegistered {
-            // A seat begins when its balancer sat down; a later epoch does not make it another one.
+            // For a balancer, this is the index at which it joined the group. A new epoch does not
+            // change it.
             index: known.index.0,
             group: known.group,
             epoch: group.epoch.0,
@@ -403,7 +406,7 @@ impl Master {
         self.send_refusal(peer, request, record.message_type(), refusal, effects);
     }
 
-    /// Refuses what only the leader can do.
+    /// Refuses a request that only the leader can handle.
     pub(super) fn refuse_follower(
         &self,
         peer: Peer,
@@ -417,7 +420,7 @@ impl Master {
         self.send_refusal(peer, request, refused_type, &refusal, effects);
     }
 
-    /// Tells a refusal, and where the leader is if that is the reason.
+    /// Sends a refusal. A `NotLeader` refusal includes the leader's address.
     pub(super) fn send_refusal(
         &self,
         peer: Peer,
@@ -429,8 +432,8 @@ impl Master {
         self.send_refusal_for(RETRY_MS, peer, request, refused_type, refusal, effects);
     }
 
-    /// Refuses a status frame that names segments until there are fewer. Its worker keeps it, and
-    /// takes no more tasks when much waits behind it.
+    /// Refuses a status frame with segments because too many are listed. The worker keeps the
+    /// frame, and stops accepting tasks if its backlog grows too large.
     pub(super) fn refuse_segments(
         &self,
         peer: Peer,
@@ -467,7 +470,7 @@ impl Master {
     }
 }
 
-/// Sends an answer.
+/// Sends a reply.
 pub(super) fn send(to: Peer, request: RequestId, mut record: Vec<u8>, effects: &mut Vec<Effect>) {
     set_request_id(&mut record, request);
     effects.push(Effect::Network(NetworkEffect::Send { to, record }));

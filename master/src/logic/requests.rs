@@ -1,6 +1,6 @@
-//! What a record asks of a master: checked, and made a command, a read or a question.
+//! Validates incoming records and turns each into a command, a read or a query.
 //!
-//! What is answered, at once or when the log has it, stands in `replies`.
+//! See `replies` for the replies.
 
 use consensus::{MemberChange, MemberId};
 use node::logic::network::{Peer, Sender};
@@ -32,10 +32,10 @@ use super::submissions::Submission;
 use super::{Effect, Master, handlers};
 
 impl Master {
-    /// Takes one record.
+    /// Handles one record.
     ///
     /// # Errors
-    /// Where it cannot be read.
+    /// Fails if the record is malformed.
     pub(super) fn on_record(
         &mut self,
         now: Instant,
@@ -43,7 +43,8 @@ impl Master {
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RecordError> {
-        // A link may lead to an address that a master has left. Requests come to the listener only.
+        // An outbound link may lead to an address that a master no longer uses. Accept requests
+        // only on the listener.
         let is_reply = matches!(record.message_type(), MemberJoined::TYPE | ErrorReply::TYPE);
         if matches!(sender.peer, Peer::Link(link) if self.members.owns(link)) && !is_reply {
             return Ok(());
@@ -187,13 +188,14 @@ impl Master {
         self.invoke(self.now, &Command::Client(asker, change), who, effects);
     }
 
-    /// Takes any question of the catalogue.
+    /// Handles any query in the message catalogue.
     fn on_question(&mut self, sender: &Sender, record: &Record<'_>, effects: &mut Vec<Effect>) {
         let seen = LogIndex(record.number("seen_index"));
         if record.length() > limits::QUESTION_BYTES {
             self.refuse(sender, record, &too_large(record, limits::QUESTION_BYTES), effects);
         } else if seen == LogIndex(0) {
-            // A client that has seen nothing must not be told less than another was before.
+            // The client has seen no log index yet. Read first, so that it never gets an older
+            // state than another client did.
             let who = Waiting::peer(sender, record, Wanted::Answer(record.to_vec()));
             self.read(self.now, who, effects);
         } else {
@@ -202,7 +204,7 @@ impl Master {
         }
     }
 
-    /// Takes any change that `handlers.rs` reads.
+    /// Handles any change that `handlers.rs` decodes.
     fn on_change(
         &mut self,
         sender: &Sender,
@@ -259,8 +261,8 @@ impl Master {
     ) -> Result<(), RecordError> {
         let (submit, parts) = record.open::<JobSubmit, 3>()?;
         let job = submit.job_uuid.into();
-        // What the same submission would carry from another client or at another time is cleared,
-        // so that equal content is equal bytes.
+        // Clear the fields that vary with the client or the time, so that equal submissions have
+        // equal bytes.
         let canonical = JobSubmit {
             job_uuid: submit.job_uuid,
             task_count: submit.task_count,
@@ -301,8 +303,8 @@ impl Master {
             return Ok(());
         }
         if role == Role::Balancer && !self.leads() {
-            // It lives by what the leader hears of it: one that reaches followers only would be given
-            // a seat and lose it again, without end.
+            // Only the leader tracks whether a balancer is alive. A balancer that reaches only
+            // followers would join a group and be removed again, endlessly.
             self.refuse_follower(sender.peer, record.request_id(), NodeRegister::TYPE, effects);
             return Ok(());
         }
@@ -330,8 +332,9 @@ impl Master {
             known.registration == registration && is_there
         };
         if known.is_some_and(is_same) {
-            // Asked again, for instance after a reconnect: no log entry is owed. But this master
-            // may lag, and whoever asks is to hear of its seat and its balancers as they are.
+            // A repeated registration, for example after a reconnect, needs no log entry. It still
+            // needs a read, because this master may lag and the node must learn its current group
+            // and balancers.
             self.read(now, who, effects);
             return Ok(());
         }
@@ -351,7 +354,7 @@ impl Master {
             self.refuse_follower(sender.peer, record.request_id(), LeaseRenew::TYPE, effects);
             return Ok(());
         }
-        // One that has not registered is told so when this master has read what the log has.
+        // An unregistered balancer is refused after the read, when the state is up to date.
         if let Some(number) = group_of(&self.cluster().nodes, sender.node, sender.incarnation) {
             self.count_renewal(now, sender, number, &renew, running, effects);
         }
@@ -366,7 +369,7 @@ impl Master {
         Ok(())
     }
 
-    /// Takes over what a balancer of a group says with a renewal.
+    /// Records the contents of a renewal from a balancer of group `number`.
     fn count_renewal(
         &mut self,
         now: Instant,
@@ -410,7 +413,7 @@ impl Master {
         let nodes = &self.cluster().nodes;
         let epoch = Epoch(lost.epoch);
         if nodes.last_epoch < epoch {
-            // This master lags behind the one that granted the lease.
+            // This master lags behind the master that granted the lease.
             self.refuse_follower(sender.peer, record.request_id(), RunsLost::TYPE, effects);
             return Ok(());
         }
@@ -432,7 +435,8 @@ impl Master {
         Ok(())
     }
 
-    /// A balancer has not heard of workers for long. It waits for no answer: it says so again.
+    /// Handles a primary's report of unresponsive workers. Sends no reply, because the primary
+    /// repeats the report.
     fn on_silent(
         &mut self,
         now: Instant,
@@ -466,7 +470,7 @@ impl Master {
     ) {
         let is_listing =
             !frame.segments.is_empty() || frame.runs.iter().any(|run| !run.segment.is_nil());
-        // A master that does not lead knows no better than to say who does.
+        // Only the leader applies backpressure. A follower can only point to the leader.
         let must_wait =
             is_listing && self.leads() && self.segment_patience.must_wait(now, self.member.state());
         if must_wait {
@@ -520,7 +524,8 @@ impl Master {
     }
 }
 
-/// Busy, because the entry that raises the format may be on its way.
+/// Refuses a request that needs a newer data format. Uses `Busy`, because the upgrade entry may be
+/// in flight.
 fn needs_format(name: &str, format: u32) -> Output {
     let text = format!("{name} needs data format {format}: upgrade and start every master");
     Output::refused(ErrorCode::Busy, text)
@@ -531,7 +536,7 @@ fn too_large(record: &Record<'_>, limit: usize) -> Output {
     Output::refused(ErrorCode::TooLarge, format!("{name} has {length} bytes, the limit is {limit}"))
 }
 
-/// What a `job_change` asks for; `None` where it is nothing known.
+/// Converts a `job_change` to its command. Returns `None` for an unknown kind of change.
 fn change_of(asked: &JobChange) -> Option<commands::JobChange> {
     Some(match JobChangeKind::from_wire(asked.change)? {
         JobChangeKind::Hold => commands::JobChange::Hold,
@@ -541,7 +546,8 @@ fn change_of(asked: &JobChange) -> Option<commands::JobChange> {
     })
 }
 
-/// The conditions and writes of a `key_transaction`; `None` where the lengths do not add up.
+/// Decodes the conditions and writes of a `key_transaction`. Returns `None` if the lengths are
+/// inconsistent.
 fn transaction_of(
     [compares, writes, bytes]: [&[u8]; 3],
     stored_round: u64,

@@ -1,8 +1,8 @@
-//! How long jobs in a final state are listed, and how long their UUIDs are remembered afterwards.
+//! Tracks how long finished jobs stay listed, and how long their UUIDs are remembered afterwards.
 //!
-//! Part of the replicated state: all times are log times, and jobs are forgotten by an entry that
-//! the leader proposes when something is due. `expiry.rs` says which jobs are due. The rule of
-//! format 1, which knew no owners, stays here for the entries that old logs have.
+//! Part of the replicated state. All times are log times, and the leader proposes an entry to
+//! forget jobs when some are due. See `expiry.rs` for which jobs are due. The rule of format 1,
+//! which ignores owners, remains here for replaying old logs.
 
 use imbl::OrdMap;
 use proto::ids::JobId;
@@ -10,41 +10,43 @@ use serde::{Deserialize, Serialize};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// How long a finished job is listed, and its UUID remembered when it no longer is.
+/// How long a finished job stays listed, and how long its UUID is remembered after that.
 pub const RETENTION_US: u64 = 7 * 24 * 3_600 * SECOND_US;
 
-/// Named jobs of one owner that stay listed, and as many others. In format 1: jobs of all owners.
+/// The quota of finished jobs per owner, separately for named and unnamed jobs. In format 1, the
+/// quota for all owners together.
 pub const FINISHED_JOBS: usize = 10_000;
 
-/// A finished job that is younger stays listed however many there are.
+/// The minimum time that a finished job stays listed, even above the quota.
 pub const YOUNGEST_US: u64 = 3_600 * SECOND_US;
 
-/// Forgotten jobs that are remembered. Above it submissions are answered busy, because the memory
-/// of one that is dropped early would let a job run twice (eyeballed: three jobs a second for a
-/// week, some 100 MiB).
+/// The maximum number of remembered UUIDs. At this limit submissions are refused as busy, because
+/// dropping a UUID early could let a job run twice.
+///
+/// The value is an estimate: three jobs per second for a week, about 100 MiB.
 pub const REMEMBERED_JOBS: usize = 2_000_000;
 
-/// Jobs that one entry forgets, or UUIDs that it drops: `apply` must not take long.
+/// The maximum number of jobs or UUIDs that one entry removes, so that `apply` stays fast.
 pub const ENTRY_JOBS: usize = 1_000;
 
-/// Jobs in a final state and jobs that were forgotten, by age.
+/// The finished and the forgotten jobs, by age.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Retention {
-    /// Jobs that are listed in a final state, by when that began.
+    /// The listed finished jobs, ordered by end time.
     finished: OrdMap<(u64, JobId), ()>,
-    /// When each remembered job was forgotten.
+    /// The log time at which each remembered job was forgotten.
     forgotten: OrdMap<JobId, u64>,
-    /// The same by age.
+    /// The contents of `forgotten`, ordered by time.
     by_age: OrdMap<(u64, JobId), ()>,
 }
 
 impl Retention {
-    /// A job's state became final.
+    /// Records that a job has finished.
     pub fn finish(&mut self, job: JobId, finished_us: u64) {
         self.finished.insert((finished_us, job), ());
     }
 
-    /// A job in a final state is no longer listed.
+    /// Removes a finished job that is no longer listed.
     pub fn unlist(&mut self, job: JobId, finished_us: u64) {
         self.finished.remove(&(finished_us, job));
     }
@@ -55,25 +57,25 @@ impl Retention {
         self.by_age.insert((log_time_us, job), ());
     }
 
-    /// True for a job that was forgotten within the retention time.
+    /// Returns true if the job was forgotten within the retention time.
     #[must_use]
     pub fn is_forgotten(&self, job: JobId) -> bool {
         self.forgotten.contains_key(&job)
     }
 
-    /// Number of UUIDs that are remembered.
+    /// Returns the number of remembered UUIDs.
     #[must_use]
     pub fn remembered_count(&self) -> usize {
         self.forgotten.len()
     }
 
-    /// Log time at which the oldest UUID is dropped.
+    /// Returns the log time at which the oldest UUID expires.
     #[must_use]
     pub fn due_us(&self) -> Option<u64> {
         self.by_age.get_min().map(|&((since, _), ())| since.saturating_add(RETENTION_US))
     }
 
-    /// Drops UUIDs that were remembered long enough, as many as one entry takes.
+    /// Drops expired UUIDs, up to the limit for one entry.
     pub fn drop_due(&mut self, log_time_us: u64) {
         for _ in 0..ENTRY_JOBS {
             match self.by_age.get_min() {
@@ -86,7 +88,8 @@ impl Retention {
         }
     }
 
-    /// The rule of format 1: drops UUIDs, and names the jobs to forget, the oldest first.
+    /// Applies the rule of format 1: drops expired UUIDs and returns the jobs to forget, oldest
+    /// first.
     pub fn take_due(&mut self, log_time_us: u64) -> Vec<(JobId, u64)> {
         self.drop_due(log_time_us);
         let listed = self.finished.len();
@@ -104,7 +107,7 @@ impl Retention {
     }
 }
 
-/// How long the oldest of so many finished jobs is listed.
+/// Returns how long the oldest job stays listed if there are `finished` finished jobs.
 fn retention_us(finished: usize) -> u64 {
     if finished > FINISHED_JOBS { YOUNGEST_US } else { RETENTION_US }
 }
@@ -117,7 +120,7 @@ fn is_over(since_us: u64, length_us: u64, log_time_us: u64) -> bool {
 mod tests {
     use super::*;
 
-    /// Forgets what is due; how many that were.
+    /// Forgets the jobs that are due and returns their UUIDs.
     fn forget(retention: &mut Retention, log_time_us: u64) -> Vec<u128> {
         let due = retention.take_due(log_time_us);
         for &(job, since) in &due {
@@ -145,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn above_ten_thousand_the_oldest_are_forgotten_first_and_none_within_its_first_hour() {
+    fn above_the_quota_the_oldest_jobs_are_forgotten_after_an_hour() {
         let mut retention = Retention::default();
         let count = FINISHED_JOBS as u64 + 3;
         for job in 0..count {

@@ -1,12 +1,13 @@
-//! The ring of storage nodes as it changes: its versions, what each node is to it, and when an
-//! older version is dropped.
+//! The replicated state of the ring: its versions and the membership of each storage node.
 //!
-//! Part of the replicated state and of `apply`. A *version* is announced by an entry; the nodes
-//! move blocks; when all that may hold blocks by an older version reported a full pass under the
-//! newest one, the older ones are dropped. What the members shall be stands in `standings`; where
-//! the newest version says otherwise and there is no room for another one, it is announced when a
-//! version is dropped, with all that came together until then. Deliberately not here: who is silent
-//! (`storage_watch.rs`), and where a block lies (`proto::ring`).
+//! Part of `apply`. A log entry announces a version, and the nodes then move blocks. The older
+//! versions are *drained* and dropped once every node that may hold blocks under them has reported
+//! a complete replica check of the newest version.
+//!
+//! `standings` holds the desired membership. The number of undrained versions is limited. At the
+//! limit, changes accumulate and are announced together once a version is dropped.
+//!
+//! See `storage_watch.rs` for detecting unresponsive nodes, and `proto::ring` for block placement.
 
 mod absent;
 mod changes;
@@ -28,63 +29,65 @@ use self::parts::PartRun;
 pub use self::records::REPLICAS;
 use super::nodes::Registration;
 
-/// Versions that are not drained, above which nodes that join wait for each other: a hundred that
-/// are started together are announced in nine entries, not in a hundred (eyeballed).
+/// The number of undrained versions at which joining nodes are batched. A hundred nodes that start
+/// together then need nine versions instead of a hundred. The value is an estimate.
 const JOIN_VERSIONS: u64 = 8;
 
-/// Versions that are not drained, above which users' changes are refused even by force.
+/// The number of undrained versions at which users' changes are refused, even with force.
 const CHANGE_VERSIONS: u64 = 12;
 
-/// Versions that are not drained at most. Those beyond [`CHANGE_VERSIONS`] are kept for the dead:
-/// while one is an owner no pass is full, so that it has to be left out of a version before any is
-/// dropped.
+/// The maximum number of undrained versions.
+///
+/// Those beyond [`CHANGE_VERSIONS`] are reserved for removing dead nodes. No replica check
+/// completes while a dead node is an owner, so a version without that node must be announced before
+/// any can be dropped.
 const VERSIONS: u64 = limits::RING_VERSIONS as u64;
 
 const _: () = assert!(JOIN_VERSIONS < CHANGE_VERSIONS && CHANGE_VERSIONS < VERSIONS);
 
-/// A member's place in a version.
+/// A member of one ring version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// The node.
     pub node: NodeId,
-    /// Its data folder.
+    /// The ID of the node's data folder.
     pub store: StoreId,
-    /// Its share relative to the others'; 0 for one that owns nothing.
+    /// The node's share relative to the others, or 0 if it owns no partitions.
     pub weight: u32,
-    /// Its failure zone.
+    /// The node's failure zone.
     pub zone: String,
 }
 
-/// What a storage node is to the ring.
+/// The membership of a storage node in the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Membership {
-    /// It registered without a weight, or there was no room for it.
+    /// The node registered without a weight, or the ring was full.
     Spare,
-    /// It belongs to the members; until a version has it, it waits.
+    /// The node is a member, or will be one in the next version.
     Member,
-    /// It hands over what it has: a member that owns nothing.
+    /// The node is handing over its data. It is a member that owns no partitions.
     Draining,
-    /// It has handed over all that it had.
+    /// The node has handed over all its data.
     Drained,
-    /// A user removed it.
+    /// A user removed the node.
     Removed,
-    /// It was removed because it was silent, and comes back when it is heard.
+    /// The node was removed as unresponsive, and rejoins when it reports again.
     Silent,
 }
 
-/// How a storage node stands.
+/// The ring state of a storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// The place that it has, or would have.
+    /// The store, weight and zone that the node has, or would have, as a member.
     pub place: Place,
-    /// What it is.
+    /// The node's membership.
     pub membership: Membership,
-    /// The newest version under which this store reported a full pass.
+    /// The newest version for which this store reported a complete replica check.
     pub passed: RingVersion,
 }
 
 impl Standing {
-    /// The place that it shall have in the next version.
+    /// Returns the node's entry for the next version, or `None` if it should not be a member.
     fn wanted(&self) -> Option<Place> {
         match self.membership {
             Membership::Member => Some(self.place.clone()),
@@ -93,72 +96,74 @@ impl Standing {
         }
     }
 
-    /// True where a version may count on it.
+    /// Returns true if the node is a member or is draining.
     fn is_member(&self) -> bool {
         matches!(self.membership, Membership::Member | Membership::Draining)
     }
 }
 
-/// The ring in all its versions.
+/// The ring with all versions that are still in use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rings {
-    /// The newest version; 0 while no storage node has been there.
+    /// The newest version, or 0 until the first storage node joins.
     newest: RingVersion,
-    /// The oldest one by which blocks may still lie.
+    /// The oldest version under which blocks may still be placed.
     oldest: RingVersion,
-    /// From `oldest` to `newest`, and before those the ones by which registers go and the `absent`
-    /// ones; each with its members by UUID.
+    /// The members of each version, sorted by UUID. Contains the versions from `oldest` to
+    /// `newest`, the older ones that register shards use, and those in `absent`.
     versions: OrdMap<RingVersion, Arc<Vec<Place>>>,
-    /// Versions before `oldest`, ascending, all of whose owners of some blocks may be gone, some of
-    /// them for their silence alone: such a block is not lost, it is away.
+    /// The versions before `oldest`, ascending, in which some blocks may have lost all owners, at
+    /// least one of them only as unresponsive. Such blocks are unavailable, not lost.
     absent: Vec<RingVersion>,
-    /// Every storage node of the roster.
+    /// The state of every storage node in the roster.
     standings: OrdMap<NodeId, Standing>,
-    /// By which version the parts of the registers go; empty while there is none.
+    /// The active version of each register shard. Empty until the first version exists.
     parts: Vec<PartRun>,
-    /// The round of passes that was asked for last.
+    /// The last requested round of replica checks.
     pass_round: u64,
-    /// The round of checking digests that was asked for last.
+    /// The last requested round of digest verification.
     scrub_round: u64,
 }
 
 impl Rings {
-    /// The newest version; 0 while no storage node has been there.
+    /// Returns the newest version, or 0 until the first storage node joins.
     #[must_use]
     pub fn newest(&self) -> RingVersion {
         self.newest
     }
 
-    /// The oldest version by which blocks may still lie; the newest one where nothing moves.
+    /// Returns the oldest version under which blocks may still be placed. It equals the newest if
+    /// no blocks are moving.
     #[must_use]
     pub fn oldest(&self) -> RingVersion {
         self.oldest
     }
 
-    /// The rounds that were asked for last: of passes, and of checking digests.
+    /// Returns the last requested rounds of replica checks and of digest verification.
     #[must_use]
     pub fn rounds(&self) -> (u64, u64) {
         (self.pass_round, self.scrub_round)
     }
 
-    /// The members of a version by UUID; none where nothing goes by it.
+    /// Returns the members of a version, sorted by UUID. The list is empty if the version is not in
+    /// use.
     #[must_use]
     pub fn members(&self, version: RingVersion) -> &[Place] {
         self.versions.get(&version).map_or(&[], |members| members.as_slice())
     }
 
-    /// Every storage node of the roster, by UUID.
+    /// Iterates over the state of every storage node in the roster, in UUID order.
     pub fn standings(&self) -> impl Iterator<Item = &Standing> {
         self.standings.values()
     }
 
-    /// How a node stands; `None` for one that is no storage node of the roster.
+    /// Returns the ring state of a node, or `None` if it is not a storage node in the roster.
     #[must_use]
     pub fn standing(&self, node: NodeId) -> Option<&Standing> {
         self.standings.get(&node)
     }
 
-    /// Its place in the newest version.
+    /// Returns a node's entry in the newest version.
     #[must_use]
     pub fn place(&self, node: NodeId) -> Option<&Place> {
         let members = self.members(self.newest);
@@ -166,7 +171,8 @@ impl Rings {
         members.get(at)
     }
 
-    /// What users are told that a node is; one that waits for a version is not a member yet.
+    /// Returns the state of a node as users see it. A node that waits for a version is not a member
+    /// yet.
     #[must_use]
     pub fn state(&self, node: NodeId) -> RingState {
         match self.standing(node).map(|standing| standing.membership) {
@@ -178,7 +184,8 @@ impl Rings {
         }
     }
 
-    /// True where a pass of this store under this version brings the ring on.
+    /// Returns true if this store's replica check of `version` brings the ring closer to dropping
+    /// older versions.
     #[must_use]
     pub fn wants_pass(&self, node: NodeId, store: StoreId, version: RingVersion) -> bool {
         let is_news =
@@ -187,8 +194,8 @@ impl Rings {
         is_moving && self.standing(node).is_some_and(is_news)
     }
 
-    /// True for a member that is removed when this store of it is silent for too long: there is room
-    /// for a version without it, and it is not the last one that has a weight.
+    /// Returns true if this store may be removed for being unresponsive. It must be a member, there
+    /// must be room for another version, and another node must have a weight.
     #[must_use]
     pub fn may_remove(&self, node: NodeId, store: StoreId) -> bool {
         let is_it = |it: &Standing| it.is_member() && it.place.store == store;
@@ -198,21 +205,24 @@ impl Rings {
         is_member && has_room && !self.is_last(node)
     }
 
-    /// The nodes that are waited for: the members, and those that wait for a version.
+    /// Iterates over the nodes that must report: the members, and the nodes that wait for a
+    /// version.
     pub fn expected(&self) -> impl Iterator<Item = &Place> {
         self.standings.values().filter(|standing| standing.is_member()).map(|it| &it.place)
     }
 
-    /// True for a node that comes back when this store of it is heard.
+    /// Returns true if this store was removed as unresponsive and rejoins when it reports.
     #[must_use]
     pub fn wants_back(&self, node: NodeId, store: StoreId) -> bool {
         let is_it = |it: &Standing| it.membership == Membership::Silent && it.place.store == store;
         self.standing(node).is_some_and(is_it)
     }
 
-    /// A storage node registers; before it, the roster said `before` of it. The first time, one
-    /// with a weight joins; one that was silent comes back; another store of it is another member.
-    /// A weight or zone that changed in its configuration counts.
+    /// Handles the registration of a storage node. `before` is its previous registration.
+    ///
+    /// A new node with a weight joins the ring, and a node that was removed as unresponsive
+    /// rejoins. A node with a new store counts as a new member. A weight or zone that changed in
+    /// the node's configuration takes effect.
     pub(super) fn register(&mut self, new: &Registration, before: Option<&Registration>) {
         let place =
             Place { node: new.node, store: new.store, weight: new.weight, zone: new.zone.clone() };
@@ -247,7 +257,7 @@ impl Rings {
         self.settle();
     }
 
-    /// The configuration of a node has another weight than before.
+    /// Applies a weight that changed in a node's configuration.
     fn reweigh(&self, standing: &mut Standing, weight: u32) {
         match (standing.membership, weight) {
             (Membership::Member, 0) if self.is_last(standing.place.node) => {}
@@ -260,13 +270,13 @@ impl Rings {
         }
     }
 
-    /// True where no other node has a weight.
+    /// Returns true if no other member has a weight.
     fn is_last(&self, node: NodeId) -> bool {
         let mut others = self.standings.values().filter(|it| it.place.node != node);
         !others.any(|it| it.membership == Membership::Member && it.place.weight > 0)
     }
 
-    /// Nodes reported a full pass, each with its store and the version of the pass.
+    /// Records complete replica checks, each as `(node, store, checked version)`.
     pub(super) fn pass(&mut self, passes: &[(NodeId, StoreId, RingVersion)]) {
         for &(node, store, version) in passes {
             if version <= self.newest
@@ -280,8 +290,8 @@ impl Rings {
         self.settle();
     }
 
-    /// The leader has not heard these nodes for as long as dead ones are waited for: they are
-    /// members no longer, where they may be removed.
+    /// Removes nodes that were unresponsive for the whole repair grace period, as far as
+    /// `may_remove` allows.
     pub(super) fn remove_silent(&mut self, nodes: &[(NodeId, StoreId)]) {
         for &(node, store) in nodes {
             if self.may_remove(node, store)
@@ -294,7 +304,7 @@ impl Rings {
         self.settle();
     }
 
-    /// The leader hears nodes again that were removed because they were silent.
+    /// Readmits nodes that were removed as unresponsive and are reporting again.
     pub(super) fn take_back(&mut self, nodes: &[(NodeId, StoreId)]) {
         for &(node, store) in nodes {
             if self.wants_back(node, store)
@@ -306,7 +316,7 @@ impl Rings {
         self.settle();
     }
 
-    /// Why a node has to stay in the roster, in words; `None` where it may go.
+    /// Returns the reason why a node must stay in the roster, or `None` if it can be forgotten.
     pub(super) fn bond(&self, node: NodeId) -> Option<String> {
         if self.place(node).is_some() {
             return Some(format!(
@@ -315,7 +325,7 @@ impl Rings {
                  good is taken out with `remuda ring remove {node}`"
             ));
         }
-        // What lies by an absent version is given up with the node.
+        // Versions in `absent` do not count: forgetting the node gives up their blocks.
         let active = self.active_versions();
         let counts = |version: &RingVersion| *version >= self.oldest || active.contains(version);
         let mut versions = self.versions.iter().filter(|(version, _)| counts(version));
@@ -327,13 +337,13 @@ impl Rings {
         })
     }
 
-    /// A node was taken out of the roster.
+    /// Drops the state of a node that was removed from the roster.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.standings.remove(&node);
         self.drop_drained();
     }
 
-    /// The versions by which registers go.
+    /// Returns the versions that register shards use.
     fn active_versions(&self) -> BTreeSet<RingVersion> {
         self.parts.iter().map(|run| run.version).collect()
     }
@@ -345,13 +355,13 @@ impl Rings {
         }
     }
 
-    /// The members that the next version shall have.
+    /// Returns the desired members of the next version.
     fn wanted_members(&self) -> Vec<Place> {
         self.standings.values().filter_map(Standing::wanted).collect()
     }
 
-    /// Announces a version where the newest is not what is wanted and fewer than so many are not
-    /// drained.
+    /// Announces a new version if the desired members differ from the newest version and fewer than
+    /// `most` versions are undrained.
     fn announce(&mut self, most: u64) {
         let wanted = self.wanted_members();
         let has_weight = wanted.iter().any(|place| place.weight > 0);
@@ -367,8 +377,8 @@ impl Rings {
         self.activate_same_sets();
     }
 
-    /// True while somebody who may hold blocks by an older version has not reported a full pass
-    /// under the newest.
+    /// Returns true while a node that may hold blocks under an older version has not completed a
+    /// replica check of the newest.
     fn is_waiting(&self) -> bool {
         let mut undrained = self.versions.range(self.oldest..).flat_map(|(_, members)| &**members);
         undrained.any(|place| {
@@ -379,11 +389,11 @@ impl Rings {
         })
     }
 
-    /// Draws the consequences of a change: drops what is drained, and announces what waits.
+    /// Drops drained versions and announces pending changes.
     fn settle(&mut self) {
         self.drop_drained();
         self.announce(JOIN_VERSIONS);
-        // A version without anybody to wait for, because only those that are gone were members.
+        // The new version may have no node to wait for, if all earlier members are gone.
         self.drop_drained();
     }
 
@@ -405,8 +415,8 @@ impl Rings {
         }
     }
 
-    /// Nodes that owned nothing and have nothing any more are members no longer. A member without
-    /// weight changes no placement, so that the version stays what it is.
+    /// Removes draining nodes that have handed over everything. A member without weight does not
+    /// affect placement, so this needs no new version.
     fn end_draining(&mut self) {
         let is_drained = |it: &&Standing| {
             let owns = |place: &Place| place.node == it.place.node && place.weight > 0;
@@ -425,14 +435,15 @@ impl Rings {
         }
     }
 
-    /// Numbers of the zones of all versions: equal names have equal numbers in all of them.
+    /// Returns the sorted zone names of all versions. A zone's position is its number, which is
+    /// thus the same in every version.
     fn zones(&self) -> Vec<&str> {
         let places = self.versions.values().flat_map(|members| &**members);
         let zones: BTreeSet<&str> = places.map(|place| place.zone.as_str()).collect();
         zones.into_iter().collect()
     }
 
-    /// Walks the ring and panics on a broken invariant.
+    /// Panics if the ring state is inconsistent.
     pub fn check_invariants(&self) {
         assert!(self.oldest <= self.newest, "the oldest version is not after the newest");
         assert!(self.undrained_count() <= VERSIONS, "versions that are not drained are bounded");
@@ -460,7 +471,7 @@ impl Rings {
     }
 }
 
-/// The ring of a version, with the zones numbered by a list of all names.
+/// Builds the placement ring of a version. Each zone's number is its position in `zones`.
 fn placement(version: RingVersion, members: &[Place], zones: &[&str]) -> Option<ring::Ring> {
     let member = |place: &Place| {
         let zone = zones.binary_search(&place.zone.as_str()).unwrap_or(0);

@@ -1,11 +1,11 @@
-//! Answers of several pages: where each ends, and that the next one goes on there.
+//! Tests that paged replies end at the right place and that the next page continues there.
 
 use proto::ids::LogIndex;
 
 use super::*;
 use crate::logic::commands::Write;
 
-/// The keys of a page, and whether it says that there are more.
+/// Returns the keys of a page, and whether more pages follow.
 fn page(cluster: &Cluster, after: &[u8], limit: usize) -> (Vec<Vec<u8>>, bool) {
     let mut records = keys(cluster, b"k", after, limit);
     let read = |bytes: &[u8]| {
@@ -20,7 +20,7 @@ fn page(cluster: &Cluster, after: &[u8], limit: usize) -> (Vec<Vec<u8>>, bool) {
 }
 
 #[test]
-fn a_page_of_keys_ends_by_its_bytes_and_the_next_one_goes_on() {
+fn pages_of_keys_are_limited_by_size_and_continue_without_gaps() {
     let key = |number: usize| format!("k{number:04}").into_bytes();
     let value = vec![7; ANSWER_BYTES / 10];
     let mut cluster = Cluster::default();
@@ -40,7 +40,7 @@ fn a_page_of_keys_ends_by_its_bytes_and_the_next_one_goes_on() {
     assert_eq!(found, (0..35).map(key).collect::<Vec<_>>());
     assert_eq!(page(&cluster, b"", 3), ((0..3).map(key).collect(), true));
 
-    // One that is larger than a page is a page.
+    // A value that exceeds the page size gets a page of its own.
     let large = Write { key: key(0), value: Some(vec![7; 2 * ANSWER_BYTES]) };
     cluster.keyspace.transact(&[], vec![large], LogIndex(4));
     assert_eq!(page(&cluster, b"", ANSWER_RECORDS), (vec![key(0)], true));

@@ -1,4 +1,4 @@
-//! `job_watch`: news of many jobs in one reply, as soon as there is any.
+//! Answers `job_watch`, a long poll that returns updates of many jobs in one reply.
 
 use proto::ids::JobId;
 use proto::messages::job::{JobNews, JobWatch, SegmentRange, WatchedJob};
@@ -41,7 +41,7 @@ pub(super) fn answer(
     Ok(Answer::Now(records))
 }
 
-/// The `job_news` of one job, where it has any.
+/// Builds the `job_news` record of a job, or returns `None` if nothing changed.
 fn news(known: &WatchedJob, cluster: &Cluster, around: &Surroundings<'_>) -> Option<Vec<u8>> {
     let id = JobId::from(known.job_uuid);
     let mut news =
@@ -61,7 +61,8 @@ fn news(known: &WatchedJob, cluster: &Cluster, around: &Surroundings<'_>) -> Opt
     Some(encode(&news, &[&status, bytes_of(&ranges)]))
 }
 
-/// Moves the position on by one segment at least, and returns the ranges up to there.
+/// Advances the position past the next segments, at least one if there is any, and returns their
+/// ranges.
 fn advance(job: &Job, news: &mut JobNews) -> Vec<SegmentRange> {
     let mut ranges: Vec<_> = job.segments.recent(news.position).flat_map(ranges_of).collect();
     for segment in job.segments.behind(news.position, 0) {
