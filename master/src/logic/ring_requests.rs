@@ -1,7 +1,9 @@
-//! What storage nodes and users ask of the ring: reports, changes, activations of registers.
+//! Handles requests about the ring: storage reports, users' changes, and activations of register
+//! shards.
 //!
-//! The rules stand in `ring` and are kept by `apply`; here is only what needs the leader's ear: who
-//! reports keeps its lease, and who answers is not removed without force.
+//! The rules are in `ring`, and `apply` enforces them. This module adds the parts that need the
+//! leader's soft state: a node that reports keeps its lease, and a responsive node is removed only
+//! with force.
 
 use consensus::Term;
 use node::logic::network::{Peer, Sender};
@@ -21,18 +23,18 @@ use super::replies::{Waiting, Wanted, send};
 use super::ring::PartMove;
 use super::{Effect, Master};
 
-/// What a storage node wants to be told.
+/// A storage report that waits for its reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TellWanted {
     node: NodeId,
     incarnation: Incarnation,
     store: StoreId,
-    /// In which term of this leader it was asked for.
+    /// The Raft term in which the report arrived.
     term: Term,
 }
 
 impl Master {
-    /// A storage node says how far it is.
+    /// Handles a storage node's progress report.
     pub(super) fn on_storage_report(
         &mut self,
         now: Instant,
@@ -67,7 +69,8 @@ impl Master {
         Ok(())
     }
 
-    /// Tells a storage node what is wanted of it, with its lease: this master still leads.
+    /// Sends a storage node its instructions and its lease, after a read has confirmed that this
+    /// master is still the leader.
     pub(super) fn tell_storage(
         &self,
         peer: Peer,
@@ -104,7 +107,7 @@ impl Master {
         send(peer, request, encode(&told, &[bytes_of(&mark)]), effects);
     }
 
-    /// A user changes the ring.
+    /// Handles a user's change to the ring.
     pub(super) fn on_ring_change(
         &mut self,
         sender: &Sender,
@@ -113,7 +116,7 @@ impl Master {
     ) -> Result<(), RecordError> {
         let (asked, [zone]) = record.open::<RingChange, 1>()?;
         if !self.leads() {
-            // Who answers is known to the leader alone.
+            // Only the leader knows which nodes are responsive.
             self.refuse_follower(sender.peer, record.request_id(), RingChange::TYPE, effects);
             return Ok(());
         }
@@ -142,8 +145,10 @@ impl Master {
         Ok(())
     }
 
-    /// Why a member is not removed without force, where it answers or may answer. One that is no
-    /// member may have been removed by this very request.
+    /// Returns the refusal for an unforced removal of a member that is or may be responsive.
+    ///
+    /// A non-member is not refused here, because an earlier copy of this request may have removed
+    /// it.
     fn removal_refusal(&self, node: NodeId) -> Option<Output> {
         self.cluster().rings.place(node)?;
         if self.storage.has_lease(node) {
@@ -160,7 +165,7 @@ impl Master {
         })
     }
 
-    /// The change of the ring is in the log.
+    /// Replies that the ring change was applied.
     pub(super) fn reply_ring_changed(
         peer: Peer,
         request: RequestId,
@@ -172,7 +177,7 @@ impl Master {
         send(peer, request, encode(&changed, &[]), effects);
     }
 
-    /// A storage node moved parts of the registers.
+    /// Handles a storage node's request to activate moved register shards.
     pub(super) fn on_activate(
         &mut self,
         now: Instant,
@@ -196,7 +201,7 @@ impl Master {
         Ok(())
     }
 
-    /// The activation is applied.
+    /// Replies that the activation was applied.
     pub(super) fn reply_activated(
         peer: Peer,
         request: RequestId,

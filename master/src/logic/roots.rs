@@ -1,7 +1,8 @@
-//! What the masters refer to: the files of listed jobs, what their tasks wrote, and what names point
-//! to. Everything else on storage is referred to by one of these, or by nobody.
+//! Lists the roots for garbage collection: the files of listed jobs, the outputs of their tasks,
+//! and the targets of names.
 //!
-//! Read by the worker that marks for a sweep round, page by page and as of one log index.
+//! Anything in storage that is not reachable from a root is garbage. The worker that builds the
+//! live set reads the roots page by page, as of one log index.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) struct Roots {
     roots: Vec<Root>,
 }
 
-/// Files by UUID and what they refer to, with their lengths.
+/// The lengths of the roots, by UUID and kind.
 #[derive(Debug, Default)]
 struct Found(BTreeMap<(FileId, u8), u64>);
 
@@ -41,7 +42,7 @@ impl Found {
         }
     }
 
-    /// What a job's `job_submit` record names.
+    /// Adds the files that a `job_submit` record refers to.
     fn add_job(&mut self, record: &[u8]) {
         let Some(Ok(record)) = Records::of(record).next() else { return };
         let Ok((_, [_, files, description])) = record.open::<JobSubmit, 3>() else { return };
@@ -88,7 +89,7 @@ impl Roots {
 }
 
 impl Master {
-    /// Answers with a page of the roots. The first one fixes of which log index they are.
+    /// Sends one page of the roots. The request for the first page fixes the log index of the list.
     pub(super) fn list_roots(
         &mut self,
         peer: Peer,
@@ -121,7 +122,7 @@ impl Master {
         send(peer, request, encode(&list, &[bytes_of(&roots.roots[after..end])]), effects);
     }
 
-    /// Forgets the list when its round has a mark, or is over.
+    /// Drops the list once its round has a live set or has ended.
     pub(super) fn drop_roots(&mut self) {
         let sweeps = &self.member.state().sweeps;
         let is_needed = |roots: &Roots| roots.round == sweeps.round() && sweeps.mark().is_empty();

@@ -1,9 +1,10 @@
-//! The segments of one job: which tasks' results each holds, and which of them are being folded.
+//! The segment list of one job: which results each segment holds, and which segments are being
+//! merged.
 //!
-//! Part of the replicated state. Positions in the list never change, and what was listed only ever
-//! moves to a higher one, so that a reader who goes on behind the last one that it read misses
-//! nothing: what a fold makes stands at the end. When a fold begins, and who carries it out, is the
-//! matter of `folds.rs`.
+//! Part of the replicated state. Positions in the list never change, and results only move to
+//! higher positions, because a merged segment is appended. A reader that continues after the last
+//! position that it read therefore misses nothing. See `folds.rs` for when merges start and where
+//! they run.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,80 +12,84 @@ use std::ops::Range;
 use proto::ids::FileId;
 use serde::{Deserialize, Serialize};
 
-/// The level of a segment that is as large as one may be: it is folded no more.
+/// The level of a segment that has reached the maximum size and is never merged again.
 pub const FULL: u8 = u8::MAX;
 
-/// A segment that is reported once more gets its ranges joined if it is among the last so many:
-/// more than one is under way of few workers only.
+/// The number of trailing segments in which a repeated report of a segment extends the existing
+/// entry. Only a few workers have a segment in flight at the same time.
 const RECENT: usize = 8;
 
-/// Ranges of a job accepted from one segment.
+/// The ranges of a job's tasks that were accepted from one segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
-    /// Its position: counted from 1 in the order in which the segments were listed.
+    /// The position in the list, counted from 1 in the order of insertion.
     pub number: u64,
-    /// The segment, a file on storage.
+    /// The segment's file in storage.
     pub file: FileId,
-    /// How often what it holds was folded; [`FULL`] where it is not folded any more.
+    /// The number of merges that its contents went through, or [`FULL`] if it is never merged
+    /// again.
     pub level: u8,
-    /// The fold that replaces it; 0 for none. Its ranges do not change from then on.
+    /// The merge that has reserved the segment, or 0 for none. The ranges of a reserved segment do
+    /// not change.
     pub fold: u64,
-    /// The tasks whose recorded result it holds, in their order.
+    /// The tasks whose recorded results the segment holds, sorted.
     pub tasks: Vec<Range<u64>>,
 }
 
-/// The segments of one job, in the order of their numbers.
+/// The segments of one job, ordered by position.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SegmentList {
     segments: Vec<Segment>,
     last_number: u64,
-    /// Segments that no fold has, by level.
+    /// The number of unreserved segments per level.
     free: BTreeMap<u8, u64>,
 }
 
 impl SegmentList {
-    /// Number of segments.
+    /// Returns the number of segments.
     #[must_use]
     pub fn len(&self) -> usize {
         self.segments.len()
     }
 
-    /// True where nothing is listed.
+    /// Returns true if the list has no segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// The segments, in the order of their numbers.
+    /// Iterates over the segments in order of position.
     pub fn iter(&self) -> impl Iterator<Item = &Segment> {
         self.segments.iter()
     }
 
-    /// The segments behind a number; with a fold's number only those that it replaces.
+    /// Iterates over the segments after position `number`. A nonzero `fold` selects only the
+    /// segments of that merge.
     pub fn behind(&self, number: u64, fold: u64) -> impl Iterator<Item = &Segment> {
         let from = self.segments.partition_point(|segment| segment.number <= number);
         let behind = self.segments.get(from..).unwrap_or_default();
         behind.iter().filter(move |segment| fold == 0 || segment.fold == fold)
     }
 
-    /// The segments up to a number that may have gained tasks since a reader got that far.
+    /// Iterates over the segments up to position `number` that may have gained tasks since a reader
+    /// saw them.
     pub fn recent(&self, number: u64) -> impl Iterator<Item = &Segment> {
         let end = self.segments.partition_point(|segment| segment.number <= number);
         self.segments[end.saturating_sub(RECENT)..end].iter().filter(|it| it.level == 0)
     }
 
-    /// Segments of a level that no fold has.
+    /// Returns the number of unreserved segments of a level.
     #[must_use]
     pub fn free_count(&self, level: u8) -> u64 {
         self.free.get(&level).copied().unwrap_or(0)
     }
 
-    /// The levels that have segments which no fold has.
+    /// Iterates over the levels that have unreserved segments, with their counts.
     pub fn free_levels(&self) -> impl Iterator<Item = (u8, u64)> {
         self.free.iter().map(|(&level, &count)| (level, count))
     }
 
-    /// Notes that `file` holds what these tasks left.
+    /// Records that `file` holds the results of `tasks`.
     pub fn add(&mut self, file: FileId, tasks: Vec<Range<u64>>) {
         let mut recent = self.segments.iter_mut().rev().take(RECENT);
         let known = recent.find(|it| it.file == file && it.fold == 0 && it.level == 0);
@@ -105,11 +110,13 @@ impl SegmentList {
         *self.free.entry(level).or_default() += 1;
     }
 
-    /// Gives the first free segments of a level, at most `limit`, to a fold. Returns how many it
-    /// has. A segment that is listed twice among them is listed once from then on, at the last of
-    /// its positions: a reader who is between the two has yet to meet that one.
+    /// Reserves the first unreserved segments of a level for a merge, at most `limit`, and returns
+    /// how many the merge has.
+    ///
+    /// A file that appears several times among them is combined at its last position, so that a
+    /// reader between those positions still sees all its ranges.
     pub fn begin_fold(&mut self, fold: u64, level: u8, limit: u64) -> u64 {
-        // For each file, its last position and everything that it holds.
+        // The last position and all ranges of each file.
         let mut files: BTreeMap<FileId, (u64, Vec<Range<u64>>)> = BTreeMap::new();
         let mut taken = 0;
         for segment in &mut self.segments {
@@ -136,8 +143,8 @@ impl SegmentList {
         count
     }
 
-    /// Replaces the first `count` segments of a fold by `file`, which is nil where nothing of them
-    /// was accepted. The others are free again.
+    /// Replaces the first `count` segments of a merge with `file`, and releases the others. `file`
+    /// is nil if the segments held no accepted results.
     pub fn end_fold(&mut self, fold: u64, count: u64, file: FileId, level: u8) {
         let mut left = count;
         let mut tasks = Vec::new();
@@ -169,13 +176,13 @@ impl SegmentList {
         }
     }
 
-    /// Segments that a fold has.
+    /// Returns the number of segments that a merge has reserved.
     #[must_use]
     pub fn count_of(&self, fold: u64) -> u64 {
         self.segments.iter().filter(|segment| segment.fold == fold).count() as u64
     }
 
-    /// Walks the list and panics on a broken invariant.
+    /// Panics if the list is inconsistent.
     pub fn check_invariants(&self) {
         let mut free: BTreeMap<u8, u64> = BTreeMap::new();
         let mut before = 0;
@@ -227,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fold_replaces_its_segments_by_one_at_the_end() {
+    fn a_merge_replaces_its_segments_with_one_at_the_end() {
         let mut list = list(6);
         assert_eq!(list.begin_fold(9, 0, 4), 4);
         assert_eq!((list.free_count(0), list.count_of(9)), (2, 4));
@@ -241,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_fold_had_no_room_for_is_free_again() {
+    fn segments_that_did_not_fit_into_a_merge_are_released() {
         let mut list = list(5);
         list.begin_fold(9, 0, 5);
         list.end_fold(9, 2, FileId(77), FULL);
@@ -251,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_is_being_folded_keeps_its_ranges() {
+    fn a_segment_that_is_being_merged_keeps_its_ranges() {
         let mut list = list(2);
         list.begin_fold(9, 0, 2);
         list.add(FileId(1), one(90, 95));
@@ -263,13 +270,14 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_is_listed_twice_is_folded_once() {
+    fn a_segment_that_is_listed_twice_is_merged_once() {
         let mut list = list(20);
-        // Too far behind to be joined.
+        // The first entry of this file is too far back to be extended.
         list.add(FileId(1), one(500, 501));
         assert_eq!((list.len(), list.begin_fold(9, 0, 100)), (21, 20));
         list.check_invariants();
-        // At its last place: who has read the first one still meets everything.
+        // The file keeps its last position, so a reader that is past the first one still sees all
+        // ranges.
         assert!(numbers(&list).into_iter().eq(2..=21));
         let last = list.behind(20, 9).next().unwrap();
         assert_eq!((last.file, &last.tasks), (FileId(1), &vec![0..10, 500..501]));
@@ -279,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_in_the_middle_of_the_list_misses_nothing_when_a_fold_begins() {
+    fn a_reader_in_the_middle_of_the_list_misses_nothing_when_a_merge_begins() {
         for page in 0..=23 {
             let mut list = list(20);
             for (file, first) in [(1, 500), (5, 600), (1, 700)] {

@@ -1,5 +1,5 @@
-//! Which requests of which client had their effect, so that a retried request has the effect of
-//! one (invariant 11).
+//! Remembers the replies to each client's recent requests, so that a repeated request takes effect
+//! only once (invariant 11).
 
 use imbl::OrdMap;
 use proto::ids::{LogIndex, NodeId, RequestId};
@@ -9,28 +9,28 @@ use serde::{Deserialize, Serialize};
 
 use super::commands::{Asker, Output};
 
-/// A client that was silent this long, in microseconds of log time, is dropped.
+/// The idle time after which a client is dropped, in microseconds of log time.
 const IDLE_US: u64 = 3_600_000_000;
 
 /// The last window of one client's changing requests.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Session {
-    /// Log time of its last request.
+    /// The log time of the client's last request.
     last_us: u64,
-    /// Replies by request number, at most a window of them.
+    /// The replies by request number, at most one window of them.
     replies: Vec<(RequestId, Output)>,
-    /// The highest number whose reply is no longer kept.
+    /// The highest request number whose reply was dropped.
     dropped: RequestId,
 }
 
-/// What to do with a request.
+/// The decision on whether to apply a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// It is new.
+    /// The request is new.
     New,
-    /// It had its effect; this was the reply.
+    /// The request was applied before, with this reply.
     Known(Output),
-    /// It is too old to tell.
+    /// The request is too old to know whether it was applied. Contains the refusal.
     TooOld(Output),
 }
 
@@ -38,14 +38,15 @@ pub enum Admission {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sessions {
     clients: OrdMap<NodeId, Session>,
-    /// Clients by the time of their last request, for dropping the idle ones.
+    /// The clients ordered by the time of their last request, for dropping idle ones.
     by_age: OrdMap<(u64, NodeId), ()>,
-    /// Log index at which a session was last dropped: who was greeted before it may have had one.
+    /// The log index at which a session was last dropped. An unknown client that connected before
+    /// this index may have had a session.
     horizon: LogIndex,
 }
 
 impl Sessions {
-    /// Looks whether a request had its effect before.
+    /// Checks whether a request was applied before.
     #[must_use]
     pub fn admit(&self, asker: &Asker) -> Admission {
         let too_old = || {
@@ -69,7 +70,7 @@ impl Sessions {
         }
     }
 
-    /// Remembers a reply, and drops clients that were silent for an hour.
+    /// Remembers a reply, and drops clients that have been idle for an hour.
     pub fn remember(&mut self, asker: &Asker, reply: Output, index: LogIndex, log_time_us: u64) {
         let mut session = self.clients.get(&asker.client).cloned().unwrap_or_default();
         self.by_age.remove(&(session.last_us, asker.client));
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_behind_the_window_is_refused_not_repeated() {
+    fn a_request_older_than_the_window_is_refused_not_repeated() {
         let mut sessions = Sessions::default();
         for number in 1..=u64::from(CLIENT_WINDOW) + 1 {
             sessions.remember(&asker(number, 0), reply(number), LogIndex(number), number);

@@ -1,8 +1,8 @@
-//! Workers that their primaries have not heard of for long: whom the leader logs as silent, and
-//! that one that says otherwise is not logged again and again.
+//! Decides which workers the leader logs as unresponsive, and limits how often it logs the same
+//! worker.
 //!
-//! Soft state: a new leader may log one of them once more. What becomes of silent workers stands in
-//! `departures`.
+//! This is soft state, so a new leader may log a worker once more. See `departures` for the effect
+//! of the entry.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,19 @@ use proto::time::{Duration, Instant};
 
 use super::nodes::Nodes;
 
-/// A worker that cannot reach its primary registers with the masters every ten seconds, and counts
-/// again then: it is logged as silent no more often than this.
+/// The minimum interval between two entries that mark the same worker as unresponsive. A worker
+/// that cannot reach its primary registers with the masters every ten seconds, which clears the
+/// mark each time.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// The workers that were logged as silent lately.
+/// The workers that were recently logged as unresponsive.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Silences {
     logged: BTreeMap<NodeId, Instant>,
 }
 
 impl Silences {
-    /// The workers of what a group's primary said that are to be logged as silent now.
+    /// Returns the workers from a primary's report that should be logged as unresponsive now.
     pub(super) fn news(
         &mut self,
         now: Instant,
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_that_says_otherwise_is_logged_once_in_a_while() {
+    fn a_worker_is_logged_as_unresponsive_at_most_once_per_interval() {
         let mut nodes = Nodes::default();
         nodes.register(Registration::bare(NodeId(1), Role::Balancer), LogIndex(1));
         for worker in [10, 11] {

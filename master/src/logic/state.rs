@@ -1,8 +1,8 @@
-//! The cluster as the state machine that `consensus` replicates.
+//! Implements the state machine that `consensus` replicates.
 //!
-//! A snapshot is the state of format 1, then each later piece in the order in which they came. The
-//! last pieces stay out while they are empty, so masters of two versions have the same digests until
-//! the newer format is in force.
+//! A snapshot contains the state of format 1, followed by each later piece in the order of its
+//! introduction. Trailing empty pieces are omitted, so masters of two versions have the same
+//! digests until the newer format takes effect.
 
 use consensus::{Applied, RestoreError, StateMachine};
 use proto::status::ErrorCode;
@@ -28,7 +28,8 @@ impl StateMachine for Cluster {
 
     fn is_needed_without_room(command: &[u8]) -> bool {
         match Command::decode(command) {
-            // What makes the log grow with the work. Outcomes wait at their workers.
+            // These commands make the log grow with the workload. Workers keep their outcomes until
+            // there is room.
             Some(Command::Complete { .. }) | None => false,
             Some(Command::Client(_, change)) => !matches!(
                 change,
@@ -82,7 +83,7 @@ impl StateMachine for Cluster {
     }
 }
 
-/// Appends a later piece. `end` moves behind it unless it is empty.
+/// Appends a later piece, and moves `end` past it unless the piece is empty.
 fn write_piece<T: Serialize + Default + PartialEq>(
     piece: &T,
     bytes: &mut Vec<u8>,
@@ -94,7 +95,7 @@ fn write_piece<T: Serialize + Default + PartialEq>(
     }
 }
 
-/// Reads a later piece; an empty one where the snapshot ends before it.
+/// Reads a later piece, or returns an empty one if the snapshot ends before it.
 fn read_piece<T: DeserializeOwned + Default>(bytes: &mut &[u8]) -> Result<T, RestoreError> {
     if bytes.is_empty() { Ok(T::default()) } else { read(bytes) }
 }

@@ -1,10 +1,12 @@
-//! Storage nodes as the leader hears them: who is silent and for how long, how far each is, and
-//! what of that goes into the log.
+//! Tracks the storage nodes' reports on the leader, and decides which of them need a log entry.
 //!
-//! Soft state. Reports come every second and are no log entries; of all that they say only three
-//! things are proposed: that nodes passed the newest version of the ring, that members were silent
-//! for longer than the dead are waited for, and that one which was removed for that is heard again.
-//! A new leader has heard nobody and gives everybody the full time.
+//! This is soft state. Nodes report every second, and the reports are not logged. The leader
+//! proposes only three things:
+//! - Nodes completed a replica check of the newest ring version.
+//! - Members were unresponsive for longer than the repair grace period.
+//! - Nodes that were removed as unresponsive are reporting again.
+//!
+//! A new leader has no reports and gives every node the full grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,58 +18,61 @@ use proto::time::{Duration, Instant};
 use super::commands::Command;
 use super::ring::Rings;
 
-/// How long a storage node may take on blocks after it reported: some missed reports do no harm.
+/// How long a storage node may accept blocks after a report. Long enough to tolerate a few missed
+/// reports.
 const LEASE: Duration = Duration::from_secs(10);
 
-/// How often the leader looks who is silent.
+/// The interval at which the leader checks for unresponsive nodes.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A leader that did not look for so long may have reports lying before it: it begins anew.
+/// The gap between checks at which the leader restarts its timers, because unread reports may be
+/// queued.
 const STALL: Duration = Duration::from_secs(5);
 
-/// What a leader proposes of storage nodes; one of each is under way at a time. What became of one
-/// need not be known: all of them may be applied twice, and too late.
+/// The kind of a proposal about storage nodes. At most one of each kind is in flight.
+///
+/// The leader need not know the outcome, because each can safely be applied twice or late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Matter {
-    /// Full passes.
+    /// Complete replica checks.
     Passes,
-    /// Members that are silent.
+    /// The removal of unresponsive members.
     Removal,
-    /// Nodes that are heard again.
+    /// The return of nodes that are reporting again.
     Return,
 }
 
-/// What was heard of a node.
+/// The last report of a node.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
-    /// When it reported last, or was first seen among the members.
+    /// The time of the last report, or when the leader first saw the node among the members.
     at: Instant,
-    /// What it reported, and of which store.
+    /// The reporting store and its progress.
     report: Option<(StoreId, StorageProgress)>,
 }
 
-/// All storage nodes, at the leader.
+/// The leader's soft state about all storage nodes.
 #[derive(Clone, Debug)]
 pub(super) struct StorageWatch {
-    /// How long a silent member is waited for.
+    /// How long a member may be unresponsive before it is removed.
     grace: Duration,
-    /// The term in which this is heard; none where this master does not lead.
+    /// The Raft term to which this state belongs, or `None` if this master is not the leader.
     term: Option<Term>,
     began: Instant,
     now: Instant,
     looked_at: Instant,
     look_due: Option<Instant>,
-    /// Of nodes of the roster only.
+    /// The last report of each node. Contains only nodes in the roster.
     heard: BTreeMap<NodeId, Heard>,
     passes: BTreeMap<NodeId, (StoreId, RingVersion)>,
     returns: BTreeMap<NodeId, StoreId>,
     under_way: BTreeSet<Matter>,
-    /// Members whose removal is under way.
+    /// The members whose removal is in flight.
     removing: BTreeSet<NodeId>,
 }
 
 impl StorageWatch {
-    /// A watch that waits for silent members as long as told.
+    /// Creates a watch that removes members after they have been unresponsive for `grace`.
     pub(super) fn new(grace: Duration) -> StorageWatch {
         let zero = Instant(0);
         StorageWatch {
@@ -85,18 +90,20 @@ impl StorageWatch {
         }
     }
 
-    /// How long a report allows its node to take on blocks: it is over before the node is removed.
+    /// Returns how long a node may accept blocks after a report. The lease ends before the node can
+    /// be removed.
     fn lease(&self) -> Duration {
         LEASE.min(Duration::from_micros(self.grace.as_micros() / 2))
     }
 
-    /// The lease of a node of this store: none for one that is no member, or is just being removed.
+    /// Returns the lease duration for this store of a node. It is zero unless the store is a member
+    /// and is not being removed.
     pub(super) fn lease_of(&self, node: NodeId, store: StoreId, rings: &Rings) -> Duration {
         let is_member = rings.place(node).is_some_and(|place| place.store == store);
         if is_member && !self.removing.contains(&node) { self.lease() } else { Duration::ZERO }
     }
 
-    /// A node reported how far it is.
+    /// Records a node's progress report.
     pub(super) fn reported(
         &mut self,
         now: Instant,
@@ -117,7 +124,7 @@ impl StorageWatch {
         }
     }
 
-    /// Takes note of who leads, and returns what is to be proposed.
+    /// Updates the state for the current leader term, and returns the commands to propose.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -149,7 +156,7 @@ impl StorageWatch {
         proposals
     }
 
-    /// Looks who has been silent for too long.
+    /// Returns a command that removes the nodes that have been unresponsive for too long.
     fn look(&mut self, now: Instant, rings: &Rings) -> Option<Command> {
         if now.since(self.looked_at) >= STALL {
             self.heard.values_mut().for_each(|heard| heard.at = now);
@@ -158,7 +165,8 @@ impl StorageWatch {
         self.heard.retain(|node, _| rings.standing(*node).is_some());
         let (mut count, mut silent_count) = (0, 0);
         let mut nodes = Vec::new();
-        // Also those that wait for a version: what an older one says that they have is waited for.
+        // Include the nodes that wait for a version, because draining an older version may depend
+        // on them.
         for place in rings.expected() {
             let fresh = Heard { at: now, report: None };
             let silence = now.since(self.heard.entry(place.node).or_insert(fresh).at);
@@ -168,8 +176,8 @@ impl StorageWatch {
                 nodes.push((place.node, place.store));
             }
         }
-        // Where most are silent it is rather this master that is cut off, or the power that is
-        // gone: what is left could not hold everything.
+        // If most nodes are unresponsive, this master is probably partitioned or the power has
+        // failed. The remaining nodes could not hold all data anyway.
         let is_most = silent_count * 2 > count;
         if nodes.is_empty() || is_most || !self.under_way.insert(Matter::Removal) {
             return None;
@@ -178,7 +186,7 @@ impl StorageWatch {
         Some(Command::RingRemoved { nodes })
     }
 
-    /// A proposal ended. One that failed is made again when there is reason to.
+    /// Handles the end of a proposal. A failed proposal is repeated later if it is still needed.
     pub(super) fn settled(&mut self, matter: Matter) {
         self.under_way.remove(&matter);
         if matter == Matter::Removal {
@@ -186,46 +194,48 @@ impl StorageWatch {
         }
     }
 
-    /// When to look again.
+    /// Returns the time of the next check.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.look_due
     }
 
-    /// True where this master has led for long enough to have heard everybody who has a lease.
+    /// Returns true if this master has been the leader long enough to have a report from every node
+    /// with a lease.
     pub(super) fn has_listened(&self) -> bool {
         self.term.is_some() && self.now.since(self.began) >= self.lease()
     }
 
-    /// True for a node that reported so lately that it may still take blocks on.
+    /// Returns true if the node reported so recently that it may still accept blocks.
     pub(super) fn has_lease(&self, node: NodeId) -> bool {
         self.silence(node).is_some_and(|silence| silence < self.lease())
     }
 
-    /// How long a node has not reported; `None` where it never did to this leader.
+    /// Returns the time since a node's last report, or `None` if it never reported to this leader.
     pub(super) fn silence(&self, node: NodeId) -> Option<Duration> {
         let heard = self.heard.get(&node).filter(|heard| heard.report.is_some())?;
         Some(self.now.since(heard.at))
     }
 
-    /// How long a member that is silent is still waited for; `None` where it is not silent.
+    /// Returns the time left until an unresponsive member is removed, or `None` if the member is
+    /// responsive.
     pub(super) fn removal(&self, node: NodeId) -> Option<Duration> {
         let silence = self.now.since(self.heard.get(&node)?.at);
         let left = self.grace.as_micros().saturating_sub(silence.as_micros());
         (silence >= self.lease()).then(|| Duration::from_micros(left))
     }
 
-    /// True for a node that reported that this store has done a sweep round.
+    /// Returns true if this store reported that it has finished the garbage collection round.
     pub(super) fn has_swept(&self, node: NodeId, store: StoreId, round: u64) -> bool {
         self.progress(node, store).swept_round >= round
     }
 
-    /// True where every member reported that it has done a sweep round.
+    /// Returns true if every member reported that it has finished the garbage collection round.
     pub(super) fn is_swept(&self, rings: &Rings, round: u64) -> bool {
         let mut members = rings.members(rings.newest()).iter();
         members.all(|place| self.has_swept(place.node, place.store, round))
     }
 
-    /// What a node last reported of this store; zero where it did not.
+    /// Returns the last progress that this store reported, or zeros if there is no report.
     pub(super) fn progress(&self, node: NodeId, store: StoreId) -> StorageProgress {
         let report = self.heard.get(&node).and_then(|heard| heard.report);
         report.filter(|(of, _)| *of == store).map(|(_, progress)| progress).unwrap_or_default()

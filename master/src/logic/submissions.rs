@@ -1,7 +1,7 @@
-//! Submissions: what a `job_submit` record must be, and what becomes of it when it is applied.
+//! Validates `job_submit` records and resolves the names in them.
 //!
-//! A name used for an input is looked up when the entry is applied, so that every master finds the
-//! same file: balancers and workers never see a name. Pure, and part of `apply`.
+//! Pure, and part of `apply`. An input that is given by name is resolved when the entry is applied,
+//! so every master finds the same file. Balancers and workers never see names.
 
 use std::sync::Arc;
 
@@ -19,16 +19,17 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 use super::commands::Output;
 use super::keyspace::Keyspace;
 
-/// Digest of a submission.
+/// The digest of a submission.
 pub type Digest = [u8; 32];
 
-/// Digest of a `job_submit` record whose stamps are cleared. Equal content has an equal one.
+/// Computes the digest of a `job_submit` record whose stamps are cleared. Equal submissions have
+/// equal digests.
 #[must_use]
 pub fn digest(record: &[u8]) -> Digest {
     *blake3::hash(record).as_bytes()
 }
 
-/// A `job_submit` record that makes sense.
+/// A validated `job_submit` record.
 #[derive(Clone, Debug)]
 pub struct Submission<'a> {
     record: &'a [u8],
@@ -38,14 +39,14 @@ pub struct Submission<'a> {
     full: FullDescription,
 }
 
-/// A submission without names.
+/// A submission whose names are resolved.
 #[derive(Clone, Debug)]
 pub struct Resolved {
-    /// The `job_submit` record, stamps cleared.
+    /// The `job_submit` record, with its stamps cleared.
     pub record: Arc<[u8]>,
-    /// Number of tasks.
+    /// The number of tasks.
     pub task_count: u64,
-    /// What the record says beside it.
+    /// The decoded description from the record.
     pub description: JobDescription,
 }
 
@@ -58,10 +59,11 @@ fn too_large(text: String) -> Output {
 }
 
 impl<'a> Submission<'a> {
-    /// Checks a `job_submit` record: at the door of every master, and again in `apply`.
+    /// Validates a `job_submit` record. A master calls this when the request arrives, and again in
+    /// `apply`.
     ///
     /// # Errors
-    /// The refusal that the client gets.
+    /// Returns the refusal to send to the client.
     pub fn check(record: &'a [u8]) -> Result<Submission<'a>, Output> {
         let malformed = |text: String| Output::refused(ErrorCode::Malformed, text);
         let mut records = Records::of(record);
@@ -120,14 +122,14 @@ impl<'a> Submission<'a> {
         Ok(submission)
     }
 
-    /// The data format that every master must read before this one is proposed.
+    /// Returns the data format that every master must support before this submission is proposed.
     #[must_use]
     pub fn format(&self) -> u32 {
         let is_calls = matches!(self.full.description.runtime, Runtime::Calls(_));
         if is_calls || !self.full.settings.is_empty() { 2 } else { 0 }
     }
 
-    /// Its options.
+    /// Returns the job's options.
     #[must_use]
     pub fn options(&self) -> Options {
         self.full.options()
@@ -138,7 +140,8 @@ impl<'a> Submission<'a> {
         sources.any(|source| matches!(source, InputSource::Name(_)))
     }
 
-    /// What names resolve to takes the place of the nil that stands for each in the list of files.
+    /// Checks that a job with named inputs lists one file per input. `resolve` replaces the nil
+    /// placeholder of each name.
     fn check_input_files(&self) -> Result<(), Output> {
         let listed = self.input_files.len() / size_of::<WireUuid>();
         let inputs = self.full.description.inputs.len();
@@ -151,11 +154,11 @@ impl<'a> Submission<'a> {
         Ok(())
     }
 
-    /// The submission with every name replaced by what it points to now.
+    /// Replaces every name with its current target.
     ///
     /// # Errors
-    /// The refusal that the client gets: there is no such name, or the job's record would be too
-    /// long without it.
+    /// Returns the refusal to send to the client if a name does not exist or the resolved record is
+    /// too long.
     pub fn resolve(self, names: &Keyspace) -> Result<Resolved, Output> {
         let task_count = self.submit.task_count;
         if !self.has_names() {
@@ -195,7 +198,7 @@ impl<'a> Submission<'a> {
     }
 }
 
-/// What an input that is given by name is; `None` for one that is not.
+/// Resolves an input that is given by name. Returns `None` for any other input.
 fn follow(input: &Input, names: &Keyspace) -> Result<Option<(InputSource, FileId)>, Output> {
     let InputSource::Name(name) = &input.source else { return Ok(None) };
     let key = name::key(name).map_err(|error| invalid(error.to_string()))?;

@@ -1,12 +1,13 @@
-//! Sweep rounds: when what nobody refers to any more is deleted from storage.
+//! Schedules the rounds of garbage collection.
 //!
-//! Part of the replicated state and of `apply`. An entry begins a round; an internal job then marks
-//! every block that somebody refers to, by the roots as they are behind that entry; the storage nodes
-//! delete what is not marked and was last stamped two rounds ago or earlier. Whoever names files in an
-//! entry says the lowest round that they were stamped with, and is refused where that is too long
-//! ago: so nothing is deleted that an entry came to refer to. Why this holds:
-//! `docs/decisions/sweeps.md`. Deliberately not here: what the roots are (`roots.rs`), and who is
-//! waited for (`storage_watch.rs`).
+//! Part of the replicated state and of `apply`. A log entry starts a round. An internal job then
+//! builds the live set from the roots as of that entry or later. The storage nodes delete the
+//! blocks that are not in the live set and were last stamped at least two rounds ago.
+//!
+//! A request that refers to files states their lowest stamp, and is refused if that stamp is too
+//! old. A block is therefore never deleted after an entry has started to refer to it. See
+//! `docs/decisions/sweeps.md` for the full argument, `roots.rs` for the roots, and
+//! `storage_watch.rs` for which nodes a round waits for.
 
 use std::sync::Arc;
 
@@ -23,103 +24,104 @@ use super::submissions::digest;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// How far apart rounds begin while something may be deleted, in seconds, unless [`PERIOD_KEY`]
-/// differs.
+/// The interval between rounds while there may be garbage, in seconds. [`PERIOD_KEY`] overrides it.
 pub const PERIOD_S: u64 = 3_600;
 
-/// How far apart they begin while nothing is known to be: uploads that were given up leave no trace
-/// in the log.
+/// The interval between rounds while no garbage is known. Rounds are still needed, because
+/// abandoned uploads leave no trace in the log.
 const IDLE_PERIOD_US: u64 = 24 * 3_600 * SECOND_US;
 
-/// How long a round waits after its mark came to nothing, twice as long each time.
+/// The backoff after the first failure to build a live set. Doubles with each failure.
 const FIRST_REST_US: u64 = 5 * SECOND_US;
 
-/// How long it waits at most.
+/// The maximum backoff.
 const LONGEST_REST_US: u64 = 600 * SECOND_US;
 
-/// Rounds after which what was let go of is deleted: what was stored just before is stamped with the
-/// round of then.
+/// The number of rounds until released data can be deleted. Data stored just before its release
+/// carries the stamp of that round.
 const ROUNDS_TO_DELETE: u64 = 2;
 
-/// Rounds that the leader adds to those: a storage node waits for a second mark before it deletes most
-/// of its blocks.
+/// The number of extra rounds that the leader runs, because a storage node waits for a second live
+/// set before it deletes most of its blocks.
 const ROUNDS_TO_CONFIRM: u64 = 1;
 
-/// The key whose value takes the place of [`PERIOD_S`], in decimal digits.
+/// The key whose value overrides [`PERIOD_S`], as a decimal number.
 pub const PERIOD_KEY: &[u8] = b"setting/sweep_period_s";
 
-/// The rounds. Part of the replicated state.
+/// The state of garbage collection. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sweeps {
-    /// Rounds that were begun.
+    /// The number of rounds started.
     begun: u64,
-    /// Log time at which the last one was.
+    /// The log time at which the last round started.
     begun_us: u64,
-    /// The last round that somebody asked for.
+    /// The last round that a user requested.
     target: u64,
-    /// The round in which something was last let go of; 0 where nothing was.
+    /// The last round in which a reference was released, or 0 if none was.
     let_go: u64,
-    /// The pages of the round's mark; none while it has none.
+    /// The pages of this round's live set. Empty until it is built.
     mark: Arc<[FileId]>,
-    /// The internal job that marks, while it is under way.
+    /// The internal job that builds the live set, while it is unfinished.
     task: Option<JobId>,
-    /// Such jobs of this round that came to nothing.
+    /// The number of internal jobs that failed in this round.
     failures: u32,
-    /// Log time until which the next one waits.
+    /// The log time at which the backoff ends.
     rests_until_us: u64,
 }
 
 impl Sweeps {
-    /// The round: 1 before the first sweep.
+    /// Returns the current round, which is 1 before the first collection.
     #[must_use]
     pub fn round(&self) -> u64 {
         self.begun + 1
     }
 
-    /// The last round that somebody asked for; 0 where nobody did.
+    /// Returns the last round that users' requests need, or 0 if there was no request.
     #[must_use]
     pub fn target(&self) -> u64 {
         if self.target == 0 { 0 } else { self.target + ROUNDS_TO_CONFIRM }
     }
 
-    /// True while the task that marks for this round is open.
+    /// Returns true while the task that builds the live set of `round` is unfinished.
     #[must_use]
     pub fn is_marking(&self, round: u64) -> bool {
         self.task.is_some() && round == self.round()
     }
 
-    /// The pages of the round's mark; none while it has none.
+    /// Returns the pages of this round's live set. The list is empty until it is built.
     #[must_use]
     pub fn mark(&self) -> &[FileId] {
         &self.mark
     }
 
-    /// True for the internal job that marks.
+    /// Returns true if `job` is the internal job that builds the live set.
     #[must_use]
     pub fn is_task(&self, job: JobId) -> bool {
         self.task == Some(job)
     }
 
-    /// True where files that were last stamped with this round may have been deleted before
-    /// anything refers to them. 0 stands for one that nobody knows.
+    /// Returns true if unreferenced files with this stamp may already have been deleted. A stamp of
+    /// 0 means unknown and gives false.
     #[must_use]
     pub fn may_lack(&self, stored_round: u64) -> bool {
         stored_round != 0 && stored_round + ROUNDS_TO_DELETE <= self.round()
     }
 
-    /// Something is referred to no longer.
+    /// Records that a reference was released, so there may be garbage.
     pub(super) fn let_go(&mut self) {
         self.let_go = self.round();
     }
 
-    /// A user wants what is let go of by now to be deleted soon.
+    /// Requests enough rounds to delete all current garbage soon.
     pub(super) fn ask(&mut self) {
         self.target = self.target.max(self.round() + ROUNDS_TO_DELETE);
     }
 
-    /// The round whose [`Command::Sweep`](super::commands::Command::Sweep) is to be proposed next,
-    /// and the log time from which on: the one after this round, or this one where its mark came to
-    /// nothing. `None` while the mark is being made.
+    /// Returns the round for the next [`Command::Sweep`](super::commands::Command::Sweep), and the
+    /// log time at which it is due.
+    ///
+    /// This is the following round, or the current one if building its live set failed. Returns
+    /// `None` while the live set is being built.
     #[must_use]
     pub fn next(&self, period_us: u64) -> Option<(u64, u64)> {
         let (round, since) = (self.round(), self.begun_us);
@@ -141,18 +143,19 @@ impl Sweeps {
 }
 
 impl Cluster {
-    /// How far apart rounds begin, in microseconds.
+    /// Returns the interval between rounds, in microseconds.
     #[must_use]
     pub fn sweep_period_us(&self) -> u64 {
         self.setting(PERIOD_KEY, PERIOD_S).saturating_mul(SECOND_US)
     }
 
-    /// True for a job of the masters' own: users do not see it.
+    /// Returns true for an internal job, which users cannot see.
     pub(super) fn is_internal(&self, job: JobId) -> bool {
         self.folds.is_task(job) || self.sweeps.is_task(job)
     }
 
-    /// Begins a round, or marks once more for the one that is. No effect where it was done before.
+    /// Starts a round, or retries building the live set of the current round. A repeated command
+    /// has no effect.
     pub(super) fn sweep(&mut self, round: u64, index: LogIndex, log_time_us: u64) {
         if self.sweeps.next(0).is_none_or(|(next, _)| next != round) {
             return;
@@ -168,7 +171,7 @@ impl Cluster {
         options.follows_output_trees = self.format >= 2;
         let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round }, &options);
         if self.jobs.contains_key(&task) {
-            // Somebody took the UUID for a job of their own.
+            // A user's job already has this UUID.
             return self.rest_mark(log_time_us);
         }
         self.sweeps.task = Some(task);
@@ -183,8 +186,8 @@ impl Cluster {
         self.sweeps.failures = self.sweeps.failures.saturating_add(1);
     }
 
-    /// The internal job has its outcome: it is forgotten. Without a mark the round rests, and it is
-    /// tried again.
+    /// Removes the internal job that has finished. If it produced no live set, the round backs off
+    /// and retries.
     pub(super) fn mark_task_ended(&mut self, task: JobId, log_time_us: u64) {
         self.jobs.remove(&task);
         self.sweeps.task = None;
@@ -193,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// A worker marked for a round.
+    /// Stores the live set that a worker built for a round.
     pub(super) fn end_mark(&mut self, round: u64, pages: Vec<FileId>, index: LogIndex) -> Output {
         if pages.is_empty() {
             return Output::refused(ErrorCode::Invalid, "a mark has one page at least");
@@ -204,7 +207,7 @@ impl Cluster {
         Output::Marked { index }
     }
 
-    /// Refuses what names files that may have been deleted since they were stored.
+    /// Refuses a request whose files may have been deleted since they were stored.
     pub(super) fn refuse_lapsed(&self, stored_round: u64) -> Option<Output> {
         self.sweeps.may_lack(stored_round).then(|| {
             let text = format!(
@@ -216,13 +219,13 @@ impl Cluster {
         })
     }
 
-    /// A run as it counts: where what it wrote may have been deleted, its attempt was in vain.
+    /// Returns the run as a lost attempt if its output may have been deleted, and `None` otherwise.
     pub(super) fn as_kept(&self, run: &ReportedRun) -> Option<ReportedRun> {
         let is_lapsed = !run.segment.is_nil() && self.sweeps.may_lack(run.stored_round);
         is_lapsed.then(|| run.in_vain())
     }
 
-    /// Walks the rounds and panics on a broken invariant.
+    /// Panics if the state of garbage collection is inconsistent.
     pub(super) fn check_sweeps(&self) {
         if let Some(task) = self.sweeps.task {
             let job = self.jobs.get(&task).expect("the job that marks is a job");

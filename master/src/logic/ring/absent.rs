@@ -1,10 +1,10 @@
-//! Blocks that are neither here nor lost: all nodes that had them were removed, some of them for
-//! their silence, and may come back.
+//! Tracks blocks that are unavailable but not lost: all their owners were removed, but some were
+//! only unresponsive and may return.
 //!
-//! Part of `apply`. Whoever looks for such a block has to hear "unavailable": "not found" is final,
-//! and a task whose input is not found has failed. So a version is kept beyond its last pass while
-//! as many of its owners are away as a block has replicas, until they are back and handed over what
-//! they have, or a user gives them up (`remuda ring remove`, `remuda nodes forget`).
+//! Part of `apply`. A reader of such a block must get "unavailable", because "not found" is final
+//! and fails the task that needs the block. A drained version is therefore kept while as many of
+//! its owners are gone as a block has replicas. It is dropped when they return and hand over their
+//! data, or when a user gives them up with `remuda ring remove` or `remuda nodes forget`.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use proto::limits;
 use super::{Membership, Place, REPLICAS, Rings, Standing};
 
 impl Rings {
-    /// Called when all versions before the newest are drained: takes note of those by which
-    /// something may lie on silent nodes alone.
+    /// Keeps the versions under which blocks may exist only on unresponsive nodes. Called when all
+    /// versions before the newest are drained.
     pub(super) fn keep_absent(&mut self) {
         let drained = self.versions.range(self.oldest..self.newest);
         let absent = drained.filter(|(_, members)| self.may_hide(members));
@@ -23,7 +23,7 @@ impl Rings {
         self.absent.extend(absent);
     }
 
-    /// Forgets versions that hide nothing any more.
+    /// Drops the versions that can no longer have unavailable blocks.
     pub(super) fn drop_absent(&mut self) {
         let hides = |version: &RingVersion| {
             let members = self.members(*version);
@@ -33,14 +33,16 @@ impl Rings {
         self.absent = absent;
     }
 
-    /// Nodes that were removed for their silence and may alone have some blocks.
+    /// Returns the nodes that were removed as unresponsive and may hold the only replicas of some
+    /// blocks.
     #[must_use]
     pub fn missed(&self) -> BTreeSet<NodeId> {
         let places = self.absent.iter().flat_map(|version| self.members(*version));
         places.filter(|place| self.is_silent(place)).map(|place| place.node).collect()
     }
 
-    /// Whether all owners of a block may be gone, and one of them only silent.
+    /// Returns true if all owners of some block may be gone, and at least one of them is only
+    /// unresponsive.
     fn may_hide(&self, members: &[Place]) -> bool {
         let owners = members.iter().filter(|place| place.weight > 0);
         let gone: Vec<&Place> = owners.clone().filter(|place| !self.has_stayed(place)).collect();
@@ -48,7 +50,7 @@ impl Rings {
         gone.len() >= replicas && gone.iter().any(|place| self.is_silent(place))
     }
 
-    /// The store that has this place.
+    /// Returns the state of a member's node, unless the node has a new store.
     fn standing_of(&self, place: &Place) -> Option<&Standing> {
         self.standing(place.node).filter(|standing| standing.place.store == place.store)
     }
@@ -57,13 +59,13 @@ impl Rings {
         self.standing_of(place).is_some_and(|it| it.membership == Membership::Silent)
     }
 
-    /// True where what was there is there, or was handed over.
+    /// Returns true if the member's data is still in the ring, on this node or handed over.
     fn has_stayed(&self, place: &Place) -> bool {
         let has_stayed = |it: &Standing| it.is_member() || it.membership == Membership::Drained;
         self.standing_of(place).is_some_and(has_stayed)
     }
 
-    /// True for a member that has not yet handed over what it has to the newest owners.
+    /// Returns true for a member that has not yet handed over its data to the newest owners.
     fn is_returning(&self, place: &Place) -> bool {
         self.standing_of(place).is_some_and(|it| it.is_member() && it.passed < self.newest)
     }

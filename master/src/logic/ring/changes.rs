@@ -1,7 +1,7 @@
-//! What users change of the ring: add, drain, remove, rebalance, scrub.
+//! Applies users' changes to the ring: add, drain, remove, rebalance and scrub.
 //!
-//! Part of `apply`. One change at a time, unless it is forced: two removals in a row, for instance,
-//! take both replicas of some blocks before the first was repaired.
+//! Part of `apply`. Only one change may be in progress unless the user forces it. For example, two
+//! removals in a row would lose both replicas of some blocks before the first removal is repaired.
 
 use proto::ids::NodeId;
 use proto::limits;
@@ -10,14 +10,14 @@ use proto::status::ErrorCode;
 use super::super::commands::{Output, RingChange};
 use super::{CHANGE_VERSIONS, Membership, Rings, Standing};
 
-/// Why a change is refused.
+/// The refusal of a change.
 type Refusal = Output;
 
 impl Rings {
-    /// Changes the ring; what is so already stays as it is.
+    /// Applies a change to the ring. A change to the current state succeeds without effect.
     ///
     /// # Errors
-    /// The refusal that the user gets; nothing is changed then.
+    /// Returns the refusal to send to the user, and leaves the ring unchanged.
     pub(in super::super) fn change(
         &mut self,
         change: &RingChange,
@@ -32,7 +32,7 @@ impl Rings {
                 self.scrub_round += 1;
                 return Ok(());
             }
-            // Not of the ring's matter: whoever applies changes takes it before.
+            // The caller handles garbage collection, which does not affect the ring.
             RingChange::Sweep => return Ok(()),
             RingChange::Add { node, weight, zone } => {
                 self.added(*node, *weight, zone.as_deref())?
@@ -94,13 +94,13 @@ impl Rings {
     fn removed(&self, node: NodeId) -> Result<Standing, Refusal> {
         let known = self.known(node)?;
         let is_silent = known.membership == Membership::Silent;
-        // One that was removed for its silence is given up: nobody waits for what it alone has.
+        // Removing an unresponsive node gives up the blocks that only it has.
         let mut standing = if is_silent { known } else { self.leaving(node, "be removed")? };
         standing.membership = Membership::Removed;
         Ok(standing)
     }
 
-    /// A member that may leave.
+    /// Returns the state of a node, or a refusal unless it is a member that may leave.
     fn leaving(&self, node: NodeId, what: &str) -> Result<Standing, Refusal> {
         let standing = self.known(node)?;
         if !standing.is_member() {
@@ -119,7 +119,8 @@ impl Rings {
         Ok(standing)
     }
 
-    /// Refused while an earlier change is under way, unless it is forced; and where too many are.
+    /// Refuses a change if too many versions are undrained, or if an earlier change is in progress
+    /// and this one is not forced.
     fn check_room(&self, is_forced: bool) -> Result<(), Refusal> {
         let count = self.undrained_count();
         let text = if count >= CHANGE_VERSIONS {
@@ -140,7 +141,7 @@ impl Rings {
         Err(Output::refused(ErrorCode::NotAllowed, text))
     }
 
-    /// True while a version is not drained, or what shall be is not announced yet.
+    /// Returns true while a version is undrained or a change is not announced yet.
     fn is_changing(&self) -> bool {
         self.oldest < self.newest || self.wanted_members() != self.members(self.newest)
     }

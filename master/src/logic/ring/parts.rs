@@ -1,9 +1,9 @@
-//! The parts of the registers: by which version each goes, and when it goes by another one.
+//! Tracks the active ring version of each register shard.
 //!
-//! Part of `apply`. Storage nodes move a part: they seal a majority of its replicas under the
-//! version that is active, store what those have on a majority of the next one's replicas, and have
-//! that one activated here. An activation applies only where the version that it leaves is still
-//! the active one, so that of two that move the same part one has no effect.
+//! Part of `apply`. To move a shard, storage nodes seal a majority of its replicas under the active
+//! version, store their contents on a majority of the next version's replicas, and then ask the
+//! masters to activate that version. An activation applies only if the version that it leaves is
+//! still active. If two nodes move the same shard, only one of them takes effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,23 +15,24 @@ use serde::{Deserialize, Serialize};
 
 use super::{Place, Rings, placement};
 
-/// Consecutive parts that go by the same version.
+/// Consecutive register shards with the same active version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PartRun {
-    /// How many.
+    /// The number of shards.
     pub(super) count: u32,
-    /// The version that is active for them.
+    /// The active version.
     pub(super) version: RingVersion,
 }
 
-/// A part whose registers a majority of another version's replicas have.
+/// The move of a register shard whose contents are stored on a majority of the new version's
+/// replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartMove {
-    /// Number of the part.
+    /// The number of the shard.
     pub part: u32,
-    /// The version that it leaves.
+    /// The version that the shard leaves.
     pub from: RingVersion,
-    /// The version that it goes by from now on.
+    /// The version that becomes active.
     pub to: RingVersion,
 }
 
@@ -45,26 +46,27 @@ impl From<&RegisterMove> for PartMove {
     }
 }
 
-/// Who keeps a part: a node that came back with another store has nothing of it.
+/// The replicas of a shard. The store is included because a node with a new store has lost its
+/// data.
 type Replicas = BTreeSet<(NodeId, StoreId)>;
 
 impl Rings {
-    /// The first version is active for all parts: nothing has been written yet.
+    /// Activates the first version for all shards. No register has been written yet.
     pub(super) fn begin_parts(&mut self) {
         let first = self.ring(self.newest);
         let count = first.map_or(0, |ring| register::part_count(&ring));
         self.parts = vec![PartRun { count, version: self.newest }];
     }
 
-    /// Parts that do not go by the newest version yet.
+    /// Returns the number of shards that do not use the newest version yet.
     #[must_use]
     pub fn part_count_elsewhere(&self) -> u64 {
         let elsewhere = self.parts.iter().filter(|run| run.version != self.newest);
         elsewhere.map(|run| u64::from(run.count)).sum()
     }
 
-    /// Parts have been moved. What leaves another version than the active one, or goes to one that
-    /// is older or not there, has no effect.
+    /// Activates new versions for moved shards. Ignores a move unless it starts at the active
+    /// version and leads to a newer, existing one.
     pub(in super::super) fn activate(&mut self, moves: &[PartMove]) {
         let mut active = self.active();
         for it in moves {
@@ -78,8 +80,8 @@ impl Rings {
         self.settle();
     }
 
-    /// Parts that the same replicas keep under the newest version go by it at once: a majority of
-    /// them then has a node in common with every one of before.
+    /// Activates the newest version at once for shards whose replicas are unchanged in it. This is
+    /// safe because every new majority overlaps every old one.
     pub(super) fn activate_same_sets(&mut self) {
         let mut active = self.active();
         let elsewhere: BTreeSet<RingVersion> =
@@ -113,7 +115,7 @@ impl Rings {
         register::replicas(ring, part).into_iter().filter_map(store).collect()
     }
 
-    /// The active version of each part.
+    /// Returns the active version of each shard.
     pub(super) fn active(&self) -> Vec<RingVersion> {
         let versions = |run: &PartRun| std::iter::repeat_n(run.version, run.count as usize);
         self.parts.iter().flat_map(versions).collect()
@@ -128,7 +130,7 @@ impl Rings {
         self.parts = runs.filter_map(run).collect();
     }
 
-    /// Walks the parts and panics on a broken invariant.
+    /// Panics if the state of the shards is inconsistent.
     pub(super) fn check_parts(&self) {
         let count: u32 = self.parts.iter().map(|run| run.count).sum();
         let all = self.ring(self.newest).map_or(0, |ring| register::part_count(&ring));

@@ -1,5 +1,5 @@
-//! What is told of the ring: `ring_reply` from any master's state, `ring_status` with what the
-//! leader heard.
+//! Encodes the ring for the wire. Any master can build a `ring_reply`; `ring_status` also includes
+//! the reports that the leader received.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +18,21 @@ use super::super::storage_watch::StorageWatch;
 use super::super::sweeps::Sweeps;
 use super::{Place, Rings};
 
-/// Replicas of a file where there are storage nodes enough.
+/// The number of replicas of a file if there are enough storage nodes.
 pub const REPLICAS: u32 = 2;
 
-/// "Never" among milliseconds.
+/// The number of milliseconds that stands for "never".
 const NEVER: u64 = u64::MAX;
 
 impl Rings {
-    /// Default number of replicas of a file: as many as the newest version has owners for.
+    /// Returns the default number of replicas of a file, limited by the number of owners in the
+    /// newest version.
     fn replica_count(&self) -> u32 {
         let owners = self.members(self.newest).iter().filter(|place| place.weight > 0).count();
         REPLICAS.min(u32::try_from(owners).unwrap_or(REPLICAS)).max(1)
     }
 
-    /// What goes by a version before the newest.
+    /// Returns the reason why an older version is kept.
     fn use_of(&self, version: RingVersion) -> RingUse {
         if version >= self.oldest {
             RingUse::Blocks
@@ -42,7 +43,7 @@ impl Rings {
         }
     }
 
-    /// The ring in all its versions as a `ring_reply`.
+    /// Encodes all versions of the ring as a `ring_reply`.
     pub(in super::super) fn reply(&self, nodes: &Nodes, sweep_round: u64) -> Vec<u8> {
         let zones = self.zones();
         let reached = reached(nodes);
@@ -68,8 +69,8 @@ impl Rings {
         let reply = RingReply {
             ring_version: self.newest.0,
             partition_count: PARTITION_COUNT,
-            // Not as many as there are nodes for at present: a file that is stored meanwhile gets its
-            // replicas when there are more.
+            // Not limited to the current number of nodes, so that a file stored now gets its other
+            // replicas when more nodes join.
             replica_count: REPLICAS,
             sweep_round,
             ..RingReply::default()
@@ -84,7 +85,7 @@ impl Rings {
         encode(&reply, &parts)
     }
 
-    /// How the ring stands, with what the leader heard, as a `ring_status`.
+    /// Encodes the state of the ring and the nodes' reports as a `ring_status`.
     pub(in super::super) fn status(&self, watch: &StorageWatch, sweeps: &Sweeps) -> Vec<u8> {
         let zones = self.zones();
         let mut nodes = Vec::with_capacity(self.standings.len());
@@ -150,8 +151,10 @@ fn member(
     }
 }
 
-/// Where storage nodes are reached. Of several with the same address it is the one that registered
-/// last: the folder of the others was lost, and what answers there must not be taken for them.
+/// Returns the registration of each storage node that has a usable address.
+///
+/// If several nodes share an address, only the one that registered last is included. The others
+/// lost their data folders, and the node at that address must not be mistaken for them.
 fn reached(nodes: &Nodes) -> BTreeMap<NodeId, &Registration> {
     let mut last: BTreeMap<&str, &Node> = BTreeMap::new();
     for node in nodes.nodes.values().filter(|node| node.registration.role == Role::Storage) {

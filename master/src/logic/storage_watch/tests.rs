@@ -1,4 +1,4 @@
-//! Who is heard, who is removed, and what of it becomes an entry.
+//! Tests which storage nodes the leader removes, and which reports become log entries.
 
 use proto::ids::LogIndex;
 use proto::status::Role;
@@ -10,7 +10,7 @@ use super::*;
 const GRACE: Duration = Duration::from_secs(300);
 const TERM: Option<Term> = Some(Term(4));
 
-/// A leader's watch over storage nodes that each have a store of their own number.
+/// A leader that watches storage nodes. Each node's store ID equals its number.
 struct Watched {
     cluster: Cluster,
     watch: StorageWatch,
@@ -51,7 +51,7 @@ impl Watched {
         self.watch.tick(self.now, TERM, &self.cluster.rings)
     }
 
-    /// What is proposed within a time in which these nodes report every second.
+    /// Advances time while the given nodes report every second. Returns the proposed commands.
     fn pass_time(&mut self, seconds: u64, reporting: &[u128]) -> Vec<Command> {
         let mut proposed = Vec::new();
         for _ in 0..seconds {
@@ -71,7 +71,7 @@ fn removed(nodes: &[u128]) -> Command {
 }
 
 #[test]
-fn a_silent_member_is_removed_after_the_grace_and_others_are_not() {
+fn only_an_unresponsive_member_is_removed_after_the_grace_period() {
     let mut watched = Watched::new(3);
     assert_eq!(watched.tick(), []);
     assert_eq!(watched.pass_time(299, &[1, 2]), []);
@@ -79,7 +79,7 @@ fn a_silent_member_is_removed_after_the_grace_and_others_are_not() {
     assert_eq!(watched.watch.removal(NodeId(1)), None);
     assert_eq!(watched.watch.silence(NodeId(3)), None, "this leader never heard it");
     assert_eq!(watched.pass_time(1, &[1, 2]), [removed(&[3])]);
-    // Not again while that is under way; again when it failed.
+    // The removal is not repeated while it is in flight, only after it failed.
     assert_eq!(watched.pass_time(5, &[1, 2]), []);
     watched.watch.settled(Matter::Removal);
     assert_eq!(watched.pass_time(1, &[1, 2]), [removed(&[3])]);
@@ -89,7 +89,7 @@ fn a_silent_member_is_removed_after_the_grace_and_others_are_not() {
 }
 
 #[test]
-fn nobody_is_removed_while_most_are_silent() {
+fn no_node_is_removed_while_most_are_unresponsive() {
     let mut watched = Watched::new(5);
     watched.tick();
     assert_eq!(watched.pass_time(1_000, &[1, 2]), []);
@@ -104,7 +104,7 @@ fn nobody_is_removed_while_most_are_silent() {
 }
 
 #[test]
-fn what_has_no_effect_is_not_proposed() {
+fn a_removal_without_effect_is_not_proposed() {
     let mut watched = Watched::new(2);
     let draining = Registration {
         store: StoreId(2),
@@ -118,18 +118,18 @@ fn what_has_no_effect_is_not_proposed() {
 }
 
 #[test]
-fn a_new_leader_and_one_that_stood_still_give_the_full_time() {
+fn a_new_or_stalled_leader_gives_the_full_grace_period() {
     let mut watched = Watched::new(3);
     watched.tick();
     assert_eq!(watched.pass_time(200, &[1, 2]), []);
     watched.watch.tick(watched.now, None, &watched.cluster.rings);
     assert_eq!(watched.pass_time(299, &[1, 2]), []);
-    // It stood still: what the third one said may lie before it.
+    // The leader stalled, so reports from the third node may still be queued.
     watched.now += Duration::from_secs(100);
     assert_eq!(watched.tick(), []);
     assert_eq!(watched.pass_time(299, &[1, 2]), []);
     assert_eq!(watched.pass_time(1, &[1, 2]), [removed(&[3])]);
-    // One that joined just now has the full time as well.
+    // A node that has just joined also gets the full grace period.
     let mut young = Watched::new(2);
     young.tick();
     assert_eq!(young.pass_time(1_000, &[1, 2]), []);
@@ -139,7 +139,7 @@ fn a_new_leader_and_one_that_stood_still_give_the_full_time() {
 }
 
 #[test]
-fn passes_are_proposed_together_one_entry_at_a_time() {
+fn replica_checks_are_batched_with_one_entry_in_flight() {
     let mut watched = Watched::new(3);
     watched.tick();
     assert_eq!(watched.cluster.rings.newest(), RingVersion(3));
@@ -169,7 +169,7 @@ fn passes_are_proposed_together_one_entry_at_a_time() {
 }
 
 #[test]
-fn one_that_was_removed_for_its_silence_is_heard_again() {
+fn a_node_removed_as_unresponsive_rejoins_when_it_reports() {
     let mut watched = Watched::new(3);
     watched.tick();
     watched.apply(removed(&[3]));
@@ -205,7 +205,7 @@ fn members_have_a_lease_and_one_that_is_being_removed_has_none() {
 }
 
 #[test]
-fn who_may_take_blocks_on_is_known_after_a_lease() {
+fn a_new_leader_knows_all_lease_holders_after_one_lease() {
     let mut watched = Watched::new(2);
     watched.tick();
     assert!(!watched.watch.has_listened());
@@ -224,11 +224,11 @@ fn who_may_take_blocks_on_is_known_after_a_lease() {
 }
 
 #[test]
-fn one_that_waits_for_a_version_and_falls_silent_is_not_waited_for() {
+fn an_unresponsive_node_that_waits_for_a_version_is_removed() {
     let mut watched = Watched::new(4);
     watched.tick();
     watched.apply(removed(&[4]));
-    // So many lost stores that there is no room for those that come back.
+    // Lose enough stores that no version is available for returning nodes.
     for store in [100, 101, 102, 1] {
         let bare = Registration::bare(NodeId(1), Role::Storage);
         let registration = Registration { store: StoreId(store), weight: 100, ..bare };

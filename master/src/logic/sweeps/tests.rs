@@ -1,4 +1,5 @@
-//! Sweep rounds, entry by entry: when one begins, who marks, and what may be named by an entry.
+//! Tests when garbage collection rounds start, who may deliver a live set, and which stamps are
+//! accepted.
 
 use proto::ids::Incarnation;
 use proto::name::{self, Pointer};
@@ -35,7 +36,7 @@ impl Driven {
         self.change(ClientChange::Mark { round, pages: vec![PAGE], worker, incarnation })
     }
 
-    /// A whole round.
+    /// Runs a complete round.
     fn sweep(&mut self, round: u64) {
         let task = self.begin(round);
         assert!(matches!(self.mark(round), Output::Marked { .. }));
@@ -45,7 +46,7 @@ impl Driven {
 }
 
 #[test]
-fn a_round_begins_when_something_was_let_go_of_and_until_that_is_deleted() {
+fn rounds_run_after_a_release_until_the_garbage_is_deleted() {
     let mut driven = Driven::with_worker();
     let next = |driven: &Driven| driven.cluster.sweeps.next(60 * SECOND_US).unwrap();
     assert_eq!(next(&driven), (2, IDLE_PERIOD_US), "nothing is known to be garbage");
@@ -66,7 +67,7 @@ fn a_round_begins_when_something_was_let_go_of_and_until_that_is_deleted() {
 }
 
 #[test]
-fn who_asks_gets_the_rounds_that_it_takes_without_waiting() {
+fn requested_rounds_start_without_delay() {
     let mut driven = Driven::with_worker();
     let ask = ClientChange::Ring { change: RingChange::Sweep, is_forced: false };
     driven.change(ask);
@@ -79,7 +80,7 @@ fn who_asks_gets_the_rounds_that_it_takes_without_waiting() {
 }
 
 #[test]
-fn a_mark_that_comes_to_nothing_is_made_again_under_another_uuid() {
+fn a_failed_live_set_job_is_retried_under_a_new_uuid() {
     let mut driven = Driven::with_worker();
     let task = driven.begin(2);
     assert_eq!(driven.cluster.sweeps.next(0), None, "somebody marks");
@@ -100,7 +101,7 @@ fn a_mark_that_comes_to_nothing_is_made_again_under_another_uuid() {
 }
 
 #[test]
-fn only_workers_of_the_roster_mark() {
+fn only_a_registered_worker_can_deliver_a_live_set() {
     let mut driven = Driven::with_worker();
     driven.begin(2);
     let (worker, incarnation) = (WORKER, Incarnation(2));
@@ -109,9 +110,9 @@ fn only_workers_of_the_roster_mark() {
     assert!(matches!(refused, Output::Refused { code: ErrorCode::NotAllowed, .. }), "{refused:?}");
 }
 
-/// What was stamped two rounds ago may be deleted before the entry that names it.
+/// A file stamped two rounds ago may be deleted before the entry that refers to it is applied.
 #[test]
-fn what_was_stored_too_long_ago_is_not_taken() {
+fn files_with_an_expired_stamp_are_refused() {
     let mut driven = Driven::with_worker();
     let is_lapsed = |output: &Output| matches!(output, Output::Refused { code, .. } if *code == ErrorCode::Lapsed);
     driven.submit(JOB, 2, 1);
@@ -124,7 +125,7 @@ fn what_was_stored_too_long_ago_is_not_taken() {
     assert!(is_lapsed(&driven.name("data", 5, 1)));
     assert!(matches!(driven.name("data", 5, 3), Output::Transaction { is_applied: true, .. }));
 
-    // Outputs that may be gone are written once more, by another attempt.
+    // Another attempt must rewrite outputs that may have been deleted.
     let Output::Runs { again, .. } = driven.done(JOB, 0, FileId(8), 1) else { panic!("a reply") };
     assert_eq!(again.len(), 1);
     let Output::Runs { again, .. } = driven.done(JOB, 1, FileId(9), 2) else { panic!("a reply") };
