@@ -1,7 +1,7 @@
-//! The one event loop of a master, and how its data folder comes to be.
+//! The event loop of a master, and the initialization of its data folder.
 //!
-//! Nothing here decides anything about the cluster, and nothing here waits for the disk while the
-//! loop runs: log and snapshots are the disk threads'.
+//! This module makes no decisions about the cluster. The loop never waits for the disk, because the
+//! disk threads write the log and the snapshots.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -28,43 +28,44 @@ use crate::config::Config;
 use crate::logic::cluster::Cluster;
 use crate::logic::{Effect, Event, Master, Setting};
 
-/// How long a new master asks one address for its cluster before it tries the next.
+/// How long a new master waits for a reply from one address before it tries the next.
 const DISCOVERY: Duration = Duration::from_secs(2);
 
-/// How often the state is published.
+/// The interval at which the master publishes its status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a master cannot run.
+/// An error that prevents a master from running.
 #[derive(Debug, thiserror::Error)]
 pub enum MasterError {
-    /// What every daemon needs cannot be had.
+    /// The setup that is common to all daemons failed.
     #[error(transparent)]
     Daemon(#[from] DaemonError),
-    /// The folder is no master's yet, and no master is named through which it could join.
+    /// The data folder belongs to no cluster, and the configuration names no master to join
+    /// through.
     #[error(
         "{} belongs to no cluster: make a new one in it with `remuda cluster init`, or name \
          masters of one to join under `masters`", .0.display()
     )]
     NoCluster(PathBuf),
-    /// A new cluster's first master must be reachable at an address that stays.
+    /// The master has no fixed port. The log records its address, so the address must be stable.
     #[error("give `listen` (or `reachable`) a fixed port: the masters' addresses go into the log")]
     NoFixedPort,
     /// The log or its snapshots cannot be used.
     #[error("open the log")]
     Disk(#[source] DiskError),
-    /// The member cannot start from what the disk holds.
+    /// The Raft member cannot start from the data on disk.
     #[error("start from the log")]
     Start(#[source] StartError),
-    /// The member stopped: going on could break a promise.
+    /// The Raft member stopped because continuing could violate an invariant.
     #[error("this master stopped itself: {0}")]
     Halted(HaltReason),
-    /// None of the masters through which it was to join answered.
+    /// None of the configured masters responded.
     #[error("no master answers at {0}")]
     NoAnswer(String),
-    /// A master through which it was to join refused.
+    /// A configured master refused the connection.
     #[error("{0}")]
     NotAdmitted(String),
-    /// Stopped before it had joined.
+    /// The master was stopped before it had joined.
     #[error("stopped before any master answered")]
     Stopped,
 }
@@ -73,17 +74,18 @@ fn consensus_folder(folder: &Path) -> PathBuf {
     folder.join("consensus")
 }
 
-/// Where others reach a node that listens as configured; `None` where the port is not fixed.
+/// Returns the address at which other nodes reach this one, or `None` if its port is not fixed.
 fn fixed_address(settings: &NodeConfig) -> Option<&str> {
     let address = settings.reachable.as_deref().unwrap_or(&settings.listen);
     let (_, port) = address.rsplit_once(':')?;
     (port != "0" && port != "*").then_some(address)
 }
 
-/// Makes a data folder the first master of a new cluster. Returns the cluster's UUID.
+/// Initializes a data folder for the first master of a new cluster. Returns the cluster's UUID.
 ///
 /// # Errors
-/// [`MasterError`]; a folder that is a master's already is left as it is.
+/// Returns a [`MasterError`] on failure. A folder that already belongs to a master is left
+/// unchanged.
 pub fn init(config: &Config) -> Result<ClusterId, MasterError> {
     let settings = &config.node;
     let address = fixed_address(settings).ok_or(MasterError::NoFixedPort)?;
@@ -105,7 +107,7 @@ pub fn init(config: &Config) -> Result<ClusterId, MasterError> {
 /// Runs a master until `stop` is requested.
 ///
 /// # Errors
-/// [`MasterError`], at the start; or when the member stopped itself.
+/// Returns a [`MasterError`] if the master cannot start or its Raft member stops itself.
 pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
     let Config { node: settings, master } = config;
     let mut folder = daemon::open_folder(&settings, Role::Master)?;
@@ -156,28 +158,28 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
     Service { stop, daemon, logic, disk, done, room: Room::Enough }.run()
 }
 
-/// Makes an empty data folder a member's of the cluster to which the masters named in the
-/// configuration belong, and returns the cluster's UUID. The member takes part once it runs.
+/// Initializes an empty data folder for the cluster of the configured masters, and returns the
+/// cluster's UUID. The new master takes part once it runs.
 ///
 /// # Errors
-/// [`MasterError`], also where none of the masters answers; a folder that is a master's already is
-/// left as it is.
+/// Returns a [`MasterError`] on failure, including when no master responds. A folder that already
+/// belongs to a master is left unchanged.
 pub fn join(config: &Config) -> Result<ClusterId, MasterError> {
     let mut folder = daemon::open_folder(&config.node, Role::Master)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles);
     become_member(&config.node, &mut folder, &files, Patience::OneRound)
 }
 
-/// How long masters are looked for.
+/// How long to search for a master.
 #[derive(Clone, Copy)]
 enum Patience<'a> {
-    /// Each address is tried once.
+    /// Try each address once.
     OneRound,
-    /// Until one answers.
+    /// Keep trying until a master responds or a stop is requested.
     UntilStopped(&'a Stop),
 }
 
-/// Makes an empty folder a member's of the cluster to which one of the named masters belongs.
+/// Initializes an empty data folder for the cluster of the configured masters.
 fn become_member(
     settings: &NodeConfig,
     folder: &mut DataFolder,
@@ -198,7 +200,7 @@ fn become_member(
     Ok(cluster)
 }
 
-/// The cluster to which the first of the named masters that answers belongs.
+/// Returns the cluster UUID of the first configured master that responds.
 fn discover(
     settings: &NodeConfig,
     folder: &DataFolder,
@@ -247,11 +249,12 @@ struct Service {
     stop: Stop,
     logic: Master,
     disk: DiskThread<Cluster>,
-    /// What the disk threads have done and the loop has not seen.
+    /// The completed disk operations that the loop has not handled yet.
     done: Arc<Mutex<VecDeque<Done>>>,
-    /// What was last said of the disk's room for the log.
+    /// The last published state of the disk space for the log.
     room: Room,
-    // Last: the folder stays locked until the threads that write in it have ended.
+    // Must be dropped last, so that the folder stays locked until the threads that write to it have
+    // ended.
     daemon: Daemon,
 }
 

@@ -1,5 +1,5 @@
-//! Three masters with real sockets and disks, each in a thread: the first is made by `init`, the
-//! others join it by its address.
+//! Runs three masters in threads, with real sockets and disks. `init` creates the first, and the
+//! others join through its address.
 
 use std::path::Path;
 use std::thread::JoinHandle;
@@ -19,10 +19,10 @@ use proto::record::{Message, encode, set_request_id};
 use proto::status::{ProgramKind, Role};
 use proto::time::Duration;
 
-/// How long anything may take before the test gives up.
+/// The timeout for each step of the test.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// An address that nobody listens on: one that the system gave, and that was given back.
+/// Returns an unused address, by binding a port that the system chooses and releasing it.
 fn free_address() -> String {
     let network = Network::bind(
         identity(1),
@@ -93,7 +93,7 @@ impl Client {
         Client { network, clock, last_request: 0 }
     }
 
-    /// Sends a request and gathers what comes back until `until`; asks again every second.
+    /// Sends a request every second, and passes the replies to `until` until it returns a value.
     fn ask<R>(
         &mut self,
         record: &[u8],
@@ -123,7 +123,7 @@ impl Client {
         panic!("no answer within {PATIENCE}");
     }
 
-    /// The masters as the node at the other end names them, when it names so many.
+    /// Waits until the peer announces `count` masters, and returns their addresses.
     fn told(&mut self, count: usize) -> Vec<String> {
         let started = self.clock.now();
         loop {
@@ -142,7 +142,7 @@ impl Client {
         }
     }
 
-    /// Number of masters in the roster.
+    /// Returns the number of masters in the roster.
     fn masters(&mut self) -> usize {
         let mut count = 0;
         self.ask(&encode(&NodeList::default(), &[]), |record| match record.message_type() {
@@ -196,7 +196,7 @@ fn two_masters_join_the_first_and_a_job_survives_the_loss_of_one() {
     let accepted = client.ask(&submit, |record| record.read::<JobAccepted>().ok());
     assert_eq!(JobId::from(accepted.job_uuid), job);
 
-    // The first master, which led, goes and stays away.
+    // Stop the first master, which is the leader, permanently.
     drop(running.remove(0));
     let query = JobQuery { job_uuid: job.to_wire(), ..JobQuery::default() };
     let query = encode(&query, &[b""]);

@@ -1,5 +1,5 @@
-//! One master on a real disk, driven event by event: a job from its submission to its end, and the
-//! same job again after a restart.
+//! Drives one master on a real disk, event by event, from a job's submission to its end and across
+//! restarts.
 
 #[path = "pipeline/requests.rs"]
 mod requests;
@@ -47,10 +47,10 @@ struct Driven {
     master: Master,
     disk: Disk,
     now: Instant,
-    /// The disk does nothing for now.
+    /// True while disk operations are queued instead of performed.
     is_disk_slow: bool,
     jobs: Vec<consensus::Job<Cluster>>,
-    /// What the master sent, by link.
+    /// The records that the master sent, each with its link.
     sent: Vec<(Link, Vec<u8>)>,
     last_request: u64,
 }
@@ -69,13 +69,14 @@ impl Driven {
         driven
     }
 
-    /// A master that has just been started.
+    /// Starts a master without waiting for it to become the leader.
     fn begin(folder: &Path, incarnation: u64) -> Driven {
         let files: Arc<dyn Files> = Arc::new(RealFiles);
         let (disk, recovered) = Disk::open(&files, folder).expect("the folder is a member's");
         let config = consensus::Config {
             incarnation: Incarnation(incarnation),
-            // So that one that is started again knows what it knew before it has a leader.
+            // Snapshot after every entry, so that a restarted master has its state before a leader
+            // is elected.
             snapshot_after_bytes: 1,
             ..consensus::Config::default()
         };
@@ -128,7 +129,7 @@ impl Driven {
         }
     }
 
-    /// Lets virtual time pass until something holds.
+    /// Advances virtual time until the condition holds.
     fn run(&mut self, is_so: impl Fn(&Driven) -> bool) {
         for _ in 0..1_000 {
             if is_so(self) {
@@ -141,7 +142,7 @@ impl Driven {
         panic!("it did not come to that within a thousand deadlines");
     }
 
-    /// Lets exactly this much virtual time pass.
+    /// Advances virtual time by exactly `span`.
     fn pass(&mut self, span: Duration) {
         let until = self.now + span;
         while self.now < until {
@@ -163,7 +164,7 @@ impl Driven {
         self.handle(Event::Network(NetworkEvent::Record { sender, record }));
     }
 
-    /// Registers peers one after the other; what each of them is told.
+    /// Registers the peers in order and returns their replies.
     fn register<const N: usize>(&mut self, links: [Link; N]) -> [NodeRegistered; N] {
         links.map(|link| {
             self.say(link, registration(who(link).1));
@@ -171,7 +172,7 @@ impl Driven {
         })
     }
 
-    /// The last record of a type that a peer was sent, read by `read`.
+    /// Removes the last record of type `T` that was sent to a peer, and passes it to `read`.
     fn heard<T: Message, R>(&mut self, link: Link, read: impl FnOnce(&Record<'_>, T) -> R) -> R {
         let at = self.sent.iter().rposition(|(to, record)| *to == link && record[0] == T::TYPE);
         let Some(at) = at else { panic!("no {} in {:?}", T::NAME, self.names()) };
@@ -185,7 +186,7 @@ impl Driven {
     }
 }
 
-/// The node at the other end of a link.
+/// Returns the node at the other end of a link.
 fn who(link: Link) -> (NodeId, Role) {
     match link {
         CLIENT => (NodeId(500), Role::Client),
@@ -286,7 +287,7 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
             assert_eq!(({ reply.frame }, { reply.run_count }), (1, 0));
         });
     }
-    // The process is gone; everything that was acknowledged is on the disk.
+    // Restart the master. Everything that it acknowledged is on disk.
     let mut driven = Driven::start(&path, 2);
     driven.say(CLIENT, query(job, false));
     driven.run(|driven| driven.names().contains(&"job_status"));
@@ -308,7 +309,8 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
     driven.say(BALANCER, encode(&LeaseRenew { group: 1, epoch: 1, ..Default::default() }, &[b""]));
     driven.run(|driven| driven.names().contains(&"lease_reply"));
     driven.heard(BALANCER, |_, lease: LeaseReply| assert_eq!(lease.is_primary, 1));
-    // Tasks of a worker that fell silent: the leader tells which are to be dealt again.
+    // The balancer reports the tasks of an unresponsive worker, and the leader replies with those
+    // to dispatch again.
     let lost = TaskRun {
         job_uuid: job.to_wire(),
         first_task: 50,
@@ -331,7 +333,7 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
 }
 
 #[test]
-fn finished_jobs_are_forgotten_when_it_is_time_by_one_entry_a_minute() {
+fn due_jobs_are_forgotten_with_at_most_one_entry_per_minute() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);
@@ -370,7 +372,7 @@ fn finished_jobs_are_forgotten_when_it_is_time_by_one_entry_a_minute() {
         passed += 1;
         assert!(passed < 100, "the second job is due");
     }
-    // A digest of the state is an entry too, now and then.
+    // Occasional digest checks are entries too.
     let entries = driven.master.cluster().applied.0 - before.0;
     assert!((2..=6).contains(&entries), "{entries} entries in little more than a minute");
     assert!(passed >= 60, "the second entry waits for its minute");
@@ -408,7 +410,7 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     renew(&mut driven, BALANCER, 1, AuxiliaryState::InStep);
     let reply = renew(&mut driven, BALANCER, 1, AuxiliaryState::InStep);
     assert_eq!(reply.auxiliary, AuxiliaryState::InStep.to_wire());
-    // The primary falls silent.
+    // The primary stops renewing.
     let mut replies = Vec::new();
     for _ in 0..5 {
         replies.push(renew(&mut driven, AUXILIARY, 0, AuxiliaryState::Unknown));
@@ -419,7 +421,7 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     assert_eq!({ replies[promoted].epoch }, 2);
     assert_eq!(replies[promoted].is_all_dealt, 0, "it was in step");
     assert_eq!(NodeId::from(replies[promoted].auxiliary_uuid), NodeId(600));
-    // It was only frozen: what it asks for is over, and it is the auxiliary now.
+    // The old primary was only frozen. Its epoch has ended, and it is now the auxiliary.
     let thawed = renew(&mut driven, BALANCER, 1, AuxiliaryState::InStep);
     assert_eq!((thawed.is_primary, { thawed.epoch }), (0, 2));
     let reply = renew(&mut driven, AUXILIARY, 2, AuxiliaryState::Unknown);
@@ -427,7 +429,7 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
 }
 
 #[test]
-fn a_primary_whose_renewal_was_refused_when_it_came_is_not_granted_it_a_moment_later() {
+fn a_renewal_that_was_refused_on_arrival_is_not_granted_later() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);
@@ -437,19 +439,20 @@ fn a_primary_whose_renewal_was_refused_when_it_came_is_not_granted_it_a_moment_l
     }
     let mut driven = Driven::begin(&path, 2);
     driven.run(|driven| driven.master.leads());
-    // What the master reads is known to be the newest only when its disk went on.
+    // Reads cannot complete until the disk makes progress.
     driven.is_disk_slow = true;
     let say = |driven: &mut Driven, link, epoch, reachable_count| {
         let renew = LeaseRenew { group: 1, epoch, reachable_count, ..LeaseRenew::default() };
         driven.say(link, encode(&renew, &[b""]));
     };
-    // The primary reaches no worker, and its auxiliary some: it is not renewed any more.
+    // The primary reaches no worker while its auxiliary reaches some, so its lease is no longer
+    // renewed.
     for _ in 0..10 {
         say(&mut driven, AUXILIARY, 0, 2);
         say(&mut driven, BALANCER, 1, 0);
         driven.pass(Duration::from_millis(250));
     }
-    // It reaches one again, and that is known before its answer is due.
+    // The primary reaches a worker again, and the leader learns this before it replies.
     say(&mut driven, BALANCER, 1, 1);
     assert!(!driven.names().contains(&"lease_reply"), "nothing was read yet");
     driven.is_disk_slow = false;
@@ -461,7 +464,7 @@ fn a_primary_whose_renewal_was_refused_when_it_came_is_not_granted_it_a_moment_l
 }
 
 #[test]
-fn a_master_that_may_lag_does_not_tell_a_node_its_place_from_what_it_knows() {
+fn a_master_that_may_lag_reads_before_it_answers_a_registration() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);
@@ -480,7 +483,7 @@ fn a_master_that_may_lag_does_not_tell_a_node_its_place_from_what_it_knows() {
 }
 
 #[test]
-fn a_lease_is_renewed_by_a_registered_balancer_and_its_counts_told_by_the_primary() {
+fn only_registered_balancers_renew_and_only_the_primarys_counts_apply() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);
@@ -512,7 +515,7 @@ fn a_lease_is_renewed_by_a_registered_balancer_and_its_counts_told_by_the_primar
 }
 
 #[test]
-fn a_group_that_is_gone_is_another_groups_and_whoever_was_in_it_is_told() {
+fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);
@@ -551,7 +554,7 @@ fn a_group_that_is_gone_is_another_groups_and_whoever_was_in_it_is_told() {
         assert_eq!((items.len(), { items[0].task_count }), (1, 100));
         assert!(items[0].move_number > 2, "attempts are numbered behind those of the lost group");
     });
-    // The old primary comes back: what it was is over.
+    // The old primary returns, but its group and epoch have ended.
     driven.sent.clear();
     driven.say(BALANCER, renew(1, 1));
     driven.run(|driven| !driven.sent.is_empty());
@@ -563,14 +566,14 @@ fn a_group_that_is_gone_is_another_groups_and_whoever_was_in_it_is_told() {
     let newer = RunsLost { group: 1, epoch: 99, ..RunsLost::default() };
     driven.say(BALANCER, encode(&newer, &[b""]));
     assert_eq!(code(&mut driven), ErrorCode::NotLeader.to_wire(), "this master would lag");
-    // In the same incarnation, it gets the seat that is free.
+    // It registers in the same incarnation and fills the vacancy in the other group.
     let [seat] = driven.register([BALANCER]);
     assert_eq!((seat.group, seat.is_primary), (2, 0));
     assert!(seat.index > before.index, "a seat has a number of its own");
 }
 
 #[test]
-fn a_worker_is_told_busy_where_too_many_segments_are_listed_until_some_are_folded() {
+fn a_worker_is_refused_as_busy_until_segments_are_merged() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);
@@ -586,7 +589,7 @@ fn a_worker_is_told_busy_where_too_many_segments_are_listed_until_some_are_folde
         driven.say(CLIENT, encode(&KeyTransaction::default(), &parts));
         driven.heard(CLIENT, |_, result: KeyResult| assert_eq!(result.is_applied, 1));
     }
-    // Ten tasks, and what they wrote in a segment.
+    // Reports ten tasks with their output in one segment.
     let report = |driven: &mut Driven, frame: u64| {
         let status = WorkerStatus {
             job_uuid: job.to_wire(),
@@ -613,7 +616,8 @@ fn a_worker_is_told_busy_where_too_many_segments_are_listed_until_some_are_folde
             assert!(error.retry_after_ms >= 1_000, "a fold takes its time");
         });
     }
-    // The first fold has the first two segments; it is taken in the name of a worker only.
+    // The first merge covers the first two segments. Its result is accepted only on behalf of a
+    // worker.
     let fold = SegmentFold {
         job_uuid: job.to_wire(),
         fold: 1,
@@ -634,7 +638,7 @@ fn a_worker_is_told_busy_where_too_many_segments_are_listed_until_some_are_folde
 }
 
 #[test]
-fn a_worker_that_is_silent_or_forgotten_counts_again_when_it_asks_for_its_place() {
+fn an_unresponsive_or_forgotten_worker_counts_again_when_it_registers() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
     Driven::bootstrap(&path);

@@ -1,7 +1,7 @@
-//! Sets and runs of task indices: how the state stays small whatever the number of tasks.
+//! Compact collections of task indices, which keep the state small for any number of tasks.
 //!
-//! [`TaskSet`] is a compressed set; [`RunMap`] attaches a value to runs of indices. Both are shared
-//! until they are changed, so that a snapshot of the state costs nothing.
+//! [`TaskSet`] is a compressed set, and [`RunMap`] maps runs of indices to values. Both are
+//! copy-on-write, so a snapshot of the state is cheap.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,56 +17,56 @@ pub struct TaskSet {
     members: Arc<RoaringBitmap>,
 }
 
-/// Task indices are below 2^32 ([`proto::limits::TASKS_PER_JOB`]); a larger one is no member.
+/// Converts a task index for the bitmap, saturating. Valid indices are below 2^32
+/// ([`proto::limits::TASKS_PER_JOB`]).
 fn index(task: u64) -> u32 {
     u32::try_from(task).unwrap_or(u32::MAX)
 }
 
-/// The bitmap's range of `range`; `None` where it is empty.
+/// Converts `range` for the bitmap. Returns `None` if it is empty.
 fn bounds(range: &Range<u64>) -> Option<std::ops::RangeInclusive<u32>> {
     (range.start < range.end).then(|| index(range.start)..=index(range.end - 1))
 }
 
 impl TaskSet {
-    /// Number of members.
+    /// Returns the number of members.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.members.len()
     }
 
-    /// True where there is no member.
+    /// Returns true if the set has no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// True where `task` is a member.
+    /// Returns true if `task` is a member.
     #[must_use]
     pub fn contains(&self, task: u64) -> bool {
         u32::try_from(task).is_ok_and(|task| self.members.contains(task))
     }
 
-    /// Adds all of `range`.
+    /// Adds all indices in `range`.
     pub fn insert(&mut self, range: Range<u64>) {
         if let Some(bounds) = bounds(&range) {
             Arc::make_mut(&mut self.members).insert_range(bounds);
         }
     }
 
-    /// Rewrites the set in its smallest form, for one that no longer changes.
+    /// Converts the set to its smallest representation. Meant for a set that no longer changes.
     pub fn compress(&mut self) {
         Arc::make_mut(&mut self.members).optimize();
     }
 
-    /// The next run of members at or behind `from` and before `end`, found without a visit to each
-    /// member.
+    /// Returns the first run of members in `from..end`, without visiting each member.
     #[must_use]
     pub fn next_run(&self, from: u64, end: u64) -> Option<Range<u64>> {
         let bounds = bounds(&(from..end))?;
         let first = u64::from(self.members.range(bounds).next()?);
         let mut known_end = first + 1;
         let mut step = 1u64;
-        // Gallop, then halve: a run of millions costs some forty look-ups.
+        // Galloping search: a run of millions takes about forty lookups.
         while known_end < end {
             let probe = (known_end + step).min(end);
             if self.contains_all(known_end..probe) {
@@ -81,7 +81,7 @@ impl TaskSet {
         Some(first..known_end)
     }
 
-    /// The runs of members within `range`, in order.
+    /// Iterates in order over the runs of members within `range`.
     pub fn runs(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let mut at = range.start;
         std::iter::from_fn(move || {
@@ -91,17 +91,17 @@ impl TaskSet {
         })
     }
 
-    /// True where every index of `range` is a member.
+    /// Returns true if every index in `range` is a member.
     #[must_use]
     pub fn contains_all(&self, range: Range<u64>) -> bool {
         bounds(&range).is_none_or(|bounds| self.members.contains_range(bounds))
     }
 }
 
-/// Values attached to runs of indices; runs with equal values that touch are one.
+/// A map from runs of indices to values. Adjacent runs with equal values are joined.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunMap<V> {
-    /// First index → (index behind the last, value).
+    /// Maps the first index of each run to its exclusive end and its value.
     runs: Arc<BTreeMap<u64, (u64, V)>>,
 }
 
@@ -112,24 +112,24 @@ impl<V> Default for RunMap<V> {
 }
 
 impl<V: Clone + PartialEq> RunMap<V> {
-    /// Number of runs.
+    /// Returns the number of runs.
     #[must_use]
     pub fn len(&self) -> usize {
         self.runs.len()
     }
 
-    /// True where no index has a value.
+    /// Returns true if no index has a value.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
 
-    /// The runs with their values, in order.
+    /// Iterates in order over the runs and their values.
     pub fn iter(&self) -> impl Iterator<Item = (Range<u64>, &V)> {
         self.runs.iter().map(|(&first, (end, value))| (first..*end, value))
     }
 
-    /// Cuts `range` where the value changes: each piece with its value, or without one.
+    /// Splits `range` at each change of value, and returns each piece with its value, if any.
     #[must_use]
     pub fn split(&self, range: Range<u64>) -> Vec<(Range<u64>, Option<V>)> {
         let mut pieces = Vec::new();
@@ -153,7 +153,7 @@ impl<V: Clone + PartialEq> RunMap<V> {
         pieces
     }
 
-    /// The first run that touches `range`, as far as it lies inside.
+    /// Returns the first run that overlaps `range`, clipped to `range`.
     #[must_use]
     pub fn next_run(&self, range: Range<u64>) -> Option<(Range<u64>, &V)> {
         let before = self.runs.range(..range.start).next_back();
@@ -165,7 +165,7 @@ impl<V: Clone + PartialEq> RunMap<V> {
             .filter(|(run, _)| !run.is_empty())
     }
 
-    /// Takes the values of `range` away.
+    /// Removes the values of all indices in `range`.
     pub fn remove(&mut self, range: Range<u64>) {
         if range.start >= range.end || self.runs.is_empty() {
             return;
@@ -190,7 +190,7 @@ impl<V: Clone + PartialEq> RunMap<V> {
         }
     }
 
-    /// Gives all of `range` a value.
+    /// Sets the value of all indices in `range`.
     pub fn set(&mut self, range: Range<u64>, value: V) {
         if range.start >= range.end {
             return;
@@ -215,7 +215,7 @@ impl<V: Clone + PartialEq> RunMap<V> {
     }
 }
 
-/// The pieces of `range` that are members of none of `sets`.
+/// Returns the subranges of `range` that are in none of `sets`.
 #[must_use]
 pub fn outside(range: Range<u64>, sets: &[&TaskSet]) -> Vec<Range<u64>> {
     let mut pieces = vec![range];
@@ -270,7 +270,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_outside_agrees_with_a_plain_array(
+        fn outside_agrees_with_a_plain_array(
             inserted in prop::collection::vec((0u64..200, 0u64..50), 0..12),
             asked in (0u64..250, 0u64..250),
         ) {

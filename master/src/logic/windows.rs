@@ -1,8 +1,7 @@
-//! How much each peer has asked for and not been answered, so that one client cannot take what
-//! belongs to all.
+//! Limits the unanswered requests of each client, so that one client cannot use up the shared
+//! capacity.
 //!
-//! Responsible for counting, and for refusing a client's request beyond its window. The log
-//! (`consensus`) and `questions.rs` bound what all clients together may have open.
+//! The log in `consensus` and `questions.rs` limit the total for all clients.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +15,14 @@ use super::commands::Output;
 use super::replies::Waiting;
 use super::{Effect, Master, Ticket};
 
-/// Requests of one client that may be open: twice the window that it is told, because one that was
-/// repeated over a new connection counts twice.
+/// The maximum number of open requests per client. It is twice the announced window, because a
+/// request that is repeated over a new connection counts twice.
 pub(super) const OPEN_REQUESTS: usize = 2 * CLIENT_WINDOW as usize;
 
-/// What is open, by peer.
+/// The number of open requests per peer.
 #[derive(Debug, Default)]
 pub(super) struct Windows {
-    /// Requests that wait for the log or for a newer state.
+    /// The number of requests that wait for the log or for a newer state.
     open: BTreeMap<Peer, usize>,
 }
 
@@ -44,15 +43,15 @@ impl Windows {
         self.open.get(&peer).is_some_and(|&count| count >= OPEN_REQUESTS)
     }
 
-    /// A connection ended.
+    /// Drops the count of a closed connection.
     pub(super) fn forget(&mut self, peer: Peer) {
         self.open.remove(&peer);
     }
 }
 
 impl Master {
-    /// Whether a record may be taken; one beyond its client's window is answered busy, and nothing
-    /// is kept of it.
+    /// Returns true if the record fits into its client's window. Otherwise refuses it as busy and
+    /// keeps no state for it.
     pub(super) fn has_window(
         &self,
         sender: &Sender,
@@ -74,7 +73,7 @@ impl Master {
         false
     }
 
-    /// Keeps who waits for a command or a read.
+    /// Stores the waiter for a command or a read.
     pub(super) fn wait(&mut self, ticket: Ticket, who: Waiting) {
         if let Waiting::Peer(waiter) = &who {
             self.windows.opened(waiter.peer);
@@ -82,7 +81,7 @@ impl Master {
         self.waiting.insert(ticket, who);
     }
 
-    /// Whoever waited for a command or a read waits no longer.
+    /// Removes and returns the waiter for a command or a read.
     pub(super) fn waited(&mut self, ticket: Ticket) -> Option<Waiting> {
         let who = self.waiting.remove(&ticket)?;
         if let Waiting::Peer(waiter) = &who {

@@ -1,4 +1,5 @@
-//! Requests as the catalogue describes them, and the checks that all of them pass first.
+//! Tests that every request in the message catalogue is handled, and the checks common to all
+//! requests.
 
 use proto::catalogue::MESSAGES;
 use proto::messages::job::{JobNews, JobWatch, ListEnd, WatchedJob};
@@ -40,7 +41,7 @@ fn every_request_of_the_catalogue_has_a_handler() {
 }
 
 #[test]
-fn a_mark_is_refused_while_no_mark_task_is_open() {
+fn a_live_set_is_refused_unless_its_task_is_running() {
     let (_folder, mut driven) = started();
     driven.register([WORKER]);
     let worker_uuid = who(WORKER).0.to_wire();
@@ -51,7 +52,7 @@ fn a_mark_is_refused_while_no_mark_task_is_open() {
 }
 
 #[test]
-fn a_question_above_its_limits_is_refused_and_not_kept() {
+fn a_query_above_its_limits_is_refused_and_not_kept() {
     let (_folder, mut driven) = started();
     let query = JobQuery { seen_index: u64::MAX, ..JobQuery::default() };
     driven.say(CLIENT, encode(&query, &[&[b'x'; 100_000]]));
@@ -76,7 +77,7 @@ fn a_client_is_answered_busy_beyond_twice_its_window() {
 }
 
 #[test]
-fn a_watch_is_answered_when_one_of_its_jobs_ends_or_its_patience_does() {
+fn a_watch_is_answered_when_a_job_ends_or_it_times_out() {
     let (_folder, mut driven) = started();
     (1..4).for_each(|job| driven.say(CLIENT, submission(JobId(job), 5)));
     driven.sent.clear();

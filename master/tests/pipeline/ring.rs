@@ -1,4 +1,4 @@
-//! Storage nodes and users of the ring, as one master hears and answers them.
+//! Tests how one master handles storage nodes' reports and users' changes to the ring.
 
 use proto::ids::StoreId;
 use proto::messages::node::{
@@ -9,7 +9,7 @@ use proto::status::{RingAction, RingState};
 
 use super::*;
 
-/// The store of the node behind a link.
+/// Returns the store of the node at the other end of a link.
 fn store(link: Link) -> StoreId {
     StoreId(who(link).0.0 * 10)
 }
@@ -32,7 +32,7 @@ fn change(action: RingAction, link: Link, is_forced: bool) -> Vec<u8> {
 }
 
 impl Driven {
-    /// A master with two storage nodes that have registered.
+    /// Starts a master with two registered storage nodes.
     fn with_storage(folder: &Path) -> Driven {
         Driven::bootstrap(folder);
         let mut driven = Driven::start(folder, 1);
@@ -50,13 +50,13 @@ impl Driven {
         driven
     }
 
-    /// What a storage node is told when it reports.
+    /// Sends a report from a storage node and returns the reply.
     fn told(&mut self, link: Link, passed_version: u64) -> StorageTold {
         self.say(link, report(link, passed_version));
         self.heard(link, |_, told: StorageTold| told)
     }
 
-    /// Virtual seconds in which these nodes report.
+    /// Advances virtual time by `count` seconds while the given nodes report.
     fn seconds(&mut self, count: u64, reporting: &[Link]) {
         for _ in 0..count {
             let until = self.now + Duration::from_secs(1);
@@ -71,7 +71,8 @@ impl Driven {
         }
     }
 
-    /// How the ring stands: the oldest and the newest version, and what is said of each node.
+    /// Queries the ring status. Returns the oldest and the newest version, and the state of each
+    /// node.
     fn ring(&mut self) -> ((u64, u64), Vec<(RingNode, StorageProgress)>) {
         self.say(CLIENT, encode(&RingStatusQuery::default(), &[]));
         self.heard(CLIENT, |record, status: RingStatus| {
@@ -83,7 +84,7 @@ impl Driven {
         })
     }
 
-    /// What a change of the ring is refused with.
+    /// Sends a request and returns its refusal.
     fn refusal(&mut self, link: Link, record: Vec<u8>) -> (Option<ErrorCode>, String) {
         self.say(link, record);
         self.heard(link, |record, error: ErrorReply| {
@@ -94,7 +95,7 @@ impl Driven {
 }
 
 #[test]
-fn what_storage_nodes_report_is_shown_and_nothing_of_it_is_logged_but_passes() {
+fn storage_reports_are_shown_and_only_replica_checks_are_logged() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = Driven::with_storage(&folder.path().join("consensus"));
     let told = driven.told(STORAGE, 0);
@@ -126,7 +127,7 @@ fn what_storage_nodes_report_is_shown_and_nothing_of_it_is_logged_but_passes() {
 }
 
 #[test]
-fn a_silent_node_is_removed_and_comes_back_by_itself() {
+fn an_unresponsive_node_is_removed_and_rejoins_automatically() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = Driven::with_storage(&folder.path().join("consensus"));
     driven.told(OTHER_STORAGE, 0);
@@ -138,7 +139,7 @@ fn a_silent_node_is_removed_and_comes_back_by_itself() {
     driven.seconds(12, &[STORAGE]);
     let (versions, nodes) = driven.ring();
     assert_eq!((versions.1, nodes[1].0.state), (3, RingState::Removed.to_wire()));
-    // What it says shows that it lives; the next answer has the new ring.
+    // The first report shows that the node is alive. The next reply has the new ring.
     driven.told(OTHER_STORAGE, 0);
     let told = driven.told(OTHER_STORAGE, 0);
     assert_eq!(({ told.ring_version }, { told.lease_ms }), (4, 10_000));
@@ -146,7 +147,7 @@ fn a_silent_node_is_removed_and_comes_back_by_itself() {
 }
 
 #[test]
-fn users_change_the_ring_and_what_answers_is_not_removed_without_force() {
+fn users_change_the_ring_and_need_force_to_remove_a_responsive_node() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = Driven::with_storage(&folder.path().join("consensus"));
     let remove = |is_forced| change(RingAction::Remove, OTHER_STORAGE, is_forced);
@@ -174,7 +175,7 @@ fn users_change_the_ring_and_what_answers_is_not_removed_without_force() {
     assert_eq!({ driven.heard(CLIENT, |_, it: RingChanged| it).ring_version }, 4);
     let told = driven.told(OTHER_STORAGE, 0);
     assert_eq!(({ told.ring_version }, { told.lease_ms }), (4, 0));
-    // Nor does it come back: a user said so.
+    // A node that a user removed does not rejoin.
     driven.seconds(3, &[STORAGE, OTHER_STORAGE]);
     assert_eq!(driven.ring().0.1, 4);
     let stranger = change(RingAction::Add, WORKER, false);
@@ -182,7 +183,7 @@ fn users_change_the_ring_and_what_answers_is_not_removed_without_force() {
 }
 
 #[test]
-fn parts_of_the_registers_are_activated_for_storage_nodes() {
+fn storage_nodes_can_activate_register_shards() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = Driven::with_storage(&folder.path().join("consensus"));
     let parts = 0..256;
@@ -201,13 +202,13 @@ fn parts_of_the_registers_are_activated_for_storage_nodes() {
 }
 
 #[test]
-fn reports_of_others_and_of_strangers_are_refused() {
+fn malformed_requests_and_reports_from_wrong_nodes_are_refused() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut driven = Driven::with_storage(&folder.path().join("consensus"));
     assert_eq!(driven.refusal(WORKER, report(WORKER, 0)).0, Some(ErrorCode::NotAllowed));
     let empty = encode(&StorageReport { incarnation: 1, ..Default::default() }, &[b""]);
     assert_eq!(driven.refusal(STORAGE, empty).0, Some(ErrorCode::Malformed));
-    // Another store than the one that registered.
+    // The report names a different store than the registration.
     assert_eq!(driven.refusal(STORAGE, report(OTHER_STORAGE, 0)).0, Some(ErrorCode::OldEpoch));
     let unknown = RingChange { action: 9, ..RingChange::default() };
     let refusal = driven.refusal(CLIENT, encode(&unknown, &[b""]));
