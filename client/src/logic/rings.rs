@@ -1,7 +1,6 @@
-//! What the masters tell of the ring: its versions with their members, and how they stand.
+//! Decodes the masters' replies about the ring: its versions, their members, and its status.
 //!
-//! Deliberately not for what follows from it: where blocks are looked for is
-//! [`super::ring_view`]'s matter.
+//! See [`super::ring_view`] for where the client looks for blocks.
 
 use std::collections::BTreeMap;
 
@@ -19,48 +18,47 @@ use proto::wire::items_of;
 
 use super::answers::{text, value};
 
-/// Versions of one answer: those that are not drained, twice as many that are kept for nodes that
-/// are silent, and as many more as parts of the registers may go by.
+/// The maximum number of versions in one reply. It covers the undrained versions, twice as many
+/// that are kept for unresponsive nodes, and one for each register shard.
 const VERSIONS: usize = 3 * limits::RING_VERSIONS + limits::REGISTER_PARTITIONS as usize;
 
-/// The ring and where its nodes are.
+/// The ring and the addresses of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingAnswer {
-    /// The newest version: where blocks belong.
+    /// The newest version, which determines where blocks belong.
     pub ring: Ring,
-    /// The versions before it that something still goes by, the newest first.
+    /// The older versions that are still in use, newest first.
     pub older: Vec<OlderVersion>,
-    /// Default number of replicas of a file, or of nodes that may own one where these are fewer.
+    /// The default number of replicas of a file, capped at the number of nodes that can own blocks.
     pub replica_count: usize,
     /// Addresses of the members of all these versions.
     pub addresses: BTreeMap<NodeId, String>,
-    /// The machines that they are on, as far as they say so.
+    /// The machine of each member that reports one.
     pub machines: BTreeMap<NodeId, MachineId>,
-    /// The version that is active for each part of the registers; each of them is here.
+    /// The active version of each register shard. Each is in `ring` or `older`.
     pub register_versions: Vec<RingVersion>,
-    /// The sweep round: what is stored from now on is stamped with it.
+    /// The garbage collection round with which new blocks are stamped.
     pub sweep_round: u64,
 }
 
 /// A version of the ring before the newest one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OlderVersion {
-    /// Placement.
+    /// The placement in this version.
     pub ring: Ring,
-    /// What goes by it.
+    /// The purpose for which this version is kept.
     pub by_it: RingUse,
 }
 
 impl RingAnswer {
-    /// The ring of a version; `None` where nothing goes by it.
+    /// Returns the ring of a version, or `None` if that version is not in use.
     #[must_use]
     pub fn of_version(&self, version: RingVersion) -> Option<&Ring> {
         let older = self.older.iter().map(|older| &older.ring);
         std::iter::once(&self.ring).chain(older).find(|ring| ring.version() == version)
     }
 
-    /// The ring by which a part of the registers goes at present; `None` for a part that there is
-    /// not.
+    /// Returns the active ring of a register shard, or `None` if the shard does not exist.
     #[must_use]
     pub fn of_part(&self, part: Part) -> Option<&Ring> {
         self.of_version(*self.register_versions.get(part.0 as usize)?)
@@ -74,49 +72,49 @@ pub struct NodeStanding {
     pub node: NodeId,
     /// Its weight on the newest ring.
     pub weight: u32,
-    /// Number of its zone there.
+    /// The number of its zone on the newest ring.
     pub zone: u32,
-    /// What it is to the ring.
+    /// Its state in the ring.
     pub state: RingState,
-    /// How long the leader has not heard it; `None` where it never did.
+    /// The time since the leader last heard from the node, or `None` if it never has.
     pub silent: Option<Duration>,
-    /// How long until it is removed for its silence; `None` where it is not to be.
+    /// The time until the node is removed as unresponsive, or `None` if no removal is scheduled.
     pub removal: Option<Duration>,
-    /// What it reported last; all zero where it has not reported.
+    /// The node's last report. All zero if it has not reported.
     pub progress: StorageProgress,
 }
 
-/// How the ring stands.
+/// The status of the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingStanding {
     /// The newest version.
     pub version: RingVersion,
-    /// The oldest one by which blocks may still lie; the newest where nothing moves.
+    /// The oldest version that may still hold blocks. Equals the newest if no blocks are moving.
     pub oldest: RingVersion,
-    /// Parts of the registers that do not go by the newest version yet.
+    /// The number of register shards that do not use the newest version yet.
     pub register_parts: u64,
     /// Default number of replicas of a file.
     pub replica_count: u32,
     /// Number of partitions.
     pub partition_count: u64,
-    /// The round of passes that was asked for last.
+    /// The last requested round of replica checks.
     pub pass_round: u64,
-    /// The round of checking digests that was asked for last.
+    /// The last requested round of digest verification.
     pub scrub_round: u64,
-    /// The sweep round.
+    /// The current garbage collection round.
     pub sweep_round: u64,
-    /// The last sweep round that was asked for; sweeps go on until it is done.
+    /// The last requested garbage collection round. Rounds continue until it is done.
     pub sweep_target: u64,
-    /// Whether the round has its mark, so that the nodes sweep.
+    /// True if the round has its live set, so that the nodes can delete unused blocks.
     pub is_marked: bool,
-    /// Nodes that were removed because they were silent and that may alone have some blocks, which
-    /// are unavailable until the nodes are back or a user removes them.
+    /// The number of nodes that were removed as unresponsive and may hold the only copy of some
+    /// blocks. Those blocks are unavailable until the nodes return or a user removes them.
     pub missed_count: u64,
     /// The storage nodes, by UUID.
     pub nodes: Vec<NodeStanding>,
 }
 
-/// Reads a `ring_reply`. For whoever asks the masters by calls of its own.
+/// Decodes a `ring_reply`. Public for callers that query the masters without a session.
 ///
 /// # Errors
 /// [`RecordError`].
@@ -162,7 +160,8 @@ fn ring_of(
     ring.map_err(|_| value::<RingReply>("members"))
 }
 
-/// The addresses of members, the newest version's first: what it says of a node holds.
+/// Decodes the addresses of the members. The newest version comes first, and its addresses take
+/// precedence.
 fn read_addresses<'a>(
     members: impl Iterator<Item = &'a RingMember>,
     mut texts: &[u8],
@@ -181,13 +180,13 @@ fn read_addresses<'a>(
     if texts.is_empty() { Ok(addresses) } else { Err(wrong("addresses_length")) }
 }
 
-/// Where members are that say so; it is the same in all versions.
+/// Returns the machine of each member that reports one. It is the same in all versions.
 fn read_machines<'a>(members: impl Iterator<Item = &'a RingMember>) -> BTreeMap<NodeId, MachineId> {
     let known = members.filter(|member| !MachineId::from(member.machine_uuid).is_nil());
     known.map(|member| (member.node_uuid.into(), member.machine_uuid.into())).collect()
 }
 
-/// The versions before the newest one, which goes down from each to the next.
+/// Decodes the older versions, whose numbers must be in descending order.
 fn read_older(
     newest: &Ring,
     older: &[OlderRing],
@@ -208,15 +207,15 @@ fn read_older(
         let (own, rest) = members.split_at_checked(count).ok_or(wrong("older_members"))?;
         members = rest;
         let ring = ring_of(newest.partition_count(), item.ring_version, own)?;
-        // What a later version of the cluster calls it: blocks are looked for there.
+        // A later release may add unknown values; search such a version for blocks.
         let by_it = RingUse::from_wire(item.holds_blocks).unwrap_or(RingUse::Blocks);
         versions.push(OlderVersion { ring, by_it });
     }
     if members.is_empty() { Ok(versions) } else { Err(wrong("older_member_count")) }
 }
 
-/// The version of each part; `None` where the runs are not those of all parts, or name a version
-/// that is not there. Without runs all parts go by the newest.
+/// Returns the version of each register shard. Without runs, all shards use the newest version.
+/// Returns `None` if the runs do not cover exactly all shards or name an unknown version.
 fn register_versions_of(answer: &RingAnswer, runs: &[RegisterRun]) -> Option<Vec<RingVersion>> {
     let count = part_count(&answer.ring) as usize;
     if runs.is_empty() {
@@ -308,7 +307,7 @@ pub(super) mod tests {
         RegisterRun { part_count, ring_version }
     }
 
-    /// Version 7 of two nodes, of which the second was not in version 6, and a third one left.
+    /// Returns version 7 with two nodes. Node 2 was not in version 6, and node 3 has left.
     pub(in crate::logic) fn ring_record() -> Vec<u8> {
         record(16, "", &[older(6, 2, 1), older(4, 1, 0)], &[run(10, 7), run(6, 4)])
     }
@@ -338,7 +337,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ring_is_read_with_its_older_versions_addresses_and_parts() {
+    fn a_ring_is_read_with_its_older_versions_addresses_and_shards() {
         let answer = read(&ring_record()).unwrap();
         assert_eq!((answer.ring.version(), answer.replica_count), (RingVersion(7), 2));
         let older = |it: &OlderVersion| (it.ring.version().0, it.by_it);
@@ -348,7 +347,7 @@ pub(super) mod tests {
         assert_eq!(nodes(&answer.older[0].ring), [1, 3]);
         assert_eq!(nodes(answer.of_version(RingVersion(4)).unwrap()), [3]);
         assert_eq!(answer.of_version(RingVersion(5)), None);
-        // What the newest version says of a node holds; one that left is still reached.
+        // The newest version's address wins, and a node that left keeps its address.
         assert_eq!(answer.addresses[&NodeId(1)], "tcp://one:1");
         assert_eq!(answer.addresses[&NodeId(3)], "tcp://left:3");
         assert_eq!(answer.machines[&NodeId(2)], MachineId(2));
@@ -361,7 +360,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn without_runs_all_parts_go_by_the_newest_version() {
+    fn without_runs_all_shards_use_the_newest_version() {
         let answer = read(&record(16, "", &[older(6, 3, 1)], &[])).unwrap_err();
         assert_eq!(answer, value::<RingReply>("members"), "a node twice");
         let answer = read(&record(16, "", &[older(6, 2, 1), older(5, 1, 1)], &[])).unwrap();
@@ -369,7 +368,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ring_that_does_not_fit_together_is_refused() {
+    fn an_inconsistent_ring_is_refused() {
         let all = [older(6, 2, 1), older(4, 1, 0)];
         for (what, wrong) in [
             ("partitions", record(15, "", &all, &[])),
@@ -387,7 +386,7 @@ pub(super) mod tests {
         }
     }
 
-    /// A status of two nodes, one of which is gone for good in a minute.
+    /// Returns a status with two nodes, one of which will be removed in a minute.
     pub(in crate::logic) fn status_record() -> Vec<u8> {
         let node = |node, state, silent_ms, removal_ms| RingNode {
             node_uuid: WireUuid::new(node),
@@ -404,7 +403,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn how_the_ring_stands_is_read_and_checked() {
+    fn the_ring_status_is_read_and_checked() {
         let record = status_record();
         let record = Records::of(&record).next().unwrap().unwrap();
         let standing = read_ring_status(&record).unwrap();

@@ -1,13 +1,12 @@
-//! One client's conversation with the masters: finding them, the window, repetition, and reading
-//! one's own writes.
+//! A client's session with the masters: discovery, the request window, retries, and
+//! read-your-writes.
 //!
-//! Responsible for what makes a request have the effect of one (invariant 11) and for never showing
-//! a state older than one seen before. When a socket is silent too long and where to ask next is
-//! [`Calls`]' matter, what requests and answers say is [`super::jobs`]' and
-//! [`super::answers`]'.
+//! The session ensures that a repeated request has the effect of one request (invariant 11), and
+//! never returns a state older than one that it has seen. See [`Calls`] for timeouts and failover,
+//! [`super::jobs`] for requests and [`super::answers`] for replies.
 //!
-//! Here stands what it is asked and sends; in `hearing.rs` what it makes of what it hears, in
-//! `scout.rs` the second address beside one that says nothing, in `call.rs` how a call can end.
+//! This file accepts and sends requests. `hearing.rs` handles replies and failures, `scout.rs`
+//! tries a second address in parallel, and `call.rs` defines the results of a call.
 
 mod call;
 mod exchange;
@@ -36,52 +35,55 @@ pub use call::{CallFailure, CallId, Ended, NotCalled, Replied};
 pub use exchange::Exchange;
 use scout::Scouting;
 
-/// How long one attempt waits. A master that was killed says nothing, so this is what its death
-/// costs a client; it is as long as most elections take, so that a request which a follower
-/// forwarded is rarely asked again while it is on its way.
+/// The timeout of one attempt. A killed master sends nothing, so its death costs a client this much
+/// time. Most elections take no longer, so a request that a follower has forwarded is rarely
+/// repeated while in flight.
 const ATTEMPT: Duration = Duration::from_millis(700);
 
-/// Waits between attempts.
+/// The delays between attempts.
 const BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(20), longest: Duration::from_millis(500) };
 
-/// How often a master is asked whether it lives while nothing but parked requests waits for it.
+/// The interval between liveness probes while only long polls are in flight.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long it may take to say so.
+/// The timeout of a probe.
 const PROBE_ATTEMPT: Duration = Duration::from_millis(1_500);
 
-/// The masters forget a client after an hour; this is sooner, for the drift of clocks.
+/// The idle time after which the client starts a new session. The masters forget a client after an
+/// hour; the margin allows for clock drift.
 const IDLE: Duration = Duration::from_secs(50 * 60);
 
-/// The longest span: an answer that takes as long as it takes.
+/// An infinite timeout.
 const FOR_EVER: Duration = Duration(u64::MAX);
 
-/// Addresses of masters that are kept.
+/// The maximum number of master addresses to keep.
 const MASTERS: usize = 64;
 
-/// How often an answer that cannot be used, or a forgotten session, is met by asking once more.
+/// How often a request is reissued after an unusable reply or a forgotten session.
 const REISSUES: u32 = 5;
 
-/// What the masters said when the session was opened.
+/// The parameters that a master sent when the session was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Opened {
-    /// What changing requests carry, so that a forgotten session is noticed.
+    /// The log index that changing requests carry, so that the masters detect a forgotten session.
     index: LogIndex,
     window: usize,
     at: Instant,
 }
 
-/// A client's conversation with the masters.
+/// A client's session with the masters.
 ///
-/// The embedding loop's contract: hand every [`NetworkEvent`] to [`Session::handle`], perform the
-/// effects, call [`Session::tick`] at [`Session::next_deadline`], take [`Session::next_ended`]
-/// until there is none, and begin a new node where [`Session::wants_new_node`] says so.
+/// The event loop must:
+/// - pass every [`NetworkEvent`] to [`Session::handle`] and perform the effects;
+/// - call [`Session::tick`] at [`Session::next_deadline`];
+/// - drain [`Session::next_ended`];
+/// - start a new node if [`Session::wants_new_node`] returns true.
 #[derive(Debug)]
 pub struct Session {
     link: Link,
     scouting: Scouting,
-    /// As the user gave them: nodes of any tier.
+    /// The addresses that the user gave, of nodes of any tier.
     addresses: Vec<String>,
     masters: Vec<String>,
     calls: Calls,
@@ -93,12 +95,12 @@ pub struct Session {
     last_number: RequestId,
     last_call: u64,
     last_ordinal: u64,
-    /// When a changing request was last answered.
+    /// The time of the last reply to a changing request.
     last_change: Option<Instant>,
     seen: LogIndex,
     cluster: ClusterId,
     wants_new_node: bool,
-    /// Sockets given up since a master last answered.
+    /// The count of socket resets at the time when a master last replied.
     resets_before: u64,
     last_refusal: Option<String>,
     ended: VecDeque<Ended>,
@@ -107,9 +109,11 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session that finds its masters through `addresses`, nodes of any tier, over one of two
-    /// links; the other one serves while it is opened. It connects at the first call. `random`
-    /// draws the waits between attempts.
+    /// Creates a session that finds the masters through `addresses`, which may be nodes of any
+    /// tier. The first call opens the connection.
+    ///
+    /// The session uses one of the two links; the other tries a second address during opening.
+    /// `random` jitters the delays between attempts.
     #[must_use]
     pub fn new(links: [Link; 2], addresses: Vec<String>, random: fastrand::Rng) -> Session {
         let [link, other] = links;
@@ -145,45 +149,46 @@ impl Session {
         }
     }
 
-    /// Addresses of the masters, the leader first where it was known; empty before one was found.
+    /// Returns the addresses of the masters, with the leader first if known. Empty until a master
+    /// is found.
     #[must_use]
     pub fn masters(&self) -> &[String] {
         &self.masters
     }
 
-    /// The cluster; nil before a node of it answered.
+    /// Returns the UUID of the cluster, or nil until one of its nodes has replied.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The highest log index that an answer told.
+    /// Returns the highest log index in any reply so far.
     #[must_use]
     pub fn seen(&self) -> LogIndex {
         self.seen
     }
 
-    /// True where a request may be called now.
+    /// Returns true if the window has room for the request.
     #[must_use]
     pub fn has_room(&self, request: &Request) -> bool {
         Exchange::of(request).map_or(true, |exchange| self.has_room_for(&exchange))
     }
 
     fn has_room_for(&self, exchange: &Exchange) -> bool {
-        // The last place is the ring's: without it no transfer goes on.
+        // The last slot is reserved for ring queries, because transfers stall without the ring.
         let reserved = usize::from(exchange.message_type != RingQuery::TYPE);
         let window = self.window();
         let is_free = self.pending.len() + reserved < window.max(2);
         if exchange.is_parked() {
-            // Waiting for many jobs must not keep others from being submitted.
+            // Long polls for many jobs must not block new submissions.
             let parked = self.pending.values().filter(|it| it.exchange.is_parked()).count();
             return is_free && parked < window / 2;
         }
         is_free && (!exchange.rule.is_change() || self.has_room_for_change())
     }
 
-    /// The masters keep the replies of the last window of changing requests, so the oldest
-    /// unanswered one must be among them.
+    /// Returns true if another changing request fits. The masters keep only the last window of
+    /// replies, and the oldest unanswered request must stay within it.
     fn has_room_for_change(&self) -> bool {
         let oldest = self.pending.values().filter_map(|it| it.ordinal).min();
         oldest.is_none_or(|oldest| self.last_ordinal + 1 - oldest < self.window() as u64)
@@ -193,11 +198,11 @@ impl Session {
         self.opened.map_or(limits::CLIENT_WINDOW as usize, |it| it.window)
     }
 
-    /// Asks. Ends with an [`Ended`]; `patience` is how long it is tried altogether, which does not
-    /// count for a request that waits for a job's end.
+    /// Starts a request, which ends with an [`Ended`]. `patience` is the total timeout; it does not
+    /// apply to a request that waits for the end of a job.
     ///
     /// # Errors
-    /// [`NotCalled`], with the request where there is room later.
+    /// [`NotCalled`]. It contains the request if the window is full.
     pub fn call<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -209,10 +214,10 @@ impl Session {
         self.ask(now, exchange, patience, effects).map_err(|_| NotCalled::Full(Box::new(request)))
     }
 
-    /// As [`Session::call`], for any request of the catalogue. Ends with a [`Replied`].
+    /// Works like [`Session::call`], for any request of the catalogue. Ends with a [`Replied`].
     ///
     /// # Errors
-    /// The exchange, where the window has no room for it now.
+    /// Returns the exchange if the window is full.
     pub fn ask<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -248,7 +253,7 @@ impl Session {
         Ok(call)
     }
 
-    /// Ends a call without an answer. What was sent may still have its effect.
+    /// Ends a call without a reply. A request that was already sent may still take effect.
     pub fn cancel(&mut self, call: CallId) {
         if let Some(pending) = self.pending.remove(&call)
             && let Some(number) = pending.number
@@ -264,17 +269,19 @@ impl Session {
         is_quiet && last.is_some_and(|last| now.since(last) >= IDLE)
     }
 
-    /// True where the masters may have forgotten this client, so that it has to go on as a new one:
-    /// the owner begins a new node (another node UUID, new sockets) and says so by
-    /// [`Session::begin_as_new_node`]. Nothing that changes anything is sent before.
+    /// Returns true if the masters may have forgotten this client, so that it must continue as a
+    /// new one.
+    ///
+    /// The owner then starts a new node, with a new UUID and new sockets, and calls
+    /// [`Session::begin_as_new_node`]. No changing request is sent until then.
     #[must_use]
     pub fn wants_new_node(&self) -> bool {
-        // What cannot be repeated under another name is waited for under this one.
+        // First wait for requests that cannot be repeated under a new UUID.
         let keeps = |it: &Pending| it.was_sent && !it.exchange.is_repeatable();
         self.wants_new_node && !self.pending.values().any(keeps)
     }
 
-    /// Goes on under another node UUID, with none of the old links open.
+    /// Continues under a new node UUID, with all old links closed.
     pub fn begin_as_new_node<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -310,7 +317,8 @@ impl Session {
         self.hand_out(effects);
     }
 
-    /// Handles what the network says. False where it is about a link of somebody else.
+    /// Handles a network event. Returns false if the event is for a link that this session does not
+    /// own.
     pub fn handle<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -340,7 +348,8 @@ impl Session {
                 self.connected(now, sender.role, index, *window, masters, &mut failed);
                 true
             }
-            // While another tier is asked for them, its next `hello` tells.
+            // Ignore the update while another tier is queried for the masters; its next `hello`
+            // lists them.
             NetworkEvent::Masters { link, masters } if *link == self.link => {
                 let masters = named(masters);
                 if !self.masters.is_empty() && !masters.is_empty() {
@@ -373,7 +382,7 @@ impl Session {
         is_ours
     }
 
-    /// Does what time asks for.
+    /// Handles expired timers.
     pub fn tick<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
         let mut failed = Vec::new();
         self.calls.tick(now, &mut self.effects, &mut failed);
@@ -388,7 +397,7 @@ impl Session {
             let last = self.last_refusal.clone();
             self.end(now, call, |waited| Err(CallFailure::Unreachable { waited, last }));
         }
-        // When no master answers, the nodes that the user named may know new ones.
+        // If no master answers, the nodes that the user named may know new masters.
         let resets = self.calls.counters().reset - self.resets_before;
         let is_in_vain = resets >= 2 * self.masters.len() as u64;
         if !self.masters.is_empty() && is_in_vain && !self.is_scouting() {
@@ -399,7 +408,7 @@ impl Session {
         self.hand_out(effects);
     }
 
-    /// When to call [`Session::tick`] if nothing else happens.
+    /// Returns the time at which [`Session::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let held = self.pending.values().filter(|it| it.number.is_none());
@@ -409,17 +418,17 @@ impl Session {
         all.into_iter().flatten().min()
     }
 
-    /// The next call that ended.
+    /// Returns the next call that ended.
     pub fn next_ended(&mut self) -> Option<Ended> {
         self.ended.pop_front()
     }
 
-    /// The next call of [`Session::ask`] that ended.
+    /// Returns the next call of [`Session::ask`] that ended.
     pub fn next_replied(&mut self) -> Option<Replied> {
         self.replied.pop_front()
     }
 
-    /// True where no call waits for an answer.
+    /// Returns true if no call waits for a reply.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.pending.is_empty()
@@ -455,7 +464,7 @@ impl Session {
         self.last_number
     }
 
-    /// Sends what waits for a session, and opens one where there is something to send.
+    /// Sends the queued requests. Opens the session first if necessary.
     fn send_pending(&mut self, now: Instant) {
         if self.pending.is_empty() {
             if let Some(probe) = self.probe.take() {
@@ -491,7 +500,7 @@ impl Session {
         }
         let policy = pending.policy(now);
         let record = pending.exchange.stamped(opened.index, self.seen);
-        // The table of calls is larger than the window, so it has room.
+        // This cannot fail, because the table of calls is larger than the window.
         let called = self.calls.call(now, number, self.link, record, policy, &mut self.effects);
         if called.is_ok() {
             pending.number = Some(number);
@@ -501,7 +510,8 @@ impl Session {
         }
     }
 
-    /// Only parked requests are in flight: nobody would notice that the master died.
+    /// Returns true if only long polls are in flight, so that the death of the master would go
+    /// unnoticed.
     fn wants_probe(&self) -> bool {
         self.probe.is_none()
             && !self.pending.is_empty()
@@ -524,13 +534,13 @@ impl Session {
     }
 }
 
-/// The masters that a node names.
+/// Parses a comma-separated list of master addresses.
 fn named(masters: &str) -> Vec<String> {
     let masters = masters.split(',').map(str::trim).filter(|it| !it.is_empty());
     masters.take(MASTERS).map(str::to_owned).collect()
 }
 
-/// The masters, and behind them the nodes that may know others.
+/// Returns the addresses of the masters, followed by those of nodes that may know other masters.
 fn lines(masters: &[String], addresses: &[String]) -> Vec<String> {
     let others = addresses.iter().filter(|address| !masters.contains(address));
     masters.iter().chain(others).cloned().collect()

@@ -1,5 +1,5 @@
-//! A session against scripted masters: what it sends, to whom, under which number, and what it
-//! makes of the answers.
+//! Tests a session against scripted masters: its requests, their targets and numbers, and its
+//! handling of replies.
 
 use node::logic::network::{Peer, Sender};
 use node::logic::refusal::Refusal;
@@ -19,15 +19,15 @@ const LINK: Link = Link(3);
 const OTHER: Link = Link(4);
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A session and what it did last.
+/// A session and its latest effects.
 struct Talk {
     session: Session,
     now: Instant,
-    /// Where its link leads; `None` while it is closed.
+    /// The address of the session's link, or `None` while it is closed.
     open: Option<String>,
-    /// Where the link beside it leads, while another address is asked.
+    /// The address of the second link, while that is open.
     scout: Option<String>,
-    /// Records sent and not looked at.
+    /// The sent records that the test has not taken yet.
     sent: Vec<Vec<u8>>,
 }
 
@@ -38,7 +38,7 @@ impl Talk {
         Talk { session, now: Instant(1_000_000), open: None, scout: None, sent: Vec::new() }
     }
 
-    /// A session that a master has accepted.
+    /// Returns a session that a master has accepted.
     fn opened(applied_index: u64) -> Talk {
         let mut talk = Talk::new(&["master1"]);
         let call = talk.call(nodes());
@@ -122,7 +122,7 @@ impl Talk {
         self.answer(&refusal.to_record(number));
     }
 
-    /// Lets time pass until something is sent or a call ends.
+    /// Advances time until a record is sent or a call ends.
     fn wait(&mut self) {
         for _ in 0..1000 {
             let due = self.session.next_deadline().expect("something to wait for");
@@ -238,7 +238,7 @@ fn the_masters_are_found_through_any_tier() {
 }
 
 #[test]
-fn a_node_that_knows_no_masters_is_passed_over() {
+fn a_node_that_knows_no_masters_is_skipped() {
     let mut talk = Talk::new(&["storage1", "storage2"]);
     talk.call(nodes());
     talk.take_sent();
@@ -248,7 +248,7 @@ fn a_node_that_knows_no_masters_is_passed_over() {
 }
 
 #[test]
-fn nodes_that_live_and_know_no_masters_are_passed_over_until_one_is_a_master() {
+fn live_nodes_that_know_no_masters_are_skipped_until_a_master_is_found() {
     let mut talk = Talk::new(&["worker1", "storage1", "master1"]);
     let call = talk.call(nodes());
     for address in ["worker1", "storage1"] {
@@ -265,7 +265,7 @@ fn nodes_that_live_and_know_no_masters_are_passed_over_until_one_is_a_master() {
 }
 
 #[test]
-fn where_nobody_knows_masters_all_are_asked_once_a_second() {
+fn if_no_node_knows_masters_all_are_probed_once_a_second() {
     for addresses in [&["worker1"][..], &["worker1", "worker2", "worker3"]] {
         let mut talk = Talk::new(addresses);
         talk.call(nodes());
@@ -288,14 +288,14 @@ fn where_nobody_knows_masters_all_are_asked_once_a_second() {
 }
 
 #[test]
-fn of_two_that_are_asked_at_a_time_neither_needs_to_know_masters() {
+fn the_second_probe_continues_if_the_first_node_knows_no_masters() {
     let mut talk = Talk::new(&["worker1", "worker2", "master1"]);
     talk.call(nodes());
     let first = talk.only_sent();
     talk.wait();
     assert_eq!(talk.scout.as_deref(), Some("worker2"));
     talk.take_sent();
-    // The first one answers late; what it was asked beside goes on alone.
+    // The first node replies late, and the probe of the second continues alone.
     talk.connected(Role::Worker, 0, "");
     talk.answer(&answer_to(number(&first), &Pong::default(), &[]));
     assert_eq!((talk.open.as_ref(), talk.scout.as_deref()), (None, Some("worker2")));
@@ -323,7 +323,7 @@ fn a_master_that_joined_later_is_asked_when_the_others_are_gone() {
 }
 
 #[test]
-fn nobody_there_is_told_after_the_patience() {
+fn a_call_fails_as_unreachable_after_the_timeout() {
     let mut talk = Talk::new(&["master1", "master2"]);
     let began = talk.now;
     talk.call(nodes());
@@ -337,7 +337,7 @@ fn nobody_there_is_told_after_the_patience() {
 }
 
 #[test]
-fn a_disk_that_stays_full_is_told_as_that_and_not_as_silence() {
+fn a_disk_that_stays_full_is_reported_as_full_not_as_unreachable() {
     let mut talk = Talk::opened(10);
     let began = talk.now;
     talk.call(submit());
@@ -357,7 +357,7 @@ fn a_request_keeps_its_number_on_the_next_master() {
     let mut talk = Talk::opened(10);
     talk.call(submit());
     let first = talk.only_sent();
-    // The master dies without a word.
+    // The master dies without closing the connection.
     talk.wait();
     assert_eq!(talk.open.as_deref(), Some("master2"));
     let second = talk.only_sent();
@@ -368,7 +368,7 @@ fn a_request_keeps_its_number_on_the_next_master() {
     assert!(third.is_empty(), "once for each connection");
     talk.answer(&accepted(number(&second), 12));
     assert!(talk.ended().is_ok());
-    // The session stays the one that was opened first.
+    // The session keeps the index with which it was first opened.
     talk.call(submit());
     let next = talk.only_sent();
     assert_eq!({ read::<JobSubmit>(&next).session_index }, 10);
@@ -376,7 +376,7 @@ fn a_request_keeps_its_number_on_the_next_master() {
 }
 
 #[test]
-fn the_leader_that_is_named_is_followed() {
+fn a_redirect_to_the_leader_is_followed() {
     let mut talk = Talk::opened(10);
     talk.call(submit());
     let first = talk.only_sent();
@@ -387,11 +387,11 @@ fn the_leader_that_is_named_is_followed() {
 }
 
 #[test]
-fn what_exceeds_the_window_is_handed_back() {
+fn a_request_that_exceeds_the_window_is_returned() {
     let mut talk = Talk::opened(10);
     let calls: Vec<CallId> = (0..63).map(|_| talk.call(nodes())).collect();
     assert_eq!(talk.try_call(nodes()), Err(NotCalled::Full(Box::new(nodes()))));
-    // The ring's place is its own.
+    // One slot is reserved for ring queries.
     talk.call(Request::Ring);
     assert_eq!(talk.try_call(Request::Ring), Err(NotCalled::Full(Box::new(Request::Ring))));
     let sent = talk.take_sent();
@@ -432,7 +432,7 @@ fn waiting_for_many_jobs_leaves_room_for_others() {
 }
 
 #[test]
-fn a_parked_request_survives_the_death_of_its_master() {
+fn a_long_poll_survives_the_death_of_its_master() {
     let mut talk = Talk::opened(10);
     talk.call(job(Until::Final));
     let parked = talk.only_sent();
@@ -468,7 +468,7 @@ fn reads_carry_the_highest_index_seen() {
 }
 
 #[test]
-fn a_listing_that_lost_records_is_asked_again() {
+fn a_listing_that_lost_records_is_requested_again() {
     let mut talk = Talk::opened(10);
     talk.call(Request::Jobs { before: LogIndex(0), limit: 10 });
     let first = talk.only_sent();
@@ -483,7 +483,7 @@ fn a_listing_that_lost_records_is_asked_again() {
 }
 
 #[test]
-fn a_refusal_for_good_is_the_answer() {
+fn a_permanent_refusal_ends_the_call() {
     let mut talk = Talk::opened(10);
     talk.call(submit());
     let sent = talk.only_sent();
@@ -493,7 +493,7 @@ fn a_refusal_for_good_is_the_answer() {
 }
 
 #[test]
-fn a_forgotten_client_goes_on_as_a_new_one() {
+fn a_forgotten_client_continues_as_a_new_one() {
     let mut talk = Talk::opened(10);
     let submitted = talk.call(submit());
     let written = talk.call(transaction());
@@ -538,7 +538,7 @@ fn a_forgotten_transaction_that_was_sent_twice_is_never_repeated() {
 }
 
 #[test]
-fn a_client_that_was_idle_for_long_changes_nothing_under_its_old_name() {
+fn a_long_idle_client_sends_no_changes_under_its_old_uuid() {
     let mut talk = Talk::opened(10);
     talk.call(submit());
     let sent = talk.only_sent();

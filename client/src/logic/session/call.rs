@@ -1,4 +1,4 @@
-//! A call: what it waits with, and how it can end.
+//! The state of a pending call and the ways in which it can end.
 
 use std::fmt;
 
@@ -12,18 +12,17 @@ use crate::logic::jobs::{NotSendable, Request};
 
 use super::{ATTEMPT, Exchange, FOR_EVER};
 
-/// Names a call within its [`Session`](super::Session). Unlike a request id it stays the same when the request has
-/// to be asked under another number.
+/// The ID of a call, unique within its [`Session`](super::Session). Unlike a request ID, it stays
+/// the same when the request is reissued under a new number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// Why a call was not taken.
+/// The reason why a call was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotCalled {
-    /// As many requests are in flight as the masters allow. The request is handed back; there is
-    /// room after the next answer.
+    /// The window is full. Contains the request, which can be tried again after the next reply.
     Full(Box<Request>),
-    /// No master would take it.
+    /// The request is invalid, so no master would accept it.
     NotSendable(NotSendable),
 }
 
@@ -38,28 +37,28 @@ impl fmt::Display for NotCalled {
 
 impl std::error::Error for NotCalled {}
 
-/// Why a call has no answer.
+/// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallFailure {
-    /// It was refused, and asking again does not help; or the masters' disk was full for as long
-    /// as it was tried.
+    /// The masters refused the request permanently, or their disk stayed full until the timeout.
     Refused {
         /// The code.
         code: ErrorCode,
-        /// A sentence for people.
+        /// A human-readable message.
         text: String,
     },
-    /// No master answered in the time given. A request that was sent may have had its effect;
-    /// submitting and cancelling may be repeated, a transaction should be looked for first.
+    /// No master answered within the timeout. A request that was sent may have taken effect.
+    /// Submitting and cancelling are safe to repeat; check the result of a transaction before
+    /// repeating it.
     Unreachable {
         /// Time since the call.
         waited: Duration,
-        /// What the last of them said, where one said something.
+        /// The text of the last refusal, if any.
         last: Option<String>,
     },
-    /// The masters no longer remember whether the request had its effect: look before repeating.
+    /// The masters no longer remember whether the request took effect. Check before repeating it.
     OutcomeUnknown,
-    /// What came as answer cannot be read.
+    /// The reply cannot be decoded.
     BadAnswer(BadAnswer),
 }
 
@@ -107,18 +106,18 @@ pub(super) struct Pending {
     pub(super) exchange: Exchange,
     pub(super) began: Instant,
     pub(super) patience: Duration,
-    /// The number under which it is in flight; `None` while it waits for a session.
+    /// The number under which the request is in flight, or `None` while it waits for a session.
     pub(super) number: Option<RequestId>,
     /// Position among the changing requests of this session.
     pub(super) ordinal: Option<u64>,
     pub(super) was_sent: bool,
-    /// How many requests had been sent more than once when this one was sent.
+    /// The count of repeated requests at the time when this request was sent.
     pub(super) repeats_before: u64,
     pub(super) reissues: u32,
 }
 
 impl Pending {
-    /// How long it is tried from now on.
+    /// Returns the retry policy for the remaining time.
     pub(super) fn policy(&self, now: Instant) -> CallPolicy {
         let left = (self.began + self.patience).since(now);
         CallPolicy {

@@ -1,7 +1,8 @@
-//! A request as its wire record, and its reply as records.
+//! A request as a wire record, and its reply as records.
 //!
-//! The catalogue says how a request is repeated and when its reply is whole, so a new request needs
-//! no code here. [`Request`] and [`Answer`] are a face over the same records and gain no variant.
+//! The catalogue defines how a request is repeated and when its reply is complete, so a new request
+//! needs no code here. [`Request`] and [`Answer`] are a typed layer over the same records; do not
+//! add variants to them.
 
 use proto::catalogue::Rule;
 use proto::ids::LogIndex;
@@ -14,37 +15,38 @@ use super::FOR_EVER;
 use crate::logic::answers::{Answer, AnswerReader, BadAnswer};
 use crate::logic::jobs::{NotSendable, Request};
 
-/// One request to the masters and the part of its reply that has come.
+/// One request to the masters and the part of its reply received so far.
 #[derive(Clone, Debug)]
 pub struct Exchange {
     record: Vec<u8>,
     pub(super) message_type: u8,
     pub(super) rule: Rule,
     reply_type: u8,
-    /// How long a master may keep it before it answers.
+    /// How long a master may hold a long poll before it replies.
     pub(super) parked_for: Option<Duration>,
-    /// The reply must come after a read round, however much this client has seen.
+    /// True if the reply must follow a read round, regardless of the index that this client has
+    /// seen.
     is_fresh: bool,
-    /// Reads the reply of a [`Request`].
+    /// The decoder for the reply to a [`Request`].
     pub(super) face: Option<AnswerReader>,
     records: Vec<u8>,
     count: u64,
 }
 
-/// A whole reply.
+/// A complete reply.
 #[derive(Debug)]
 pub(super) enum Whole {
     Answer(Answer),
-    /// Back to back, without `list_end`.
+    /// The concatenated records, without `list_end`.
     Records(Vec<u8>),
 }
 
 impl Exchange {
-    /// The exchange of an encoded request. One that a master may keep for `parked_for` is asked for
-    /// as long as it takes.
+    /// Creates an exchange from an encoded request. With `parked_for`, the request is a long poll
+    /// that a master may hold for that long, and it is retried without a time limit.
     ///
     /// # Errors
-    /// [`NotSendable`] where the record is no request of the catalogue, or too large for one.
+    /// [`NotSendable`] if the record is not a request of the catalogue or is too large.
     pub fn new(record: Vec<u8>, parked_for: Option<Duration>) -> Result<Exchange, NotSendable> {
         let wrong = NotSendable { what: "the request" };
         let layout = Record::first(&record).map_err(|_| wrong)?.layout();
@@ -63,7 +65,7 @@ impl Exchange {
         })
     }
 
-    /// The exchange of a [`Request`], which ends with an [`Answer`].
+    /// Creates an exchange from a [`Request`]. It ends with an [`Answer`].
     pub(crate) fn of(request: &Request) -> Result<Exchange, NotSendable> {
         let record = request.encode(LogIndex(0), LogIndex(1))?;
         let is_fresh = Record::first(&record).is_ok_and(|it| it.number("seen_index") == 0);
@@ -79,7 +81,7 @@ impl Exchange {
         self.rule != Rule::Once
     }
 
-    /// The record to send, with the index that opened the session and the highest one seen.
+    /// Returns the record to send, with the session's opening index and the highest index seen.
     pub(super) fn stamped(&self, session: LogIndex, seen: LogIndex) -> Vec<u8> {
         let mut record = self.record.clone();
         set_number(&mut record, "session_index", session.0);
@@ -87,13 +89,13 @@ impl Exchange {
         record
     }
 
-    /// Forgets the records that came so far, because the request is sent again.
+    /// Discards the records received so far, before the request is sent again.
     pub(super) fn restart(&mut self) {
         self.face.iter_mut().for_each(AnswerReader::restart);
         (self.records, self.count) = (Vec::new(), 0);
     }
 
-    /// Takes the next record. With the last one: the reply, and the log index that it is of.
+    /// Processes the next record. After the last record, returns the reply and its log index.
     pub(super) fn take(
         &mut self,
         record: &Record<'_>,

@@ -1,4 +1,4 @@
-//! What a session makes of what it hears: that it is opened, answers, and calls that failed.
+//! Handles the incoming events of a session: new connections, replies and failed calls.
 
 use node::logic::calls::{CallError, FailedCall};
 use node::logic::refusal::Refusal;
@@ -13,7 +13,8 @@ use super::{CallFailure, CallId, Ended, Opened, Pending, REISSUES, Replied, Sess
 use crate::logic::answers::BadAnswer;
 
 impl Session {
-    /// A node accepted the line: a master opens the session, another tier leads to the masters.
+    /// Handles an accepted connection. A master opens the session; a node of another tier supplies
+    /// the addresses of the masters.
     pub(super) fn connected(
         &mut self,
         now: Instant,
@@ -28,7 +29,7 @@ impl Session {
                 self.last_refusal = Some(format!("a {role} that does not know its masters yet"));
                 return;
             }
-            // On to the masters; what was sent here is asked there, under the same numbers.
+            // Switch to the masters and resend the requests there, under the same numbers.
             let mut removed = Vec::new();
             self.calls.remove_line(self.link, &mut self.effects, &mut removed);
             self.masters = masters;
@@ -41,13 +42,13 @@ impl Session {
             self.masters = masters;
             self.calls.set_line(self.link, self.masters.clone());
         }
-        // What came before on another connection is repeated on this one.
+        // The new connection repeats any partial replies from the old one.
         for pending in self.pending.values_mut() {
             pending.exchange.restart();
         }
         if self.opened.is_none() {
-            // This node UUID has asked for nothing before, so any index that exists will do; a
-            // master that lags behind may name one from before others were forgotten.
+            // This node UUID has sent no requests yet, so any existing index is valid. But a
+            // lagging master may report an index from before other clients were forgotten.
             let index = applied_index.max(self.seen);
             let window = window.clamp(2, limits::CLIENT_WINDOW) as usize;
             self.opened = Some(Opened { index, window, at: now });
@@ -55,7 +56,7 @@ impl Session {
         }
     }
 
-    /// A record that answers a number came.
+    /// Handles a record that replies to the request with this number.
     pub(super) fn take_reply(&mut self, now: Instant, number: RequestId, record: &Record<'_>) {
         self.resets_before = self.calls.counters().reset;
         if self.probe == Some(number) {
@@ -68,7 +69,7 @@ impl Session {
             return;
         }
         if self.scouting.probe == Some(number) {
-            // It lives and knows no masters.
+            // The node is alive but knows no masters.
             self.end_scout(&mut Vec::new());
         }
         let Some(&call) = self.numbers.get(&number) else {
@@ -85,7 +86,7 @@ impl Session {
                 self.end(now, call, |_| Ok(answer));
             }
             Err(error) => {
-                // A listing that lost records is asked for again, as another request.
+                // Reissue a listing that lost records, under a new number.
                 let again = error == BadAnswer::Incomplete && pending.reissues < REISSUES;
                 if again {
                     pending.reissues += 1;
@@ -99,8 +100,8 @@ impl Session {
         }
     }
 
-    /// An older master refuses a type that it does not know without the request's id. Ends the calls of
-    /// that type; false for any other record.
+    /// Handles the refusal of an unknown message type, which an older master sends without a
+    /// request ID. Ends all calls of that type. Returns false for any other record.
     pub(super) fn take_unknown(&mut self, now: Instant, record: &Record<'_>) -> bool {
         let Ok(Refusal { code: code @ ErrorCode::UnknownType, refused_type, .. }) =
             Refusal::from_record(record)
@@ -120,19 +121,19 @@ impl Session {
     pub(super) fn take_failed(&mut self, now: Instant, failed: Vec<FailedCall>) {
         for FailedCall { request: number, error } in failed {
             if self.scouting.probe == Some(number) {
-                // The other line may still be of use.
+                // The first connection may still succeed.
                 self.end_scout(&mut Vec::new());
                 continue;
             }
             if self.probe == Some(number) && self.is_scouting() {
-                // What the other address says counts.
+                // The second address decides.
                 self.follow_scout(&mut Vec::new());
                 continue;
             }
             if self.probe == Some(number) {
                 self.probe = None;
                 if let CallError::Refused(refusal) = error {
-                    // The nodes there refuse this client for good.
+                    // These nodes refuse this client permanently.
                     self.refuse_all(now, refusal.code, &refusal.text);
                 }
                 continue;
@@ -148,8 +149,8 @@ impl Session {
                 CallError::GaveUp { last: Some(last), .. }
                     if last.code == ErrorCode::DiskFull && self.is_repeatable(call) =>
                 {
-                    // The masters do answer, and waiting was in vain. An earlier one may have done
-                    // what cannot be repeated.
+                    // The masters do reply, but their disk stayed full. Requests that are not
+                    // repeatable are excluded, because an earlier master may have applied them.
                     let (code, text) = (last.code, last.text);
                     self.end(now, call, |_| Err(CallFailure::Refused { code, text }));
                 }
@@ -168,7 +169,7 @@ impl Session {
         }
     }
 
-    /// The same request, under the same number, on the line that leads to the masters now.
+    /// Resends a request under the same number, on the current connection to the masters.
     fn ask_elsewhere(&mut self, now: Instant, number: RequestId, call: CallId) {
         let (Some(pending), Some(opened)) = (self.pending.get_mut(&call), self.opened) else {
             return;
@@ -188,12 +189,14 @@ impl Session {
         self.pending.get(&call).is_some_and(|pending| pending.exchange.is_repeatable())
     }
 
-    /// The masters no longer remember this client. What may be asked twice is asked as a new one.
+    /// Handles a refusal because the masters have forgotten this client. A repeatable request is
+    /// reissued under a new node UUID.
     fn forgotten(&mut self, now: Instant, number: RequestId, call: CallId) {
         let Some(pending) = self.pending.get_mut(&call) else {
             return;
         };
-        // What was sent once and refused had no effect; of several copies another one may have had.
+        // A request that was sent once and refused had no effect. With several copies, another copy
+        // may have taken effect.
         let was_sent_once = self.calls.counters().repeated == pending.repeats_before;
         let is_repeatable = pending.exchange.is_repeatable() || was_sent_once;
         if !is_repeatable || pending.reissues >= REISSUES {

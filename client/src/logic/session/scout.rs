@@ -1,9 +1,9 @@
-//! A second address beside one that says nothing while a session is opened.
+//! Tries a second address in parallel if the first does not respond while a session is opened.
 //!
-//! The first master of a list may be dead, and a dead one is only known by its silence. So after a
-//! moment another one is asked beside it, over a second link, and whichever accepts first has the
-//! session. Only while a session is opened: then nothing but a probe is in flight, which may be
-//! asked of several. What a master's death costs later is [`super::ATTEMPT`]'s matter.
+//! The first master of a list may be dead, which only a timeout reveals. After a short delay, the
+//! session therefore probes another address over a second link and uses the node that accepts
+//! first. This is safe only during opening, when just a probe is in flight. The death of a master
+//! later on costs [`super::ATTEMPT`].
 
 use node::logic::calls::{CallPolicy, FailedCall};
 use node::logic::network::Link;
@@ -14,22 +14,23 @@ use proto::time::{Duration, Instant};
 
 use super::{FOR_EVER, PROBE_ATTEMPT, Session, lines};
 
-/// How long the first address may be silent before another one is asked beside it: longer than a
-/// connection takes between continents, much shorter than one notices.
+/// The delay before the second address is tried. It is longer than an intercontinental connection
+/// takes, and too short for a user to notice.
 pub(super) const SCOUT_AFTER: Duration = Duration::from_millis(150);
 
-/// What stands beside the line that a session is opened on.
+/// The state of the second, parallel connection attempt.
 #[derive(Debug)]
 pub(super) struct Scouting {
     /// The link that the session does not use.
     pub(super) link: Link,
-    /// When another address is asked; `None` where none is wanted, or one is asked already.
+    /// The time at which to try a second address. `None` if that is unnecessary or already in
+    /// progress.
     pub(super) due: Option<Instant>,
-    /// The probe of the other address, while it is asked.
+    /// The probe in flight to the second address.
     pub(super) probe: Option<RequestId>,
-    /// Addresses in a row whose nodes live and lead to no masters.
+    /// The number of consecutive addresses whose nodes are alive but know no masters.
     passed_over: usize,
-    /// All of them were passed over: the next one is asked after a while.
+    /// True if no address led to a master, so that the next probe is delayed.
     pub(super) is_resting: bool,
 }
 
@@ -40,15 +41,15 @@ impl Scouting {
 }
 
 impl Session {
-    /// A probe went out that is to open the session.
+    /// Schedules the second attempt, after a probe was sent to open the session.
     pub(super) fn scout_later(&mut self, now: Instant) {
         if self.opened.is_none() && self.scouting.probe.is_none() {
             self.scouting.due = Some(now + SCOUT_AFTER);
         }
     }
 
-    /// Asks another address where the first was silent for long enough. Each line keeps to
-    /// addresses of its own, as no node may be connected twice.
+    /// Probes a second address if the first has not responded in time. The two links use disjoint
+    /// addresses, because no node may be connected twice.
     pub(super) fn scout(&mut self, now: Instant) {
         if self.scouting.due.is_none_or(|due| now < due) {
             return;
@@ -80,8 +81,8 @@ impl Session {
         }
     }
 
-    /// The node that was asked lives, but named no masters: the next address is asked, at once unless
-    /// that was the last of them.
+    /// Moves on from a live node that named no masters. Probes the next address at once, or after a
+    /// pause if all addresses were tried.
     pub(super) fn pass_over(&mut self) {
         self.scouting.passed_over += 1;
         if self.is_scouting() {
@@ -96,20 +97,20 @@ impl Session {
         let address = self.calls.address(self.link);
         let at = all.iter().position(|it| Some(it) == address.as_ref()).map_or(0, |at| at + 1);
         all.rotate_left(at);
-        // Closed also where it is the only one: its next `hello` may name some. Nothing but the
-        // probe was in flight.
+        // Close the connection even if this is the only address: the next `hello` may name masters.
+        // Only the probe was in flight.
         self.calls.remove_line(self.link, &mut self.effects, &mut Vec::new());
         self.calls.set_line(self.link, all);
     }
 
-    /// The other address accepted first: the session goes on there.
+    /// Moves the session to the second address.
     pub(super) fn follow_scout(&mut self, failed: &mut Vec<FailedCall>) {
         std::mem::swap(&mut self.link, &mut self.scouting.link);
         self.probe = self.scouting.probe;
         self.end_scout(failed);
     }
 
-    /// Nobody is asked beside the session's own line any more.
+    /// Stops the second connection attempt.
     pub(super) fn end_scout(&mut self, failed: &mut Vec<FailedCall>) {
         self.scouting.due = None;
         if self.scouting.probe.take().is_none() {
@@ -142,7 +143,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(30);
     const START: Instant = Instant(1_000_000);
 
-    /// A session that has something to ask, and what it did.
+    /// A session with one pending request, and a record of its effects.
     struct Scene {
         session: Session,
         now: Instant,
@@ -182,7 +183,7 @@ mod tests {
             self.session.check_invariants();
         }
 
-        /// Lets time pass until the next thing that is due.
+        /// Advances time to the next deadline.
         fn step(&mut self) {
             self.now = self.now.max(self.session.next_deadline().expect("something to do"));
             assert!(self.now < START + PATIENCE, "it never happens");
@@ -191,7 +192,7 @@ mod tests {
             self.perform(effects);
         }
 
-        /// Lets time pass until so many links are open.
+        /// Advances time until this many links are open.
         fn wait_for(&mut self, links: usize) {
             while self.open.len() != links {
                 self.step();
@@ -217,7 +218,7 @@ mod tests {
             });
         }
 
-        /// The links to which something else than a probe was sent.
+        /// Returns the links on which the request was sent, ignoring probes.
         fn asked(&self) -> Vec<Link> {
             let asked = self.sent.iter().filter(|(_, what)| *what == NodeList::TYPE);
             asked.map(|(link, _)| *link).collect()
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_first_master_costs_a_moment() {
+    fn a_dead_first_master_causes_only_a_short_delay() {
         let mut scene = Scene::new(&["dead", "alive", "other"]);
         scene.wait_for(2);
         assert_eq!(scene.now.since(START), SCOUT_AFTER);
@@ -247,10 +248,10 @@ mod tests {
     }
 
     #[test]
-    fn one_address_is_never_asked_twice_at_a_time() {
+    fn an_address_is_never_connected_twice_at_a_time() {
         let mut scene = Scene::new(&["dead", "dead too", "alive"]);
         scene.wait_for(2);
-        // Opening one twice, or two lines at one address, is noticed by the scene.
+        // `Scene::perform` panics if two links are open to one address.
         while scene.open.get(&LINKS[1]).is_none_or(|address| address != "alive") {
             scene.step();
         }
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_other_address_says_counts_where_the_first_refuses() {
+    fn the_second_address_is_used_if_the_first_refuses() {
         let mut scene = Scene::new(&["stranger", "alive"]);
         scene.wait_for(2);
         let (code, text) = (ErrorCode::OtherCluster, "another cluster".to_owned());
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_is_asked_where_there_is_no_other_or_no_need() {
+    fn no_second_address_is_tried_if_none_exists_or_is_needed() {
         let mut scene = Scene::new(&["only"]);
         for _ in 0..5 {
             scene.step();

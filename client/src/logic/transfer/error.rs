@@ -1,4 +1,4 @@
-//! Why transfers fail, in words for people.
+//! The errors of transfers and their messages.
 
 use std::fmt;
 
@@ -7,51 +7,51 @@ use proto::status::ErrorCode;
 
 use super::TRANSFERS;
 
-/// Why a transfer failed.
+/// The reason why a transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferError {
-    /// All candidates answered that they do not have it.
+    /// All candidates replied that they do not have the block.
     NotFound {
         /// The block.
         block: BlockId,
     },
-    /// Not all could be asked, or not enough took it, in the time given.
+    /// Within the timeout, not all nodes replied to a fetch, or too few nodes stored the block.
     Unavailable {
         /// The block.
         block: BlockId,
-        /// What the last of them said.
+        /// The last error from a node.
         why: String,
     },
-    /// Enough nodes are there, but their disks are full.
+    /// Enough nodes are reachable, but their disks are full.
     DiskFull {
         /// The block.
         block: BlockId,
     },
     /// The source could not be read.
     Source {
-        /// What the reader said.
+        /// The error from the reader.
         why: String,
     },
-    /// The source changed after it was named: its bytes are those of another block.
+    /// The source changed after its UUID was computed, so its bytes do not match the block.
     SourceChanged {
         /// The block.
         block: BlockId,
     },
-    /// A storage node refused for good.
+    /// A storage node refused permanently.
     Refused {
-        /// Its code.
+        /// The error code.
         code: ErrorCode,
-        /// Its sentence.
+        /// The error message.
         text: String,
     },
-    /// What the file's UUID names is no file of this version.
+    /// The data under this UUID is not a file that this version can read.
     NotAFile {
         /// The file.
         file: FileId,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// Too many transfers are under way already.
+    /// Too many transfers are in progress.
     TooMany,
 }
 
