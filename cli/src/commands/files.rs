@@ -21,7 +21,7 @@ use crate::output;
 use crate::output::progress::Progress;
 use crate::quantity::shown_bytes;
 
-/// Larger files than this are worth a bar of their own (eyeballed: about a second).
+/// Larger files get their own progress bar. This is a rough estimate of one second of transfer.
 const LARGE_BYTES: u64 = 64 << 20;
 
 /// Runs `remuda put`, which prints the stored file's source on standard output.
