@@ -1,8 +1,8 @@
-//! `remuda health`: one line for each tier, from what every node says of itself.
+//! `remuda health`: prints one line per tier, based on the status of every node.
 //!
-//! Works as long as one master answers, with a leader or without. What a tier's answers mean is
-//! decided here and nowhere else: *ok* is as it should be, *degraded* works with less than there
-//! should be, *down* does not do its work.
+//! It works as long as one master responds, even without a leader. Only this module decides the
+//! state of a tier: *ok* is fully working, *degraded* works with something missing, and *down* does
+//! not work.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,14 @@ use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::shown_bytes;
 
-/// A storage node with less room than this stores nothing for long: less than a second of what a
-/// cluster writes. Eyeballed.
+/// A storage node with less free space counts as nearly full. This is a rough estimate: a cluster
+/// writes that much in under a second.
 const ROOM: u64 = 1 << 30;
 
-/// Silent nodes that are named.
+/// The maximum number of unresponsive nodes listed per tier.
 const NAMED: usize = 5;
 
-/// How a tier is.
+/// The state of a tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum State {
@@ -46,30 +46,30 @@ impl State {
     }
 }
 
-/// A tier as it is shown.
+/// The health of one tier, as it is printed.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Tier {
     tier: &'static str,
     state: State,
-    /// Nodes that answer.
+    /// The number of nodes that respond.
     answering: usize,
-    /// Nodes that there are.
+    /// The total number of nodes.
     nodes: usize,
-    /// What else there is to know, for people.
+    /// Human-readable details.
     text: String,
-    /// Addresses of nodes that do not answer.
+    /// The addresses of the unresponsive nodes.
     silent: Vec<String>,
 }
 
-/// All tiers.
+/// The health of all tiers.
 #[derive(Debug, Serialize)]
 struct Health {
-    /// The worst of the tiers'.
+    /// The worst state of any tier.
     state: State,
     tiers: Vec<Tier>,
 }
 
-/// `remuda health`.
+/// Runs `remuda health`.
 pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
     let found = find(&flags.place)?;
     let nodes = survey(&found.addresses).asked()?;
@@ -90,7 +90,7 @@ pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
     }
     match health.state {
         State::Ok => Ok(()),
-        // The table has said it.
+        // The table already shows the problem.
         State::Degraded | State::Down => Err(Failure::said(Some(1))),
     }
 }
@@ -124,7 +124,7 @@ fn health(nodes: &[NodeState], standing: Option<&RingStanding>) -> Health {
     Health { state, tiers }
 }
 
-/// A tier of which nothing is known but who answers.
+/// Rates a tier only by which of its nodes respond.
 fn tier(role: Role, nodes: &[&NodeState]) -> Tier {
     let silent = nodes.iter().filter(|it| it.status.is_none());
     let silent: Vec<String> = silent.map(|it| it.node.address.clone()).collect();
@@ -138,7 +138,7 @@ fn tier(role: Role, nodes: &[&NodeState]) -> Tier {
     Tier { tier: role.name(), state, answering, nodes: nodes.len(), text, silent }
 }
 
-/// What a node says of itself; nothing where it does not answer or has said nothing yet.
+/// Parses a node's status. Returns null if the node is unresponsive or has not published one yet.
 fn status(node: &NodeState) -> Value {
     let text = node.status.as_deref().unwrap_or_default();
     serde_json::from_str(text).unwrap_or_default()
@@ -155,7 +155,7 @@ fn is_true(status: &Value, name: &str) -> bool {
 fn masters(nodes: &[&NodeState]) -> Tier {
     let mut masters = tier(Role::Master, nodes);
     let leading = nodes.iter().map(|it| (it, status(it))).filter(|(_, it)| is_true(it, "leads"));
-    // One that was cut off may believe for a moment that it leads: it has a lower term.
+    // A leader that was cut off may briefly claim to lead, but its term is lower.
     let leader = leading.max_by_key(|(_, status)| number(status, "term"));
     let has_majority = masters.answering > masters.nodes / 2;
     match leader {
@@ -175,7 +175,8 @@ fn masters(nodes: &[&NodeState]) -> Tier {
 fn balancers(nodes: &[&NodeState]) -> Tier {
     let mut balancers = tier(Role::Balancer, nodes);
     let mut groups: BTreeMap<u64, Vec<&NodeState>> = BTreeMap::new();
-    // One without a seat is in no group: where it is silent, that is said already.
+    // A balancer without a seat is in no group. If it is unresponsive, `tier` has already counted
+    // that.
     for node in nodes.iter().filter(|it| it.node.group != 0) {
         groups.entry(node.node.group).or_default().push(node);
     }
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_cluster_is_ok() {
+    fn a_complete_cluster_is_ok() {
         let health = health(&whole(), None);
         assert_eq!(health.state, State::Ok);
         assert_eq!(
@@ -314,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_degrades_its_tier_and_what_does_no_work_is_down() {
+    fn a_tier_is_degraded_by_missing_nodes_and_down_if_it_cannot_work() {
         use State::{Degraded, Down, Ok};
         let mut nodes = whole();
         nodes[1].status = None;
         nodes[4].status = None;
         nodes[6].storage.as_mut().unwrap().free_bytes = 1 << 20;
         assert_eq!(states(&nodes), [Degraded, Degraded, Ok, Degraded]);
-        // The leader's word alone is not enough.
+        // A leader without a responding majority is not enough.
         nodes[2].status = None;
         nodes[3].status = None;
         nodes[5].status = None;
@@ -332,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_balancer_without_a_seat_is_no_group() {
+    fn a_balancer_without_a_seat_is_in_no_group() {
         let mut nodes = whole();
         (nodes[4].status, nodes[4].node.group) = (None, 0);
         assert_eq!(states(&nodes)[1], State::Degraded);
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_say_that_they_lead_the_newer_one_does() {
+    fn of_two_claimed_leaders_the_newer_one_is_shown() {
         let mut nodes = whole();
         nodes[1].status = Some(r#"{"leads":true,"term":3}"#.into());
         assert_eq!(health(&nodes, None).tiers[0].text, "tcp://a:2 leads in term 3");
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_ring_lacks_degrades_storage_and_what_moves_does_not() {
+    fn under_replication_degrades_storage_but_moving_blocks_does_not() {
         use super::super::ring::tests::{node as member, standing};
         use proto::ids::RingVersion;
         use proto::messages::node::StorageProgress;

@@ -1,4 +1,4 @@
-//! Jobs: waiting for one, its state, its tasks, the list of all, cancelling.
+//! The basic job commands: `wait`, `status`, `tasks`, `jobs` and `cancel`.
 
 use client::logic::answers::{JobSummary, OutcomeRun};
 use client::logic::jobs::JobSelector;
@@ -18,16 +18,16 @@ use crate::output::style::{self, Stream};
 use crate::output::{self, json};
 use crate::quantity;
 
-/// Jobs and runs of tasks asked for at once.
+/// The number of jobs or outcome runs fetched per request.
 const PAGE: u32 = 1_000;
 
-/// The state of a job of which nothing is dealt, for people.
+/// The displayed state of a held job.
 const HELD: &str = "held";
 
-/// The state of a job that waits for other jobs, for people.
+/// The displayed state of a job that waits for other jobs.
 const WAITING: &str = "waiting";
 
-/// The job that a text on the command line means.
+/// Parses a job argument from the command line.
 pub(crate) fn selector(text: &str) -> JobSelector {
     match text.parse() {
         Ok(job) => JobSelector::Id(job),
@@ -35,17 +35,17 @@ pub(crate) fn selector(text: &str) -> JobSelector {
     }
 }
 
-/// `remuda wait`.
+/// Runs `remuda wait`.
 pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
     super::waiting::wait_for(&connect(&flags.place)?, &[selector(&flags.job)])
 }
 
-/// The state of a watched job. Where it is gone, the masters' refusal says why.
+/// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
 pub(super) fn summary(client: &Client, news: &News) -> Result<JobSummary, Failure> {
     news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).asked(), Ok)
 }
 
-/// Until when results are kept, for people.
+/// Describes how long a job's results are kept.
 pub(super) fn kept_text(kept: Kept) -> String {
     match kept {
         Kept::UntilRemoved => "until you remove it (remuda forget)".to_owned(),
@@ -53,7 +53,7 @@ pub(super) fn kept_text(kept: Kept) -> String {
     }
 }
 
-/// A job as it is shown to programs.
+/// The JSON form of a job.
 #[derive(Debug, Serialize)]
 struct Shown {
     job: String,
@@ -68,13 +68,13 @@ struct Shown {
     priority: i32,
     held: bool,
     owner: String,
-    /// The job whose tasks this one tries again; `None` for one that is no retry.
+    /// The job whose tasks this one retries, or `None` if it is not a retry.
     retry_of: Option<String>,
-    /// Since its submission, without the time in which no master led.
+    /// The time since submission, excluding periods without a leader.
     age_seconds: f64,
-    /// The lowest exit code of a failed task that is not 0; 0 where none failed.
+    /// The lowest nonzero exit code of a failed task, or 0 if no task failed.
     exit_code: i32,
-    /// From its submission to its last outcome; `None` while it is not final.
+    /// The time from submission to the last outcome, or `None` until the job has finished.
     seconds: Option<f64>,
     segments: u64,
 }
@@ -104,7 +104,7 @@ impl From<&JobSummary> for Shown {
     }
 }
 
-/// `remuda status`.
+/// Runs `remuda status`.
 pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let job = client.status(selector(&flags.job)).asked()?;
@@ -119,26 +119,26 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
     kept.map_or(Ok(()), |kept| output::print(&format!("{:8} {}\n", "kept", kept_text(kept))))
 }
 
-/// A job as `remuda status` shows it to programs.
+/// The JSON output of `remuda status`.
 #[derive(Debug, Serialize)]
 struct JobWithRetention {
     #[serde(flatten)]
     job: Shown,
-    /// The jobs that it still waits for.
+    /// The jobs that this job still waits for.
     after: Vec<String>,
-    /// How much longer it is kept, where an end is set.
+    /// The remaining retention time, if it is limited.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept_seconds: Option<f64>,
 }
 
-/// `remuda cancel`.
+/// Runs `remuda cancel`.
 pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let cancel = |text: &String| {
         let job = super::change::one(&client, &selector(text))?;
         show(&client.cancel(job).asked()?, flags.listing.json)
     };
-    // One unknown job does not keep the others running.
+    // Cancel the other jobs even if one is unknown.
     let mut failures: Vec<Failure> =
         flags.jobs.iter().filter_map(|job| cancel(job).err()).collect();
     let last = failures.pop();
@@ -148,14 +148,14 @@ pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
     last.map_or(Ok(()), Err)
 }
 
-/// The UUIDs of the jobs that a job still waits for.
+/// Returns the UUIDs of the jobs that `job` still waits for.
 pub(super) fn awaited(client: &Client, job: &JobSummary) -> Result<Vec<String>, Failure> {
     let jobs = if job.state == JobState::Queued { vec![job.job] } else { Vec::new() };
     Ok(client.awaited(&jobs).asked()?.iter().map(|it| it.job.to_string()).collect())
 }
 
-/// The state for people. A job runs while a task of it does. The masters' own state says `running`
-/// from its first outcome to its end.
+/// Returns the state to display. A job is shown as running only while one of its tasks runs,
+/// whereas the masters report `running` from its first outcome to its end.
 pub(super) fn seen_state(job: &JobSummary) -> &'static str {
     match job.state {
         _ if job.is_held => HELD,
@@ -174,7 +174,7 @@ pub(super) fn show(job: &JobSummary, as_json: bool) -> Result<(), Failure> {
     if as_json { json::print(&Shown::from(job)) } else { show_waiting(job, &[]) }
 }
 
-/// Prints one job for people, with the jobs that it waits for.
+/// Prints one job as text, with the jobs that it waits for.
 pub(super) fn show_waiting(job: &JobSummary, after: &[String]) -> Result<(), Failure> {
     let shown = Shown::from(job);
     let mut lines = vec![
@@ -206,7 +206,7 @@ pub(super) fn show_waiting(job: &JobSummary, after: &[String]) -> Result<(), Fai
     output::print(&(text.collect::<Vec<_>>().join("\n") + "\n"))
 }
 
-/// `remuda jobs`.
+/// Runs `remuda jobs`.
 pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let mut jobs: Vec<JobSummary> = Vec::new();
@@ -240,20 +240,21 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
     output::print(&table.render())
 }
 
-/// Consecutive tasks with one outcome as they are shown to programs.
+/// The JSON form of consecutive tasks with the same outcome.
 #[derive(Debug, Serialize)]
 struct ShownRun {
     first_task: u64,
     task_count: u64,
     state: &'static str,
     exit_code: i32,
-    /// Before the one that has the outcome, or at all where none has.
+    /// The number of attempts before the one with the outcome, or of all attempts if there is no
+    /// outcome.
     earlier_attempts: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<&'static str>,
 }
 
-/// Calls `each` with the outcomes of a job's tasks, in their order.
+/// Calls `each` with the outcomes of a job's tasks, in task order.
 pub(crate) fn outcomes(
     client: &Client,
     job: &JobSelector,
@@ -272,12 +273,12 @@ pub(crate) fn outcomes(
     Ok(())
 }
 
-/// `remuda tasks`.
+/// Runs `remuda tasks`.
 pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let job = client.status(selector(&flags.job)).asked()?;
     let this = JobSelector::Id(job.job);
-    // The masters do not know which of the dealt tasks run.
+    // The masters do not know which dispatched tasks are running.
     if flags.running || flags.state.as_deref() == Some(TaskState::Running.name()) {
         return progress::list_running(&client, this, flags.listing.json);
     }

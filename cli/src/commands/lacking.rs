@@ -1,4 +1,4 @@
-//! `remuda ring lacking`: the blocks that have fewer replicas than they should.
+//! `remuda ring lacking`: lists the under-replicated blocks.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,17 @@ use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::shown_bytes;
 
-/// A block as it is shown to programs.
+/// The JSON form of an under-replicated block.
 #[derive(Debug, Serialize)]
 struct Shown {
     block: String,
     kind: &'static str,
     bytes: u64,
-    /// A node that has it.
+    /// A node that has the block.
     holder: String,
-    /// How many nodes should have it.
+    /// The number of nodes that should have the block.
     owners: usize,
-    /// Those of them that did not confirm that they do.
+    /// The owners that have not confirmed their replica.
     missing: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl Shown {
     }
 }
 
-/// Lists them.
+/// Runs `remuda ring lacking`.
 pub(super) fn list(flags: &Listing) -> Result<(), Failure> {
     let client = connect(&flags.place)?;
     let mut nodes = client.nodes().asked()?;
@@ -91,7 +91,7 @@ mod tests {
     use crate::commands::ring::tests::summary;
 
     #[test]
-    fn blocks_are_shown_with_who_has_them_and_who_has_not() {
+    fn blocks_are_shown_with_their_holder_and_missing_owners() {
         assert_eq!(text(&[], 0, &[]), "all blocks have enough replicas\n");
         let block = LackingBlock {
             block: BlockId(5),

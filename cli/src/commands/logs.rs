@@ -1,7 +1,8 @@
-//! `remuda logs`: what tasks print, while they run from their workers, afterwards from storage.
+//! `remuda logs`: prints task output, from the worker while a task runs and from storage
+//! afterwards.
 //!
-//! What was printed goes out as it is, so that it can be piped on; everything that this command
-//! says of its own is a note on standard error.
+//! Task output is passed through unchanged, so that it can be piped. The command's own messages are
+//! notes on standard error.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -23,10 +24,10 @@ use crate::flags::Logs;
 use crate::output::style::Stream;
 use crate::output::{note, wrote};
 
-/// How long news of a followed job is waited for before it is checked that a master answers.
+/// How long to wait for news of a followed job before checking that a master still responds.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Shows what tasks printed, of a whole job or of one task.
+/// Prints the output of a whole job or of one task.
 pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     let (job, task) = parse(&flags.job)?;
     let client = connect(&flags.place)?;
@@ -47,7 +48,7 @@ pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     }
 }
 
-/// `JOB` or `JOB/TASK`. A job whose name has a slash is named by its UUID.
+/// Parses `JOB` or `JOB/TASK`. A job with a slash in its name must be selected by UUID.
 fn parse(text: &str) -> Result<(JobSelector, Option<TaskIndex>), Failure> {
     let Some((job, task)) = text.split_once('/') else { return Ok((selector(text), None)) };
     match task.parse() {
@@ -75,7 +76,7 @@ fn follow_task(
     Ok(())
 }
 
-/// Shows the newest attempt of each of these tasks that has no outcome.
+/// Prints the newest attempt of each task in `tasks` that has no outcome.
 fn show_newest(
     client: &Client,
     job: JobId,
@@ -92,7 +93,7 @@ fn show_newest(
     Ok(())
 }
 
-/// Shows every attempt of a task that left output, and then the one that counts or runs.
+/// Prints every earlier attempt of a task that left output, then the final or running attempt.
 fn show_attempts(
     client: &Client,
     job: &JobSummary,
@@ -195,7 +196,7 @@ fn follow_job(client: &Client, job: JobId, printer: &mut Printer) -> Result<(), 
     let mut watch = client.watch(&[job], Interest::Segments).asked()?;
     while !watch.is_over() {
         let Some(news) = watch.next_news(SILENCE).asked()?.pop() else {
-            // A watch waits for the masters without end; this command gives up.
+            // A watch waits for the masters forever, but this command should time out.
             client.status(JobSelector::Id(job)).asked()?;
             continue;
         };
@@ -212,13 +213,13 @@ fn follow_job(client: &Client, job: JobId, printer: &mut Printer) -> Result<(), 
     Ok(())
 }
 
-/// Writes what tasks printed where it belongs.
+/// A writer that routes task output to standard output and standard error.
 #[derive(Debug)]
 struct Printer {
     only: Option<OutputKind>,
     has_prefix: bool,
     has_printed: bool,
-    /// The task whose line of this stream is not complete.
+    /// For each stream, the task whose last line is incomplete.
     open: [Option<TaskIndex>; 2],
 }
 
@@ -337,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_is_named_behind_its_job() {
+    fn a_task_index_follows_the_job_after_a_slash() {
         let text = |text: &str| JobSelector::Text(text.to_owned());
         assert_eq!(parse("last"), Ok((text("last"), None)));
         assert_eq!(parse("my job/17"), Ok((text("my job"), Some(TaskIndex(17)))));
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_begin_with_their_task_where_that_is_wanted() {
+    fn lines_are_prefixed_with_their_task_on_request() {
         let mut printer =
             Printer { only: None, has_prefix: true, open: [None; 2], has_printed: false };
         let mut text = Vec::new();

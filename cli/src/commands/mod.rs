@@ -1,4 +1,8 @@
-//! What each command does, one file per noun.
+//! Implements the commands, with one module per command or group of related commands.
+//!
+//! `run` passes the parsed flags to the matching module. Commands get their client from
+//! `connect.rs`, parse addresses of stored data with `source.rs`, and wait for jobs with
+//! `waiting.rs`. They return a `Failure`, which determines the exit code.
 
 mod accounting;
 mod change;
@@ -35,7 +39,7 @@ use crate::dev;
 use crate::failure::Failure;
 use crate::flags::{Command, DevCommand, Flags, NodesCommand};
 
-/// Does what the command line asks for.
+/// Runs the command selected on the command line.
 pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
     match flags.command {
         Command::Submit(flags) => submit::run(&flags),

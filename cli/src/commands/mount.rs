@@ -1,7 +1,8 @@
-//! `remuda mount`: files, names and the inputs of jobs as a folder of this machine, until interrupted.
+//! `remuda mount`: mounts the cluster's files, names and job inputs at a local folder until
+//! interrupted.
 //!
-//! Responsible for the cache's place and for when it ends; what is shown is the crate `mount`'s
-//! matter.
+//! This module chooses the cache folder and controls the mount's lifetime. See the `mount` crate
+//! for the file system itself.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use crate::failure::{During, Failure};
 use crate::flags::Mount;
 use crate::output;
 
-/// Mounts at a time that share the place for caches, where nothing else is said.
+/// The number of default cache folders, which limits the concurrent mounts without `--cache`.
 const CACHES: usize = 16;
 
-/// Shows the cluster's files at a folder until a signal comes or somebody unmounts it.
+/// Mounts the cluster's files until a signal arrives or the folder is unmounted.
 pub(crate) fn run(flags: &Mount) -> Result<(), Failure> {
     node::log::start("warn", None).map_err(|error| Failure::usage(node::log::chain(&error)))?;
     let client = Arc::new(connect(&flags.place)?);
-    // A mount without a cluster would show errors only.
+    // Fail early: without a cluster, the mount would only return errors.
     client.ring().asked()?;
     let stop = Stop::on_signals().during(|| "watch for signals".into())?;
     let mut mount = match &flags.cache {
@@ -58,7 +59,7 @@ fn start(flags: &Mount, cache: &Path, client: &Arc<Client>) -> Result<::mount::M
     ::mount::Mount::start(config, Arc::clone(client))
 }
 
-/// A place for each mount of this user, the first that no other uses.
+/// Starts the mount with the user's first cache folder that no other mount uses.
 fn start_with_own_cache(flags: &Mount, client: &Arc<Client>) -> Result<::mount::Mount, Failure> {
     let caches = user_caches()?;
     for number in 1..=CACHES {

@@ -1,4 +1,4 @@
-//! Names of files and folders: listing them and what is in a stored folder, removing one.
+//! `remuda ls` and `remuda rm`: list names and stored folders, and remove names.
 
 use std::ffi::OsStr;
 
@@ -14,10 +14,10 @@ use crate::flags::{Listing, Ls, Rm};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
-/// Names asked for at once.
+/// The number of names fetched per request.
 const PAGE: u32 = 1_000;
 
-/// A name as it is shown to programs.
+/// The JSON form of a name.
 #[derive(Debug, Serialize)]
 struct ShownName {
     name: String,
@@ -26,7 +26,7 @@ struct ShownName {
     bytes: u64,
 }
 
-/// `remuda ls`.
+/// Runs `remuda ls`.
 pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
     if !Source::is_meant(&flags.source) {
         return list_names(&flags.source, &flags.listing);
@@ -63,7 +63,7 @@ fn list_names(prefix: &OsStr, flags: &Listing) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["name", "kind", "bytes", "source"]);
     for it in shown {
-        // The bytes of a tree file say nothing of what the folder holds.
+        // The size of a tree file is unrelated to the size of the folder's content.
         let bytes = if it.kind == "tree" { String::new() } else { it.bytes.to_string() };
         table.row(vec![it.name, it.kind.to_owned(), bytes, format!("file:{}", it.file)]);
     }
@@ -88,9 +88,9 @@ fn list_folder(source: &Stored, flags: &Listing) -> Result<(), Failure> {
     entries::print(shown, flags.json)
 }
 
-/// `remuda rm`.
+/// Runs `remuda rm`.
 pub(crate) fn remove(flags: &Rm) -> Result<(), Failure> {
-    // What `ls` and `put` print as a source is taken too.
+    // Also accept the source form with the `name:` prefix.
     let name = flags.name.strip_prefix("name:").unwrap_or(&flags.name);
     connect(&flags.place)?.remove_name(name).asked()
 }

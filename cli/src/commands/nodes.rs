@@ -1,5 +1,5 @@
-//! `remuda nodes`: the roster of the cluster, which of its nodes answer, and those that left for
-//! good.
+//! `remuda nodes`: lists the roster with each node's responsiveness, and forgets nodes that are
+//! permanently gone.
 
 use client::logic::answers::NodeSummary;
 use client::logic::rings::RingStanding;
@@ -12,13 +12,13 @@ use crate::flags::{ForgetNodes, Listing};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
-/// A node as it is shown to programs.
+/// The JSON form of a node.
 #[derive(Debug, Serialize)]
 struct Shown {
     node: String,
     tier: &'static str,
     leads: bool,
-    /// Asked just now.
+    /// True if the node responded to this command.
     answers: bool,
     address: String,
     telemetry: String,
@@ -26,11 +26,11 @@ struct Shown {
     group: u64,
     slots: u32,
     zone: String,
-    /// Nodes with the same one are on one machine; `None` where that is not known.
+    /// The identifier of the node's machine, or `None` if unknown.
     machine: Option<String>,
-    /// What a storage node is to the ring, where that is known.
+    /// The ring state of a storage node, if known.
     ring: Option<&'static str>,
-    /// How tasks of a worker that answers see their inputs.
+    /// The way in which a responding worker provides inputs to its tasks.
     inputs: Option<String>,
     /// The named resources of a worker that responds.
     resources: Option<serde_json::Value>,
@@ -90,13 +90,13 @@ pub(crate) fn list(flags: &Listing) -> Result<(), Failure> {
     output::print(&table.render())
 }
 
-/// What a worker says of how its tasks see their inputs.
+/// Extracts from a worker's status how it provides inputs to its tasks.
 fn inputs_of(status: &str) -> Option<String> {
     let status: serde_json::Value = serde_json::from_str(status).ok()?;
     status.get("inputs")?.as_str().map(str::to_owned)
 }
 
-/// Takes nodes that left for good out of the roster; none of them where one answers.
+/// Removes permanently gone nodes from the roster. Removes none if any of them still responds.
 pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let roster = client.nodes().asked()?;
@@ -141,12 +141,12 @@ fn show_forgotten(forgotten: Vec<NodeSummary>, as_json: bool) -> Result<(), Fail
     output::print(&lines.collect::<String>())
 }
 
-/// A node as a sentence names it.
+/// Describes a node for use in a message.
 pub(super) fn described(node: &NodeSummary) -> String {
     format!("{} {} at {}", node.role, node.node, node.address)
 }
 
-/// The node that somebody means.
+/// Finds a node by its UUID, a prefix of its UUID, or its address.
 pub(super) fn named<'a>(roster: &'a [NodeSummary], text: &str) -> Result<&'a NodeSummary, Failure> {
     let digits: String = text.chars().filter(|digit| *digit != '-').collect();
     let is_beginning = !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_worker_says_how_its_tasks_see_inputs() {
+    fn only_a_worker_status_has_an_inputs_field() {
         assert_eq!(inputs_of(r#"{"slots":1,"inputs":"erofs"}"#).as_deref(), Some("erofs"));
         for status in ["", "{}", r#"{"inputs":3}"#, "["] {
             assert_eq!(inputs_of(status), None, "{status}");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_named_by_its_uuid_the_beginning_of_it_or_its_address() {
+    fn a_node_is_selected_by_uuid_prefix_or_address() {
         let (one, other) = (0x12ab << 112, 0x12cd << 112);
         let roster = [node(one, "tcp://a:1"), node(other, "tcp://a:2"), node(7, "tcp://a:2")];
         let meant = |text: &str| named(&roster, text).ok().map(|it| it.node.0);
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(meant("12CD0000-00"), Some(other));
         assert_eq!(meant(&NodeId(7).to_string()), Some(7));
         assert_eq!(meant("tcp://a:1"), Some(one));
-        // One that has another's address by now.
+        // The second text is ambiguous because a node has reused another node's address.
         for text in ["12", "tcp://a:2", "tcp://a:3", "", "-", "worker"] {
             assert_eq!(meant(text), None, "{text}");
         }

@@ -1,4 +1,4 @@
-//! What tasks wrote: getting it, printing it, listing it.
+//! Fetches, prints, lists and stores the outputs of tasks.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,11 +19,11 @@ use crate::output::human::Table;
 use crate::output::progress::Progress;
 use crate::output::{self, json};
 
-/// Fetches what a source means to a new folder or file.
+/// Fetches the selected outputs into a new folder or file.
 pub(super) fn get(client: &Client, source: &Written, to: &Path) -> Result<(), Failure> {
     let job = client.status(source.job()).asked()?;
     fetch(client, &job, source, to)?;
-    // The files are here, also where the masters have fallen silent since.
+    // The download succeeded, so ignore it if the masters have stopped responding since.
     if let Ok(Some(kept)) = client.kept(&job) {
         output::note(&format!("the cluster keeps this job {}", super::jobs::kept_text(kept)));
     }
@@ -84,7 +84,7 @@ fn get_one(client: &Client, output: &Output, to: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Notes where results have to lie if a download has nothing but streams.
+/// Prints a note on where tasks must write their files, if a download has only stdout and stderr.
 fn note_no_files(to: &Path, depth: usize) {
     fn has_file(folder: &Path, depth: usize) -> bool {
         std::fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| match depth {
@@ -97,7 +97,7 @@ fn note_no_files(to: &Path, depth: usize) {
     }
 }
 
-/// `remuda put job:…`: stores results so that they outlive their job.
+/// Runs `remuda put job:…`, which stores results so that they outlive their job.
 pub(super) fn put(flags: &Put, source: &Written, name: Option<&str>) -> Result<(), Failure> {
     let name = name.ok_or_else(|| {
         Failure::usage("results need a name to be kept").hint("remuda put job:JOB NAME")
@@ -142,7 +142,7 @@ pub(super) fn cat(client: &Client, source: &Written) -> Result<(), Failure> {
     }
 }
 
-/// What a task wrote as it is shown to programs.
+/// The JSON summary of one task's outputs.
 #[derive(Debug, Serialize)]
 struct ShownTask {
     task: u64,
@@ -150,7 +150,7 @@ struct ShownTask {
     bytes: u64,
 }
 
-/// Lists what a source means.
+/// Lists the selected outputs.
 pub(super) fn list(client: &Client, source: &Written, as_json: bool) -> Result<(), Failure> {
     let job = client.status(source.job()).asked()?;
     let Some(task) = source.task else {
@@ -166,7 +166,7 @@ pub(super) fn list(client: &Client, source: &Written, as_json: bool) -> Result<(
 }
 
 fn list_tasks(client: &Client, job: &JobSummary, as_json: bool) -> Result<(), Failure> {
-    // They come in the order in which they were recorded.
+    // Tasks arrive in the order in which they were recorded, so sort them by index.
     let mut tasks = BTreeMap::new();
     let mut written = client.outputs(job.job, 0..u64::MAX);
     while let Some(task) = written.next_task().asked()? {
@@ -188,7 +188,7 @@ fn list_tasks(client: &Client, job: &JobSummary, as_json: bool) -> Result<(), Fa
     Ok(())
 }
 
-/// Says that there may be more.
+/// Prints a note that more outputs may follow, if the job has not finished.
 fn note_rest(job: &JobSummary) {
     if !job.state.is_final() {
         let ended = job.done_count + job.failed_count;
@@ -199,7 +199,7 @@ fn note_rest(job: &JobSummary) {
     }
 }
 
-/// Says that something is not whole.
+/// Prints a note if an output is truncated.
 fn note_cut(written: &Output) {
     if written.is_cut {
         let path = String::from_utf8_lossy(output_path(written));

@@ -1,4 +1,4 @@
-//! Progress: a task tells its own, and everybody sees what runs and how far it is.
+//! Lets a task report its progress, and lists the running tasks with their progress.
 
 use client::logic::jobs::JobSelector;
 use client::{Activities, Client};
@@ -13,7 +13,7 @@ use crate::flags::Progress;
 use crate::output::human::Table;
 use crate::output::{self, json};
 
-/// `remuda progress`, inside a task: its worker reads it when somebody asks.
+/// Runs `remuda progress` inside a task. The worker reads the report on demand.
 pub(crate) fn tell(flags: &Progress) -> Result<(), Failure> {
     let told = Told::new(&flags.part, &flags.text.join(" "))
         .map_err(|error| Failure::usage(error.to_string()))?;
@@ -27,19 +27,19 @@ pub(crate) fn tell(flags: &Progress) -> Result<(), Failure> {
     told.write(file.as_ref()).during(|| format!("write {}", file.display()))
 }
 
-/// A running task as it is shown to programs.
+/// The JSON form of a running task.
 #[derive(Debug, Serialize)]
 struct Shown {
     task: u64,
     attempt: u64,
     worker: String,
     start_unix_us: u64,
-    /// From 0 to 1; `None` where the task says nothing.
+    /// The progress from 0 to 1, or `None` if the task has not reported any.
     progress: Option<f64>,
     text: String,
 }
 
-/// Lists the tasks of a job that run at present. All workers are asked, for nobody else knows.
+/// Lists a job's running tasks. Queries all workers, because only they know which tasks run.
 pub(crate) fn list_running(
     client: &Client,
     job: JobSelector,
@@ -68,7 +68,7 @@ pub(crate) fn list_running(
     let mut table = Table::new(&["task", "worker", "runs for", "progress", "text"]);
     let now = time_of_day();
     for it in shown {
-        // Between two machines' clocks it may seem to have begun in the future.
+        // Clock skew between machines can put the start in the future.
         let since = now.as_micros().saturating_sub(it.start_unix_us);
         let seconds = Duration::from_micros(since).as_secs_f64();
         let progress = it.progress.map(|part| format!("{:.1} %", part * 100.0));

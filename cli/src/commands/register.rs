@@ -1,4 +1,4 @@
-//! `remuda register`: shared memory that tasks and clients read and write.
+//! `remuda register`: reads, writes and watches the registers that tasks and clients share.
 
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Read};
@@ -19,18 +19,18 @@ use crate::failure::{During, Failure};
 use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
 use crate::output::{self, json};
 
-/// How long a Ctrl-C may go unnoticed while replicas are waited for.
+/// The maximum delay in noticing Ctrl-C while waiting for replicas.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A register as it is shown to programs.
+/// The JSON form of a register.
 #[derive(Debug, PartialEq, Serialize)]
 struct Shown {
     register: u64,
-    /// False if it was never written.
+    /// True if the register has ever been written.
     written: bool,
-    /// Where the value is text.
+    /// The value, if it is valid UTF-8.
     text: Option<String>,
-    /// The value, each byte in two digits.
+    /// The value in hexadecimal.
     hex: Option<String>,
     sequence: u64,
     writer: String,
@@ -58,7 +58,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A value in one line: text where it is that and has no control characters, else its bytes.
+/// Formats a value on one line: as text if it is UTF-8 without control characters, otherwise in
+/// hexadecimal.
 fn line(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
@@ -66,7 +67,7 @@ fn line(value: &[u8]) -> String {
     }
 }
 
-/// `remuda register`.
+/// Runs `remuda register`.
 pub(super) fn run(flags: &Register) -> Result<(), Failure> {
     match flags {
         Register::Get(flags) => get(flags),
@@ -75,7 +76,7 @@ pub(super) fn run(flags: &Register) -> Result<(), Failure> {
     }
 }
 
-/// Prints the value as it is, so that it can go into a file.
+/// Prints the raw value, so that it can be redirected to a file.
 fn get(flags: &GetRegister) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let address = flags.address;
@@ -99,7 +100,7 @@ fn get(flags: &GetRegister) -> Result<(), Failure> {
     }
     output::print_bytes(&found.value)?;
     let ends_line = found.value.last().is_none_or(|last| *last == b'\n');
-    // The next prompt is to stand in a line of its own.
+    // Start the shell prompt on a new line.
     if std::io::stdout().is_terminal() && !ends_line { output::print("\n") } else { Ok(()) }
 }
 
@@ -133,7 +134,7 @@ fn file(path: &Path) -> Result<Vec<u8>, Failure> {
     limited(opened?, &path.display().to_string())
 }
 
-/// All of a source, or one byte more than a register holds: enough to be told so.
+/// Reads all of `source`. Fails as soon as it exceeds the size of a register.
 fn limited(source: impl Read, what: &str) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     let mut source = source.take(REGISTER_VALUE_BYTES as u64 + 1);
@@ -148,7 +149,7 @@ fn limited(source: impl Read, what: &str) -> Result<Vec<u8>, Failure> {
     Ok(value)
 }
 
-/// Prints each new value until interrupted. A majority that is missing for a while does not end it.
+/// Prints each new value until interrupted. Continues if a majority is temporarily unavailable.
 fn watch(flags: &WatchRegister) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let stop = Stop::on_signals().during(|| "watch for signals".into())?;
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_shown_as_text_where_they_are_text() {
+    fn values_are_shown_as_text_if_they_are_printable() {
         assert_eq!(line(b"half done"), "half done");
         assert_eq!(line("größer".as_bytes()), "größer");
         assert_eq!(line(b"two\nlines"), "0x74776f0a6c696e6573");
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_written_has_no_value() {
+    fn an_unwritten_register_has_no_value() {
         let empty = Shown::of(7, None);
         assert_eq!((empty.written, empty.text, empty.hex), (false, None, None));
         let tag = Tag { sequence: 3, writer: 1, operation: 2 };
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_register_holds_is_not_read() {
+    fn input_longer_than_a_register_is_refused() {
         assert_eq!(limited(&[1; REGISTER_VALUE_BYTES][..], "it").unwrap().len(), 64 << 10);
         assert!(limited(std::io::repeat(1), "it").is_err());
     }

@@ -1,4 +1,4 @@
-//! `remuda retry`: a new job of those tasks of another one that failed or were cancelled.
+//! `remuda retry`: creates a new job from the failed or cancelled tasks of another job.
 
 use client::logic::jobs::JobSelector;
 use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Options};
@@ -13,16 +13,16 @@ use crate::failure::Failure;
 use crate::flags::Retry;
 use crate::output::{self, json};
 
-/// The new job as it is shown to programs.
+/// The JSON form of the new job.
 #[derive(Debug, Serialize)]
 struct Shown {
     job: String,
     tasks: u64,
-    /// The job whose tasks they were first: of a retry, the one that it tries again.
+    /// The original job of the tasks. When a retry is retried, this is still the first job.
     retry_of: String,
 }
 
-/// Submits the new job; its UUID goes to standard output.
+/// Submits the new job and prints its UUID on standard output.
 pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let other = client.status(selector(&flags.job)).asked()?;
@@ -32,7 +32,7 @@ pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
     let job = client::new_job_id().asked()?;
     let mut applied = Ok(());
     let change = |settings: &mut JobDescription, options: &mut Options| {
-        // `--cpus 1` has set this variable, and workers set it for every other number.
+        // `--cpus 1` set this variable. For any other number of CPUs, the workers set it.
         if settings.cpu_milli == DEFAULT_CPU_MILLI
             && flags.limits.cpus.is_some_and(|it| it != DEFAULT_CPU_MILLI)
         {

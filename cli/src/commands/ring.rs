@@ -1,5 +1,5 @@
-//! `remuda ring status`: the storage nodes as the leading master sees them, and how far a change of
-//! the ring is.
+//! `remuda ring status`: shows the leader's view of the storage nodes and the progress of ring
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,14 @@ use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::{shown_bytes, span};
 
-/// How long the ring is waited for where it is told beside something else. A cluster without a
-/// leader is told of as well.
+/// How long other commands wait for the ring status as extra information. They must also work on a
+/// cluster without a leader.
 const BESIDE: Duration = Duration::from_secs(2);
 
-/// A node that was not heard for this long is shown as silent: it reports every second.
+/// A node that has sent nothing for this long is shown as unresponsive. Nodes report every second.
 const SILENT: Duration = Duration::from_secs(3);
 
-/// A storage node as it is shown to programs.
+/// The JSON form of a storage node.
 #[derive(Debug, Serialize)]
 struct Shown {
     node: String,
@@ -59,7 +59,7 @@ struct Shown {
     free_bytes: u64,
 }
 
-/// The ring as it is shown to programs.
+/// The JSON form of the ring.
 #[derive(Debug, Serialize)]
 struct Status {
     version: u64,
@@ -72,12 +72,12 @@ struct Status {
     sweep_round: u64,
     sweep_target: u64,
     missed_nodes: u64,
-    /// What goes on, for people.
+    /// Human-readable descriptions of the current activity.
     text: Vec<String>,
     nodes: Vec<Shown>,
 }
 
-/// `remuda ring status`.
+/// Runs `remuda ring status`.
 pub(super) fn status(flags: &Listing) -> Result<(), Failure> {
     let client = connect(&flags.place)?;
     let standing = client.ring_status().asked()?;
@@ -88,7 +88,8 @@ pub(super) fn status(flags: &Listing) -> Result<(), Failure> {
     output::print(&table(&status))
 }
 
-/// How the ring stands, where that is told soon enough to stand beside something else.
+/// Fetches the ring status as extra information for another command. Returns `None` on an error or
+/// after a short timeout.
 pub(super) fn beside(client: &Client) -> Option<RingStanding> {
     match client.begin(Request::RingStatus).wait_for(BESIDE).ok()?? {
         Ok(Answer::RingStatus(standing)) => Some(standing),
@@ -96,17 +97,17 @@ pub(super) fn beside(client: &Client) -> Option<RingStanding> {
     }
 }
 
-/// What a node is to the ring, where that is known.
+/// Returns a node's state in the ring, if known.
 pub(super) fn state_of(standing: Option<&RingStanding>, node: NodeId) -> Option<&NodeStanding> {
     standing?.nodes.iter().find(|it| it.node == node)
 }
 
-/// Blocks that have fewer replicas than they should, as far as the nodes told.
+/// Returns the number of under-replicated blocks that the nodes have reported.
 pub(super) fn lacking(standing: &RingStanding) -> u64 {
     standing.nodes.iter().filter(|it| takes_part(it)).map(|it| it.progress.lacking_count).sum()
 }
 
-/// That files may be away with nodes that are off the ring.
+/// Returns a warning if files may be unavailable because their nodes were removed from the ring.
 pub(super) fn missed(standing: &RingStanding) -> Option<String> {
     (standing.missed_count > 0).then(|| {
         format!(
@@ -118,7 +119,7 @@ pub(super) fn missed(standing: &RingStanding) -> Option<String> {
     })
 }
 
-/// True for a node whose passes and scrubs are waited for.
+/// Returns true if the node takes part in replica checks and scrubs.
 pub(super) fn takes_part(node: &NodeStanding) -> bool {
     matches!(node.state, RingState::Member | RingState::Draining)
 }
@@ -201,7 +202,7 @@ fn shown(standing: &RingStanding, roster: &[NodeSummary]) -> Status {
     }
 }
 
-/// What goes on, in sentences.
+/// Describes the current activity in sentences.
 fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
     let mut lines = Vec::new();
     let parts: Vec<&NodeStanding> = standing.nodes.iter().filter(|it| takes_part(it)).collect();
@@ -267,7 +268,8 @@ fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec
     lines
 }
 
-/// Blocks that are confirmed by all their owners at the newest version, and all blocks.
+/// Returns the number of blocks that all owners have confirmed for the newest version, and the
+/// total.
 pub(super) fn passes(standing: &RingStanding) -> (u64, u64) {
     let of_node = |it: &NodeStanding| {
         let progress = &it.progress;
@@ -282,7 +284,7 @@ pub(super) fn passes(standing: &RingStanding) -> (u64, u64) {
     sum(standing, of_node)
 }
 
-/// Blocks that are looked at by the round of passes that was asked for, and all blocks.
+/// Returns the number of blocks that the requested replica check has covered, and the total.
 pub(super) fn rounds(standing: &RingStanding) -> (u64, u64) {
     let of_node = |it: &NodeStanding| {
         let progress = &it.progress;
@@ -297,7 +299,7 @@ pub(super) fn rounds(standing: &RingStanding) -> (u64, u64) {
     sum(standing, of_node)
 }
 
-/// Blocks that are checked by the scrub that was asked for, and all blocks.
+/// Returns the number of blocks that the requested scrub has checked, and the total.
 pub(super) fn scrubs(standing: &RingStanding) -> (u64, u64) {
     let of_node = |it: &NodeStanding| {
         let progress = &it.progress;
@@ -312,7 +314,8 @@ pub(super) fn scrubs(standing: &RingStanding) -> (u64, u64) {
     sum(standing, of_node)
 }
 
-/// Blocks of the nodes that have done the sweeps which were asked for, and all blocks.
+/// Returns the number of blocks on nodes that have finished the requested garbage collection, and
+/// the total.
 pub(super) fn sweeps(standing: &RingStanding) -> (u64, u64) {
     let of_node = |it: &NodeStanding| {
         let is_done = it.progress.swept_round >= standing.sweep_target;
@@ -450,7 +453,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ring_that_changes_is_shown_with_who_is_waited_for() {
+    fn a_changing_ring_shows_the_nodes_that_it_waits_for() {
         let roster: Vec<NodeSummary> = (1..=3).map(summary).collect();
         let text = table(&shown(&moving(), &roster));
         let id = |number: u128| NodeId(number).to_string();
@@ -485,7 +488,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ring_at_rest_says_that_nothing_moves() {
+    fn a_stable_ring_reports_that_nothing_moves() {
         let progress = StorageProgress { passed_version: 7, ..Default::default() };
         let at_rest = standing(vec![node(1, RingState::Member, progress)]);
         assert_eq!(shown(&at_rest, &[]).text, ["ring version 7: nothing moves"]);
