@@ -1,7 +1,7 @@
-//! `remuda ring add`, `drain`, `remove`, `rebalance`, `scrub` and `sweep`: asked for, and waited for
-//! where somebody wants to.
+//! `remuda ring add`, `drain`, `remove`, `rebalance`, `scrub` and `sweep`: request a ring operation
+//! and optionally wait for it.
 //!
-//! What follows from a change goes on by itself: whoever waits merely looks how far it is.
+//! The cluster completes the operation by itself. Waiting only polls its progress.
 
 use client::Client;
 use client::logic::answers::NodeSummary;
@@ -21,10 +21,10 @@ use crate::output;
 use crate::output::progress::Progress;
 use crate::quantity::shown_bytes;
 
-/// How often it is looked how far a change is: nodes report once a second.
+/// The interval between progress checks. Nodes report once a second.
 const LOOK: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// `remuda ring`.
+/// Runs `remuda ring`.
 pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
     let order = |action| RingOrder::new(action, None);
     match flags {
@@ -49,7 +49,7 @@ pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
     }
 }
 
-/// Orders something for one storage node.
+/// Requests an operation on one storage node.
 fn change_node(order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
     let client = connect(&waiting.place)?;
     let node = of_storage(&client.nodes().asked()?, node)?;
@@ -57,12 +57,12 @@ fn change_node(order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Fa
     change(&client, order, &described(&node), waiting)
 }
 
-/// Orders something for all of them.
+/// Requests an operation on all storage nodes.
 fn change_all(order: RingOrder, waiting: &Waiting) -> Result<(), Failure> {
     change(&connect(&waiting.place)?, order, "", waiting)
 }
 
-/// The storage node that somebody means.
+/// Finds the storage node that `text` selects.
 fn of_storage(roster: &[NodeSummary], text: &str) -> Result<NodeSummary, Failure> {
     let node = named(roster, text)?;
     if node.role != Role::Storage {
@@ -72,7 +72,7 @@ fn of_storage(roster: &[NodeSummary], text: &str) -> Result<NodeSummary, Failure
     Ok(node.clone())
 }
 
-/// Changes the ring, says what follows from it, and waits for that where it is wanted.
+/// Requests a ring operation, prints its effect, and waits for it if `--wait` is set.
 fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
     let before = client.ring_status().asked()?;
     let action = order.action;
@@ -107,7 +107,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
     })
 }
 
-/// What was asked for, in a sentence.
+/// Describes the requested operation in one sentence.
 fn said(action: RingAction, node: &str, before: RingVersion, version: RingVersion) -> String {
     match action {
         RingAction::Rebalance => {
@@ -140,7 +140,7 @@ fn mended(standing: &RingStanding) -> u64 {
     standing.nodes.iter().map(|it| it.progress.mended_count).sum()
 }
 
-/// Waits until what was asked for is done; how the ring stands then.
+/// Waits until the operation is done, and returns the final ring status.
 fn wait_for(
     client: &Client,
     action: RingAction,
@@ -178,8 +178,9 @@ fn wait_for(
     Ok(standing)
 }
 
-/// True where nothing is left to be done: neither a block nor a register is needed from where they
-/// were. Members that are gone are waited for until the masters take them off the ring.
+/// Returns true if the operation is done. For a change of members, no block or register may still
+/// be needed from its old location. An unresponsive member delays completion until the masters
+/// remove it from the ring.
 fn is_done(standing: &RingStanding, action: RingAction, version: RingVersion, round: u64) -> bool {
     let mut parts = standing.nodes.iter().filter(|it| takes_part(it));
     match action {
@@ -220,7 +221,7 @@ mod tests {
         let mut nodes = vec![
             node(1, RingState::Member, done),
             node(2, RingState::Draining, behind),
-            // One that is no member any more is not waited for.
+            // A removed node does not delay the round.
             node(3, RingState::Removed, StorageProgress::default()),
         ];
         let is_done = |nodes: &Vec<_>, action, round| {
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_so_already_is_said_to_be_so() {
+    fn a_change_without_effect_is_reported_as_such() {
         let text = said(RingAction::Drain, "storage n at a", RingVersion(7), RingVersion(7));
         assert_eq!(text, "storage n at a: nothing to change in ring version 7");
         let text = said(RingAction::Drain, "storage n at a", RingVersion(7), RingVersion(8));

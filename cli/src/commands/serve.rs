@@ -1,4 +1,4 @@
-//! `remuda serve`: one node of a tier, in the foreground, until it is asked to end.
+//! `remuda serve`: runs one node in the foreground until it is stopped.
 
 mod joining;
 
@@ -17,7 +17,7 @@ use crate::flags::{Serve, Tier, VERSION, Where};
 use crate::output;
 use joining::{TemporaryData, own_address, setting};
 
-/// Runs a node of the tier that the flags name.
+/// Runs a node of the tier selected by the flags.
 pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
     if let Some(parent) = flags.parent {
         end_with(parent)?;
@@ -73,14 +73,15 @@ where
         run(loaded.settings, stop, if temporary.is_some() { Stay::Once } else { Stay::Lasting });
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
-        // Elsewhere the last words on standard error stand in the log already.
+        // Without a log file, the log is standard error, which gets the final error anyway.
         Err(error) if log_file => tracing::error!(%tier, error = node::log::chain(error), "ended"),
         Err(_) => {}
     }
     ended.during(|| format!("run a {tier}"))
 }
 
-/// The settings that hold, and a worker's temporary data folder if none is set.
+/// Returns the effective settings, and a temporary data folder for a worker that has none
+/// configured.
 fn settings<C: DeserializeOwned>(
     flags: &Serve,
     node: fn(&C) -> &NodeConfig,
@@ -119,7 +120,7 @@ fn settings<C: DeserializeOwned>(
     Ok((load(file, &overrides)?, temporary))
 }
 
-/// Requests the stop when the lock file of a folder was there and is gone: somebody removed the folder.
+/// Requests a stop when the folder's lock file disappears, which means that the folder was removed.
 pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
     const INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
     let lock = folder.join("lock");
@@ -130,7 +131,7 @@ pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
                 Ok(false) if was_there => break,
                 found => was_there |= found.unwrap_or(false),
             }
-            // A node makes the file in its first moments.
+            // Poll faster at first, because a node creates the file right after it starts.
             std::thread::park_timeout(if was_there || round > 100 {
                 INTERVAL
             } else {
@@ -142,7 +143,7 @@ pub(crate) fn end_with_folder(folder: &Path, stop: Stop) {
     });
 }
 
-/// Reads the settings of a tier: file, environment, flags.
+/// Loads a tier's settings from the file, the environment and the flags.
 pub(crate) fn load<C: DeserializeOwned>(
     file: Option<&Path>,
     overrides: &[Override],
@@ -158,17 +159,17 @@ pub(crate) fn load<C: DeserializeOwned>(
     })
 }
 
-/// Reads the settings of a tier from a file alone.
+/// Loads a tier's settings from a file only.
 pub(crate) fn load_file<C: DeserializeOwned>(file: &Path) -> Result<Loaded<C>, Failure> {
     node::config::load(Some(file), &[], &[])
         .map_err(|error| Failure::usage(node::log::chain(&error)))
 }
 
-/// Asks the kernel to end this process, as SIGTERM would, when the one that started it ends.
+/// Asks the kernel to send SIGTERM to this process when its parent exits.
 pub(crate) fn end_with(parent: u32) -> Result<(), Failure> {
     let failed = || "watch the process that started this one".into();
     rustix::process::set_parent_process_death_signal(Some(Signal::TERM)).during(failed)?;
-    // It may have ended before the kernel was asked.
+    // The parent may have exited before the call above.
     let is_there = rustix::process::getppid().map(Pid::as_raw_nonzero);
     if is_there.and_then(|pid| u32::try_from(pid.get()).ok()) == Some(parent) {
         return Ok(());

@@ -1,5 +1,5 @@
-//! What is stored, as users write it: `name:NAME[/PATH]`, `file:UUID[/PATH]` and
-//! `job:JOB[/TASK[/PATH]]`.
+//! Parses and resolves sources, the addresses of stored data: `name:NAME[/PATH]`,
+//! `file:UUID[/PATH]` and `job:JOB[/TASK[/PATH]]`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -13,41 +13,41 @@ use super::connect::Asked;
 use super::jobs::selector;
 use crate::failure::Failure;
 
-/// Something of the cluster.
+/// The address of data in the cluster.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A file or folder that was put there.
+    /// A stored file or folder.
     Stored(Stored),
-    /// What tasks wrote.
+    /// The outputs of tasks.
     Written(Written),
 }
 
-/// A file or folder that was put there.
+/// The address of a stored file or folder.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     root: Root,
     path: Vec<u8>,
 }
 
-/// What a source begins at.
+/// The starting point of a source's path.
 #[derive(Debug, PartialEq, Eq)]
 enum Root {
     Name(String),
     File(FileId),
 }
 
-/// What tasks of a job wrote.
+/// The address of a job's outputs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Written {
     job: String,
-    /// The task; `None` for all.
+    /// The task, or `None` for all tasks.
     pub(crate) task: Option<TaskIndex>,
-    /// The path inside what it wrote; empty for all of it.
+    /// The path within the task's outputs. Empty for all of them.
     pub(crate) path: Vec<u8>,
 }
 
 impl Source {
-    /// Reads what the user wrote.
+    /// Parses a source from the command line.
     pub(crate) fn parse(text: &OsStr) -> Result<Source, Failure> {
         let bytes = text.as_bytes();
         let wrong = || {
@@ -85,13 +85,13 @@ impl Source {
         Ok(Source::Stored(Stored { root, path: path.to_vec() }))
     }
 
-    /// True for a text that is meant as a source and not as a name or path.
+    /// Returns true if `text` has the prefix of a source, as opposed to a plain name or local path.
     pub(crate) fn is_meant(text: &OsStr) -> bool {
         let kinds: [&[u8]; 3] = [b"name:", b"file:", b"job:"];
         kinds.iter().any(|kind| text.as_bytes().starts_with(kind))
     }
 
-    /// What a copy of it is called where nothing else is said: the last part.
+    /// Returns the default name of a local copy, which is the last component.
     pub(crate) fn file_name(&self) -> OsString {
         match self {
             Source::Stored(stored) => stored.file_name(),
@@ -101,7 +101,7 @@ impl Source {
 }
 
 impl Stored {
-    /// Its last part.
+    /// Returns the last component.
     pub(crate) fn file_name(&self) -> OsString {
         match (last_part(&self.path), &self.root) {
             (Some(part), _) => part,
@@ -110,14 +110,14 @@ impl Stored {
         }
     }
 
-    /// What tasks see it as where nothing else is said; `None` for a UUID, which nobody wants to
-    /// write a second time.
+    /// Returns the default input name. Returns `None` for a bare UUID, which would be an
+    /// impractical name.
     pub(crate) fn input_name(&self) -> Option<OsString> {
         let is_named = !matches!((last_part(&self.path), &self.root), (None, Root::File(_)));
         is_named.then(|| self.file_name())
     }
 
-    /// As an input of a job.
+    /// Converts the source to a job input.
     pub(crate) fn into_input(self) -> InputFrom {
         let path = if last_part(&self.path).is_none() { Vec::new() } else { self.path };
         match self.root {
@@ -126,13 +126,13 @@ impl Stored {
         }
     }
 
-    /// The permissions that a name remembers of its file.
+    /// Returns the permissions that are stored with a name.
     pub(crate) fn mode(&self, client: &Client) -> Result<Option<u16>, Failure> {
         let Root::Name(name) = &self.root else { return Ok(None) };
         client.mode_of(&client.name(name).asked()?).asked()
     }
 
-    /// What stands there.
+    /// Looks up the file, folder or link at this address.
     pub(crate) fn resolve(&self, client: &Client) -> Result<Resolved, Failure> {
         match &self.root {
             Root::Name(name) => {
@@ -165,7 +165,7 @@ impl Written {
         Ok(Written { job: job.to_owned(), task, path })
     }
 
-    /// The job that is meant.
+    /// Returns the selector of the job.
     pub(crate) fn job(&self) -> JobSelector {
         selector(&self.job)
     }
@@ -179,14 +179,15 @@ impl Written {
     }
 }
 
-/// A relative path without `.` and empty parts: `./x` and `x/` mean `x`. An absolute path stays absolute.
+/// Removes `.` and empty components from a path, so `./x` and `x/` become `x`. An absolute path
+/// stays absolute.
 pub(crate) fn tidy_path(path: &[u8]) -> Vec<u8> {
     let parts = path.split(|it| *it == b'/').filter(|part| !matches!(*part, b"" | b"."));
     let root = path.starts_with(b"/").then_some(&b""[..]);
     root.into_iter().chain(parts).collect::<Vec<_>>().join(&b'/')
 }
 
-/// What stands before the first slash, and the rest from the slash on.
+/// Splits `text` before its first slash.
 fn first_part(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| *byte == b'/').unwrap_or(text.len()))
 }
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_are_names_or_files_with_a_path_behind() {
+    fn sources_are_names_or_files_with_an_optional_path() {
         let file = FileId(7);
         let source = parse(&format!("file:{file}")).unwrap();
         let stored = Stored { root: Root::File(file), path: Vec::new() };
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tasks_wrote_is_named_by_job_task_and_path() {
+    fn outputs_are_addressed_by_job_task_and_path() {
         for (text, job, task, path, file_name) in [
             ("job:last", "last", None, "", "last"),
             ("job:last/", "last", None, "", "last"),

@@ -1,9 +1,9 @@
 //! `remuda submit`: checks jobs, uploads their files, and submits them.
 //!
-//! - `layers.rs`: flags from the command line, a script and a file, put together
-//! - `flow.rs`: the jobs of `--file`
-//! - `draft.rs`, `array.rs`, `inputs.rs`, `needed.rs`: from flags to a checked draft
-//! - `notes.rs`: things that are allowed, and seldom meant
+//! - `layers.rs` merges the flags from the command line, a script and a file.
+//! - `flow.rs` reads the jobs of `--file`.
+//! - `draft.rs` turns flags into a checked draft, using `array.rs`, `inputs.rs` and `needed.rs`.
+//! - `notes.rs` warns about settings that are valid but probably unintended.
 
 mod array;
 mod draft;
@@ -30,14 +30,14 @@ use draft::Planned;
 pub(super) use draft::apply_limits;
 use needed::Cluster;
 
-/// A job as it is shown to programs.
+/// The JSON form of a submitted job.
 #[derive(Debug, Serialize)]
 struct Shown {
     job: String,
     tasks: u64,
 }
 
-/// Submits one job, or those of a file. Their UUIDs go to standard output.
+/// Submits one job, or all jobs of a file, and prints their UUIDs on standard output.
 pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
     let (script, given) = match &flags.file {
         Some(_) => (None, flags.clone()),
@@ -49,7 +49,7 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
         None => vec![draft::plan(given.clone(), script, &mut cluster)?],
     };
     if given.dry_run || jobs.len() > 1 {
-        // Finds the faults that only the upload would find otherwise.
+        // Check now for errors that would otherwise only appear during the upload.
         for (at, job) in jobs.iter().enumerate() {
             let (survey, notes) = job.draft.survey_with_notes().asked()?;
             if job.draft.draft().inputs.iter().any(|it| !matches!(it.from, InputFrom::Local(_))) {

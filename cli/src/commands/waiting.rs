@@ -1,4 +1,4 @@
-//! Waits for jobs to finish, and says why one did not succeed.
+//! Waits for jobs to finish, and explains why a job did not succeed.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +18,17 @@ use crate::failure::{During, Failure};
 use crate::output;
 use crate::output::progress::Progress;
 
-/// How soon a wait notices Ctrl-C.
+/// The maximum delay in noticing Ctrl-C during a wait.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// The bar rests this long after it moved: a busy job has news with every log entry.
+/// The pause after each update of the progress bar. A busy job changes with every log entry.
 const BAR_PAUSE: Duration = Duration::from_millis(50);
-/// The time between two checks of the jobs that a job waits for.
+/// The interval between checks of a job's dependencies.
 const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits for each job in turn, with a bar on a terminal. Fails at the first that is not done, or that
-/// waits for a failed job.
+/// Waits for each job in turn, with a progress bar on a terminal. Fails at the first job that does
+/// not succeed or that depends on a failed job.
 pub(crate) fn wait_for(client: &Client, jobs: &[JobSelector]) -> Result<(), Failure> {
-    // A name may mean another job later.
+    // Resolve the names now, because they may refer to other jobs later.
     let jobs: Vec<JobSummary> =
         jobs.iter().map(|job| client.status(job.clone())).collect::<Result<_, _>>().asked()?;
     let stop = Stop::on_signals().during(|| "watch for signals".into())?;
@@ -51,7 +51,7 @@ fn final_state(client: &Client, mut shown: JobSummary, stop: &Stop) -> Result<Jo
             ));
             return Err(Failure::interrupted(stop));
         }
-        // Without an answer the wait goes on, as it does while the masters are down.
+        // Keep waiting if the query fails, as during an outage of the masters.
         if check_due.is_some_and(|due| due <= clock.now())
             && let Ok(awaited) = client.awaited_deeply(job)
         {
@@ -71,7 +71,7 @@ fn final_state(client: &Client, mut shown: JobSummary, stop: &Stop) -> Result<Jo
     Ok(shown)
 }
 
-/// Notes that a job waits for one that has failed or was cancelled.
+/// Prints a note if a job depends on a failed or cancelled job.
 pub(super) fn note_if_stuck(client: &Client, job: JobId) -> Result<(), Failure> {
     if let Some(stuck) = client.awaited_deeply(job).asked()?.iter().find(|it| it.state.is_final()) {
         let (text, hint) = stuck_text(client, job, stuck.job)?;
@@ -95,7 +95,7 @@ fn stuck_text(client: &Client, job: JobId, awaited: JobId) -> Result<(String, St
     ))
 }
 
-/// The flags of `remuda retry` that take every task that is not done.
+/// Returns the flags of `remuda retry` that select every task that did not succeed.
 fn retry_flags(job: &JobSummary) -> &'static str {
     match (job.failed_count, job.task_count - job.done_count - job.failed_count) {
         (_, 0) => "--failed",
@@ -104,7 +104,7 @@ fn retry_flags(job: &JobSummary) -> &'static str {
     }
 }
 
-/// The job's name as a shell word if that selects this job, else its UUID.
+/// Returns the job's shell-quoted name if the name selects this job, otherwise its UUID.
 fn label(client: &Client, job: &JobSummary) -> String {
     let is_meant =
         || client.status(JobSelector::Text(job.name.clone())).is_ok_and(|it| it.job == job.job);
@@ -112,7 +112,7 @@ fn label(client: &Client, job: &JobSummary) -> String {
     if is_usable && is_meant() { node::text::quoted(&job.name) } else { job.job.to_string() }
 }
 
-/// Says how a task failed: by its cause, its signal or its exit code.
+/// Describes how a task failed, by its cause, signal or exit code.
 pub(super) fn reason(exit_code: i32, cause: Cause) -> String {
     const SIGNALS: [(i32, &str); 9] = [
         (1, "HUP"),
@@ -148,7 +148,7 @@ fn verdict(client: &Client, job: &JobSummary) -> Result<(), Failure> {
             )));
         }
     }
-    // The details are an extra: the verdict stands without them.
+    // The details are optional, so ignore errors while fetching them.
     let (mut runs, mut next) = (Vec::new(), Some(0));
     while let Some(Ok(page)) =
         next.filter(|_| runs.len() < 100).map(|from| client.outcomes(id, from, 1_000))

@@ -1,5 +1,5 @@
-//! The settings that `remuda serve --cluster` finds by itself: the masters, an address that they reach, and
-//! for a worker a data folder.
+//! Derives the settings for `remuda serve --cluster`: the masters, an address that they can reach,
+//! and a worker's data folder.
 
 use core::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -9,17 +9,17 @@ use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
 
 use crate::failure::{During, Failure};
 
-/// A value that `--cluster` sets.
+/// Returns an override that is attributed to `--cluster`.
 pub(super) fn setting(key: &str, value: String) -> Override {
     Override { flag: "--cluster".into(), key: format!("node.{key}"), value }
 }
 
-/// The data folder of a worker that runs once. It is removed when this is dropped.
+/// The data folder of a worker that runs only once. It is removed on drop.
 #[derive(Debug)]
 pub(super) struct TemporaryData(pub(super) PathBuf);
 
 impl TemporaryData {
-    /// Makes it in `$TMPDIR`, which batch systems point to a local disk.
+    /// Creates the folder in `$TMPDIR`, which batch systems point to a local disk.
     pub(super) fn make() -> Result<TemporaryData, Failure> {
         let mut folder = tempfile::Builder::new();
         folder
@@ -38,10 +38,12 @@ impl Drop for TemporaryData {
     }
 }
 
-/// An address of this machine for the socket `name`, of the same kind as the masters' addresses.
+/// Returns a local address for the socket `name`, with the same transport as the masters'
+/// addresses.
 pub(super) fn own_address(masters: &[String], data: &Path, name: &str) -> Result<String, Failure> {
     if masters.iter().all(|it| it.starts_with("ipc://")) {
-        // Only the cluster's owner may reach its nodes, and a root worker lets others into its folder.
+        // Use the folder of the masters' sockets. Only the cluster's owner may reach its nodes, but
+        // a worker that runs as root lets other users into its data folder.
         let folder = masters
             .first()
             .and_then(|it| Path::new(it.strip_prefix("ipc://")?).parent())
@@ -57,7 +59,8 @@ pub(super) fn own_address(masters: &[String], data: &Path, name: &str) -> Result
     Ok(format!("tcp://{}", SocketAddr::new(own, 0)))
 }
 
-/// The local address from which this machine reaches a master. Connecting a UDP socket sends nothing.
+/// Returns the local address from which this machine reaches a master. Connecting a UDP socket
+/// sends no packets.
 fn route_to(master: &str) -> Option<IpAddr> {
     let host = master.strip_prefix("tcp://")?.rsplit_once(':')?.0.trim_matches(['[', ']']);
     let remote: IpAddr = host.parse().ok().or_else(|| {

@@ -1,4 +1,4 @@
-//! Reads `--array` as Slurm does: `5`, `0-99`, `0-99:10`, `1,3,7-9`, and `%N` at the end.
+//! Parses `--array` as Slurm does: `5`, `0-99`, `0-99:10`, `1,3,7-9`, and `%N` at the end.
 
 use std::ops::Range;
 
@@ -7,14 +7,14 @@ use proto::limits::TASKS_PER_JOB;
 
 use crate::failure::Failure;
 
-/// The most separate runs of chosen numbers: they must fit into a description.
+/// The maximum number of separate runs in a list. They must fit into a job description.
 const RUNS: u64 = 400_000;
 
 /// The value of `--array`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Numbers {
     text: String,
-    /// Each part's first number and step, and how many numbers it has.
+    /// The first number, step and count of each comma-separated part.
     parts: Vec<(Array, u64)>,
     pub(super) at_most: Option<u64>,
 }
@@ -33,17 +33,17 @@ impl Numbers {
         Ok(numbers)
     }
 
-    /// The numbers and their count, if they have equal steps.
+    /// Returns the array and its count, if the value has a single part.
     pub(super) fn as_array(&self) -> Option<(Array, u64)> {
         self.parts.first().copied().filter(|_| self.parts.len() == 1)
     }
 
-    /// The lowest number.
+    /// Returns the lowest number.
     pub(super) fn lowest(&self) -> u64 {
         self.parts.iter().map(|(array, _)| array.first).min().unwrap_or(0)
     }
 
-    /// The numbers less `base`, as ascending runs.
+    /// Returns the numbers minus `base`, as ascending runs.
     pub(super) fn runs(&self, base: u64) -> Result<Vec<Range<u64>>, Failure> {
         let mut all = Vec::new();
         for &(Array { first, step }, count) in &self.parts {
@@ -81,7 +81,7 @@ impl Numbers {
     }
 }
 
-/// `A` or `A-B[:STEP]`; B is included if the step meets it.
+/// Parses `A` or `A-B[:STEP]`. B is included if a step lands on it.
 fn part(text: &str) -> Result<(Array, u64), String> {
     let (range, step) = text.split_once(':').unwrap_or((text, "1"));
     let step: u64 = step.parse().map_err(|_| "the step is not a number")?;

@@ -27,7 +27,7 @@ use crate::commands::source::tidy_path;
 use crate::failure::{During, Failure};
 use crate::flags::{Limits, Submit};
 
-/// The longest list that is read from standard input or a pipe.
+/// The maximum size of a list read from standard input or a pipe.
 const INPUT_BYTES: u64 = 1 << 30;
 const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 
@@ -37,9 +37,9 @@ pub(super) struct Planned {
     pub(super) flags: Submit,
     pub(super) draft: CheckedDraft,
     pub(super) notes: Vec<String>,
-    /// Variables that no `--env` asked for.
+    /// The variables that were added without an `--env` flag.
     pub(super) implied: Vec<&'static str>,
-    /// Holds the bytes of `--stdin -`.
+    /// Keeps the temporary file for `--stdin -` open.
     _stdin: Option<File>,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn plan(
     Ok(Planned { flags, draft, notes, implied, _stdin: stdin })
 }
 
-/// Sets the resources and limits that flags name, and leaves the others.
+/// Applies the resources and limits given by flags, and keeps the others.
 pub(crate) fn apply_limits(
     limits: &Limits,
     job: &mut JobDescription,
@@ -101,7 +101,8 @@ fn repeated<'a>(names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     names.into_iter().find(|name| !seen.insert(*name))
 }
 
-/// Returns the names of the variables that it added by itself.
+/// Applies the flags to the description. Returns the names of the variables that it added
+/// implicitly.
 fn set_fields(
     flags: &Submit,
     job: &mut JobDescription,
@@ -130,7 +131,8 @@ fn set_fields(
         return Err(Failure::usage(format!("--env {name} is given twice")));
     }
     let mask = client::owner::umask();
-    // Workers derive the threads from any other number of CPUs; 1 is also the default.
+    // Workers derive the thread count from any other number of CPUs, but cannot tell 1 from the
+    // default.
     let implied = [
         (THREADS_VARIABLE, flags.limits.cpus == Some(DEFAULT_CPU_MILLI), "1".to_owned()),
         (UMASK_VARIABLE, mask != DEFAULT_UMASK, format!("{mask:03o}")),
@@ -149,7 +151,7 @@ fn set_fields(
     Ok(implied.into_iter().map(|(name, ..)| name).collect())
 }
 
-/// `NAME=VALUE`, or `NAME` for the value that it has here.
+/// Parses `NAME=VALUE`, or `NAME` to take the value from this process's environment.
 fn variable(text: &OsStr) -> Result<(String, OsString), Failure> {
     let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
     let name = str::from_utf8(parts.next().unwrap_or_default());
@@ -201,7 +203,7 @@ fn lines(flag: &str, path: &Path) -> Result<LinesFrom, Failure> {
     if path == Path::new("-") {
         return standard_input(flag, INPUT_BYTES).map(LinesFrom::Memory);
     }
-    // The pipe of `<(find …)` has a writer. A named pipe may have none.
+    // Read the pipe of `<(find …)`, which has a writer. A named pipe may have none.
     if path.starts_with("/dev/fd")
         || path.starts_with("/proc/self/fd")
         || path == Path::new("/dev/stdin")
@@ -212,7 +214,8 @@ fn lines(flag: &str, path: &Path) -> Result<LinesFrom, Failure> {
     Ok(LinesFrom::Local(path.to_owned()))
 }
 
-/// Returns the file that holds this command's standard input, if tasks get that.
+/// Sets the inputs, dependencies and start folder. Returns the temporary file for `--stdin -`, if
+/// any.
 fn set_inputs(
     flags: &Submit,
     draft: &mut Draft,
@@ -276,7 +279,8 @@ fn set_inputs(
     Ok(held)
 }
 
-/// The current folder as the shell names it: the target of a link such as `/home` differs between machines.
+/// Returns the current folder as the shell names it, because the target of a link such as `/home`
+/// differs between machines.
 fn current_folder() -> Result<PathBuf, Failure> {
     let real = std::env::current_dir().during(|| "find the current folder".into())?;
     let named = std::env::var_os("PWD").map(PathBuf::from);
@@ -318,7 +322,7 @@ fn work(flags: &Submit, script: Option<Vec<u8>>, notes: &mut Vec<String>) -> Res
         !flags.upload && (flags.in_place || (flags.workdir.is_some() && !is_outside));
     let program = match layers::local_program(flags) {
         Some(path) if is_in_start_folder => {
-            // An awaited job may yet make the program in a shared folder.
+            // A job that this one waits for may still create the program in a shared folder.
             if path.exists()
                 || !flags.in_place
                 || (flags.after.is_empty() && flags.after_any.is_empty())
@@ -334,7 +338,7 @@ fn work(flags: &Submit, script: Option<Vec<u8>>, notes: &mut Vec<String>) -> Res
     Ok(Work::Command { program, arguments: arguments.iter().map(bytes).collect() })
 }
 
-/// Finds a program of this machine as a shell would.
+/// Searches `PATH` for a local program, as a shell would.
 fn look_up(program: &OsStr) -> Result<PathBuf, Failure> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
     let mut found = std::env::split_paths(&paths).map(|folder| folder.join(program));
@@ -344,7 +348,7 @@ fn look_up(program: &OsStr) -> Result<PathBuf, Failure> {
     })
 }
 
-/// Standard input, which only one flag can have.
+/// Claims standard input, which only one flag may use.
 fn claim_input(flag: &str) -> Result<std::io::StdinLock<'static>, Failure> {
     static IS_CLAIMED: AtomicBool = AtomicBool::new(false);
     if IS_CLAIMED.swap(true, Ordering::Relaxed) {
@@ -370,7 +374,7 @@ fn read_all(from: impl Read, flag: &str, limit: u64) -> Result<Vec<u8>, Failure>
     Ok(content)
 }
 
-/// Copies standard input into a file without a name.
+/// Copies standard input into an anonymous temporary file.
 fn saved_input() -> Result<File, Failure> {
     let failed = || "save standard input in a temporary file".to_owned();
     let mut file = tempfile::tempfile().during(failed)?;
@@ -378,7 +382,7 @@ fn saved_input() -> Result<File, Failure> {
     Ok(file)
 }
 
-/// Adds the remedy to a draft's error.
+/// Converts a draft error to a failure with a hint.
 fn refused(error: &DraftError) -> Failure {
     let failure = Failure::usage(node::log::chain(error));
     match error {

@@ -1,5 +1,6 @@
-//! Reads `--file`: a TOML file with a table `[[job]]` for each job. A key is a flag of `remuda submit`
-//! without its dashes, and `command` is the part after `--`.
+//! Reads `--file`, a TOML file with one `[[job]]` table per job.
+//!
+//! Each key is a flag of `remuda submit` without its dashes, and `command` is the part after `--`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -13,9 +14,9 @@ use super::needed::Cluster;
 use crate::failure::Failure;
 use crate::flags::Submit;
 
-/// The longest file.
+/// The maximum size of the file.
 const FILE_BYTES: u64 = 16 << 20;
-/// Flags that are about the whole call.
+/// The flags that apply to the whole command and not to one job.
 const NOT_OF_A_JOB: [&str; 5] = ["file", "wait", "dry-run", "json", "cluster"];
 
 /// Reads and checks every job of the file.
@@ -82,7 +83,7 @@ fn jobs(path: &Path, name: &str) -> Result<Vec<Table>, Failure> {
     Err(Failure::usage(why).hint("begin each job with a line [[job]]"))
 }
 
-/// The command line that a table stands for.
+/// Converts a table to the equivalent command line.
 fn words(table: &Table) -> Result<Vec<OsString>, String> {
     let (mut words, mut command) = (Vec::new(), Vec::new());
     for (key, value) in table {

@@ -1,4 +1,4 @@
-//! Reads the values of `--input` and `--stdin`.
+//! Parses the values of `--input` and `--stdin`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -26,12 +26,12 @@ impl Input {
     }
 }
 
-/// Reads `[NAME=]VALUE` of a job without a table.
+/// Parses `[NAME=]VALUE` for a job without a table.
 pub(super) fn read(text: &OsStr) -> Result<Input, Failure> {
     read_for(text, &|_| false)
 }
 
-/// Reads `[NAME=]VALUE`. `is_column` tells the placeholders of a table.
+/// Parses `[NAME=]VALUE`. `is_column` recognizes the placeholders for table columns.
 pub(super) fn read_for(text: &OsStr, is_column: &dyn Fn(&[u8]) -> bool) -> Result<Input, Failure> {
     let mut parts = text.as_bytes().splitn(2, |it| *it == b'=');
     let (name, value) = match (parts.next().unwrap_or_default(), parts.next()) {
@@ -82,12 +82,12 @@ pub(super) fn read_for(text: &OsStr, is_column: &dyn Fn(&[u8]) -> bool) -> Resul
     let (from, entry) = divide(from, is_column).map_err(|why| {
         wrong(why).hint("write NAME=FOLDER/{index} or NAME=name:N/{line}: each task sees that entry of the folder")
     })?;
-    // A name that differed from task to task could not be written into a program.
+    // Do not derive a name that differs per task, because the program could not refer to it.
     Ok(Input::Files(DraftInput { name: named(last.filter(|_| entry.is_empty()))?, from, entry }))
 }
 
-/// Divides a path with a placeholder into the folder that all tasks share and the entry of each. The
-/// entry is empty for any other path.
+/// Splits a path with a placeholder into the folder that all tasks share and each task's entry. The
+/// entry is empty if there is no placeholder.
 fn divide(
     from: InputFrom,
     is_column: &dyn Fn(&[u8]) -> bool,
@@ -106,7 +106,7 @@ fn divide(
         return Ok((from, String::new()));
     }
     let mut parts: Vec<&[u8]> = path.split(|byte| *byte == b'/').collect();
-    // A stored tree is there as a whole; of this machine, no more is stored than needed.
+    // A stored tree is already complete. For a local path, upload only the folder that is needed.
     let common = match &from {
         InputFrom::Local(_) => parts.iter().position(|part| has_place(part)).unwrap_or_default(),
         InputFrom::Name { .. } | InputFrom::File { .. } => 0,
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn an_input_is_divided_where_tasks_begin_to_differ() {
+    fn an_input_path_is_split_at_the_first_placeholder() {
         let divided = |text: &str| {
             let DraftInput { from, entry, .. } = input(OsStr::new(text)).ok()?;
             let from = match from {
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_have_a_name_or_one_that_follows() {
+    fn inputs_have_an_explicit_or_derived_name() {
         let read = |text: &str| input(OsStr::new(text));
         for (text, name) in [
             ("data=/tmp/x", "data"),

@@ -1,4 +1,4 @@
-//! Puts flags from several places together: the command line wins over `--file`, and that over a script.
+//! Merges flags from several places. The command line overrides `--file`, which overrides a script.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
@@ -14,11 +14,11 @@ use crate::failure::Failure;
 use crate::flags::{Limits, Submit};
 use crate::output;
 
-/// The longest script that is read into memory.
+/// The maximum size of a script that is read into memory.
 const SCRIPT_BYTES: u64 = 16 << 20;
 const DIRECTIVE: &str = "#REMUDA";
 
-/// Reads words as the flags of `remuda submit`. The error is one line.
+/// Parses words as the flags of `remuda submit`. The error is a single line.
 pub(super) fn parse(words: Vec<OsString>) -> Result<Submit, String> {
     let command = clap::Command::new("submit").no_binary_name(true).disable_help_flag(true);
     let parsed = Submit::augment_args(command).try_get_matches_from(words);
@@ -34,11 +34,12 @@ pub(super) fn parse(words: Vec<OsString>) -> Result<Submit, String> {
     })
 }
 
-/// Reads the script of `--script`, and adds the flags in its `#REMUDA` lines or in those of the program.
+/// Reads the script of `--script`, and merges in the flags from the `#REMUDA` lines of the script
+/// or program.
 pub(super) fn with_script(flags: Submit) -> Result<(Option<Vec<u8>>, Submit), Failure> {
     let (path, content) = match (&flags.script, local_program(&flags)) {
         (Some(path), _) => (path.clone(), script(path)?),
-        // A later check says why a program cannot be read.
+        // If the program is unreadable, a later check reports why.
         (None, Some(path)) if path.is_file() => {
             (path.clone(), start_of(&path, 1 << 20).unwrap_or_default())
         }
@@ -55,7 +56,8 @@ pub(super) fn with_script(flags: Submit) -> Result<(Option<Vec<u8>>, Submit), Fa
     ))
 }
 
-/// The path here of a program that travels with the job, or that lies in the folder in which tasks start.
+/// Returns the local path of a program that is uploaded with the job or is in the tasks' start
+/// folder.
 pub(super) fn local_program(flags: &Submit) -> Option<PathBuf> {
     let program = Path::new(flags.command.first().filter(|_| flags.script.is_none())?);
     let is_local =
@@ -85,7 +87,7 @@ fn script(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(content)
 }
 
-/// The flags in a script's lines before its first command. A later line wins over an earlier one.
+/// Parses the `#REMUDA` lines before a script's first command. Later lines override earlier ones.
 fn directives(script: &[u8], name: &str) -> Result<Option<Submit>, Failure> {
     let mut all: Option<Submit> = None;
     let (mut is_head, mut has_slurm) = (true, false);
@@ -115,7 +117,7 @@ fn directives(script: &[u8], name: &str) -> Result<Option<Submit>, Failure> {
         let rest = str::from_utf8(rest)
             .map_err(|_| wrong("it is not UTF-8; save the script as UTF-8".into()))?;
         let words = shlex::split(rest).ok_or_else(|| wrong("a quote is not closed".into()))?;
-        // Such a quote would silently become a part of the value.
+        // A typographic quote would silently become part of the value.
         let starts =
             words.iter().flat_map(|word| word.split('=')).filter_map(|it| it.chars().next());
         if let Some(cause) = text::look_alike(&starts.collect::<String>()) {
@@ -141,8 +143,8 @@ fn directives(script: &[u8], name: &str) -> Result<Option<Submit>, Failure> {
     Ok(all)
 }
 
-/// The flags of `top`, and those of `base` that it leaves open. Repeatable flags add up; of two with one
-/// name, that of `top` holds.
+/// Merges `top` over `base`. Repeatable flags accumulate; if two have the same name, the one from
+/// `top` wins.
 pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
     macro_rules! merge {
         ($top:ident, $base:ident: $($one:ident)*; $($switch:ident)*; $($many:ident by $key:expr),*) => {

@@ -1,4 +1,4 @@
-//! Finds the jobs that `--after` and `job:` name. The cluster is contacted only when that is needed.
+//! Finds the jobs that `--after` and `job:` refer to. Contacts the cluster only if necessary.
 
 use client::Client;
 use client::logic::jobs::JobSelector;
@@ -9,20 +9,21 @@ use crate::commands::jobs::selector;
 use crate::failure::Failure;
 use crate::flags::Where;
 
-/// Until a job of a file is submitted, this plus its position stands for its UUID.
+/// The base of placeholder UUIDs. Until a job from a file is submitted, its UUID is this plus its
+/// position.
 const FIRST_PLACEHOLDER: u128 = u128::MAX << 32;
 
-/// The position in the file that a placeholder stands for.
+/// Returns the position in the file that a placeholder stands for.
 pub(super) fn position(job: JobId) -> Option<usize> {
     job.0.checked_sub(FIRST_PLACEHOLDER).map(|at| at as usize)
 }
 
-/// A job that a flag names.
+/// A job that a flag refers to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needed {
-    /// The job itself; for a name, the newest job of it.
+    /// The job itself. For a name, this is the newest job with that name.
     pub(super) job: JobId,
-    /// The job that it retries, or itself.
+    /// The job that `job` retries, or `job` itself.
     pub(super) original: JobId,
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Cluster<'a> {
     client: Option<Client>,
     /// The names of the file's jobs.
     pub(super) names: Vec<String>,
-    /// The number of those that stand above the current one.
+    /// The number of the file's jobs that precede the current one.
     pub(super) above: usize,
 }
 
@@ -68,7 +69,7 @@ impl<'a> Cluster<'a> {
         Ok(Needed { job: found.job, original: original.unwrap_or(found.job) })
     }
 
-    /// The UUID of a job, or the name of one in the file.
+    /// Returns a job's UUID, or its name if it is a job of the file.
     pub(super) fn label(&self, job: JobId) -> String {
         position(job).and_then(|at| self.names.get(at).cloned()).unwrap_or_else(|| job.to_string())
     }

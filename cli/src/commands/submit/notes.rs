@@ -1,4 +1,4 @@
-//! Notes about things in a job that are allowed, and seldom meant.
+//! Warns about job settings that are valid but probably unintended.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -17,11 +17,11 @@ use crate::flags::Submit;
 use crate::output;
 use crate::quantity::shown_bytes;
 
-/// A note tells the size of a larger `--workdir`.
+/// A `--workdir` larger than this gets a note about its size.
 const LARGE_BYTES: u64 = 1 << 30;
 const SHELLS: [&str; 5] = ["sh", "bash", "dash", "zsh", "ksh"];
 
-/// The notes that need no cluster.
+/// Returns the notes that need no cluster.
 pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<String>, Failure> {
     let words: Vec<String> =
         flags.command.iter().map(|it| it.to_string_lossy().into_owned()).collect();
@@ -54,7 +54,7 @@ pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<Stri
     if !flags.in_place {
         notes.extend(paths.find_map(|path| about_path(path, flags, draft)));
     }
-    // A shell reads a script that is its argument as it is.
+    // A shell does not convert the line endings of a script that it gets as an argument.
     if let [shell, script, ..] = words.as_slice()
         && SHELLS.contains(&shell.as_str())
         && let Some(path) =
@@ -77,7 +77,7 @@ pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<Stri
     Ok(notes)
 }
 
-/// The language and the code of a command such as `sh -c CODE`.
+/// Returns the language and the code of a command such as `sh -c CODE`.
 fn program_text(words: &[String]) -> Option<(&'static str, &str)> {
     words.iter().enumerate().find_map(|(at, word)| {
         let name =
@@ -126,7 +126,7 @@ fn about_code(language: &str, code: &str, flags: &Submit, draft: &CheckedDraft) 
     notes
 }
 
-/// The words of shell code, but for the targets of `>`.
+/// Splits shell code into words, omitting the targets of `>`.
 fn read_words(code: &str) -> impl Iterator<Item = &str> {
     let commands = code.split([';', '|', '&', '\n']).filter_map(|it| it.split('>').next());
     commands.flat_map(|it| it.split([' ', '<', '"', '\'']))
@@ -171,7 +171,7 @@ fn first_line(draft: &CheckedDraft) -> Option<String> {
     Some(std::ffi::OsStr::from_bytes(line).to_string_lossy().into_owned())
 }
 
-/// Notes that no worker has room for a task, or that an awaited job has failed already.
+/// Prints a note if no worker is large enough for a task, or if a dependency has already failed.
 pub(super) fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), Failure> {
     if !planned.flags.wait && !planned.draft.options().after.is_empty() {
         waiting::note_if_stuck(client, job)?;
