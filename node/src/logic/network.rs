@@ -77,7 +77,7 @@ pub enum NetworkEvent<'a> {
         link: Link,
         /// The node at the other end.
         sender: Sender,
-        /// That node's cluster.
+        /// The other node's cluster.
         cluster: ClusterId,
         /// The log index that a master has applied, or 0 for other tiers.
         applied_index: LogIndex,
