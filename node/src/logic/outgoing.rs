@@ -1,7 +1,7 @@
-//! The queue of one connection: stamps records, packs them into frames, bounds their bytes.
+//! The bounded send queue of one connection, which numbers records and packs them into frames.
 //!
-//! Nothing waits here for more to come: a frame grows only while it has not been handed out. To
-//! whom frames go and when they are handed out is decided outside.
+//! The queue never delays a record to fill a frame: a frame grows only until it is taken. The
+//! caller decides when to take frames and where to send them.
 
 use std::collections::VecDeque;
 
@@ -9,17 +9,17 @@ use proto::ids::{Generation, NodeId};
 use proto::limits;
 use proto::record;
 
-/// Records from here on are not copied into a shared frame (eyeballed: the copy costs more than a
-/// message of their own).
+/// The size from which a record gets its own frame, because copying it would cost more than a
+/// separate message. This is an estimate.
 const OWN_FRAME_BYTES: usize = 16 << 10;
 
-/// What a queue did with a record.
+/// The result of queueing a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Queued {
     Yes,
-    /// It was dropped; the first time since the queue last had room.
+    /// The record was dropped, the first since the queue last had room.
     BeganOverflowing,
-    /// It was dropped, as others before it.
+    /// The record was dropped, like others before it.
     Overflowing,
 }
 
@@ -27,7 +27,7 @@ pub(super) enum Queued {
 pub(super) enum Packing {
     /// Many records in one frame.
     Packed,
-    /// A frame for each, for foreign clients that expect no more.
+    /// One frame per record, for third-party clients that expect this.
     Single,
 }
 
@@ -38,19 +38,19 @@ pub(super) struct Outgoing {
     sequence: u64,
     packing: Packing,
     frames: VecDeque<Vec<u8>>,
-    /// The last frame holds small records and may grow.
+    /// True if the last frame holds small records and can take more.
     open: bool,
     bytes: usize,
     limit: usize,
     overflowing: bool,
-    /// The socket took no more; nothing is handed out until it does.
+    /// True while the socket is full. No frames are taken until it has room.
     pub(super) blocked: bool,
-    /// Stands in the list of those that have frames to hand out.
+    /// True if the peer is in the list of peers with frames to send.
     pub(super) listed: bool,
 }
 
 impl Outgoing {
-    /// A queue whose records are stamped with a generation and numbered from 1.
+    /// Creates a queue that marks records with `generation` and numbers them from 1.
     pub(super) fn new(
         node: NodeId,
         generation: Generation,
@@ -72,7 +72,8 @@ impl Outgoing {
         }
     }
 
-    /// Goes on as the queue of a session: what waits stays, what comes is stamped anew.
+    /// Starts a session on this queue. Queued frames stay; later records get the new generation and
+    /// are numbered from 1.
     pub(super) fn begin_session(&mut self, generation: Generation, packing: Packing, limit: usize) {
         self.generation = generation;
         self.sequence = 0;
@@ -92,15 +93,15 @@ impl Outgoing {
         self.bytes
     }
 
-    /// Stamps and queues a record. A queue that is empty takes any record, so that the largest one
-    /// is never refused for ever.
+    /// Fills in a record's envelope and queues it. An empty queue accepts any record, so that even
+    /// the largest one is eventually sent.
     pub(super) fn push(&mut self, mut record: Vec<u8>) -> Queued {
         let length = record.len();
         if !self.frames.is_empty() && self.bytes.saturating_add(length) > self.limit {
             let began = !std::mem::replace(&mut self.overflowing, true);
             return if began { Queued::BeganOverflowing } else { Queued::Overflowing };
         }
-        // Without a generation (answers to strangers) nothing is counted.
+        // Replies to peers without a session have no generation and are not numbered.
         if self.generation.0 != 0 {
             self.sequence += 1;
         }
@@ -129,13 +130,13 @@ impl Outgoing {
         Some(frame)
     }
 
-    /// Takes back a frame that could not be sent; it is the next one again.
+    /// Returns an unsent frame to the front of the queue.
     pub(super) fn put_back(&mut self, frame: Vec<u8>) {
         self.bytes += frame.len();
         self.frames.push_front(frame);
     }
 
-    /// Drops everything that waits; returns how many frames that were.
+    /// Drops all queued frames and returns their number.
     pub(super) fn clear(&mut self) -> usize {
         let dropped = self.frames.len();
         self.frames.clear();
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn small_records_share_a_frame_in_order_and_large_ones_are_not_moved() {
+    fn small_records_share_a_frame_in_order_and_large_ones_are_not_copied() {
         let mut queue = queue(Packing::Packed, usize::MAX);
         let content = vec![1; OWN_FRAME_BYTES];
         let large = encode(&FileResponse::default(), &[&content]);
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_client_gets_a_frame_for_each_record() {
+    fn a_third_party_client_gets_one_frame_per_record() {
         let mut queue = queue(Packing::Single, usize::MAX);
         queue.push(ping());
         queue.push(encode(&FileRequest::default(), &[]));
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn overflow_is_told_once_until_the_queue_has_room() {
+    fn overflow_is_reported_once_until_the_queue_has_room() {
         let mut queue = queue(Packing::Single, 2 * ping().len());
         assert_eq!(queue.push(ping()), Queued::Yes);
         assert_eq!(queue.push(ping()), Queued::Yes);
@@ -224,7 +225,7 @@ mod tests {
         queue.pop();
         assert_eq!(queue.push(ping()), Queued::Yes);
         assert_eq!(queue.push(ping()), Queued::BeganOverflowing);
-        // A dropped record takes no number: only what was lost after it left is a gap.
+        // A dropped record uses no sequence number, so gaps show only losses in transit.
         queue.pop();
         assert_eq!(sequences(&queue.pop().unwrap()), [3]);
     }

@@ -1,9 +1,10 @@
-//! What is left of a range without others: which tasks of a run are new, unfinished, still wanted.
+//! Subtracts ranges from a range, for example to find the unfinished tasks of a run.
 
 use std::ops::Range;
 
-/// The pieces of `whole` that none of `holes` covers, in order. The holes ascend by where they
-/// begin; they may overlap, be empty, and reach beyond `whole`.
+/// Returns the pieces of `whole` that no hole covers, in order.
+///
+/// `holes` must be sorted by start. They may overlap, be empty or extend beyond `whole`.
 pub fn gaps(whole: Range<u64>, holes: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut pieces = Vec::new();
     let mut at = whole.start;
@@ -25,7 +26,7 @@ pub fn gaps(whole: Range<u64>, holes: impl IntoIterator<Item = Range<u64>>) -> V
     pieces
 }
 
-/// The same for holes in any order.
+/// Returns the same pieces as [`gaps`], but accepts holes in any order.
 #[must_use]
 pub fn without(whole: Range<u64>, holes: &[Range<u64>]) -> Vec<Range<u64>> {
     if holes.is_sorted_by_key(|hole| hole.start) {
@@ -53,7 +54,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_left_agrees_with_a_plain_array(
+        fn subtraction_matches_a_naive_implementation(
             whole in (0u64..60, 0u64..40),
             holes in prop::collection::vec((0u64..100, 0u64..20), 0..12),
         ) {

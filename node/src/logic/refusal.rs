@@ -1,4 +1,4 @@
-//! `error_reply` as a value: made by whoever refuses, read by whoever asked.
+//! Converts between `error_reply` records and [`Refusal`] values.
 
 use proto::ids::RequestId;
 use proto::limits;
@@ -7,30 +7,30 @@ use proto::record::{Envelope, Record, RecordError, encode};
 use proto::status::ErrorCode;
 use proto::time::Duration;
 
-/// Why a peer refused a record or failed at it.
+/// The reason why a peer refused a record or failed to process it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// What is wrong; says whether trying again can help.
+    /// The error code, which also determines whether a retry can help.
     pub code: ErrorCode,
-    /// The refused record's type; 0 where it cannot be told.
+    /// The type of the refused record, or 0 if unknown.
     pub refused_type: u8,
-    /// How long to wait before trying again.
+    /// The time to wait before a retry.
     pub retry_after: Duration,
-    /// One sentence for people; cut at [`limits::ERROR_TEXT_BYTES`].
+    /// A human-readable sentence, truncated to [`limits::ERROR_TEXT_BYTES`].
     pub text: String,
-    /// Address of the node to ask instead; empty where there is none to name.
+    /// The address of the node to try instead, or empty.
     pub instead: String,
 }
 
 impl Refusal {
-    /// A refusal of a record, without delay or another address.
+    /// Creates a refusal without a retry delay or redirect address.
     #[must_use]
     pub fn new(code: ErrorCode, refused_type: u8, text: impl Into<String>) -> Refusal {
         let (retry_after, instead) = (Duration::ZERO, String::new());
         Refusal { code, refused_type, retry_after, text: text.into(), instead }
     }
 
-    /// The record that answers a request.
+    /// Encodes the refusal as a reply to `request`.
     #[must_use]
     pub fn to_record(&self, request: RequestId) -> Vec<u8> {
         let reply = ErrorReply {
@@ -45,11 +45,13 @@ impl Refusal {
         encode(&reply, &[text, instead])
     }
 
-    /// What an `error_reply` says. A code of a later version is read as the general one of its
-    /// kind: [`ErrorCode::Unavailable`] where trying again can help, else [`ErrorCode::Invalid`].
+    /// Decodes an `error_reply`.
+    ///
+    /// An unknown code from a later version becomes [`ErrorCode::Unavailable`] if it is retryable,
+    /// and [`ErrorCode::Invalid`] otherwise.
     ///
     /// # Errors
-    /// Where the record is another message or its parts do not fit.
+    /// Fails if the record has another type or invalid parts.
     pub fn from_record(record: &Record<'_>) -> Result<Refusal, RecordError> {
         let (reply, [text, instead]) = record.open::<ErrorReply, 2>()?;
         let general = if reply.code < 100 { ErrorCode::Unavailable } else { ErrorCode::Invalid };
@@ -63,7 +65,7 @@ impl Refusal {
     }
 }
 
-/// Text from a peer: what is not UTF-8 replaced, the rest cut.
+/// Decodes text from a peer, truncating it and replacing invalid UTF-8.
 pub(super) fn read_text(bytes: &[u8]) -> String {
     let bytes = bytes.get(..limits::ERROR_TEXT_BYTES).unwrap_or(bytes);
     String::from_utf8_lossy(bytes).into_owned()
@@ -84,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn a_refusal_round_trips() {
         let mut refusal = Refusal::new(ErrorCode::NotLeader, 0x10, "ask the leader");
         refusal.instead = "tcp://127.0.0.1:1".into();
         refusal.retry_after = Duration::from_millis(20);

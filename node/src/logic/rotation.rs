@@ -1,47 +1,47 @@
-//! One link to one of several interchangeable nodes, for whoever needs any of them.
+//! Keeps one link connected to any of several interchangeable nodes.
 //!
-//! A balancer or worker talks to one master at a time, the leader where it knows it, and moves on
-//! when that one refuses, falls silent or names another. Which requests are sent, and when silence
-//! is too long, is the owner's matter: everything sent this way must be safe to send again.
+//! A balancer or worker talks to one master at a time, preferably the leader. It moves on if that
+//! master refuses, is unresponsive or redirects. The owner decides which requests to send and when
+//! they time out. All requests must be safe to resend.
 
 use fastrand::Rng;
 use proto::time::{Duration, Instant};
 
 use super::network::{Link, NetworkEffect, Peer};
 
-/// First wait before the next address is tried; doubled with each round of failures.
+/// The initial wait before trying the next address. It doubles with each round of failures.
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 
-/// Longest wait: a cluster that comes back is noticed within this.
+/// The longest wait, which bounds the time to notice a recovered cluster.
 const LONGEST_WAIT: Duration = Duration::from_millis(1_000);
 
-/// How long an opened link may take until it is connected, at first; what a dead node costs whoever
-/// begins with it. Doubled with each of the first rounds of failures, as all may merely be busy.
+/// The initial connect timeout, which is the time lost on trying a dead node. It doubles with each
+/// of the first rounds of failures, because the nodes may only be busy.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How often that is doubled.
+/// The number of times that `CONNECT_TIMEOUT` doubles.
 const CONNECT_ROUNDS: u32 = 2;
 
-/// Most addresses that are kept; more than any cluster has masters.
+/// The maximum number of addresses, more than any cluster has masters.
 const ADDRESSES: usize = 64;
 
-/// Where the link stands.
+/// The state of the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Not open; the next address is tried then.
+    /// Closed. The next address is tried at this time.
     Waiting(Instant),
-    /// Open, and the other end has not accepted it; given up then.
+    /// Open but not yet accepted. The attempt fails at this time.
     Opening(Instant),
-    /// Accepted.
+    /// Accepted by the other end.
     Connected,
 }
 
-/// One link that moves from node to node.
+/// A link that fails over from node to node.
 #[derive(Clone, Debug)]
 pub struct Rotation {
     link: Link,
     addresses: Vec<String>,
-    /// Position of the address that is, or was last, tried.
+    /// The index of the current or last tried address.
     at: usize,
     failures: u32,
     state: State,
@@ -49,41 +49,43 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// A rotation over `addresses` (at least one, else it never connects), which begins at the
-    /// first tick.
+    /// Creates a rotation that starts connecting at the first tick. It never connects if
+    /// `addresses` is empty.
     #[must_use]
     pub fn new(link: Link, addresses: Vec<String>, random: Rng) -> Rotation {
         let at = addresses.len().saturating_sub(1);
         Rotation { link, addresses, at, failures: 0, state: State::Waiting(Instant(0)), random }
     }
 
-    /// The link that it opens.
+    /// Returns the link that the rotation uses.
     #[must_use]
     pub fn link(&self) -> Link {
         self.link
     }
 
-    /// True while the other end has accepted the link.
+    /// Returns true if the other end has accepted the link.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.state == State::Connected
     }
 
-    /// The addresses that it moves over.
+    /// Returns the known addresses.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// The other end accepted the link and names the nodes there are, the best first.
+    /// Marks the link as accepted and learns the addresses that the other end sent.
     pub fn connected(&mut self, addresses: &str) {
         self.state = State::Connected;
         self.failures = 0;
         self.learn(addresses);
     }
 
-    /// The other end names the nodes there are, the best first. Those that it does not name stay
-    /// behind them: it may have been asked before the others had joined.
+    /// Merges a comma-separated list of addresses, best first.
+    ///
+    /// Known addresses that the list omits move to the end. The list may predate the joining of
+    /// those nodes.
     pub fn learn(&mut self, addresses: &str) {
         let current = self.addresses.get(self.at).cloned();
         let named = addresses.split(',').filter(|address| !address.is_empty()).map(str::to_owned);
@@ -98,7 +100,7 @@ impl Rotation {
             .unwrap_or(0);
     }
 
-    /// The node at the other end is of no use: on to the next address, after a wait that grows.
+    /// Closes the link and schedules the next address after a growing backoff.
     pub fn fail(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         if matches!(self.state, State::Waiting(_)) {
             return;
@@ -111,7 +113,8 @@ impl Rotation {
         self.state = State::Waiting(now + wait);
     }
 
-    /// The node at the other end names a better one: straight to it.
+    /// Follows a redirect to `address` at once. A redirect to the current address counts as a
+    /// failure.
     pub fn follow(&mut self, now: Instant, address: &str, effects: &mut Vec<NetworkEffect>) {
         if self.addresses.get(self.at).is_some_and(|current| current == address) {
             self.fail(now, effects);
@@ -125,7 +128,7 @@ impl Rotation {
         self.open(now, effects);
     }
 
-    /// Opens the next address where it is time.
+    /// Times out a connection attempt and opens the next address when due.
     pub fn tick(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         if let State::Opening(until) = self.state
             && now >= until
@@ -141,7 +144,7 @@ impl Rotation {
         }
     }
 
-    /// When [`Rotation::tick`] has something to do.
+    /// Returns the time at which [`Rotation::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.state {
@@ -150,15 +153,15 @@ impl Rotation {
         }
     }
 
-    /// Sends a record to the node at the other end. While none is connected it is dropped: the
-    /// owner sends again when it is told that one is.
+    /// Sends a record, or drops it if the link is not connected. The owner must resend after the
+    /// link connects.
     pub fn send(&self, record: Vec<u8>, effects: &mut Vec<NetworkEffect>) {
         if self.is_connected() {
             effects.push(NetworkEffect::Send { to: Peer::Link(self.link), record });
         }
     }
 
-    /// How often all addresses failed since one was of use.
+    /// Returns how many times all addresses have failed since the last successful connection.
     fn round(&self) -> u32 {
         self.failures / u32::try_from(self.addresses.len().max(1)).unwrap_or(1)
     }
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn it_moves_on_with_growing_waits() {
+    fn failures_rotate_addresses_with_growing_waits() {
         let mut rotation = rotation(&["a", "b"]);
         let (mut now, mut effects) = (Instant(1), Vec::new());
         let mut waits = Vec::new();
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_while_opening_is_a_failure() {
+    fn a_connect_timeout_moves_to_the_next_address() {
         let mut rotation = rotation(&["a", "b"]);
         let mut effects = Vec::new();
         rotation.tick(Instant(1), &mut effects);
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_named_is_not_forgotten() {
+    fn addresses_missing_from_a_new_list_are_kept() {
         let mut rotation = rotation(&["a", "b", "c"]);
         let mut effects = Vec::new();
         rotation.tick(Instant(1), &mut effects);
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_to_a_node_that_it_did_not_know() {
+    fn a_redirect_to_an_unknown_address_is_followed() {
         let mut rotation = rotation(&["a"]);
         let mut effects = Vec::new();
         rotation.tick(Instant(1), &mut effects);

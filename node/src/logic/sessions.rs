@@ -1,12 +1,12 @@
-//! Connections of one node: who is at the other end, in which generation, and what is refused.
+//! Manages a node's connections without doing I/O.
 //!
-//! Responsible for `hello` in both directions, generations and sequence numbers, malformed and
-//! late records, `ping`, the queues of outgoing frames and their bounds. Real sockets and the
-//! simulator drive the same code: they carry [`Route`]s and frames. Deliberately not for what the
-//! records of the tiers mean, nor for retries ([`super::calls`]).
+//! This module handles `hello` in both directions, generations, sequence numbers, malformed and
+//! late records, `ping`, and the bounded send queues. Real sockets and the simulator both drive it
+//! by carrying frames along [`Route`]s. It does not interpret the tiers' records. See
+//! [`super::calls`] for retries.
 //!
-//! Each direction of a connection stamps its own generation, so a record of an earlier connection
-//! is recognised by whoever receives it, whatever the transport does with old bytes.
+//! Each direction of a connection has its own generation. A receiver can therefore recognise a
+//! record from an earlier connection, even if the transport delivers old bytes.
 
 mod inbound;
 mod links;
@@ -31,32 +31,32 @@ use super::outgoing::{Outgoing, Queued};
 use inbound::InboundState;
 use links::LinkState;
 
-/// How long a `hello` that left may stay unanswered before it is said again.
+/// The time to wait for the reply to a sent `hello` before resending it.
 const HELLO_AGAIN: Duration = Duration::from_secs(2);
 
-/// Malformed records of one frame that are answered; the rest of the frame is not read.
+/// The number of malformed records after which the rest of a frame is skipped.
 const ANSWERED_ERRORS_PER_FRAME: u32 = 8;
 
-/// On which connection a frame came in.
+/// The connection on which a frame arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source<'a> {
-    /// On the socket that was opened for a link in a generation.
+    /// The socket of a link in the given generation.
     Link(Link, Generation),
-    /// On the bound socket, from the peer of a routing id.
+    /// The bound socket, with the sender's routing ID.
     Bound(&'a [u8]),
 }
 
-/// Where a frame is to be sent.
+/// The destination of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// Through the socket that was opened for a link in a generation.
+    /// The socket of a link in the given generation.
     Link(Link, Generation),
-    /// Through the bound socket, to the peer of a routing id.
+    /// The bound socket, with the recipient's routing ID.
     Bound(Inbound, RoutingId),
 }
 
 impl Route {
-    /// The peer at its end.
+    /// Returns the peer that the route leads to.
     #[must_use]
     pub fn peer(&self) -> Peer {
         match self {
@@ -66,19 +66,19 @@ impl Route {
     }
 }
 
-/// What an effect asks of whoever owns the sockets.
+/// An operation that the owner of the sockets must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SocketChange {
-    /// Open a socket for a link; one of an earlier generation is closed at once.
+    /// Opens a socket for a link. A socket of an earlier generation is closed at once.
     Open {
         /// The link.
         link: Link,
-        /// The generation under which its frames come and go.
+        /// The generation of the socket's frames.
         generation: Generation,
-        /// Where to.
+        /// The address to connect to.
         address: String,
     },
-    /// Send what is queued as far as the socket takes it, then close it.
+    /// Sends as many queued frames as the socket accepts, then closes it.
     Close {
         /// The link.
         link: Link,
@@ -87,7 +87,7 @@ pub enum SocketChange {
     },
 }
 
-/// Generation and number of the newest record heard in one direction.
+/// The generation and sequence number of the newest record received in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Heard {
     generation: Generation,
@@ -96,7 +96,7 @@ struct Heard {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Admission {
-    /// The next one, with this many lost before it.
+    /// The record is new, and `missing` records before it were lost.
     Next {
         missing: u64,
     },
@@ -111,8 +111,8 @@ impl Heard {
         Heard { generation: Generation(generation), sequence }
     }
 
-    /// Judges a record and notes its number where it is the next one. A sender that does not count
-    /// (generation 0 throughout) is always next.
+    /// Classifies a record and stores its sequence number if it is new. Records from a sender that
+    /// does not number them (always generation 0) are always new.
     fn admit(&mut self, envelope: Envelope) -> Admission {
         let Heard { generation, sequence } = Heard::from(envelope);
         if generation < self.generation {
@@ -133,49 +133,51 @@ impl Heard {
     }
 }
 
-/// True where a list of addresses names one that another list does not.
+/// Returns true if the list `now` has an address that `before` lacks.
 fn names_more(before: &str, now: &str) -> bool {
     let is_new = |address: &str| !before.split(',').any(|known| known == address);
     before != now && now.split(',').any(|address| !address.is_empty() && is_new(address))
 }
 
-/// Whoever hears what happens.
+/// The callback that receives events.
 type Deliver<'a> = dyn FnMut(NetworkEvent<'_>) + 'a;
 
 /// The connections of one node.
 ///
-/// The driver's contract: after each batch of [`Sessions::receive`], [`Sessions::perform`] and
-/// [`Sessions::tick`] it takes frames until [`Sessions::take_frame`] has none, puts back what a
-/// socket did not take, says [`Sessions::unblock`] when it does again, and calls `tick` at
-/// [`Sessions::next_deadline`].
+/// The driver must:
+/// - call [`Sessions::take_frame`] until it returns `None`, after each batch of
+///   [`Sessions::receive`], [`Sessions::perform`] and [`Sessions::tick`] calls;
+/// - put back any frame that a socket refuses, and call [`Sessions::unblock`] once the socket has
+///   room;
+/// - call `tick` at [`Sessions::next_deadline`].
 #[derive(Debug)]
 pub struct Sessions {
     identity: Identity,
     greeting: Greeting,
     limits: NetworkLimits,
-    /// Generations given out so far, of links and of inbound sessions.
+    /// The number of generations assigned so far, to links and inbound sessions.
     opened: u32,
     links: BTreeMap<Link, LinkState>,
-    /// When to say `hello` again to those that did not answer.
+    /// The times at which to resend unanswered `hello`s.
     hello_due: BTreeSet<(Instant, Link)>,
     inbound: BTreeMap<Inbound, InboundState>,
     last_inbound: u64,
     routes: BTreeMap<RoutingId, Inbound>,
-    /// Which session is a node's newest, for those that count generations.
+    /// The newest session of each node that uses generations.
     nodes: BTreeMap<NodeId, Inbound>,
-    /// Who is forgotten first: clients before nodes of a tier, the longest silent first.
+    /// The eviction order: clients before tier nodes, then the longest idle first.
     idle: BTreeSet<(bool, u64, Inbound)>,
     frames_heard: u64,
-    /// Peers with frames to hand out, in turn.
+    /// Peers with frames to send, in round-robin order.
     ready: VecDeque<Peer>,
     overflowing: Vec<Peer>,
-    /// Links for which no socket could be made, and why.
+    /// Links whose socket could not be opened, with the reason.
     unopened: Vec<(Link, String)>,
     counters: Counters,
 }
 
 impl Sessions {
-    /// A node without connections.
+    /// Creates the state of a node without connections.
     #[must_use]
     pub fn new(identity: Identity, limits: NetworkLimits) -> Sessions {
         Sessions {
@@ -198,20 +200,22 @@ impl Sessions {
         }
     }
 
-    /// Who this node is.
+    /// Returns this node's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Totals since the start.
+    /// Returns the totals since the start.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// What the next peers that say `hello` are told. Where it names a master that was not named
-    /// before, those that said it already are told as well: they may outlive all others.
+    /// Sets the values for future `hello` replies.
+    ///
+    /// If the greeting lists a new master, connected peers receive it too, because they may outlive
+    /// all the masters that they know.
     pub fn set_greeting(&mut self, greeting: Greeting) {
         let is_more = names_more(&self.greeting.masters, &greeting.masters);
         self.greeting = greeting;
@@ -221,17 +225,17 @@ impl Sessions {
         }
     }
 
-    /// Says from now on which cluster this node belongs to, for one that learned it late.
+    /// Sets the cluster of a node that did not know it at startup.
     pub fn set_cluster(&mut self, cluster: ClusterId) {
         self.identity.cluster = cluster;
     }
 
-    /// Says from now on where this node can be reached.
+    /// Sets the address that this node advertises.
     pub fn set_address(&mut self, address: String) {
         self.identity.address = address;
     }
 
-    /// Bytes that wait to be sent to a peer; 0 for one that is gone.
+    /// Returns the bytes queued for a peer, or 0 if the peer is gone.
     #[must_use]
     pub fn queued_bytes(&self, peer: Peer) -> usize {
         match peer {
@@ -242,7 +246,7 @@ impl Sessions {
         }
     }
 
-    /// Carries out an effect; returns what remains to be done with sockets.
+    /// Performs an effect and returns the socket operation that it requires, if any.
     #[must_use]
     pub fn perform(&mut self, now: Instant, effect: NetworkEffect) -> Option<SocketChange> {
         match effect {
@@ -255,8 +259,8 @@ impl Sessions {
         }
     }
 
-    /// Queues an encoded record. What becomes of it the driver never learns: it is sent, lost with
-    /// its connection, or dropped and counted.
+    /// Queues an encoded record. The driver never learns whether it is sent, lost with its
+    /// connection, or dropped and counted.
     pub fn send(&mut self, to: Peer, record: Vec<u8>) {
         let Some(outgoing) = outgoing_of(&mut self.links, &mut self.inbound, to) else {
             self.counters.unroutable += 1;
@@ -276,7 +280,7 @@ impl Sessions {
         }
     }
 
-    /// Handles a frame from outside.
+    /// Handles an incoming frame.
     pub fn receive(
         &mut self,
         now: Instant,
@@ -293,7 +297,7 @@ impl Sessions {
         }
     }
 
-    /// Says again what was not answered and reports queues that overflow.
+    /// Resends unanswered `hello`s, and reports overflowing queues and links that failed to open.
     pub fn tick(&mut self, now: Instant, deliver: &mut Deliver<'_>) {
         for peer in std::mem::take(&mut self.overflowing) {
             deliver(NetworkEvent::Overflowing { peer });
@@ -304,14 +308,13 @@ impl Sessions {
         self.repeat_hellos(now);
     }
 
-    /// No socket could be made for a link that [`SocketChange::Open`] asked for: the logic hears
-    /// that it is refused.
+    /// Records that a [`SocketChange::Open`] failed. The next tick reports the link as refused.
     pub fn not_opened(&mut self, link: Link, text: String) {
         self.unopened.retain(|(it, _)| *it != link);
         self.unopened.push((link, text));
     }
 
-    /// When to call [`Sessions::tick`] if nothing else happens.
+    /// Returns the time at which [`Sessions::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.overflowing.is_empty() || !self.unopened.is_empty() {
@@ -320,7 +323,8 @@ impl Sessions {
         self.hello_due.first().map(|(due, _)| *due)
     }
 
-    /// The next frame to send, and where to. Frames of one peer come in order, peers in turn.
+    /// Returns the next frame to send and its route. Each peer's frames stay in order, and peers
+    /// take turns.
     pub fn take_frame(&mut self) -> Option<(Route, Vec<u8>)> {
         while let Some(peer) = self.ready.pop_front() {
             let route = match peer {
@@ -346,8 +350,8 @@ impl Sessions {
         None
     }
 
-    /// Takes back the frame that [`Sessions::take_frame`] returned last for this route, because the
-    /// socket does not take it now. The peer's frames wait until [`Sessions::unblock`].
+    /// Requeues the last frame that [`Sessions::take_frame`] returned for `route`, because the
+    /// socket is full. The peer's frames wait until [`Sessions::unblock`].
     pub fn put_back(&mut self, route: &Route, frame: Vec<u8>) {
         self.counters.frames_sent -= 1;
         match self.outgoing_at(route) {
@@ -362,7 +366,7 @@ impl Sessions {
         }
     }
 
-    /// The socket takes frames for a peer again.
+    /// Resumes sending to a peer whose socket has room again.
     pub fn unblock(&mut self, peer: Peer) {
         if let Some(outgoing) = outgoing_of(&mut self.links, &mut self.inbound, peer) {
             outgoing.blocked = false;
@@ -373,8 +377,8 @@ impl Sessions {
         }
     }
 
-    /// The transport has no way to a peer: what is queued for it is dropped. The session stays,
-    /// since the peer may come back on its connection.
+    /// Drops the queued frames of a peer that the transport cannot reach. The session stays,
+    /// because the peer may resume its connection.
     pub fn unreachable(&mut self, route: &Route) {
         self.counters.frames_sent -= 1;
         self.counters.unroutable += 1;
@@ -393,9 +397,10 @@ impl Sessions {
         }
     }
 
-    /// A generation that no connection had. After 2^32 of them (a peer that connects a hundred
-    /// thousand times a second needs half a day) the last one is given out again, which costs the
-    /// protection against late records, nothing else.
+    /// Returns an unused generation.
+    ///
+    /// After 2^32 generations (half a day at 100,000 connections per second) the last one is
+    /// reused. This only loses the protection against late records.
     fn next_generation(&mut self) -> Generation {
         self.opened = self.opened.saturating_add(1);
         Generation::of(self.identity.incarnation, self.opened)
@@ -411,7 +416,7 @@ impl Sessions {
         deliver(NetworkEvent::Record { sender, record });
     }
 
-    /// Walks the whole state and panics where it contradicts itself.
+    /// Panics if the state is inconsistent.
     pub fn check_invariants(&self) {
         for (link, state) in &self.links {
             state.outgoing.check_invariants();
@@ -456,7 +461,7 @@ fn outgoing_of<'a>(
     }
 }
 
-/// Which record a malformed one claims to be; 0 where it cannot be told.
+/// Returns the type that a malformed record claims to have, or 0 if unknown.
 fn claimed_type(error: RecordError) -> u8 {
     match error {
         RecordError::TooShort { .. } => 0,
@@ -474,7 +479,8 @@ fn is_error_reply(message_type: u8) -> bool {
     message_type == ErrorReply::TYPE
 }
 
-/// Why a peer of this version and cluster is not talked to; `None` where nothing stands against it.
+/// Returns the reason to refuse a peer with this version and cluster, or `None` if it is
+/// compatible.
 fn mismatch(
     identity: &Identity,
     role: Role,

@@ -1,4 +1,4 @@
-//! The peers that connected to this node: strangers until their `hello`, then sessions.
+//! Handles incoming connections. A peer gets a session once it sends `hello`.
 
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{Generation, Incarnation, RequestId};
@@ -13,20 +13,22 @@ use super::{
 use crate::logic::outgoing::Packing;
 use crate::logic::refusal::{Refusal, read_text};
 
-/// Bytes that may wait for a peer that never said `hello`; room for one answer of any size.
+/// The queue limit for a peer without a session, enough for one reply of any size.
 const STRANGER_BYTES: usize = 1 << 20;
 
-/// Bytes that may wait for a client of a master or balancer, which send it listings and no files: a
-/// window of requests for them. Clients are many, and one that never reads must not cost much.
+/// The queue limit for a client of a master or balancer.
+///
+/// Those tiers send listings, not files, so this holds the replies to one window of requests.
+/// Clients are numerous, so one that never reads must not use much memory.
 const CLIENT_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct InboundState {
     pub(super) route: RoutingId,
     pub(super) outgoing: Outgoing,
-    /// `None` for a stranger: it may ask in the given forms, nothing else.
+    /// `None` before `hello`. Until then the peer may send only records without appended fields.
     pub(super) session: Option<Session>,
-    /// Number of the frame that was heard last.
+    /// The value of `frames_heard` at this peer's last frame.
     heard_at: u64,
 }
 
@@ -99,7 +101,8 @@ impl Sessions {
             }
             return Ok(());
         }
-        // Given forms have no place for numbers, answers to what could not be read have zeros.
+        // Records without appended fields have no sequence number, and error replies to unreadable
+        // records carry zeros.
         let uncounted = record.envelope().generation == 0
             && (record.is_given_form() || is_error_reply(record.message_type()));
         if !uncounted {
@@ -140,8 +143,8 @@ impl Sessions {
         }
     }
 
-    /// After a reconnection the socket may hand out the rest of the old connection under a routing
-    /// id of its own making.
+    /// Returns true if the record's node has a newer session. After a reconnect, the socket may
+    /// deliver the rest of the old connection under a generated routing ID.
     fn is_of_earlier_connection(&self, record: &Record<'_>) -> bool {
         let newest = self.nodes.get(&record.node()).and_then(|it| self.inbound.get(it));
         let newest = newest.and_then(|it| it.session);
@@ -263,8 +266,8 @@ impl Sessions {
         self.send(Peer::Inbound(inbound), record);
     }
 
-    /// The peer of a routing id; a new stranger where none is known, for whom another may have to
-    /// be forgotten.
+    /// Returns the peer with a routing ID. An unknown ID creates a peer without a session, which
+    /// may evict another peer.
     fn inbound_at(&mut self, id: &[u8], deliver: &mut Deliver<'_>) -> Inbound {
         if let Some(inbound) = self.routes.get(id) {
             return *inbound;

@@ -1,4 +1,5 @@
-//! The links that this node opened: `hello` until it is answered, and what may come back.
+//! Handles outgoing links: repeats `hello` until it is answered, and validates the records
+//! received.
 
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{Generation, Incarnation, LogIndex};
@@ -18,14 +19,14 @@ use crate::logic::refusal::{Refusal, read_text};
 pub(super) struct LinkState {
     pub(super) outgoing: Outgoing,
     state: State,
-    /// The node that answered last, and what was heard of it. A node that was restarted in its
-    /// place has a higher generation, another node has its own.
+    /// The node that replied last and its newest record. A restarted node has a higher generation;
+    /// a different node has unrelated generations.
     peer: Option<(Sender, Heard)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// `hello` was said and is not answered; it is said again at the instant.
+    /// Waiting for the reply to `hello`, which is resent at `again`.
     Greeting {
         again: Instant,
     },
@@ -77,7 +78,7 @@ impl Sessions {
     fn say_hello(&mut self, now: Instant, link: Link) {
         let identity = &self.identity;
         let hello = Hello {
-            // Any number serves: a link waits for one answer, whichever hello it answers.
+            // Any ID works, because the link accepts the reply to any of its hellos.
             envelope: Envelope { request_id: 1, ..Default::default() },
             protocol_version: PROTOCOL_VERSION,
             role: identity.role.to_wire(),
@@ -95,7 +96,7 @@ impl Sessions {
         while let Some(&(due, link)) = self.hello_due.first()
             && due <= now
         {
-            // A hello that has not left yet needs no second one.
+            // Do not repeat a hello that is still queued.
             if self.queued_bytes(Peer::Link(link)) == 0 {
                 self.say_hello(now, link);
             } else {
@@ -114,14 +115,15 @@ impl Sessions {
     ) {
         let mut errors = 0;
         for record in Records::of(frame) {
-            // Looked up for each record: what it delivers may not, but what it does may change it.
+            // Check for each record: delivering a record cannot change the link, but handling it
+            // can.
             let current = self.links.get(&link).map(|it| it.outgoing.generation());
             if current != Some(generation) {
                 self.counters.old_generation += 1;
                 return;
             }
             let handled = record.and_then(|it| self.record_on_link(now, link, &it, deliver));
-            // Nothing is answered: whoever sent it is a node that this one chose to ask.
+            // Send no error reply, because this node is the client on a link.
             if let Err(error) = handled {
                 self.counters.malformed.count(error);
                 errors += 1;
@@ -165,7 +167,8 @@ impl Sessions {
             return Ok(());
         }
         let sender = *sender;
-        // An answer to what could not be read is stamped with zeros, given forms with nothing.
+        // Error replies to unreadable records have generation 0, and records without appended
+        // fields have none.
         if record.envelope().generation != 0 || heard.generation.0 == 0 {
             match heard.admit(record.envelope()) {
                 Admission::Next { missing } => self.counters.note_missing(missing),
@@ -177,7 +180,7 @@ impl Sessions {
                     self.counters.old_generation += 1;
                     return Ok(());
                 }
-                // A restarted node does not know this one and answers hello before all else.
+                // A restarted peer has no session with us, so it must reply to a hello first.
                 Admission::NewGeneration => {
                     self.counters.without_hello += 1;
                     return Ok(());
@@ -193,8 +196,8 @@ impl Sessions {
 
     fn hello_first(&mut self, now: Instant, link: Link, state: State) {
         self.counters.without_hello += 1;
-        // Whatever was underway when the node was restarted is refused one by one; one hello
-        // answers all. If that one is lost as well, `repeat_hellos` says it again.
+        // A restarted peer refuses each record that was in flight, but one hello is enough for all.
+        // If that hello is lost too, `repeat_hellos` resends it.
         if state == State::Connected {
             self.say_hello(now, link);
         }
@@ -253,7 +256,7 @@ impl Sessions {
             role,
             incarnation: Incarnation(reply.incarnation),
         };
-        // An answer to a hello that was said twice, by a node that had not forgotten: no news.
+        // Another reply within the same session is not a new connection.
         let is_news = state.state != State::Connected
             || before.is_none_or(|(_, known)| known.generation != heard.generation);
         let again = state.peer.replace((sender, heard)).is_some();

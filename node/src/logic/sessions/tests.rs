@@ -1,4 +1,5 @@
-//! Two nodes without sockets: hello and its refusals, order, old connections, packing, garbage.
+//! Tests two nodes without sockets: handshakes, ordering, old connections, packing and malformed
+//! input.
 
 use proto::ids::{Incarnation, LogIndex, RequestId};
 use proto::messages::file::FileRequest;
@@ -27,7 +28,7 @@ fn small_limits() -> NetworkLimits {
     NetworkLimits { peers: 4, queued_bytes: 10_000 }
 }
 
-/// An event with what it borrows, for comparing.
+/// An owned copy of an event, for comparisons.
 #[derive(Clone, Debug, PartialEq)]
 enum Seen {
     Connected { again: bool, sender: Sender },
@@ -67,7 +68,7 @@ fn record(request: u64) -> Vec<u8> {
     record
 }
 
-/// A client with one link to a server, and what both saw. The wire is in the test's hands.
+/// A client linked to a server, and the events that each saw. The test carries the frames.
 struct Pair {
     now: Instant,
     client: Sessions,
@@ -129,7 +130,7 @@ impl Pair {
         self.client.links[&LINK].outgoing.generation()
     }
 
-    /// Carries frames until nothing moves.
+    /// Delivers frames in both directions until none are left.
     fn exchange(&mut self) {
         loop {
             let up = self.next_frame();
@@ -168,7 +169,7 @@ impl Pair {
         requests.collect()
     }
 
-    /// What the server would send to the peer of a routing id: the errors among it.
+    /// Drains the server's outgoing frames and returns the error replies in them.
     fn errors_of_server(&mut self) -> Vec<(ErrorCode, u8, u64)> {
         let mut errors = Vec::new();
         while let Some((_, frame)) = self.server.take_frame() {
@@ -202,7 +203,7 @@ fn stamped(node: u128, generation: u64, sequence: u64) -> Vec<u8> {
 }
 
 #[test]
-fn records_follow_the_hello_at_once_in_one_frame_and_arrive_in_order() {
+fn records_share_the_frame_of_the_hello_and_arrive_in_order() {
     let mut pair = Pair::new();
     pair.server.set_greeting(Greeting {
         applied_index: LogIndex(9),
@@ -234,7 +235,7 @@ fn records_follow_the_hello_at_once_in_one_frame_and_arrive_in_order() {
 }
 
 #[test]
-fn whoever_is_connected_learns_of_a_new_master() {
+fn connected_peers_learn_of_a_new_master() {
     let mut pair = Pair::connected();
     let mut named = |masters: &str| {
         let greeting = Greeting { masters: masters.into(), ..Greeting::default() };
@@ -246,7 +247,7 @@ fn whoever_is_connected_learns_of_a_new_master() {
     assert_eq!(named("b,a"), [], "another leader is no news");
     assert_eq!(named("b"), [], "nor is one master less");
     assert_eq!(named("b,c"), [Seen::Masters("b,c".into())]);
-    // A client that knows no sessions is not told what it did not ask for.
+    // A client that does not use generations gets no unsolicited reply.
     let mut foreign = encode(&Hello { protocol_version: 1, ..Hello::default() }, &[b"", b""]);
     stamp(&mut foreign, NodeId(9), 0, 0);
     pair.server_hears_from(b"foreign", &foreign);
@@ -273,11 +274,11 @@ fn ping_is_answered_without_the_logic() {
 }
 
 #[test]
-fn a_restarted_server_is_told_hello_again_once() {
+fn a_restarted_server_gets_exactly_one_new_hello() {
     let mut pair = Pair::connected();
     let generation = pair.generation();
     pair.restart_server();
-    // Both leave before the answer to the first can be there.
+    // Both records are sent before the reply to the first can arrive.
     pair.client.send(Peer::Link(LINK), record(1));
     let first = pair.next_frame().unwrap();
     pair.client.send(Peer::Link(LINK), record(2));
@@ -300,15 +301,15 @@ fn a_restarted_server_is_told_hello_again_once() {
 }
 
 #[test]
-fn a_lost_hello_is_said_again_but_not_one_that_waits_to_leave() {
+fn a_lost_hello_is_resent_but_a_queued_one_is_not() {
     let mut pair = Pair::new();
     pair.open();
     let due = pair.client.next_deadline().unwrap();
-    // It has not left: nobody is connected.
+    // The hello is still queued, as if the socket were not connected.
     pair.tick(due);
     let hello = pair.next_frame().unwrap();
     assert_eq!(Records::of(&hello).count(), 1);
-    // It left and is lost with its connection.
+    // The hello was sent, and lost with its connection.
     let due = pair.client.next_deadline().unwrap();
     pair.tick(due);
     pair.exchange();
@@ -317,10 +318,10 @@ fn a_lost_hello_is_said_again_but_not_one_that_waits_to_leave() {
 }
 
 #[test]
-fn nothing_of_an_earlier_connection_is_taken_for_one_of_the_new() {
+fn records_of_an_earlier_connection_are_dropped() {
     let mut pair = Pair::connected();
     let old_generation = pair.generation();
-    // A request on its way, and an answer on its way, when the socket is replaced.
+    // A request and a reply are in flight when the socket is replaced.
     pair.client.send(Peer::Link(LINK), record(1));
     let late_request = pair.next_frame().unwrap();
     let old_peer = Peer::Inbound(pair.server.routes[&RoutingId::of(NodeId(1))]);
@@ -341,11 +342,11 @@ fn nothing_of_an_earlier_connection_is_taken_for_one_of_the_new() {
     assert_eq!(pair.at_client, []);
     assert_eq!(pair.server.counters().old_generation, 2);
     assert_eq!(pair.client.counters().old_generation, 1);
-    // Nor is what the server's logic still has to say to the earlier one.
+    // Records that the server sends to the old handle are dropped too.
     pair.server.send(old_peer, record(1));
     assert_eq!(pair.server.take_frame(), None);
     assert_eq!(pair.server.counters().unroutable, 1);
-    // An answer of the earlier server session, even delivered on the new socket, is old as well.
+    // A reply from the old server session is dropped even on the new socket.
     pair.client_hears(pair.generation(), &late_answer);
     assert_eq!(pair.at_client, []);
 }
@@ -358,7 +359,7 @@ fn a_late_hello_does_not_bring_an_earlier_connection_back() {
     pair.server_hears_from(b"other", &hello(1, 4, 1, Role::Worker));
     assert_eq!(pair.at_server.len(), 1);
     assert_eq!(pair.server.counters().old_generation, 2);
-    // A newer one from elsewhere ends the older.
+    // A newer hello under another routing ID ends the older session.
     pair.server_hears_from(b"other", &hello(1, 6, 1, Role::Worker));
     assert!(matches!(pair.at_server[1..], [Seen::Gone(_), Seen::Joined(_)]));
 }
@@ -386,7 +387,7 @@ fn repeated_numbers_are_dropped_and_gaps_counted() {
 }
 
 #[test]
-fn a_foreign_client_need_not_count_nor_say_hello_for_the_given_forms() {
+fn a_third_party_client_needs_no_sequence_numbers_and_may_skip_hello() {
     let mut pair = Pair::new();
     let given = encode_given(&FileRequest::default(), &[]);
     pair.server_hears_from(b"\0foreign", &given);
@@ -400,7 +401,7 @@ fn a_foreign_client_need_not_count_nor_say_hello_for_the_given_forms() {
         let (_, frame) = pair.server.take_frame().unwrap();
         assert_eq!(Records::of(&frame).count(), 1);
     }
-    // With its hello the same connection, and the same handle, becomes a session.
+    // After a hello, the connection becomes a session and keeps its handle.
     pair.at_server.clear();
     pair.server_hears_from(b"\0foreign", &hello(0, 0, 0, Role::Client));
     pair.server_hears_from(b"\0foreign", &stamped(0, 0, 0));
@@ -440,7 +441,7 @@ fn a_peer_of_another_cluster_or_version_learns_which_side_to_change() {
 }
 
 #[test]
-fn a_peer_that_does_not_know_its_cluster_is_told() {
+fn a_peer_that_does_not_know_its_cluster_is_accepted() {
     let mut pair = Pair::new();
     pair.client.set_cluster(ClusterId(0));
     pair.open();
@@ -449,7 +450,7 @@ fn a_peer_that_does_not_know_its_cluster_is_told() {
 }
 
 #[test]
-fn each_malformed_record_gets_its_typed_answer_and_is_counted() {
+fn each_malformed_record_gets_its_error_code_and_is_counted() {
     let mut unknown = record(1);
     unknown[0] = 0xee;
     let mut header_length = record(1);
@@ -487,7 +488,7 @@ fn each_malformed_record_gets_its_typed_answer_and_is_counted() {
 }
 
 #[test]
-fn the_records_behind_an_unknown_one_are_read_and_the_answers_are_bounded() {
+fn records_after_an_unknown_one_are_read_and_error_replies_are_bounded() {
     let mut pair = Pair::new();
     pair.server_hears(&hello(1, 5, 1, Role::Worker));
     pair.errors_of_server();
@@ -539,7 +540,7 @@ fn a_record_of_another_node_is_refused() {
 }
 
 #[test]
-fn the_longest_silent_client_is_forgotten_first_and_nodes_last() {
+fn the_longest_idle_client_is_evicted_first_and_nodes_last() {
     let mut pair = Pair::new();
     pair.server_hears_from(b"worker", &hello(1, 1, 1, Role::Worker));
     for (node, id) in [(2, b"a"), (3, b"b"), (4, b"c")] {
@@ -552,7 +553,7 @@ fn the_longest_silent_client_is_forgotten_first_and_nodes_last() {
         panic!("{:?}", pair.at_server)
     };
     assert_eq!((gone.node, joined.node), (NodeId(3), NodeId(5)));
-    // The forgotten one is told to say hello when it comes back.
+    // The evicted client must send hello again when it returns.
     while pair.server.take_frame().is_some() {}
     pair.server_hears_from(b"b", &stamped(3, 1, 2));
     assert_eq!(pair.errors_of_server(), [(ErrorCode::HelloFirst, JobQuery::TYPE, 2)]);
@@ -576,7 +577,7 @@ fn a_peer_that_does_not_read_is_reported_once() {
 }
 
 #[test]
-fn a_full_socket_keeps_the_order_and_holds_up_nobody_else() {
+fn a_full_socket_keeps_the_order_and_does_not_block_other_peers() {
     let mut pair = Pair::new();
     pair.server_hears_from(b"a", &hello(1, 1, 1, Role::Worker));
     pair.server_hears_from(b"b", &hello(2, 1, 1, Role::Worker));
@@ -601,7 +602,7 @@ fn a_full_socket_keeps_the_order_and_holds_up_nobody_else() {
 }
 
 #[test]
-fn a_link_without_socket_is_refused() {
+fn a_link_whose_socket_fails_to_open_is_refused() {
     let mut pair = Pair::new();
     pair.open();
     pair.client.not_opened(LINK, "no such address".into());
@@ -611,7 +612,7 @@ fn a_link_without_socket_is_refused() {
 }
 
 #[test]
-fn whatever_comes_the_state_holds_together_and_honest_peers_go_on() {
+fn random_input_keeps_the_state_consistent_and_valid_peers_working() {
     let mut random = fastrand::Rng::with_seed(42);
     let mut pair = Pair::connected();
     let valid: Vec<Vec<u8>> = vec![
