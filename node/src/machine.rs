@@ -1,14 +1,14 @@
-//! Which machine a node is on, so that what lies beside it can be preferred.
+//! Identifies the machine that a node runs on, so that local data can be preferred.
 
 use proto::digest::Digest;
 use proto::ids::MachineId;
 use proto::status::BlockKind;
 
-/// Where Linux tells which start of which machine this is; the same in all its containers.
+/// The file with Linux's ID for this boot of this machine. All its containers see the same ID.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The machine that the operator named, or the one that the kernel says this is where the name is
-/// empty. Nil where the kernel does not say.
+/// Returns the machine ID for `name`, or the kernel's boot ID if `name` is empty. Returns nil if
+/// the boot ID is unavailable.
 #[must_use]
 pub fn id(name: &str) -> MachineId {
     if !name.is_empty() {
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_told_by_its_name_or_by_the_kernel() {
+    fn the_machine_id_comes_from_the_name_or_the_kernel() {
         assert_eq!(id("a"), id("a"));
         assert_ne!(id("a"), id("b"));
         assert!(!id("").is_nil(), "Linux says which machine it runs on");

@@ -1,8 +1,8 @@
-//! The ZeroMQ side of a node: one bound ROUTER, a DEALER for each link, one poll.
+//! A node's ZeroMQ sockets: one bound ROUTER, a DEALER per link, and one poll for all.
 //!
-//! Responsible for socket options, for carrying frames between sockets and
-//! [`Sessions`], and for waiting without using the processor. What frames mean, who is refused and
-//! what is queued is the sessions' matter. One thread owns it; others use its [`Waker`].
+//! This module sets socket options, moves frames between the sockets and [`Sessions`], and waits
+//! without spinning. See [`Sessions`] for decoding, validation and queueing. One thread owns the
+//! [`Network`]; other threads use its [`Waker`].
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
@@ -23,65 +23,68 @@ use crate::logic::sessions::{Route, Sessions, SocketChange, Source};
 use crate::polled::Polled;
 use crate::waker::Waker;
 
-/// Frames that libzmq holds for one peer in each direction. Few, because it counts frames and not
-/// bytes: the queues that are bounded in bytes are the sessions', and records pack there while the
-/// socket is full. 64 packed frames are 4 MiB, more than loopback or a network has in flight
-/// (eyeballed; `examples/message_rate.rs` shows what it costs).
+/// The number of frames that libzmq buffers per peer and direction.
+///
+/// It is low because libzmq counts frames, not bytes. The sessions' queues are bounded in bytes,
+/// and records pack there while the socket is full. 64 packed frames are 4 MiB, more than loopback
+/// or a network has in flight. The value is an estimate; `examples/message_rate.rs` shows its cost.
 const HIGH_WATER_MARK: i32 = 64;
 
-/// Frames and bytes that are read from one socket before the others get their turn.
+/// The limits on frames and bytes read from one socket before moving to the next.
 const READ_FRAMES: u32 = 64;
 const READ_BYTES: usize = 4 << 20;
 
-/// Frames from here on are handed to libzmq without a copy (eyeballed: below it the copy is
-/// cheaper than the bookkeeping).
+/// The size from which frames go to libzmq without a copy. Below it, a copy is estimated to be
+/// cheaper than the bookkeeping.
 const UNCOPIED_BYTES: usize = 1 << 10;
 
-/// The bound socket does not tell when a full peer has room again, so it is tried again after this,
-/// and each time after twice as long, up to the longest.
+/// The first delay before retrying a full inbound peer; it doubles up to `LONGEST_RETRY`. The bound
+/// socket does not signal when a peer has room again.
 const FIRST_RETRY: Duration = Duration::from_millis(1);
 const LONGEST_RETRY: Duration = Duration::from_millis(50);
 
-/// How long what was sent last may take to leave when a socket is closed.
+/// The time that a closed socket gets to send its remaining frames.
 const LINGER_MS: i32 = 1_000;
 const RECONNECT_MS: i32 = 100;
-/// Below the time in which fail-over should be noticed.
+/// The longest reconnect interval, shorter than the time allowed for noticing a failover.
 const RECONNECT_LONGEST_MS: i32 = 1_000;
 const HANDSHAKE_MS: i32 = 5_000;
-/// Against half-open connections only; that a node works is shown by its own heartbeats.
+/// The keepalive interval. It only detects half-open connections; heartbeats show that a node
+/// works.
 const KEEPALIVE_S: i32 = 5;
-/// A link that takes no frame and delivers none for this long gets a new socket. After a protocol
-/// error libzmq never connects the old one again, and does not say so.
+/// The time after which a link that neither accepts nor delivers frames gets a new socket. After a
+/// protocol error, libzmq silently stops reconnecting a socket.
 const STALLED: Duration = Duration::from_secs(10);
-/// A context of libzmq has 1,023 sockets; closed ones count while they linger.
+/// The maximum links per libzmq context. A context allows 1,023 sockets, including closed ones that
+/// still linger.
 const LINKS_PER_CONTEXT: usize = 512;
-/// Workers that connect at the same moment after a restart.
+/// The listen backlog, sized for the workers that reconnect together after a restart.
 const BACKLOG: i32 = 1_024;
 
-/// Whether a node may listen without keys where other machines reach it.
+/// The addresses on which a node may listen without keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exposure {
-    /// On loopback only.
+    /// Loopback only.
     Loopback,
-    /// Anywhere: the operator said that the network is trusted.
+    /// Any address, because the operator declared the network trusted.
     Insecure,
 }
 
-/// Why a node has no network.
+/// An error in setting up a node's network.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// An address that strangers can reach, or that is none.
+    /// The address is reachable from other machines or is invalid.
     #[error(transparent)]
     Exposed(#[from] Exposed),
-    /// The socket cannot be made or bound.
+    /// The socket cannot be created or bound.
     #[error("bind {address}")]
     Bind {
-        /// As it was given.
+        /// The address as given.
         address: String,
-        /// What libzmq says.
+        /// The libzmq error.
         source: zmq::Error,
     },
-    /// The process has no descriptor left to be woken by.
+    /// The waker's event descriptor cannot be created.
     #[error("make an event descriptor")]
     Waker(#[source] std::io::Error),
 }
@@ -93,13 +96,14 @@ pub struct Network {
     waker: Waker,
     bound: Option<Bound>,
     links: BTreeMap<Link, OpenSocket>,
-    /// Links whose socket took no more, and when they count as stalled; the poll tells when it does.
+    /// Links whose socket is full, with the time at which each counts as stalled. The poll reports
+    /// when they have room.
     full_links: BTreeMap<Link, Instant>,
-    /// Inbound peers whose queue in libzmq is full: when to try again, and how long that is.
+    /// Inbound peers whose libzmq queue is full, with the next retry time and the current delay.
     full_inbound: BTreeMap<Peer, (Instant, Duration)>,
     incoming: Incoming,
     wakeups: u64,
-    // Last: a context waits for its sockets. There is one at least.
+    // Declared last because dropping a context waits for its sockets. Never empty.
     contexts: Vec<zmq::Context>,
 }
 
@@ -112,7 +116,7 @@ struct OpenSocket {
     socket: Polled,
     generation: Generation,
     address: String,
-    /// Which of the contexts has it.
+    /// The index of the socket's context.
     context: usize,
 }
 
@@ -125,19 +129,20 @@ impl std::fmt::Debug for Network {
     }
 }
 
-/// Buffers for what is read, kept between reads.
+/// Receive buffers, reused between reads.
 struct Incoming {
     id: zmq::Message,
     frame: zmq::Message,
 }
 
 impl Network {
-    /// A node that others can connect to. `address` is `tcp://HOST:PORT`; with `*` for the port the
-    /// system chooses one, see [`Network::bound_address`]. Where the identity has no address of its
-    /// own, peers are told the bound one.
+    /// Creates a network that listens on `address`, `tcp://HOST:PORT`.
+    ///
+    /// With port `*` the system picks a port; see [`Network::bound_address`]. If `identity` has no
+    /// address, the node advertises the bound one.
     ///
     /// # Errors
-    /// [`NetworkError`] where the address is none, may not be bound or is in use.
+    /// [`NetworkError`] if the address is invalid, not allowed or in use.
     pub fn bind(
         identity: Identity,
         address: &str,
@@ -155,7 +160,7 @@ impl Network {
         Ok(network)
     }
 
-    /// A node that only connects to others.
+    /// Creates a network that makes only outgoing connections.
     ///
     /// # Errors
     /// [`NetworkError::Waker`].
@@ -177,9 +182,10 @@ impl Network {
     fn router(&self, address: &str) -> zmq::Result<(Polled, String)> {
         let mut socket = self.context().socket(zmq::ROUTER)?;
         set_common_options(&mut socket, address)?;
-        // Without it a record to a full or unknown peer vanishes silently.
+        // Otherwise libzmq silently drops records to a full or unknown peer.
         socket.set_router_mandatory(true)?;
-        // Without it a peer that comes back under its id stays mute until TCP notices.
+        // Otherwise a peer that reconnects with the same ID is ignored until TCP closes the old
+        // connection.
         socket.set_router_handover(true)?;
         socket.set_backlog(BACKLOG)?;
         bind(&socket, address)?;
@@ -211,7 +217,7 @@ impl Network {
         let mut socket = self.contexts[context].socket(zmq::DEALER)?;
         set_common_options(&mut socket, address)?;
         socket.set_identity(RoutingId::of(self.sessions.identity().node).as_bytes())?;
-        // Frames for a peer that is not connected stay with the sessions, which bound their bytes.
+        // Keep frames for an unconnected peer in the sessions' queues, which are bounded in bytes.
         socket.set_immediate(true)?;
         socket.set_reconnect_ivl(RECONNECT_MS)?;
         socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
@@ -219,53 +225,53 @@ impl Network {
         Polled::new(socket)
     }
 
-    /// Where others can connect, with the port that the system chose; `None` for a client.
+    /// Returns the listening address with the actual port, or `None` for a client.
     #[must_use]
     pub fn bound_address(&self) -> Option<&str> {
         self.bound.as_ref().map(|it| it.address.as_str())
     }
 
-    /// The ZeroMQ context, for the sockets of telemetry.
+    /// Returns the ZeroMQ context, for telemetry sockets.
     #[must_use]
     pub fn context(&self) -> &zmq::Context {
         &self.contexts[0]
     }
 
-    /// Wakes this network's poll from any thread.
+    /// Returns a handle that wakes this network's poll from any thread.
     #[must_use]
     pub fn waker(&self) -> Waker {
         self.waker.clone()
     }
 
-    /// What the next peers that say `hello` are told.
+    /// Sets the values for future `hello` replies.
     pub fn set_greeting(&mut self, greeting: Greeting) {
         self.sessions.set_greeting(greeting);
     }
 
-    /// Says from now on which cluster this node belongs to, for one that learned it late.
+    /// Sets the cluster of a node that did not know it at startup.
     pub fn set_cluster(&mut self, cluster: ClusterId) {
         self.sessions.set_cluster(cluster);
     }
 
-    /// Totals since the start.
+    /// Returns the totals since the start.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         self.sessions.counters()
     }
 
-    /// Bytes that wait in this process to be sent to a peer.
+    /// Returns the bytes queued in this process for a peer.
     #[must_use]
     pub fn queued_bytes(&self, peer: Peer) -> usize {
         self.sessions.queued_bytes(peer)
     }
 
-    /// How often a poll returned, for whatever reason.
+    /// Returns how many times a poll has returned, for any reason.
     #[must_use]
     pub fn wakeups(&self) -> u64 {
         self.wakeups
     }
 
-    /// Carries out an effect. Records are only queued; see [`Network::flush`].
+    /// Performs an effect. Records are only queued; see [`Network::flush`].
     pub fn perform(&mut self, effect: NetworkEffect) {
         match self.sessions.perform(self.clock.now(), effect) {
             Some(SocketChange::Open { link, generation, address }) => {
@@ -274,7 +280,7 @@ impl Network {
             Some(SocketChange::Close { link, last_frames }) => {
                 if let Some(open) = self.links.get(&link) {
                     for frame in last_frames {
-                        // What a full or unconnected socket does not take is lost with it.
+                        // Frames that a full or unconnected socket refuses are lost.
                         if open.socket.get().send(message(frame), zmq::DONTWAIT).is_err() {
                             break;
                         }
@@ -295,18 +301,21 @@ impl Network {
         }
     }
 
-    /// Hands all queued frames to libzmq, as far as it takes them. Called by whoever performed the
-    /// effects of a batch of events; [`Network::poll`] does it before it waits as well.
+    /// Passes as many queued frames to libzmq as it accepts.
+    ///
+    /// Call this after performing the effects of a batch of events. [`Network::poll`] also flushes
+    /// before it waits.
     pub fn flush(&mut self) {
         while let Some((route, frame)) = self.sessions.take_frame() {
             match &route {
                 Route::Link(link, _) => match self.links.get(link) {
-                    // A small frame is copied, so it is still here where the socket refuses it.
+                    // Small frames are copied, so we still own the frame if the socket refuses it.
                     Some(open)
                         if frame.len() < UNCOPIED_BYTES
                             && open.socket.get().send(&frame, zmq::DONTWAIT).is_ok() => {}
                     Some(open) if is_writable(open.socket.get()) => {
-                        // A connection that ends in between loses the frame, as one in flight.
+                        // If the connection closed since the check, the frame is lost like one in
+                        // flight.
                         if open.socket.get().send(message(frame), zmq::DONTWAIT).is_err() {
                             self.sessions.unreachable(&route);
                         }
@@ -341,10 +350,11 @@ impl Network {
         }
     }
 
-    /// Sends what is queued, waits until something happens, and delivers it: records and changes of
-    /// connections, a wake, or the deadline (for ever where there is none). Reads a bounded amount
-    /// of each socket, so that a caller in a loop serves all peers. Returns how many events were
-    /// delivered.
+    /// Flushes, waits for activity and delivers events. Returns the number of events delivered.
+    ///
+    /// The wait ends on a record, a connection change, a wake or `deadline`; `None` means no
+    /// deadline. Each call reads a bounded amount per socket, so calling it in a loop serves all
+    /// peers.
     pub fn poll(
         &mut self,
         deadline: Option<Instant>,
@@ -359,7 +369,7 @@ impl Network {
         self.retry_full(now);
         self.replace_stalled(now);
         self.flush();
-        // What was delivered already the caller acts upon before anything is waited for.
+        // Do not sleep while the caller has delivered events to act on.
         let deadline = if delivered > 0 { Some(now) } else { deadline };
         let happened = self.wait(deadline);
         let mut counted = |event: NetworkEvent<'_>| {
@@ -386,12 +396,12 @@ impl Network {
         self.full_inbound.retain(|peer, _| self.sessions.queued_bytes(*peer) > 0);
     }
 
-    /// To the sessions this is a connection that broke and came back.
+    /// Replaces the sockets of stalled links. The sessions see this as a reconnect.
     fn replace_stalled(&mut self, now: Instant) {
         let stalled = self.full_links.extract_if(.., |_, due| *due <= now);
         for (link, _) in stalled.collect::<Vec<_>>() {
             let Some(open) = self.links.get(&link) else { continue };
-            // This process may have stood still itself.
+            // Check again, because this process may itself have been paused.
             if !is_writable(open.socket.get()) {
                 self.open(link, open.generation, open.address.clone());
             }
@@ -404,7 +414,7 @@ impl Network {
         let stalled = self.full_links.values().copied().min();
         let earliest = [deadline, stalled, self.sessions.next_deadline(), retry];
         let earliest = earliest.into_iter().flatten().min()?;
-        // Whole milliseconds, so that deadlines close to each other share a turn.
+        // Round up to whole milliseconds, so that nearby deadlines share one wakeup.
         let wait_ms = earliest.since(self.clock.now()).as_micros().div_ceil(1_000);
         std::time::Duration::from_millis(wait_ms).try_into().ok()
     }
@@ -413,7 +423,7 @@ impl Network {
         self.wakeups += 1;
         let mut happened = self.look();
         loop {
-            // Also where something has happened: the other sockets get their turn.
+            // Poll even if a socket is ready, so that the other sockets are not starved.
             let may_sleep = happened.is_nothing() && self.waker.park();
             let timeout =
                 if may_sleep { self.timeout(deadline) } else { Some(Timespec::default()) };
@@ -433,7 +443,7 @@ impl Network {
         happened
     }
 
-    /// Waits for a descriptor. True where only those of sockets fired, and no thread woke the loop.
+    /// Polls the descriptors. Returns true if sockets fired and no thread woke the loop.
     fn sleep(&self, timeout: Option<Timespec>) -> bool {
         let links = self.links.values().map(|open| &open.socket);
         let sockets = self.bound.iter().map(|bound| &bound.socket).chain(links);
@@ -442,7 +452,7 @@ impl Network {
             [waker].into_iter().chain(sockets.clone().map(Polled::poll_item)).collect();
         let fired = match rustix::event::poll(&mut items, timeout.as_ref()) {
             Ok(count) => count,
-            // A signal: the caller looks what it meant.
+            // A signal interrupted the poll; let the caller check for it.
             Err(rustix::io::Errno::INTR) => 0,
             Err(error) => panic!("poll sockets that this thread owns: {error}"),
         };
@@ -451,7 +461,7 @@ impl Network {
         fired > 0 && !was_woken
     }
 
-    /// Which sockets have frames, and which full ones have room.
+    /// Finds the sockets that have frames to read and the full ones that have room.
     fn look(&self) -> Happened {
         let bound = self.bound.as_ref().is_some_and(|it| !it.socket.events(zmq::POLLIN).is_empty());
         let mut happened = Happened { bound, ..Happened::default() };
@@ -524,8 +534,8 @@ impl Happened {
     }
 }
 
-/// Receives the part after one that said there is more. False where it is not the last: nothing of
-/// ours has a third part, so the whole message is passed over.
+/// Receives the rest of a multipart message and returns true if it was exactly one part. The
+/// protocol never uses a third part, so longer messages are discarded.
 fn receive_last_part(socket: &zmq::Socket, part: &mut zmq::Message) -> bool {
     let mut parts = 0;
     while socket.recv(part, zmq::DONTWAIT).is_ok() {
@@ -537,8 +547,8 @@ fn receive_last_part(socket: &zmq::Socket, part: &mut zmq::Message) -> bool {
     false
 }
 
-/// Binds an address that nobody has. libzmq alone would delete any file at the path of a Unix socket,
-/// and so take the address from a living process.
+/// Binds `address` unless it is in use. On its own, libzmq would delete any file at a Unix socket's
+/// path and so take the address from a running process.
 pub(crate) fn bind(socket: &zmq::Socket, address: &str) -> zmq::Result<()> {
     if let Some(path) = address.strip_prefix("ipc://")
         && let Ok(found) = std::fs::symlink_metadata(path)

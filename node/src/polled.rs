@@ -1,16 +1,16 @@
-//! A ZeroMQ socket that is waited for through its descriptor.
+//! A ZeroMQ socket that is polled through its file descriptor.
 //!
-//! `zmq_poll` asks every socket for its events twice in each turn, and each question is a system call.
-//! This asks only a socket that was used, or whose descriptor fired. The descriptor tells of commands
-//! for the socket, not of messages, and any use of the socket may consume those commands: so the only
-//! way to the socket marks it.
+//! `zmq_poll` queries every socket's events twice per call, and each query is a system call. This
+//! wrapper queries a socket only if it was used or its descriptor fired. The descriptor signals
+//! commands for the socket, not messages, and any use of the socket may consume those commands.
+//! Every access therefore marks the socket for a query.
 
 use std::cell::Cell;
 use std::os::fd::{BorrowedFd, RawFd};
 
 use rustix::event::{PollFd, PollFlags};
 
-/// A socket, and whether it may have events of which its descriptor does not tell.
+/// A socket, marked if it may have events that its descriptor will not signal.
 pub(crate) struct Polled {
     socket: zmq::Socket,
     descriptor: RawFd,
@@ -22,7 +22,7 @@ impl Polled {
         Ok(Polled { descriptor: socket.get_fd()?, socket, is_marked: Cell::new(true) })
     }
 
-    /// The socket, for any use.
+    /// Returns the socket and marks it.
     pub(crate) fn get(&self) -> &zmq::Socket {
         self.is_marked.set(true);
         &self.socket
@@ -34,19 +34,20 @@ impl Polled {
         PollFd::from_borrowed_fd(descriptor, PollFlags::IN)
     }
 
-    /// Takes note of a poll's result for [`Polled::poll_item`].
+    /// Records the result of polling [`Polled::poll_item`].
     pub(crate) fn polled(&self, item: &PollFd<'_>) {
         if !item.revents().is_empty() {
             self.is_marked.set(true);
         }
     }
 
-    /// Which of the wanted events it has. Where it has none, its descriptor fires at the next one.
+    /// Returns which of the `wanted` events are pending. If none is, the descriptor fires on the
+    /// next one.
     pub(crate) fn events(&self, wanted: zmq::PollEvents) -> zmq::PollEvents {
         if !self.is_marked.get() {
             return zmq::PollEvents::empty();
         }
-        // A signal may interrupt the question. Trying the socket in vain does no harm.
+        // A signal may interrupt the query. A spurious event is harmless.
         let events = self.socket.get_events().map_or(wanted, |events| events & wanted);
         self.is_marked.set(!events.is_empty());
         events

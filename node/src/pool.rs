@@ -1,10 +1,9 @@
-//! Threads for work that blocks (disk, hashing, child processes), so that an event loop never
-//! does.
+//! A thread pool that keeps blocking work (disk, hashing, child processes) off the event loop.
 //!
-//! Work goes in as a closure with its effect's ticket inside and comes back as a value that the
-//! loop takes as an event. Bounded: what is queued, running or not yet taken counts against one
-//! limit, and beyond it the work is refused. Deliberately without priorities: whoever needs two
-//! classes makes two pools. With one thread the order of submission is the order of execution.
+//! The loop submits a closure that carries its effect's ticket and later takes the result as an
+//! event. Queued work, running work and untaken results count against one limit, beyond which work
+//! is refused. There are no priorities; use two pools for two classes of work. A pool with one
+//! thread runs work in submission order.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -17,7 +16,7 @@ use std::thread::JoinHandle;
 type Work<T> = Box<dyn FnOnce() -> T + Send>;
 type Panic = Box<dyn Any + Send>;
 
-/// The work that was refused because the pool is full.
+/// The error of a full pool, which returns the refused work.
 pub struct Full<T>(pub Box<dyn FnOnce() -> T + Send>);
 
 impl<T> fmt::Debug for Full<T> {
@@ -32,13 +31,13 @@ impl<T> fmt::Display for Full<T> {
     }
 }
 
-/// Some threads, owned by one loop. Dropping it throws away the work that has not begun and waits
-/// for what runs.
+/// A thread pool owned by one event loop. Dropping it discards queued work and waits for running
+/// work.
 pub struct Pool<T> {
     shared: Arc<Shared<T>>,
     threads: Vec<JoinHandle<()>>,
     capacity: usize,
-    /// Submitted and not yet taken.
+    /// The number of work items submitted whose results are not yet taken.
     outstanding: usize,
 }
 
@@ -51,8 +50,8 @@ struct Shared<T> {
 struct Queues<T> {
     work: VecDeque<Work<T>>,
     done: VecDeque<Result<T, Panic>>,
-    /// Threads that wait for work and were not woken for any yet: to wake one is a system call, which
-    /// a burst of small work would pay for each piece.
+    /// The number of waiting threads not yet notified. Tracking it saves a system call per item in
+    /// a burst of small work.
     idle: usize,
     closed: bool,
 }
@@ -68,15 +67,16 @@ impl<T> fmt::Debug for Pool<T> {
 }
 
 impl<T: Send + 'static> Pool<T> {
-    /// Starts `threads` threads called `name`. At most `capacity` pieces of work are outstanding.
-    /// `wake` is called from a pool thread after each completion: it gets the loop out of its
-    /// poll, and the loop then calls [`Pool::take`].
+    /// Starts `threads` threads named `name`, with room for `capacity` outstanding work items.
+    ///
+    /// A pool thread calls `wake` after each completion. `wake` should interrupt the loop's poll,
+    /// so that the loop calls [`Pool::take`].
     ///
     /// # Errors
-    /// Where the operating system refuses a thread.
+    /// Fails if a thread cannot be spawned.
     ///
     /// # Panics
-    /// Without a thread or without capacity.
+    /// If `threads` or `capacity` is zero.
     pub fn start(
         name: &str,
         threads: usize,
@@ -106,7 +106,7 @@ impl<T: Send + 'static> Pool<T> {
     /// Queues work.
     ///
     /// # Errors
-    /// [`Full`], with the work, where as much as the pool may hold is outstanding.
+    /// [`Full`], which contains the work, if the pool is at capacity.
     pub fn submit(&mut self, work: impl FnOnce() -> T + Send + 'static) -> Result<(), Full<T>> {
         if self.outstanding >= self.capacity {
             return Err(Full(Box::new(work)));
@@ -115,7 +115,8 @@ impl<T: Send + 'static> Pool<T> {
         Ok(())
     }
 
-    /// Takes as much as there is room for out of what waits, the first first; `begin` makes work of it.
+    /// Submits items from the front of `waiting` until the pool is full. `begin` turns an item into
+    /// work.
     pub fn fill<W, F: FnOnce() -> T + Send + 'static>(
         &mut self,
         waiting: &mut VecDeque<W>,
@@ -140,11 +141,10 @@ impl<T: Send + 'static> Pool<T> {
         }
     }
 
-    /// The next completion, in the order in which work ended.
+    /// Returns the next result, in completion order.
     ///
     /// # Panics
-    /// With the panic of the work, where it panicked: a bug on a pool thread is as loud as one on
-    /// the loop.
+    /// Resumes the work's panic, so that a bug on a pool thread is as visible as one on the loop.
     pub fn take(&mut self) -> Option<T> {
         let done = self.shared.queues().done.pop_front()?;
         self.outstanding -= 1;
@@ -154,7 +154,7 @@ impl<T: Send + 'static> Pool<T> {
         }
     }
 
-    /// How much was submitted and not yet taken.
+    /// Returns the number of work items submitted whose results are not yet taken.
     #[must_use]
     pub fn outstanding(&self) -> usize {
         self.outstanding
@@ -198,10 +198,10 @@ impl<T> Drop for Pool<T> {
             std::mem::take(&mut queues.work)
         };
         self.shared.work_came.notify_all();
-        // What the closures own may run code of its own when it is dropped: not under the lock.
+        // Drop the closures outside the lock, because their captures may have destructors.
         drop(thrown_away);
         for thread in self.threads.drain(..) {
-            // A pool thread panics only where `wake` does; that thread's message is printed.
+            // A pool thread panics only if `wake` does, and it has then printed its message.
             let _ = thread.join();
         }
     }
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_work_at_the_same_time() {
+    fn threads_run_concurrently() {
         let (mut pool, wakes) = pool(2, 2);
         let meeting = Arc::new(std::sync::Barrier::new(2));
         for i in 0..2 {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_taken_counts_against_the_bound() {
+    fn untaken_results_count_against_the_capacity() {
         let (mut pool, wakes) = pool(1, 2);
         pool.submit(|| 1).unwrap();
         pool.submit(|| 2).unwrap();
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_begun_in_order_as_far_as_there_is_room() {
+    fn fill_submits_in_order_until_the_pool_is_full() {
         let (mut pool, wakes) = pool(1, 2);
         let mut waiting = VecDeque::from([1, 2, 3]);
         pool.fill(&mut waiting, |i| move || i);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_reaches_the_owner_and_the_thread_goes_on() {
+    fn a_panic_reaches_the_owner_and_the_thread_survives() {
         let (mut pool, wakes) = pool(1, 2);
         pool.submit(|| panic!("of the test, on purpose")).unwrap();
         pool.submit(|| 7).unwrap();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn dropping_waits_for_what_runs_and_throws_away_the_rest() {
+    fn drop_waits_for_running_work_and_discards_queued_work() {
         let (mut pool, _wakes) = pool(1, 10);
         let (began, begins) = channel();
         let (let_go, held) = channel::<()>();

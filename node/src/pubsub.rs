@@ -1,10 +1,9 @@
-//! Telemetry over ZeroMQ's PUB/SUB: the sockets around [`crate::logic::updates`].
+//! The ZeroMQ PUB/SUB sockets for telemetry, around the logic in [`crate::logic::updates`].
 //!
-//! Responsible for publishing records, for receiving those of many nodes and for waiting on them.
-//! A snapshot is asked for and answered over an ordinary connection of the node, which belongs to
-//! whoever runs the loop: [`Subscriber`] says what to send there and is told what came back
-//! ([`crate::logic::following`]). Neither side ever waits for the other: what does not fit is dropped, and the
-//! numbering shows it.
+//! Snapshots travel over a node's regular connection, which the event loop owns. [`Subscriber`]
+//! returns the requests as effects, and the loop passes it the replies; see
+//! [`crate::logic::following`]. Neither side ever blocks on the other. Publications that do not fit
+//! are dropped, and sequence numbers reveal the loss.
 
 use proto::catalogue::Numbered;
 use proto::limits;
@@ -18,27 +17,27 @@ use crate::logic::network::{Link, NetworkEffect, NetworkEvent};
 use crate::logic::updates::{AlertLevel, Publications, STATUS_BYTES, Updates};
 use crate::network::Exposure;
 
-/// Publications that wait on either side of one connection. Few: the newest status makes the older
-/// ones worthless, and alerts come back with a snapshot.
+/// The number of publications buffered on each side of a connection. It is low because a new status
+/// supersedes older ones and a snapshot recovers alerts.
 const QUEUED: i32 = 64;
 
-/// Publications that one call of [`Subscriber::receive`] takes at most.
+/// The maximum number of publications per call to [`Subscriber::receive`].
 const BUDGET: usize = 1_000;
 
-/// Telemetry that cannot be published or received.
+/// An error in publishing or receiving telemetry.
 #[derive(Debug, thiserror::Error)]
 pub enum PubSubError {
-    /// The address is not one to listen at without keys.
+    /// Listening on this address without keys is not allowed.
     #[error(transparent)]
     Exposed(#[from] Exposed),
-    /// ZeroMQ refuses.
+    /// A socket operation failed.
     #[error("{operation} {address}")]
     Socket {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The address.
         address: String,
-        /// What ZeroMQ says.
+        /// The ZeroMQ error.
         source: zmq::Error,
     },
 }
@@ -49,7 +48,7 @@ impl PubSubError {
     }
 }
 
-/// Publishes what one node says of itself.
+/// Publishes one node's telemetry.
 pub struct Publisher {
     socket: zmq::Socket,
     address: String,
@@ -63,10 +62,10 @@ impl std::fmt::Debug for Publisher {
 }
 
 impl Publisher {
-    /// Listens for subscribers at `tcp://HOST:PORT`; port 0 takes a free one.
+    /// Listens for subscribers at `tcp://HOST:PORT`. Port 0 picks a free port.
     ///
     /// # Errors
-    /// [`PubSubError`] where the address cannot be bound, or must not be.
+    /// [`PubSubError`] if the address is not allowed or cannot be bound.
     pub fn bind(
         context: &zmq::Context,
         address: &str,
@@ -86,29 +85,27 @@ impl Publisher {
         Ok(Publisher { socket, address, publications })
     }
 
-    /// Where it listens, with the port that was taken.
+    /// Returns the listening address with the actual port.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Publishes what the node says of itself: a JSON object of at most
-    /// [`STATUS_BYTES`], to be called when something changed and at least every
-    /// two seconds.
+    /// Publishes the node's status, a JSON object. Call this on every change and at least every two
+    /// seconds.
     ///
     /// # Panics
-    /// If it is larger.
+    /// If `json` is larger than [`STATUS_BYTES`].
     pub fn status(&mut self, json: &[u8]) {
         publish(&self.socket, self.publications.status(json));
     }
 
-    /// Publishes and keeps something that a person should know.
+    /// Publishes an alert and keeps it for snapshots.
     pub fn alert(&mut self, level: AlertLevel, text: &str) {
         publish(&self.socket, self.publications.alert(level, text));
     }
 
-    /// The answer to whoever missed publications and asks for a snapshot; `None` for everything
-    /// else that happens on the node's ordinary connections.
+    /// Returns the reply if `event` is a snapshot request, or `None` for any other event.
     #[must_use]
     pub fn answer(&self, event: &NetworkEvent<'_>) -> Option<NetworkEffect> {
         let NetworkEvent::Record { sender, record } = event else { return None };
@@ -121,14 +118,14 @@ impl Publisher {
 }
 
 fn publish(socket: &zmq::Socket, record: &[u8]) {
-    // A PUB socket drops what a subscriber has no room for; whatever else should keep a record from
-    // being sent, subscribers see it as a gap and ask.
+    // A PUB socket drops records for a full subscriber. Any other failure is also just a gap, which
+    // makes subscribers request a snapshot.
     if let Err(error) = socket.send(record, zmq::DONTWAIT) {
         tracing::debug!(%error, "a publication was not sent");
     }
 }
 
-/// Receives what many nodes publish.
+/// Receives the telemetry of many nodes.
 pub struct Subscriber {
     socket: zmq::Socket,
     following: Following,
@@ -142,10 +139,10 @@ impl std::fmt::Debug for Subscriber {
 }
 
 impl Subscriber {
-    /// Subscribes to nobody yet.
+    /// Creates a subscriber that follows no nodes.
     ///
     /// # Errors
-    /// [`PubSubError`] where there is no socket to be had.
+    /// [`PubSubError`] if the socket cannot be created.
     pub fn new(context: &zmq::Context) -> Result<Subscriber, PubSubError> {
         let failed = PubSubError::of("make a socket for", "telemetry");
         let mut socket = context.socket(zmq::SUB).map_err(&failed)?;
@@ -157,8 +154,7 @@ impl Subscriber {
         socket.set_handshake_ivl(5_000).map_err(&failed)?;
         let largest = STATUS_BYTES + limits::FIXED_PART_BYTES;
         socket.set_maxmsgsize(largest as i64).map_err(&failed)?;
-        // Against connections that are dead without having been closed: nothing is ever sent on
-        // this one that would notice.
+        // Nothing is sent on this connection, so only keepalive can detect that it is dead.
         crate::keepalive::set(&mut socket, 1).map_err(&failed)?;
         for topic in [TelemetryStatus::NUMBER, TelemetryAlert::NUMBER] {
             socket.set_subscribe(&[topic]).map_err(&failed)?;
@@ -166,12 +162,13 @@ impl Subscriber {
         Ok(Subscriber { socket, following: Following::new(), malformed: 0 })
     }
 
-    /// Begins to follow a node: receives what it publishes at `telemetry` and asks at `address`, its
-    /// ordinary port, for what it missed, over `link`, which is used for nothing else. Goes on until
-    /// [`Subscriber::forget`], however often the node goes away and comes back.
+    /// Follows a node until [`Subscriber::forget`], across any restarts.
+    ///
+    /// Publications come from `telemetry`. Snapshot requests go to the node's regular port at
+    /// `address` over `link`, which the caller must not use for anything else.
     ///
     /// # Errors
-    /// [`PubSubError`] where an address makes no sense.
+    /// [`PubSubError`] if an address is invalid.
     pub fn follow(
         &mut self,
         telemetry: &str,
@@ -185,10 +182,11 @@ impl Subscriber {
         Ok(())
     }
 
-    /// Follows a node no longer.
+    /// Stops following a node.
     ///
     /// # Errors
-    /// [`PubSubError`] where nothing is received from `telemetry`; the rest is done all the same.
+    /// [`PubSubError`] if `telemetry` was not connected. The link and the node's state are still
+    /// removed.
     pub fn forget(
         &mut self,
         telemetry: &str,
@@ -200,8 +198,8 @@ impl Subscriber {
         self.socket.disconnect(telemetry).map_err(failed)
     }
 
-    /// Takes what has arrived, up to a budget, and what is due by now. True where there may be
-    /// more, so that the loop comes back without waiting.
+    /// Repeats due snapshot requests and handles a bounded number of publications. Returns true if
+    /// more may be waiting; the loop should then not sleep.
     pub fn receive(&mut self, now: Instant, effects: &mut Vec<FollowingEffect>) -> bool {
         self.following.tick(now, effects);
         for _ in 0..BUDGET {
@@ -217,7 +215,7 @@ impl Subscriber {
         true
     }
 
-    /// Something came from the network. True where it belongs to a link of this subscriber.
+    /// Handles a network event. Returns true if it belongs to one of this subscriber's links.
     pub fn network(
         &mut self,
         now: Instant,
@@ -230,25 +228,25 @@ impl Subscriber {
         ours
     }
 
-    /// When [`Subscriber::receive`] wants to be called although nothing arrived.
+    /// Returns the time at which [`Subscriber::receive`] is due even if nothing arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.following.next_deadline()
     }
 
-    /// For waiting together with other sockets, with [`zmq::poll`].
+    /// Returns an item for [`zmq::poll`], to wait together with other sockets.
     #[must_use]
     pub fn as_poll_item(&self) -> zmq::PollItem<'_> {
         self.socket.as_poll_item(zmq::POLLIN)
     }
 
-    /// Numbers, gaps and requests so far.
+    /// Returns the state of sequence numbers, gaps and requests.
     #[must_use]
     pub fn updates(&self) -> &Updates {
         self.following.updates()
     }
 
-    /// Records that were none.
+    /// Returns the number of malformed records.
     #[must_use]
     pub fn malformed(&self) -> u64 {
         self.malformed

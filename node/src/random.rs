@@ -1,23 +1,24 @@
-//! Where randomness comes from: the operating system, and nowhere else.
+//! The only source of randomness, backed by the operating system.
 //!
-//! Logic gets a generator that was seeded here (or by a test); ids are drawn from full bits.
+//! Logic receives a generator that this module or a test seeded. IDs use 128 bits directly from the
+//! operating system.
 
 use std::io;
 
-/// 128 random bits, for an id that nobody else has.
+/// Returns 128 random bits, for a unique ID.
 ///
 /// # Errors
-/// Where the operating system has no randomness to give.
+/// Fails if the operating system provides no randomness.
 pub fn bits() -> io::Result<u128> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| io::Error::other(format!("draw: {error}")))?;
     Ok(u128::from_le_bytes(bytes))
 }
 
-/// A generator for logic: a fast one, which must not make secrets or ids.
+/// Returns a fast generator for logic. Do not use it for secrets or IDs.
 ///
 /// # Errors
-/// As [`bits`].
+/// See [`bits`].
 pub fn generator() -> io::Result<fastrand::Rng> {
     Ok(fastrand::Rng::with_seed(bits()? as u64))
 }
@@ -27,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_differ() {
+    fn random_values_differ() {
         assert_ne!(bits().unwrap(), bits().unwrap());
         assert_ne!(generator().unwrap().u128(..), generator().unwrap().u128(..));
     }

@@ -1,7 +1,7 @@
-//! A blocking client for tools and tests: one request after the other, asked until answered.
+//! A blocking client for tools and tests, which sends one request at a time with retries.
 //!
-//! The retries are [`Calls`]', the connection is [`Network`]'s; this only waits. Whoever has an
-//! event loop of its own uses those two directly.
+//! It only adds waiting to [`Calls`] and [`Network`]. Code with its own event loop uses those two
+//! directly.
 
 use std::io;
 
@@ -19,29 +19,29 @@ use crate::random;
 
 const LINK: Link = Link(0);
 
-/// Why a request has no answer.
+/// The error of a failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum RpcError {
-    /// Nobody answered, or the request was refused.
+    /// The request timed out or was refused.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The answer cannot be read, or is of another type than expected.
+    /// The reply is malformed or has an unexpected type.
     #[error("read the answer")]
     Answer(#[from] RecordError),
 }
 
-/// Why there is no client.
+/// An error in creating a client.
 #[derive(Debug, thiserror::Error)]
 pub enum RpcClientError {
-    /// No socket.
+    /// The network could not be set up.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// No randomness.
+    /// The backoff generator could not be seeded.
     #[error("seed the waits between attempts")]
     Random(#[source] io::Error),
 }
 
-/// Asks nodes of one tier, at any of several addresses.
+/// A client for the nodes of one tier, at any of several addresses.
 #[derive(Debug)]
 pub struct RpcClient {
     network: Network,
@@ -52,10 +52,10 @@ pub struct RpcClient {
 }
 
 impl RpcClient {
-    /// A client of the nodes at these addresses; it connects at the first request.
+    /// Creates a client for the nodes at `addresses`. It connects on the first request.
     ///
     /// # Errors
-    /// [`RpcClientError`] where the process gets no socket or no randomness.
+    /// [`RpcClientError`] if the network or the random generator cannot be set up.
     pub fn new(
         identity: Identity,
         clock: Clock,
@@ -71,22 +71,23 @@ impl RpcClient {
         Ok(RpcClient { network, clock, calls, policy, last_request: RequestId(0) })
     }
 
-    /// What came of the requests so far.
+    /// Returns the request totals so far.
     #[must_use]
     pub fn counters(&self) -> &CallCounters {
         self.calls.counters()
     }
 
-    /// The connections, for their counters.
+    /// Returns the network, for access to its counters.
     #[must_use]
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// Asks and waits. `read` gets each reply in turn and returns `None` while more are to come.
+    /// Sends a request and waits for the result. `read` receives each reply and returns `None` if
+    /// it expects more.
     ///
     /// # Errors
-    /// [`RpcError`] where the policy's patience ends, the request is refused, or `read` fails.
+    /// [`RpcError`] if the request times out or is refused, or if `read` fails.
     pub fn call<T>(
         &mut self,
         record: Vec<u8>,

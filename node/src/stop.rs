@@ -1,9 +1,8 @@
-//! How a process is asked to end.
+//! Graceful shutdown of a process.
 //!
-//! A [`Stop`] is handed to whatever runs; whoever holds one may ask for the end, and SIGTERM,
-//! SIGINT and SIGHUP do. It says *that* the process should end: how (finish what, hand back
-//! what) is each tier's own logic, which gets it as one of its events. A second signal does not
-//! wait for that: the process exits at once.
+//! Each running component gets a clone of a [`Stop`]. Any holder can request shutdown, as can
+//! SIGTERM, SIGINT and SIGHUP. A tier's logic receives the request as an event and decides which
+//! work to finish or return. A second signal exits the process at once.
 
 use std::fmt;
 use std::io;
@@ -14,7 +13,7 @@ use signal_hook::iterator::Signals;
 
 type OnStop = Box<dyn FnOnce() + Send>;
 
-/// A request to end that many may hold and wait for. Once made it stays.
+/// A shared shutdown token. A request cannot be withdrawn.
 #[derive(Clone, Default)]
 pub struct Stop {
     shared: Arc<Shared>,
@@ -40,14 +39,14 @@ impl fmt::Debug for Stop {
 }
 
 impl Stop {
-    /// A token that nobody has asked to end yet and that no signal touches.
+    /// Creates an unrequested token that is not tied to signals.
     #[must_use]
     pub fn new() -> Stop {
         Stop::default()
     }
 
-    /// Asks for the end: wakes whoever waits and runs what [`Stop::on_request`] registered, on
-    /// this thread. Asking again does nothing.
+    /// Requests shutdown. Wakes all waiters and runs the [`Stop::on_request`] callbacks on this
+    /// thread. Later calls do nothing.
     pub fn request(&self) {
         let mut state = self.state();
         if state.requested {
@@ -62,20 +61,20 @@ impl Stop {
         }
     }
 
-    /// True from the first request on.
+    /// Returns true once shutdown has been requested.
     #[must_use]
     pub fn is_requested(&self) -> bool {
         self.state().requested
     }
 
-    /// The signal that asked for the end, if one did.
+    /// Returns the signal that requested shutdown, if any.
     #[must_use]
     pub fn signal(&self) -> Option<i32> {
         self.state().signal
     }
 
-    /// Runs `run` once when the end is asked for, on the thread that asks; at once where it was
-    /// asked for already. Meant for waking an event loop out of its poll, so it must be short.
+    /// Runs `run` once on the thread that requests shutdown, or at once if it was already
+    /// requested. The callback is meant to wake an event loop and must be short.
     pub fn on_request(&self, run: impl FnOnce() + Send + 'static) {
         let mut state = self.state();
         if state.requested {
@@ -86,7 +85,7 @@ impl Stop {
         }
     }
 
-    /// Waits until the end is asked for.
+    /// Blocks until shutdown is requested.
     pub fn wait(&self) {
         let mut state = self.state();
         while !state.requested {
@@ -94,12 +93,13 @@ impl Stop {
         }
     }
 
-    /// A token that SIGTERM, SIGINT (Ctrl-C) and SIGHUP (the terminal went away; not under
-    /// `nohup`) request, once for the whole process. The second signal ends the process at once
-    /// with 128 + its number, as a shell would report it.
+    /// Creates a token that SIGTERM, SIGINT and SIGHUP trigger. Call this once per process.
+    ///
+    /// SIGHUP stays ignored under `nohup`. A second signal exits at once with 128 plus the signal
+    /// number, as a shell would report it.
     ///
     /// # Errors
-    /// Where the operating system refuses a handler or a thread.
+    /// Fails if a handler cannot be installed or a thread cannot be spawned.
     pub fn on_signals() -> io::Result<Stop> {
         let stop = Stop::new();
         let mut signals = Signals::new([SIGTERM, SIGINT])?;
@@ -121,28 +121,29 @@ impl Stop {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing is half done where a holder panics, so the state is good.
+        // A panic cannot leave the state half updated, so ignore poisoning.
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Ends the process by a signal, so that a shell sees the interruption and leaves its loop.
+/// Terminates the process with `signal`, so that a calling shell sees the interruption and exits
+/// its loop.
 pub fn die_of(signal: i32) -> ! {
-    // It returns only for a signal that does not end a process.
+    // This returns only if the signal does not terminate a process.
     let _ = signal_hook::low_level::emulate_default_handler(signal);
     std::process::exit(128 + signal)
 }
 
-/// Makes a write beyond the limit of file sizes an error, instead of the end of the process.
+/// Makes a write beyond the file size limit return an error instead of killing the process.
 ///
 /// # Errors
-/// If the operating system refuses a handler.
+/// Fails if the handler cannot be installed.
 pub fn survive_file_size_limit() -> io::Result<()> {
     signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default()).map(drop)
 }
 
-/// True where whoever started this process wants it to ignore a signal, as `nohup` does. False
-/// where `/proc` does not tell.
+/// Returns true if the process started with `signal` ignored, as under `nohup`. Returns false if
+/// `/proc` is unavailable.
 fn ignored_from_the_start(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_wakes_the_waiting_and_runs_each_registration_once() {
+    fn a_request_wakes_waiters_and_runs_each_callback_once() {
         let stop = Stop::new();
         let runs = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&runs);
@@ -182,7 +183,7 @@ mod tests {
         assert_eq!(runs.load(Ordering::SeqCst), 11);
     }
 
-    /// Set for the process that a test starts: how it ends after the first signal.
+    /// The variable that sets how the helper process behaves after the first signal.
     const ROLE: &str = "REMUDA_TEST_STOP";
 
     #[test]
@@ -198,7 +199,7 @@ mod tests {
         if role == "polite" {
             std::process::exit(0);
         }
-        // Something hangs: nothing will ever request this one.
+        // Simulate a hang: this token is never requested.
         Stop::new().wait();
     }
 
@@ -233,7 +234,7 @@ mod tests {
 
         fn expect_line(&mut self, wanted: &str) {
             let mut line = String::new();
-            // The test harness may have begun a line of its own in front.
+            // The test harness may have printed a prefix on the same line.
             while !line.trim_end().ends_with(wanted) {
                 line.clear();
                 assert_ne!(self.output.read_line(&mut line).unwrap(), 0, "no line {wanted}");
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_signal_asks() {
+    fn the_first_signal_requests_shutdown() {
         let mut process = Started::new("polite");
         process.expect_line("ready");
         process.signal(rustix::process::Signal::TERM);

@@ -1,24 +1,24 @@
-//! Reads the texts that users bring, as Windows, spreadsheets and editors save them.
+//! Reads user-supplied text files as Windows, spreadsheets and editors save them.
 //!
-//! A byte order mark and the kind of line end are form, not content. A text in another encoding is refused
-//! with the command that converts it.
+//! A byte order mark and the style of line ending are ignored. Text that is not UTF-8 is rejected,
+//! with a command that converts it.
 
 /// The byte order mark of UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Why bytes are not a usable text.
+/// The reason why bytes are not usable as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotText {
-    /// A wide encoding, by its name for `iconv`.
+    /// A wide encoding, with its `iconv` name.
     Wide(&'static str),
-    /// A known binary format, with its article.
+    /// A known binary format, described by a phrase that follows "is".
     Binary(&'static str),
-    /// This line, from 1, is not UTF-8.
+    /// The line with this number, starting at 1, is not UTF-8.
     NotUtf8(usize),
 }
 
 impl NotText {
-    /// Says what is wrong with the file of this name.
+    /// Returns an error message about the file `name`.
     #[must_use]
     pub fn sentence(self, name: &str) -> String {
         match self {
@@ -30,7 +30,7 @@ impl NotText {
         }
     }
 
-    /// Says how to mend it.
+    /// Returns advice on fixing the file `name`.
     #[must_use]
     pub fn hint(self, name: &str) -> String {
         let convert = |from| {
@@ -47,7 +47,7 @@ impl NotText {
     }
 }
 
-/// Quotes a word for a shell if it needs that.
+/// Quotes a word for a shell if necessary.
 #[must_use]
 pub fn quoted(word: &str) -> String {
     let is_plain = |it: char| it.is_alphanumeric() || "_-./:=@+,%".contains(it);
@@ -77,7 +77,7 @@ pub fn check_start(bytes: &[u8]) -> Result<(), NotText> {
     if let Some((_, found)) = STARTS.iter().find(|(start, _)| bytes.starts_with(start)) {
         return Err(*found);
     }
-    // Without a mark, a wide line end tells UTF-16 from names that NUL bytes separate.
+    // Without a byte order mark, a wide line ending distinguishes UTF-16 from NUL-separated names.
     let units = bytes[..bytes.len().min(1 << 16)].as_chunks::<2>().0;
     for (high, encoding) in [(1, "UTF-16LE"), (0, "UTF-16BE")] {
         let zeros = |at: usize| units.iter().filter(|unit| unit[at] == 0).count();
@@ -91,8 +91,8 @@ pub fn check_start(bytes: &[u8]) -> Result<(), NotText> {
     Ok(())
 }
 
-/// The lines of a text without a byte order mark. A line ends with LF or CR LF, or with CR in a text that
-/// has no LF before its last byte.
+/// Splits text into lines, skipping any byte order mark. A line ends with LF or CR LF, or with CR
+/// if the text has no LF before its last byte.
 pub fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
     let body = bytes.strip_suffix(b"\n").unwrap_or(bytes);
@@ -107,7 +107,7 @@ pub fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// A text of settings as UTF-8 with LF at the end of each line.
+/// Decodes a configuration text as UTF-8 and ends each line with LF.
 ///
 /// # Errors
 /// [`NotText`].
@@ -119,10 +119,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     lines(bytes).enumerate().map(line).collect()
 }
 
-/// Reads a file of settings; see [`decode`].
+/// Reads a configuration file; see [`decode`].
 ///
 /// # Errors
-/// The system's error, or one that names the encoding and how to mend it.
+/// Any OS error, or an error that names the encoding and how to convert it.
 pub fn read(path: &std::path::Path) -> std::io::Result<String> {
     use std::io::Read;
     const LONGEST: u64 = 16 << 20;
@@ -137,7 +137,8 @@ pub fn read(path: &std::path::Path) -> std::io::Result<String> {
     })
 }
 
-/// Names a character that word processors put in the place of a quote, dash or space.
+/// Returns a hint if `line` has a character that word processors substitute for a quote, dash or
+/// space.
 #[must_use]
 pub fn look_alike(line: &str) -> Option<String> {
     line.chars().find_map(|it| match it {
@@ -156,7 +157,8 @@ pub fn look_alike(line: &str) -> Option<String> {
     })
 }
 
-/// The line, from 1, of a syntax error at a byte of a text, and the parser's message with a likely cause.
+/// Returns the line number (from 1) of a syntax error at byte `offset`, and the parser's message
+/// with a likely cause added.
 #[must_use]
 pub fn explain_syntax(text: &str, offset: usize, message: &str) -> (usize, String) {
     let before =
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn wide_text_is_told_from_names_between_nul_bytes() {
+    fn utf16_is_distinguished_from_nul_separated_names() {
         let wide = |text: &str, bytes: fn(u16) -> [u8; 2]| {
             text.encode_utf16().flat_map(bytes).collect::<Vec<_>>()
         };

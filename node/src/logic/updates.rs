@@ -1,11 +1,12 @@
-//! Numbered publications and how a subscriber misses none for long.
+//! Numbers telemetry publications so that subscribers can recover lost ones.
 //!
-//! PUB/SUB loses what it cannot deliver and tells nobody. So a node numbers its publications
-//! ([`Publications`]) and keeps enough to answer a request for its present state; a subscriber
-//! ([`Updates`]) delivers them in order, holds what arrives behind a gap, asks for a snapshot and
-//! goes on behind it (the Clone pattern). What it promises is the newest status of each node and
-//! every alert that the node still keeps, each once. Deliberately not here: sockets, links and who
-//! publishes where; see [`crate::pubsub`].
+//! PUB/SUB silently drops messages that it cannot deliver. A node therefore numbers its
+//! publications and keeps enough of them to answer a snapshot request ([`Publications`]). A
+//! subscriber ([`Updates`]) delivers publications in order. After a gap it buffers them, requests a
+//! snapshot and resumes from there (the Clone pattern). It gets each node's newest status and every
+//! alert that the node still keeps, each exactly once.
+//!
+//! See [`crate::pubsub`] for the sockets and links.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,29 +19,30 @@ use proto::record::{self, Record, RecordError, Records};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
-/// Largest status in bytes; what a node says of itself every two seconds has to be small.
+/// The maximum size of a status in bytes. A node sends one every two seconds, so it must be small.
 pub const STATUS_BYTES: usize = 1 << 20;
 
-/// Alerts that a node keeps for those who missed them.
+/// The number of alerts that a node keeps for subscribers that missed them.
 pub const ALERTS_KEPT: usize = 100;
 
-/// Nodes that one subscriber follows; twice the largest cluster that is planned for.
+/// The maximum number of nodes that one subscriber follows, twice the largest planned cluster.
 pub const PUBLISHERS: usize = 20_000;
 
-/// Publications of one node that are held behind a gap.
+/// The maximum number of publications per node that are buffered after a gap.
 const HELD: usize = 64;
 
-/// Bytes that are held behind gaps, of all nodes together.
+/// The maximum bytes buffered after gaps, over all nodes.
 const HELD_BYTES: usize = 32 << 20;
 
-/// How long the answer to the first request may take; doubled by each further one, up to 8 times:
-/// a subscriber that is cut off for a minute is to be up to date seconds after it.
+/// The timeout of the first snapshot request. It doubles with each retry, but only up to 8 times
+/// this value, so that a subscriber catches up within seconds after a long outage.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often the wait is doubled.
+/// The number of times that the timeout doubles.
 const DOUBLINGS: u32 = 3;
 
-/// Requests without answer, after which the next one waits for a sign of life.
+/// The number of unanswered requests after which the subscriber waits for the node's next
+/// publication.
 const REQUESTS: u32 = 8;
 
 const _: () = assert!(
@@ -49,11 +51,11 @@ const _: () = assert!(
 );
 const _: () = assert!(STATUS_BYTES + limits::FIXED_PART_BYTES < HELD_BYTES);
 
-/// How much an alert matters.
+/// The severity of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum AlertLevel {
-    /// A change of state that somebody wants to read about in the morning.
+    /// A state change that an operator can read about later.
     Change = 1,
     /// Unexpected, but handled.
     Unexpected = 2,
@@ -62,7 +64,7 @@ pub enum AlertLevel {
 }
 
 impl AlertLevel {
-    /// The level of an integer from outside; `None` where there is none.
+    /// Converts a wire value to a level, or returns `None` if it is unknown.
     #[must_use]
     pub const fn from_wire(value: u8) -> Option<AlertLevel> {
         match value {
@@ -74,7 +76,8 @@ impl AlertLevel {
     }
 }
 
-/// What one node has published in this incarnation.
+/// The publisher's state for the current incarnation: sequence number, newest status and recent
+/// alerts.
 #[derive(Clone, Debug)]
 pub struct Publications {
     node: NodeId,
@@ -86,7 +89,7 @@ pub struct Publications {
 }
 
 impl Publications {
-    /// Of a node that has not published yet.
+    /// Creates the state of a node that has not published yet.
     #[must_use]
     pub fn new(node: NodeId, role: Role, incarnation: Incarnation) -> Publications {
         Publications {
@@ -99,10 +102,10 @@ impl Publications {
         }
     }
 
-    /// Numbers a status and remembers it as the newest. The record is to be published as it is.
+    /// Numbers a status, stores it as the newest, and returns the record to publish.
     ///
     /// # Panics
-    /// If it is larger than [`STATUS_BYTES`].
+    /// If `json` is larger than [`STATUS_BYTES`].
     pub fn status(&mut self, json: &[u8]) -> &[u8] {
         assert!(json.len() <= STATUS_BYTES, "a status of {} bytes", json.len());
         let status = TelemetryStatus {
@@ -114,8 +117,8 @@ impl Publications {
         self.status.insert(record)
     }
 
-    /// Numbers an alert and keeps it. Its text is cut at [`limits::ERROR_TEXT_BYTES`]. The record
-    /// is to be published as it is.
+    /// Numbers and stores an alert, and returns the record to publish. The text is truncated to
+    /// [`limits::ERROR_TEXT_BYTES`].
     pub fn alert(&mut self, level: AlertLevel, text: &str) -> &[u8] {
         let text = &text[..text.floor_char_boundary(limits::ERROR_TEXT_BYTES)];
         let alert = TelemetryAlert {
@@ -132,8 +135,7 @@ impl Publications {
         self.alerts.back().map_or(&[], Vec::as_slice)
     }
 
-    /// The answer to a `telemetry_snapshot_request`, to be sent over the connection that it came
-    /// on.
+    /// Returns the reply to a `telemetry_snapshot_request`. Send it on the request's connection.
     #[must_use]
     pub fn snapshot(&self, request_id: RequestId) -> Vec<u8> {
         let records: Vec<u8> = self.status.iter().chain(&self.alerts).flatten().copied().collect();
@@ -155,61 +157,60 @@ impl Publications {
     }
 }
 
-/// One publication, delivered in its turn.
+/// A publication, delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
-    /// Who published it.
+    /// The publishing node.
     pub publisher: NodeId,
-    /// Its tier.
+    /// The publisher's tier.
     pub role: Role,
-    /// Its start.
+    /// The publisher's incarnation.
     pub incarnation: Incarnation,
-    /// Its number among the publications of that start, from 1.
+    /// The sequence number within that incarnation, starting at 1.
     pub sequence: u64,
-    /// What it says.
+    /// The content.
     pub news: News,
 }
 
-/// What a publication says.
+/// The content of a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
-    /// What the node says of itself: a JSON object, as bytes that nobody has checked.
+    /// The node's status: a JSON object, as unvalidated bytes.
     Status(Vec<u8>),
-    /// Something that a person should know.
+    /// A message for an operator.
     Alert {
-        /// How much it matters.
+        /// The severity.
         level: AlertLevel,
         /// One sentence.
         text: String,
     },
 }
 
-/// What a subscriber wants done.
+/// An effect of [`Updates`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpdateEffect {
-    /// Send a `telemetry_snapshot_request` to this node, if it can be reached; if it cannot,
-    /// nothing is to be done.
+    /// Sends a `telemetry_snapshot_request` to this node. Ignore it if the node is unreachable.
     Ask(NodeId),
-    /// Hand this on.
+    /// An update to deliver to the caller.
     Deliver(Update),
 }
 
-/// What happened so far, for metrics and tests.
+/// Totals since the start, for metrics and tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UpdateCounters {
-    /// Publications handed on.
+    /// Publications delivered.
     pub delivered: u64,
-    /// Publications and snapshots that were known already or of an earlier incarnation.
+    /// Publications and snapshots that were duplicates or came from an earlier incarnation.
     pub stale: u64,
-    /// Times that a publication arrived behind a gap where there was none before.
+    /// Gaps that opened in a node's sequence numbers.
     pub gaps: u64,
-    /// Times that a node came back with a higher incarnation.
+    /// Restarts of nodes, seen as a higher incarnation.
     pub restarts: u64,
-    /// Snapshots asked for.
+    /// Snapshots requested.
     pub asked: u64,
-    /// Publications behind a gap for which there was no room; a later snapshot covers them.
+    /// Publications dropped after a gap because the buffer was full. A later snapshot covers them.
     pub not_held: u64,
-    /// Publications of nodes beyond [`PUBLISHERS`].
+    /// Publications dropped because [`PUBLISHERS`] nodes were already followed.
     pub not_followed: u64,
 }
 
@@ -217,7 +218,7 @@ pub struct UpdateCounters {
 #[derive(Debug, Default)]
 pub struct Updates {
     publishers: BTreeMap<NodeId, Publisher>,
-    /// When to ask whom again.
+    /// The times at which to repeat snapshot requests.
     deadlines: BTreeSet<(Instant, NodeId)>,
     held_bytes: usize,
     counters: UpdateCounters,
@@ -226,11 +227,11 @@ pub struct Updates {
 #[derive(Debug, Default)]
 struct Publisher {
     incarnation: Incarnation,
-    /// Everything up to this number is delivered, or outdated by what is.
+    /// All publications up to this number are delivered or superseded.
     contained: u64,
-    /// What arrived behind a gap, by number.
+    /// The publications buffered after a gap, by sequence number.
     held: BTreeMap<u64, Held>,
-    /// Requests since the last answer.
+    /// The number of requests since the last reply.
     asked: u32,
     ask_again: Option<Instant>,
 }
@@ -242,14 +243,14 @@ struct Held {
 }
 
 impl Updates {
-    /// Follows nobody yet.
+    /// Creates a subscriber that follows no nodes.
     #[must_use]
     pub fn new() -> Updates {
         Updates::default()
     }
 
-    /// A node can be reached (again): asks for its state, because what it published before is
-    /// unknown or may have been lost.
+    /// Requests a snapshot from a node that has just connected or reconnected, because earlier
+    /// publications may have been missed.
     pub fn connected(&mut self, now: Instant, node: NodeId, effects: &mut Vec<UpdateEffect>) {
         if self.follow(node) {
             self.settle(node);
@@ -257,10 +258,10 @@ impl Updates {
         }
     }
 
-    /// A publication arrived.
+    /// Handles a publication.
     ///
     /// # Errors
-    /// [`RecordError`] where it is none; nothing was changed then.
+    /// [`RecordError`] if the record is not a valid publication. The state is then unchanged.
     pub fn publication(
         &mut self,
         now: Instant,
@@ -302,11 +303,11 @@ impl Updates {
         Ok(())
     }
 
-    /// A snapshot arrived.
+    /// Handles a snapshot.
     ///
     /// # Errors
-    /// [`RecordError`] where it is none, or contains what is no publication of the same node and
-    /// start; nothing was changed then.
+    /// [`RecordError`] if the record is not a valid snapshot, or contains anything but publications
+    /// of the same node and incarnation. The state is then unchanged.
     pub fn snapshot(
         &mut self,
         record: &Record<'_>,
@@ -345,7 +346,7 @@ impl Updates {
         Ok(())
     }
 
-    /// Time has passed: asks those again that have not answered.
+    /// Repeats the snapshot requests that timed out.
     pub fn tick(&mut self, now: Instant, effects: &mut Vec<UpdateEffect>) {
         while let Some(&(due, node)) = self.deadlines.first()
             && due <= now
@@ -354,13 +355,13 @@ impl Updates {
         }
     }
 
-    /// When [`Updates::tick`] wants to be called.
+    /// Returns the time at which [`Updates::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|&(due, _)| due)
     }
 
-    /// Forgets a node that is no longer followed.
+    /// Drops the state of a node that is no longer followed.
     pub fn forget(&mut self, node: NodeId) {
         self.settle(node);
         if let Some(publisher) = self.publishers.remove(&node) {
@@ -368,16 +369,16 @@ impl Updates {
         }
     }
 
-    /// What happened so far.
+    /// Returns the totals since the start.
     #[must_use]
     pub fn counters(&self) -> UpdateCounters {
         self.counters
     }
 
-    /// Asserts what holds between two calls.
+    /// Checks the state for consistency.
     ///
     /// # Panics
-    /// Where it does not: a bug.
+    /// If the state is inconsistent, which is a bug.
     pub fn check_invariants(&self) {
         let mut bytes = 0;
         for (node, publisher) in &self.publishers {
@@ -398,7 +399,7 @@ impl Updates {
         assert!(self.publishers.len() <= PUBLISHERS && bytes <= HELD_BYTES);
     }
 
-    /// True where the node is followed, or was taken in now.
+    /// Starts following a node if there is room. Returns true if the node is followed.
     fn follow(&mut self, node: NodeId) -> bool {
         let full = self.publishers.len() >= PUBLISHERS;
         match self.publishers.entry(node) {
@@ -414,7 +415,8 @@ impl Updates {
         }
     }
 
-    /// True where an incarnation is the node's newest; begins anew where it is a newer one.
+    /// Returns true if `incarnation` is the node's newest. A newer incarnation resets the node's
+    /// state.
     fn is_current(&mut self, node: NodeId, incarnation: Incarnation) -> bool {
         let Some(publisher) = self.publishers.get(&node) else {
             return false;
@@ -434,7 +436,8 @@ impl Updates {
         true
     }
 
-    /// Delivers what was held and has its turn; stops asking where nothing is missing any more.
+    /// Delivers the buffered publications that are next in order. Stops requesting snapshots if no
+    /// gap remains.
     fn release(&mut self, node: NodeId, effects: &mut Vec<UpdateEffect>) {
         let Some(publisher) = self.publishers.get_mut(&node) else {
             return;
@@ -442,7 +445,7 @@ impl Updates {
         while let Some(first) = publisher.held.first_entry() {
             let sequence = *first.key();
             if sequence > publisher.contained.saturating_add(1) {
-                // Asking again at once would let a node that answers wrongly keep us busy.
+                // Do not request again at once: a node with bad replies could keep us busy.
                 return;
             }
             let held = first.remove();
@@ -473,7 +476,7 @@ impl Updates {
             self.deadlines.remove(&(due, node));
         }
         if publisher.asked >= REQUESTS {
-            // A later publication begins anew: it shows that the node lives.
+            // Give up until another publication shows that the node is alive.
             publisher.asked = 0;
             publisher.held.values().for_each(|held| self.held_bytes -= held.bytes);
             publisher.held.clear();
@@ -488,7 +491,7 @@ impl Updates {
     }
 }
 
-/// The publication in a record.
+/// Decodes a publication.
 fn read(record: &Record<'_>) -> Result<Update, RecordError> {
     let message_type = record.message_type();
     let wrong = |field| RecordError::Value { message_type, field };

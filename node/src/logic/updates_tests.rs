@@ -1,4 +1,4 @@
-//! Publications that get lost, come twice, late or damaged, and what a subscriber makes of them.
+//! Tests how a subscriber handles lost, duplicate, late and corrupt publications.
 
 use super::*;
 
@@ -9,12 +9,12 @@ fn publications(incarnation: u64) -> Publications {
     Publications::new(NODE, Role::Worker, Incarnation(incarnation))
 }
 
-/// Feeds one record and says what came of it: `ask`, or `incarnation.sequence news`.
+/// Feeds one record and returns the effects as `ask` or `incarnation.sequence news`.
 fn fed(updates: &mut Updates, now: Instant, bytes: &[u8]) -> Vec<String> {
     let mut effects = Vec::new();
     let record = Records::of(bytes).next().unwrap().unwrap();
     if record.message_type() == TelemetrySnapshot::NUMBER {
-        // Its node is stamped by the connection that it travels on.
+        // In production, the connection fills in the snapshot's node ID.
         let mut bytes = bytes.to_vec();
         record::stamp(&mut bytes, NODE, 1, 1);
         let record = Records::of(&bytes).next().unwrap().unwrap();
@@ -47,7 +47,7 @@ fn ticked(updates: &mut Updates, now: Instant) -> Vec<String> {
 }
 
 #[test]
-fn in_order_everything_is_delivered_and_nothing_asked() {
+fn publications_in_order_are_delivered_without_a_snapshot() {
     let (mut from, mut to) = (publications(3), Updates::new());
     let first = from.status(b"{}").to_vec();
     assert_eq!(fed(&mut to, NOW, &first), ["3.1 {}"]);
@@ -59,7 +59,7 @@ fn in_order_everything_is_delivered_and_nothing_asked() {
 }
 
 #[test]
-fn a_gap_is_closed_by_a_snapshot_and_each_is_delivered_once() {
+fn a_snapshot_closes_a_gap_and_each_update_is_delivered_once() {
     let (mut from, mut to) = (publications(1), Updates::new());
     assert_eq!(fed(&mut to, NOW, from.status(b"a")), ["1.1 a"]);
     from.status(b"lost");
@@ -67,7 +67,7 @@ fn a_gap_is_closed_by_a_snapshot_and_each_is_delivered_once() {
     assert_eq!(fed(&mut to, NOW, from.status(b"d")), ["ask"]);
     assert_eq!(fed(&mut to, NOW, from.alert(AlertLevel::Change, "e")), [""; 0]);
     let snapshot = from.snapshot(RequestId(1));
-    // Published after the snapshot was made, and here before it.
+    // This was published after the snapshot but arrives before it.
     assert_eq!(fed(&mut to, NOW, from.alert(AlertLevel::Change, "f")), [""; 0]);
     assert_eq!(
         fed(&mut to, NOW, &snapshot),
@@ -75,13 +75,13 @@ fn a_gap_is_closed_by_a_snapshot_and_each_is_delivered_once() {
     );
     assert_eq!(to.next_deadline(), None);
     assert_eq!(fed(&mut to, NOW, from.status(b"g")), ["1.7 g"]);
-    // A second copy says nothing new.
+    // A duplicate snapshot delivers nothing.
     assert_eq!(fed(&mut to, NOW, &snapshot), [""; 0]);
     assert_eq!(to.counters().gaps, 1);
 }
 
 #[test]
-fn a_gap_that_fills_by_itself_needs_no_answer() {
+fn a_gap_filled_by_a_late_publication_needs_no_snapshot() {
     let (mut from, mut to) = (publications(1), Updates::new());
     let one = from.status(b"1").to_vec();
     let two = from.status(b"2").to_vec();
@@ -91,7 +91,7 @@ fn a_gap_that_fills_by_itself_needs_no_answer() {
 }
 
 #[test]
-fn a_snapshot_without_gap_is_the_beginning() {
+fn a_new_subscriber_starts_from_a_snapshot() {
     let (mut from, mut to) = (publications(2), Updates::new());
     for at in 0..ALERTS_KEPT + 5 {
         from.alert(AlertLevel::Change, &at.to_string());
@@ -103,7 +103,7 @@ fn a_snapshot_without_gap_is_the_beginning() {
     assert_eq!(delivered.len(), ALERTS_KEPT);
     assert_eq!(delivered[0], "2.6 Change: 5");
     assert_eq!(fed(&mut to, NOW, from.status(b"s")), ["2.106 s"]);
-    // A node that has published nothing answers too, and is asked no further.
+    // An empty snapshot also ends the requests.
     let mut to = Updates::new();
     to.connected(NOW, NODE, &mut Vec::new());
     assert_eq!(fed(&mut to, NOW, &publications(2).snapshot(RequestId(1))), [""; 0]);
@@ -111,7 +111,7 @@ fn a_snapshot_without_gap_is_the_beginning() {
 }
 
 #[test]
-fn a_restart_begins_anew_and_the_predecessor_is_stale() {
+fn a_restart_resets_the_sequence_and_makes_old_updates_stale() {
     let (mut old, mut new, mut to) = (publications(4), publications(5), Updates::new());
     fed(&mut to, NOW, old.status(b"old"));
     old.status(b"lost");
@@ -129,7 +129,7 @@ fn a_restart_begins_anew_and_the_predecessor_is_stale() {
 }
 
 #[test]
-fn who_does_not_answer_is_asked_ever_less_until_it_is_heard_again() {
+fn snapshot_requests_back_off_then_stop_until_the_next_publication() {
     let (mut from, mut to) = (publications(1), Updates::new());
     from.status(b"lost");
     assert_eq!(fed(&mut to, NOW, from.status(b"2")), ["ask"]);
@@ -148,7 +148,7 @@ fn who_does_not_answer_is_asked_ever_less_until_it_is_heard_again() {
 }
 
 #[test]
-fn what_is_held_is_bounded_and_covered_later() {
+fn the_gap_buffer_is_bounded_and_a_snapshot_covers_the_rest() {
     let (mut from, mut to) = (publications(1), Updates::new());
     from.status(b"lost");
     for _ in 0..HELD + 10 {
@@ -192,7 +192,7 @@ fn long_alerts_are_cut_between_characters() {
 }
 
 #[test]
-fn damaged_records_change_nothing_but_what_they_say() {
+fn corrupt_records_leave_the_state_consistent() {
     let mut rng = fastrand::Rng::with_seed(5);
     let mut from = publications(2);
     from.status(br#"{"slots":2}"#);
@@ -228,10 +228,10 @@ fn damaged_records_change_nothing_but_what_they_say() {
     assert!(accepted > 1_000 && refused > 1_000, "{accepted} accepted, {refused} refused");
 }
 
-/// Publications, requests and answers get lost and the publisher restarts; once nothing is lost any
-/// more, the subscriber knows the newest status and has had every alert that was kept, each once.
+/// Loses publications, requests and replies, and restarts the publisher. After the losses stop, the
+/// subscriber must have the newest status and each kept alert exactly once.
 #[test]
-fn under_loss_the_subscriber_ends_with_what_the_publisher_has() {
+fn the_subscriber_converges_after_random_losses() {
     let (mut lost, mut restarts, mut gaps) = (0, 0, 0);
     for seed in 0..200 {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -241,7 +241,7 @@ fn under_loss_the_subscriber_ends_with_what_the_publisher_has() {
         let mut handed_on = Vec::new();
         let mut kept: Vec<String> = Vec::new();
         let mut status = String::new();
-        // What is on its way: the subscriber's requests and the publisher's answers.
+        // The requests and replies in flight.
         let mut requests = 0;
         let mut arriving: VecDeque<Vec<u8>> = VecDeque::new();
         let steps = 300;
