@@ -1,8 +1,8 @@
-//! Reads the sizes and durations of a job, for the command line and for Python.
+//! Parses a job's sizes and durations, for the command line and for Python.
 
 use proto::time::Duration;
 
-/// Units of memory. A letter alone means what schedulers mean by it: a power of 1024.
+/// Units of memory. A single letter means a power of 1024, as in other schedulers.
 const BYTES: &[(&str, u64)] = &[
     ("", 1),
     ("B", 1),
@@ -30,10 +30,10 @@ const TIMES: &[(&str, u64)] = &[
     ("ms", 1_000),
 ];
 
-/// Bytes: `512MiB`, `4G`, `1.5G`, `100000`.
+/// Parses a size in bytes, such as `512MiB`, `4G`, `1.5G` or `100000`.
 ///
 /// # Errors
-/// A sentence that says which texts are valid.
+/// A message that describes the valid forms.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let digits = text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -48,10 +48,10 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A duration: `90s`, `1h30m`, `500ms`.
+/// Parses a duration such as `90s`, `1h30m` or `500ms`.
 ///
 /// # Errors
-/// A sentence that says which texts are valid.
+/// A message that describes the valid forms.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let wrong = || "a duration with its units is wanted, such as 90s, 5m or 1h30m".to_owned();
     let mut rest = text;
@@ -62,7 +62,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         let (number, behind) = rest.split_at(digits);
         let length = behind.find(|it: char| !it.is_ascii_alphabetic()).unwrap_or(behind.len());
         let (unit, behind) = behind.split_at(length);
-        // Each unit at most once, the longer first: 30m1h is a mistake for something else.
+        // Allow each unit once, in descending order: `30m1h` is probably a typo.
         let at = units.iter().position(|(name, _)| *name == unit).ok_or_else(wrong)?;
         let (now, later) = units.split_at(at + 1);
         let size = now.last().map_or(0, |(_, size)| *size);
@@ -76,7 +76,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_micros(micros))
 }
 
-/// A decimal number times a unit, without rounding what matters: `None` for anything else.
+/// Multiplies a decimal number by `unit` exactly and rounds the result down. Returns `None` for an
+/// invalid number or on overflow.
 #[must_use]
 pub fn scaled(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_have_units_of_1024_unless_they_say_otherwise() {
+    fn size_units_are_binary_unless_explicitly_decimal() {
         for (text, size) in [
             ("100", 100),
             ("4G", 4 << 30),

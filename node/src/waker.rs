@@ -1,7 +1,7 @@
-//! How other threads wake an event loop out of its poll.
+//! Lets other threads wake an event loop from its poll.
 //!
-//! A system call is made only while the loop is parked; a loop at work costs its wakers one atomic
-//! operation. What is to be done then, the loop looks up in its own queues.
+//! A wake makes a system call only if the loop is parked. Otherwise it costs one atomic operation.
+//! A wake carries no data; the loop finds the work in its own queues.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use rustix::event::EventfdFlags;
 
-/// The loop works, and nobody has woken it since its last look.
+/// The loop is running and has not been woken since it last checked its queues.
 const WORKING: u8 = 0;
-/// The loop waits in its poll, or is about to.
+/// The loop is waiting in its poll, or is about to.
 const PARKED: u8 = 1;
-/// Somebody woke it: it must not park before its next look.
+/// The loop was woken and must check its queues before it parks.
 const WOKEN: u8 = 2;
 
-/// Wakes one event loop; clones wake the same.
+/// A handle that wakes an event loop. Clones wake the same loop.
 #[derive(Clone, Debug)]
 pub struct Waker {
     shared: Arc<Shared>,
@@ -30,46 +30,47 @@ struct Shared {
 }
 
 impl Waker {
-    /// A waker and its event descriptor.
+    /// Creates a waker and its event descriptor.
     ///
     /// # Errors
-    /// Where the process has no descriptor left.
+    /// Fails if the process has no descriptor left.
     pub(crate) fn new() -> io::Result<Waker> {
         let event = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Waker { shared: Arc::new(Shared { state: AtomicU8::new(WORKING), event }) })
     }
 
-    /// Makes the loop look at its queues once more. Call it after what it should find is there.
+    /// Makes the loop check its queues again. Call this after queueing the work.
     pub fn wake(&self) {
-        // Release: whoever sees WOKEN sees what was queued before. The swap and those of the loop
-        // are in one order: either the loop parked before, and is written to, or it finds WOKEN
-        // when it wants to park, and does not.
+        // Release: a thread that sees WOKEN also sees the work queued before. This swap is totally
+        // ordered with the loop's operations on the state. Either the loop parked first and we
+        // write to the descriptor, or it sees WOKEN and does not park.
         if self.shared.state.swap(WOKEN, Ordering::AcqRel) == PARKED {
-            // It fails only where the counter is full, and then the loop wakes anyway.
+            // The write fails only if the counter is full, which wakes the loop anyway.
             let _ = rustix::io::write(&self.shared.event, &1u64.to_ne_bytes());
         }
     }
 
-    /// The loop wants to wait. False where it must look at its queues first.
+    /// Marks the loop as parked. Returns false if it must check its queues first.
     pub(crate) fn park(&self) -> bool {
         let state = &self.shared.state;
         state.compare_exchange(WORKING, PARKED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
-    /// The loop is awake and about to look at its queues: wakes from here on count for the next
-    /// time. `readable` says that the descriptor was. True where a thread woke the loop.
+    /// Marks the loop as running, before it checks its queues. Later wakes apply to the next poll.
+    ///
+    /// `readable` is true if the descriptor fired. Returns true if a thread woke the loop.
     pub(crate) fn unpark(&self, readable: bool) -> bool {
-        // Acquire: what was queued before a wake that is taken back here is seen in the look.
+        // Acquire: the loop sees all work queued before the wake that this swap clears.
         let before = self.shared.state.swap(WORKING, Ordering::AcqRel);
         if readable {
             let mut count = [0; 8];
-            // Nothing to read is as good: it was only to be emptied.
+            // The read only drains the descriptor, so it is fine if it is already empty.
             let _ = rustix::io::read(&self.shared.event, &mut count);
         }
         before == WOKEN
     }
 
-    /// For the poll; valid as long as this waker lives.
+    /// Returns the descriptor to poll.
     pub(crate) fn descriptor(&self) -> &OwnedFd {
         &self.shared.event
     }
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_descriptor_is_written_only_for_a_parked_loop_and_once() {
+    fn the_descriptor_is_written_once_and_only_for_a_parked_loop() {
         let waker = Waker::new().unwrap();
         waker.wake();
         assert!(!is_readable(&waker));

@@ -1,4 +1,5 @@
-//! Real sockets over loopback: two processes, lost servers, late and garbled answers, order.
+//! Tests real sockets over loopback: two processes, lost servers, late and corrupt replies, and
+//! ordering.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -31,7 +32,7 @@ const LINK: Link = Link(1);
 const SERVER: NodeId = NodeId(0x5e);
 const CLIENT: NodeId = NodeId(0xc1);
 
-/// A hang is a failure: no wait of these tests is longer.
+/// The timeout of every wait in these tests, which turns a hang into a failure.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
 
 fn identity(node: NodeId, role: Role, incarnation: u64) -> Identity {
@@ -50,14 +51,14 @@ fn server(address: &str, incarnation: u64) -> Network {
     Network::bind(identity, address, Exposure::Loopback, Clock::start()).unwrap()
 }
 
-/// A record that asks, with a number to be repeated.
+/// Returns a request with the ID `number`.
 fn question(number: u64) -> Vec<u8> {
     let envelope = Envelope { request_id: number, ..Default::default() };
     let parts = vec![&b""[..]; KeyRange::PARTS.len()];
     encode(&KeyRange { envelope, ..Default::default() }, &parts)
 }
 
-/// The record that answers it; `by` tells who did.
+/// Returns the reply to request `number`. `by` identifies the server.
 fn answer(number: u64, by: u64) -> Vec<u8> {
     let envelope = Envelope { request_id: number, ..Default::default() };
     let parts = vec![&b""[..]; KeyResult::PARTS.len()];
@@ -78,7 +79,7 @@ fn until(network: &mut Network, clock: Clock, mut done: impl FnMut(NetworkEvent<
     }
 }
 
-/// A server in a thread of its own, ended when it goes out of scope.
+/// A server on its own thread, stopped on drop.
 struct Serving {
     address: String,
     stop: Arc<AtomicBool>,
@@ -87,7 +88,7 @@ struct Serving {
 }
 
 impl Serving {
-    /// Answers each question in the name of its incarnation.
+    /// Starts a server that replies to each request with its incarnation.
     fn new(address: &str, incarnation: u64) -> Serving {
         let mut network = server(address, incarnation);
         let address = network.bound_address().unwrap().to_owned();
@@ -125,7 +126,7 @@ impl Drop for Serving {
     }
 }
 
-/// Set for the process that a test starts: address to bind, incarnation and what it does.
+/// The variable that gives the helper process its address, incarnation and behaviour.
 const CHILD: &str = "REMUDA_TEST_SOCKETS";
 
 #[test]
@@ -140,7 +141,7 @@ fn process_that_serves() {
         if task == "dies" {
             network.poll(None, &mut |event| {
                 if matches!(event, NetworkEvent::Record { .. }) {
-                    // As kill -9 between request and reply: nothing is sent or closed.
+                    // Simulate `kill -9` between request and reply: nothing is sent or closed.
                     let own = rustix::process::getpid();
                     rustix::process::kill_process(own, rustix::process::Signal::KILL).unwrap();
                 }
@@ -213,7 +214,7 @@ fn a_server_killed_between_request_and_reply_answers_after_its_restart() {
         let answered = client.call(question(0), read_answer).unwrap();
         (answered, *client.counters())
     });
-    // It ends by the request, not by this test.
+    // The server kills itself when it receives the request.
     use std::os::unix::process::ExitStatusExt;
     assert_eq!(first.child.wait().unwrap().signal(), Some(9));
     let _second = ServingProcess::new(&address, 2, "answers");
@@ -235,7 +236,7 @@ fn a_client_without_server_gives_up_with_a_typed_error() {
     assert_eq!(client.counters().reset, 3);
 }
 
-/// A server made of a bare socket, which may say anything; ended when it goes out of scope.
+/// A server on a bare socket that can send arbitrary bytes, stopped on drop.
 struct BareServer {
     address: String,
     stop: Arc<AtomicBool>,
@@ -243,13 +244,13 @@ struct BareServer {
 }
 
 impl BareServer {
-    /// `react` gets each frame and the routing id of its sender.
+    /// Starts a server that calls `react` with each frame and its sender's routing ID.
     fn new(mut react: impl FnMut(&zmq::Socket, &[u8], &[u8]) + Send + 'static) -> BareServer {
         let context = zmq::Context::new();
         let socket = context.socket(zmq::ROUTER).unwrap();
         socket.set_router_handover(true).unwrap();
         socket.set_linger(0).unwrap();
-        // How often it looks whether it should end.
+        // The interval between checks of the stop flag.
         socket.set_rcvtimeo(20).unwrap();
         socket.bind("tcp://127.0.0.1:*").unwrap();
         let address = socket.get_last_endpoint().unwrap().unwrap();
@@ -304,8 +305,8 @@ fn an_answer_that_arrives_after_the_socket_was_reset_is_dropped() {
         hellos += 1;
         let send = |record: Vec<u8>| socket.send_multipart([id, &record], 0).unwrap();
         send(hello_reply(hellos));
-        // The first request, which came with its hello, stays without an answer. Its answer comes
-        // on the next socket, before the right one.
+        // Ignore the first request, which came with the first hello. Its reply arrives late on the
+        // next socket, before the correct reply.
         if hellos > 1 {
             send(stamped(answer(1, 666), hellos - 1, 2));
             send(stamped(answer(1, 42), hellos, 2));
@@ -318,7 +319,7 @@ fn an_answer_that_arrives_after_the_socket_was_reset_is_dropped() {
 }
 
 #[test]
-fn a_server_that_answers_garbage_is_given_up() {
+fn the_client_gives_up_on_a_server_that_sends_garbage() {
     let mut frames = 0u32;
     let server = BareServer::new(move |socket, id, _| {
         frames += 1;
@@ -332,7 +333,7 @@ fn a_server_that_answers_garbage_is_given_up() {
         let RpcError::Call(CallError::GaveUp { attempts: 3, .. }) = error else {
             panic!("{error:?}")
         };
-        // On a machine so busy that three attempts pass unconnected, it asks once more.
+        // On a busy machine all three attempts may pass before connecting; try again then.
         if client.network().counters().malformed.total() > 0 {
             return;
         }
@@ -354,7 +355,7 @@ fn an_answer_of_another_type_is_a_typed_error() {
 }
 
 #[test]
-fn malformed_frames_get_typed_errors_and_other_peers_go_on() {
+fn malformed_frames_get_typed_errors_and_do_not_affect_other_peers() {
     let serving = Serving::new("tcp://127.0.0.1:*", 1);
     let mut honest = client(&serving.address, CallPolicy { timeout: LONGEST_WAIT, ..QUICK });
     let context = zmq::Context::new();
@@ -375,7 +376,7 @@ fn malformed_frames_get_typed_errors_and_other_peers_go_on() {
         (too_large, ErrorCode::TooLarge),
         (question(1), ErrorCode::HelloFirst),
     ] {
-        // Something that has three parts is passed over without an answer.
+        // A message with three parts is ignored without a reply.
         hostile.send_multipart([&b"a"[..], b"b", b"c"], 0).unwrap();
         hostile.send(&frame[..], 0).unwrap();
         let reply = hostile.recv_bytes(0).unwrap();
@@ -386,7 +387,7 @@ fn malformed_frames_get_typed_errors_and_other_peers_go_on() {
     assert_eq!(honest.counters().repeated, 0);
 }
 
-/// What a server sees of a script: questions by number, and who came and went.
+/// An event that the server sees during a script.
 #[derive(Debug, PartialEq)]
 enum Seen {
     Joined,
@@ -403,7 +404,7 @@ fn see(event: &NetworkEvent<'_>) -> Option<Seen> {
     }
 }
 
-/// Three connections one after the other, each with records of several sizes.
+/// The script has three consecutive connections, each with records of several sizes.
 const CONNECTIONS: u64 = 3;
 const QUESTIONS: u64 = 2_000;
 
@@ -451,8 +452,8 @@ fn seen_through_real_sockets() -> Vec<Seen> {
     seen
 }
 
-/// The same two state machines without sockets, as the simulator drives them; every frame arrives
-/// a second time when its connection is over.
+/// Runs the same script without sockets, as the simulator would. Every frame arrives a second time
+/// after its connection has ended.
 fn seen_without_sockets() -> Vec<Seen> {
     let limits = NetworkLimits::NODE;
     let mut client = Sessions::new(identity(CLIENT, Role::Worker, 1), limits);
@@ -499,7 +500,7 @@ fn an_idle_network_sleeps_and_a_wake_ends_its_poll() {
     let mut network =
         Network::bind(identity, "tcp://127.0.0.1:*", Exposure::Loopback, clock).unwrap();
     network.perform(NetworkEffect::Open { link: LINK, address: serving.address.clone() });
-    // A link to nobody, with something to send.
+    // An unreachable link with a queued record.
     let nobody = Link(2);
     network.perform(NetworkEffect::Open { link: nobody, address: "tcp://127.0.0.1:1".into() });
     network.perform(NetworkEffect::Send { to: Peer::Link(nobody), record: question(1) });
@@ -512,7 +513,7 @@ fn an_idle_network_sleeps_and_a_wake_ends_its_poll() {
     let wakeups = network.wakeups() - before;
     assert!(wakeups <= 20, "{wakeups} wake-ups in 300 ms without anything to do");
 
-    // A wake before the poll is not forgotten, and one during it ends it.
+    // A wake before the poll is not lost, and a wake during the poll ends it.
     let waker = network.waker();
     waker.wake();
     assert_eq!(network.poll(None, &mut |_| {}), 0);
@@ -522,7 +523,7 @@ fn an_idle_network_sleeps_and_a_wake_ends_its_poll() {
 }
 
 #[test]
-fn an_address_that_strangers_reach_is_refused() {
+fn an_exposed_address_is_refused() {
     for address in ["tcp://0.0.0.0:*", "tcp://*:*", "nonsense"] {
         let identity = identity(SERVER, Role::Master, 1);
         let bound = Network::bind(identity, address, Exposure::Loopback, Clock::start());
@@ -543,7 +544,7 @@ fn an_address_in_use_or_unusable_is_a_typed_error() {
         Clock::start(),
     );
     assert!(matches!(taken, Err(NetworkError::Bind { .. })));
-    // It is told at once, not when something else ends the poll.
+    // The failure is reported at once, without another event ending the poll.
     let clock = Clock::start();
     let mut network = Network::client(identity(CLIENT, Role::Worker, 1), clock).unwrap();
     network.perform(NetworkEffect::Open { link: LINK, address: "not an address".into() });
@@ -555,7 +556,7 @@ fn an_address_in_use_or_unusable_is_a_typed_error() {
 }
 
 #[test]
-fn request_ids_travel_back() {
+fn replies_carry_the_request_id() {
     let serving = Serving::new("tcp://127.0.0.1:*", 1);
     let mut client = client(&serving.address, QUICK);
     for expected in 1..5 {
@@ -584,7 +585,7 @@ fn the_built_in_libzmq_has_curve() {
 }
 
 #[test]
-fn a_link_comes_back_after_a_protocol_error() {
+fn a_link_reconnects_after_a_protocol_error() {
     use std::io::{Read, Write};
 
     let folder = tempfile::tempdir_in("/tmp").unwrap();
@@ -607,7 +608,7 @@ fn a_link_comes_back_after_a_protocol_error() {
 }
 
 #[test]
-fn a_node_has_more_links_than_one_context_of_libzmq_has_sockets() {
+fn links_can_exceed_the_socket_limit_of_one_libzmq_context() {
     let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     limit.current = limit.maximum;
     rustix::process::setrlimit(rustix::process::Resource::Nofile, limit).unwrap();

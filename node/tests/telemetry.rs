@@ -1,4 +1,4 @@
-//! Telemetry over real sockets: what PUB/SUB loses comes back by a snapshot.
+//! Tests over real sockets that snapshots recover the telemetry that PUB/SUB loses.
 
 #![expect(clippy::unwrap_used, reason = "a test: what fails is to end it")]
 
@@ -16,7 +16,7 @@ const NODE: NodeId = NodeId(0x1234);
 const CLUSTER: ClusterId = ClusterId(0x77);
 const LINK: Link = Link(5);
 
-/// How long anything may take before a test gives up; nothing is expected to take a second.
+/// The timeout of every wait. No step should take even a second.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn identity(node: NodeId, role: Role, incarnation: u64) -> Identity {
@@ -30,7 +30,7 @@ fn identity(node: NodeId, role: Role, incarnation: u64) -> Identity {
     }
 }
 
-/// A node that publishes and answers on its ordinary port.
+/// A node that publishes telemetry and serves snapshots on its regular port.
 struct Node {
     context: zmq::Context,
     publisher: Publisher,
@@ -41,7 +41,7 @@ struct Node {
     relay: Option<Relay>,
 }
 
-/// Stands between publisher and subscribers and loses what it is told to.
+/// A relay between publisher and subscribers that can drop publications.
 struct Relay {
     from: zmq::Socket,
     to: zmq::Socket,
@@ -77,7 +77,7 @@ impl Node {
         Node::start(incarnation, "tcp://127.0.0.1:0", "tcp://127.0.0.1:*").unwrap()
     }
 
-    /// One that publishes through a relay.
+    /// Starts a node that publishes through a relay.
     fn with_relay(incarnation: u64) -> Node {
         let mut node = Node::new(incarnation);
         let (from, to) = (node.context.socket(zmq::SUB), node.context.socket(zmq::PUB));
@@ -89,13 +89,13 @@ impl Node {
         node
     }
 
-    /// Ends this one and starts its next incarnation on the same ports.
+    /// Stops this node and starts a new incarnation on the same ports.
     fn restart(self, incarnation: u64) -> Node {
         let (telemetry, ordinary) = self.addresses();
         drop(self);
         let clock = Clock::start();
         loop {
-            // The ports are given back by a thread of ZeroMQ's own.
+            // A ZeroMQ background thread releases the ports, so retry until it has.
             if let Some(node) = Node::start(incarnation, &telemetry, &ordinary) {
                 return node;
             }
@@ -190,15 +190,15 @@ impl Dashboard {
         self.subscriber.updates().check_invariants();
     }
 
-    /// Lets both work until publications come directly: the first time, a snapshot may have been
-    /// what caught up.
+    /// Runs both sides until publications arrive directly. The first catch-up may have used a
+    /// snapshot.
     fn settle(&mut self, node: &mut Node) {
         self.catch_up(node);
         self.catch_up(node);
     }
 
-    /// Lets both work, the node publishing now and then, until the newest status is known, the link
-    /// has been used and no request is open.
+    /// Runs both sides, with the node publishing periodically, until the subscriber has the newest
+    /// status, has used the link and has no open request.
     fn catch_up(&mut self, node: &mut Node) {
         let begin = self.clock.now();
         loop {
@@ -231,7 +231,7 @@ impl Dashboard {
         texts.collect()
     }
 
-    /// Numbers only ever grow, within an incarnation and from one to the next.
+    /// Asserts that updates increase strictly by incarnation and sequence number.
     fn check_order(&self) {
         let numbers: Vec<_> = self.updates.iter().map(|u| (u.incarnation, u.sequence)).collect();
         assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
@@ -240,7 +240,7 @@ impl Dashboard {
 }
 
 #[test]
-fn what_was_lost_on_the_way_comes_back() {
+fn publications_lost_in_transit_are_recovered() {
     let mut node = Node::with_relay(1);
     let mut dashboard = Dashboard::of(&node);
     dashboard.settle(&mut node);
@@ -262,7 +262,7 @@ fn what_was_lost_on_the_way_comes_back() {
 }
 
 #[test]
-fn who_is_forgotten_and_followed_again_is_new() {
+fn a_node_that_is_followed_again_starts_afresh() {
     let mut node = Node::new(1);
     node.publisher.alert(AlertLevel::Change, "kept");
     let mut dashboard = Dashboard::of(&node);
@@ -276,11 +276,11 @@ fn who_is_forgotten_and_followed_again_is_new() {
 }
 
 #[test]
-fn what_a_slow_subscriber_had_no_room_for_comes_back() {
+fn publications_dropped_for_a_slow_subscriber_are_recovered() {
     let mut node = Node::new(1);
     let mut dashboard = Dashboard::of(&node);
     dashboard.settle(&mut node);
-    // Far more than the queues of both sides and of the kernel hold, and nobody reads.
+    // Publish far more than the socket and kernel buffers hold, without reading.
     let large = format!("{{\"filler\":\"{}\"}}", "x".repeat(64 << 10));
     for _ in 0..1_000 {
         node.publisher.status(large.as_bytes());
@@ -295,7 +295,7 @@ fn what_a_slow_subscriber_had_no_room_for_comes_back() {
 }
 
 #[test]
-fn a_subscriber_that_comes_late_learns_what_is_kept() {
+fn a_late_subscriber_gets_the_kept_alerts() {
     let mut node = Node::new(3);
     node.publisher.alert(AlertLevel::Change, "long ago");
     node.status();
@@ -307,13 +307,13 @@ fn a_subscriber_that_comes_late_learns_what_is_kept() {
 }
 
 #[test]
-fn a_publisher_that_comes_back_is_followed_in_its_new_incarnation() {
+fn a_restarted_publisher_is_followed_in_its_new_incarnation() {
     let mut node = Node::new(1);
     let mut dashboard = Dashboard::of(&node);
     node.publisher.alert(AlertLevel::Change, "of the first");
     dashboard.catch_up(&mut node);
     let mut node = node.restart(2);
-    // Nobody can have connected to it yet, so this is lost but for the snapshot.
+    // No subscriber can be connected yet, so only a snapshot can deliver this alert.
     node.publisher.alert(AlertLevel::Change, "of the second");
     dashboard.catch_up(&mut node);
     assert_eq!(dashboard.alerts(), ["of the first", "of the second"]);
