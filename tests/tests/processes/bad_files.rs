@@ -1,5 +1,6 @@
-//! Files that are wrong, unusual or cut off in the middle: each gets a clear error or comes back as
-//! it was, and nothing is lost or half there.
+//! Tests malformed, unusual and interrupted files.
+//!
+//! Each must give a clear error or be read back unchanged. Nothing may be lost or partly visible.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -25,14 +26,14 @@ use crate::strangers::Stranger;
 
 const STORES: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "0"];
 
-/// Puts blocks as a client does that does not look at what it sends.
+/// A client that stores blocks without validating them.
 struct Forger {
     nodes: Vec<Stranger>,
     ring_version: u64,
     requests: u64,
 }
 
-/// What a node answers to the request of this number, read by `read`.
+/// Waits for a node's reply to `request` and decodes it with `read`.
 #[track_caller]
 fn answer<T>(node: &Stranger, request: u64, read: impl Fn(&proto::record::Record<'_>) -> T) -> T {
     until("a node answers", LONG, || {
@@ -56,7 +57,8 @@ impl Forger {
         Forger { nodes, ring_version, requests: 2 }
     }
 
-    /// Puts a block on every node; the code of a refusal, or `None` where all stored it.
+    /// Stores a block on every node. Returns the first error code, or `None` if all nodes stored
+    /// it.
     fn put(&mut self, block: BlockId, kind: BlockKind, content: &[u8]) -> Option<ErrorCode> {
         let put = BlockPut {
             block_uuid: block.to_wire(),
@@ -88,11 +90,11 @@ impl Forger {
 }
 
 #[test]
-fn forged_blocks_manifests_and_trees_are_refused_with_a_sentence() {
+fn forged_blocks_manifests_and_trees_give_clear_errors() {
     let cluster = Cluster::start(STORES);
     let mut forger = Forger::at(&cluster);
 
-    // The bytes of another block, and a block that was cut.
+    // The bytes of another block, and a truncated block.
     let block = vec![7; 100_000];
     let name = Digest::of(BlockKind::Content, &block).block_id();
     for wrong in [&vec![8; 100_000][..], &block[..99_999]] {
@@ -100,7 +102,7 @@ fn forged_blocks_manifests_and_trees_are_refused_with_a_sentence() {
         assert_eq!(told, Some(ErrorCode::WrongDigest));
     }
 
-    // A manifest whose second block is shorter than it says, and one whose block nobody has.
+    // One manifest's second block is shorter than stated, and another's does not exist.
     let (first, second) = (forger.content(&vec![1; BLOCK_BYTES]), forger.content(&[2; 100]));
     let absent = Digest::of(BlockKind::Content, b"nobody stored this");
     for (blocks, said) in
@@ -119,7 +121,7 @@ fn forged_blocks_manifests_and_trees_are_refused_with_a_sentence() {
         assert!(!cluster.place().join("lie").exists(), "nothing is left of it");
     }
 
-    // A tree that climbs out of itself.
+    // A tree with an entry that escapes it.
     let inner = Node::Link { target: b"target".to_vec() };
     let tree =
         Folder::new(vec![Entry { name: b"xx".to_vec(), mode: 0o777, node: inner, modified: None }]);
@@ -128,7 +130,7 @@ fn forged_blocks_manifests_and_trees_are_refused_with_a_sentence() {
     let at = bytes.windows(2).position(|two| two == b"xx").expect("its name is there");
     bytes[at..at + 2].copy_from_slice(b"..");
     let file = FileId(forger.content(&bytes).block_id().0);
-    // What only begins like a tree is a file of these bytes, and nobody can look into it.
+    // An invalid tree is treated as a plain file, so paths inside it do not resolve.
     cluster.run(&["get", &format!("file:{file}"), "climb"]).ok();
     assert_eq!(fs::read(cluster.place().join("climb")).unwrap(), bytes);
     for inside in ["/..", "/target"] {
@@ -136,13 +138,13 @@ fn forged_blocks_manifests_and_trees_are_refused_with_a_sentence() {
         assert_ne!(found.exit, 0, "{found:?}");
     }
 
-    // What was never stored at all.
+    // A file that was never stored.
     let found = cluster.run(&["cat", &format!("file:{}", absent.file_id())]);
     assert_eq!(found.exit, 1, "{found:?}");
     assert!(found.stderr.contains("no storage node has"), "{found:?}");
 }
 
-/// Bytes of the blocks that the storage nodes keep.
+/// Returns the bytes of all blocks on the storage nodes.
 fn used_bytes(cluster: &Cluster) -> u64 {
     let space = cluster.run(&["df", "--json"]).json();
     let nodes = space["nodes"].as_array().expect("nodes");
@@ -150,7 +152,7 @@ fn used_bytes(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn a_put_that_is_killed_leaves_nothing_that_can_be_seen() {
+fn a_killed_put_leaves_nothing_visible() {
     let cluster = Cluster::start(STORES);
     let path = cluster.place().join("large");
     let mut random = fastrand::Rng::with_seed(7);
@@ -173,7 +175,7 @@ fn a_put_that_is_killed_leaves_nothing_that_can_be_seen() {
 }
 
 #[test]
-fn empty_and_sparse_files_come_back_and_cost_what_is_in_them() {
+fn empty_and_sparse_files_are_stored_without_space_for_holes() {
     let cluster = Cluster::start(STORES);
     let place = cluster.place();
     fs::write(place.join("empty"), "").unwrap();
@@ -183,7 +185,7 @@ fn empty_and_sparse_files_come_back_and_cost_what_is_in_them() {
     let path = place.join("sparse");
     let sparse = File::create(&path).unwrap();
     sparse.set_len(1 << 20).unwrap();
-    // 64 GiB, unless the file system hides its holes: then every zero has to be read.
+    // Use 64 GiB only if the file system reports holes. Otherwise every zero must be read.
     let shows_holes = seek(&sparse, SeekFrom::Data(0)) == Err(rustix::io::Errno::NXIO);
     let length: u64 = if shows_holes { 64 << 30 } else { 256 << 20 };
     sparse.set_len(length).unwrap();

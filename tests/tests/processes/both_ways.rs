@@ -1,5 +1,5 @@
-//! A real source tree through the mount, plainly and as EROFS, beside the folder that was stored:
-//! what programs make of it, and what single operations give.
+//! Compares a real source tree with its plain mount and its EROFS mount, using real programs and
+//! single file operations.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -14,10 +14,10 @@ use crate::images::{Both, client_of, is_possible, put};
 
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "0"];
 
-/// Operations of each thread that makes some at random.
+/// The number of random operations per thread.
 const OPERATIONS: usize = 400;
 
-/// Standard output of a shell command that must succeed and not complain.
+/// Returns the standard output of a shell command that must succeed without error output.
 #[track_caller]
 fn shell(folder: &Path, script: &str) -> String {
     let mut command = Command::new("bash");
@@ -28,7 +28,7 @@ fn shell(folder: &Path, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The sources of this repository as a repository of their own, and a file of several blocks.
+/// Copies this repository's sources into a new Git repository, and adds a file of several blocks.
 #[track_caller]
 fn make_sources(folder: &Path) {
     fs::create_dir(folder).expect("make a folder");
@@ -45,7 +45,7 @@ fn make_sources(folder: &Path) {
     fs::write(folder.join(".git/large"), large).expect("make a file");
 }
 
-/// One operation on a path, and what came of it: something to compare, or an errno.
+/// Runs one operation on a path. Returns bytes to compare, or the errno.
 fn operate(path: &Path, operation: u8, (offset, length): (u64, usize)) -> Result<Vec<u8>, i32> {
     let done = match operation {
         0 => fs::symlink_metadata(path).map(|it| {
@@ -69,7 +69,7 @@ fn operate(path: &Path, operation: u8, (offset, length): (u64, usize)) -> Result
     done.map_err(|error| error.raw_os_error().unwrap_or_default())
 }
 
-/// Makes the same operations at random in a folder and where it is shown.
+/// Runs the same random operations on a folder and its mount, and compares the results.
 #[track_caller]
 fn walk(folder: &Path, shown: &Path, paths: &[PathBuf], seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
@@ -87,7 +87,7 @@ fn walk(folder: &Path, shown: &Path, paths: &[PathBuf], seed: u64) {
 }
 
 #[test]
-fn a_source_tree_is_the_same_to_programs_in_both_ways() {
+fn a_source_tree_looks_the_same_in_plain_and_erofs_mounts() {
     if !is_possible() || !has(Need::Rsync) {
         return;
     }
@@ -112,7 +112,7 @@ fn a_source_tree_is_the_same_to_programs_in_both_ways() {
     )
     .unwrap();
     for (way, shown) in [("plain", plain.join("data")), ("image", image.join("data"))] {
-        // What nobody has read yet is read by many at once.
+        // Several threads read at once while the cache is cold.
         std::thread::scope(|scope| {
             for seed in 0..4 {
                 let (folder, shown, paths) = (&folder, &shown, &paths);
@@ -121,11 +121,11 @@ fn a_source_tree_is_the_same_to_programs_in_both_ways() {
         });
         assert_eq!(shell(&shown, digests), wanted.1, "{way}");
         assert_eq!(shell(&shown, archive), wanted.0, "{way}");
-        // Its index knows other inodes, so that it compares the content of every file.
+        // Git's index has different inode numbers, so Git compares the content of every file.
         let git = "git --no-optional-locks -c safe.directory='*'";
         assert_eq!(shell(&shown, &format!("{git} status --porcelain")), "", "{way}");
         assert_eq!(shell(&shown, &format!("{git} log --format=%s")), "sources\n", "{way}");
-        // The root of a tree has no time.
+        // The root of a tree has no modification time.
         let compare = format!("rsync -rlptcOn --delete -i '{}/' ./", folder.display());
         assert_eq!(shell(&shown, &compare), "", "{way}");
         let copy = cluster.place().join(way);
@@ -140,8 +140,8 @@ fn a_source_tree_is_the_same_to_programs_in_both_ways() {
     }
 }
 
-/// A tree that is larger than the memory of whoever reads it: the kernel has to let go of pages, and
-/// gets them again. `REMUDA_PRESSURE_MIB` sets its size.
+/// The tree is larger than the task's memory, so the kernel must evict pages and read them again.
+/// `REMUDA_PRESSURE_MIB` sets its size.
 #[test]
 fn a_task_reads_more_than_its_memory() {
     if !is_possible() {
@@ -158,7 +158,7 @@ fn a_task_reads_more_than_its_memory() {
     let mut random = fastrand::Rng::with_seed(1);
     let large = fs::File::create(folder.join("large")).unwrap();
     for number in 0..mib / 2 {
-        // Half of it lies in each part of an image.
+        // Half of the data goes into each device of the image.
         let mut piece = vec![0; 1 << 20];
         random.fill(&mut piece);
         large.write_all_at(&piece, number << 20).unwrap();

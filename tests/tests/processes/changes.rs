@@ -1,28 +1,28 @@
-//! What users do to jobs after their submission: hold, release, priority, retry, forget.
+//! Tests changes to submitted jobs: hold, release, priority, retry and forget.
 
 use cluster_tests::wait::until;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, LONG, kill};
 
-/// One slot: what runs first is what was dealt first.
+/// A cluster with one slot, so tasks run in the order of their dispatch.
 const NARROW: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "1"];
 
-/// Waits for the end of a job; its exit code.
+/// Waits for a job to end and returns its exit code.
 #[track_caller]
 fn wait(cluster: &Cluster, job: &str) -> i32 {
     cluster.run(&["wait", job]).exit
 }
 
-/// What a task of a job printed.
+/// Returns the standard output of a task.
 #[track_caller]
 fn printed(cluster: &Cluster, job: &str, task: u64) -> String {
     cluster.run(&["cat", &format!("job:{job}/{task}/stdout")]).ok()
 }
 
 #[test]
-fn a_job_on_hold_is_passed_over_until_it_is_released() {
+fn a_held_job_is_skipped_until_it_is_released() {
     let cluster = Cluster::start(NARROW);
     let held = cluster.submit(&["--array", "0-299", "--priority", "5", "--", "sleep", "0.02"]);
     until("it runs", LONG, || (cluster.job(&held)["running"].as_u64() > Some(0)).then_some(()));
@@ -30,8 +30,8 @@ fn a_job_on_hold_is_passed_over_until_it_is_released() {
     assert_eq!((&shown["held"], &shown["priority"]), (&Value::Bool(true), &Value::from(5)));
     assert!(cluster.run(&["status", &held]).ok().contains("state    held"));
     until("nothing of it runs", LONG, || (cluster.job(&held)["running"] == 0).then_some(()));
-    // Later jobs of a lower priority are done meanwhile. The first one's outcome follows the last
-    // ones of the held job.
+    // Later jobs of lower priority run meanwhile. Once the first has ended, the held job's last
+    // outcomes are recorded too.
     assert_eq!(wait(&cluster, &cluster.submit(&["--", "true"])), 0);
     let done = cluster.job(&held)["done"].clone();
     assert_eq!(wait(&cluster, &cluster.submit(&["--array", "0-9", "--", "true"])), 0);
@@ -43,7 +43,7 @@ fn a_job_on_hold_is_passed_over_until_it_is_released() {
     let said = cluster.run(&["hold", &held]);
     assert!(said.exit == 2 && said.stderr.contains("none of its tasks is left"), "{said:?}");
 
-    // One that begins so, and is cancelled so.
+    // A job that is submitted on hold and cancelled while held.
     let held = cluster.submit(&["--hold", "--", "true"]);
     assert_eq!(wait(&cluster, &cluster.submit(&["--", "true"])), 0);
     let now = cluster.job(&held);
@@ -52,7 +52,7 @@ fn a_job_on_hold_is_passed_over_until_it_is_released() {
 }
 
 #[test]
-fn jobs_of_a_higher_priority_are_dealt_first() {
+fn jobs_of_a_higher_priority_are_dispatched_first() {
     let cluster = Cluster::start(NARROW);
     let place = cluster.place();
     let blocker = "until test -e go; do sleep 0.01; done";
@@ -73,17 +73,17 @@ fn jobs_of_a_higher_priority_are_dealt_first() {
         assert_eq!(wait(&cluster, job), 0);
     }
     let order = std::fs::read_to_string(place.join("order")).unwrap();
-    // One task of each may have waited at the worker since before.
+    // One task of each job may already have been queued at the worker.
     let places = |name| order.lines().enumerate().filter(move |(_, line)| *line == name);
     let last = |name| places(name).last().unwrap().0;
     let second = |name| places(name).nth(1).unwrap().0;
     assert!(last("raised") < second("high") && last("high") < second("low"), "{order}");
 }
 
-/// When each task of a job began, in microseconds since 1970; the earliest first.
+/// Returns the sorted start times of a job's tasks, in microseconds since 1970.
 #[track_caller]
 fn beginnings(cluster: &Cluster, job: &str, task_count: usize) -> Vec<u64> {
-    // What a task used may follow its outcome.
+    // A task's accounting may arrive after its outcome.
     until("the accounting of all tasks", LONG, || {
         let table = cluster.run(&["accounting", job, "--csv"]).ok();
         let mut lines = table.lines();
@@ -96,7 +96,7 @@ fn beginnings(cluster: &Cluster, job: &str, task_count: usize) -> Vec<u64> {
 }
 
 #[test]
-fn a_priority_outlives_the_leader_that_took_it() {
+fn a_priority_survives_a_leader_change() {
     let cluster = Cluster::start(&["--workers", "1", "--slots", "2", "--no-restart"]);
     let of = |count: u32| format!("0-{}", count - 1);
     let job = |count| {
@@ -119,17 +119,17 @@ fn a_priority_outlives_the_leader_that_took_it() {
         [(&low, 400), (&high, 100)].map(|(job, count)| beginnings(&cluster, job, count));
     let last = high.last().expect("it has tasks");
     let earlier = low.iter().filter(|begun| *begun < last).count() as u64;
-    // What ran meanwhile, and what was dealt before anybody knew of the priority.
+    // Allow for tasks that ran meanwhile or were dispatched before the priority was known.
     assert!(earlier < before + 150, "{earlier} of 400 began before, of which {before} were over");
     assert_ne!(cluster.leader("master").node, leader.node);
     assert!(cluster.tier("master").iter().any(|it| it.pid.is_none()), "it stays dead");
 }
 
 #[test]
-fn failed_tasks_are_tried_again_with_the_numbers_and_lines_that_they_had() {
+fn retried_tasks_keep_their_original_indices_and_lines() {
     let cluster = Cluster::start(&[&NARROW[..8], &["--slots", "2"]].concat());
     let place = cluster.place().display();
-    // A number or line is good once there is a file of its name.
+    // A task succeeds once the file for its index exists.
     let script =
         format!("echo {{index}} $REMUDA_INDEX $REMUDA_TASK; test -e {place}/good-{{index}}");
     for good in ["10", "14", "16"] {
@@ -148,7 +148,7 @@ fn failed_tasks_are_tried_again_with_the_numbers_and_lines_that_they_had() {
     assert_eq!(wait(&cluster, &second), 1);
     assert_eq!(printed(&cluster, &second, 0), "12 12 0\n");
     assert_eq!(printed(&cluster, &second, 1), "18 18 1\n");
-    // What failed again is tried a third time: it is still what it was in the first job.
+    // A retry of a retry still has the task's index from the first job.
     std::fs::write(cluster.place().join("good-18"), "").unwrap();
     let third = cluster.run(&["retry", &second, "--failed", "--wait"]).ok().trim().to_owned();
     assert_eq!(printed(&cluster, &third, 0), "18 18 0\n");
@@ -161,7 +161,7 @@ fn failed_tasks_are_tried_again_with_the_numbers_and_lines_that_they_had() {
     assert!(said.exit == 2 && said.stderr.contains("has no failed tasks"), "{said:?}");
     assert_eq!(cluster.run(&["retry", &third]).exit, 2, "which ones must be said");
 
-    // Lines, with so much environment that the description is a file.
+    // Retry lines too, with an environment so large that the description is stored as a file.
     std::fs::write(cluster.place().join("lines"), "a a\nb b\nc c\nd d\n").unwrap();
     let script = "echo \"$REMUDA_LINE, ${#LONG}\"
                   case \"{line}\" in b*|d*) test -e $PLACE/mended;; esac";

@@ -1,5 +1,5 @@
-//! `remuda nodes forget`: who is refused, and that a node which left for good is missed by nobody
-//! until it comes back.
+//! Tests `remuda nodes forget`: which nodes it refuses, and that the cluster is healthy without a
+//! forgotten node, which may still return.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ const SHAPE: &[&str] = &[
     "--no-restart",
 ];
 
-/// Asks how the cluster is until that is so.
+/// Polls `remuda health` until it exits with `exit` and prints `words`.
 #[track_caller]
 fn until_health(cluster: &Cluster, exit: i32, words: &str) {
     until(&format!("health with {words:?}"), LONG, || {
@@ -43,7 +43,7 @@ fn is_listed(cluster: &Cluster, node: &Listed) -> bool {
     nodes.as_array().expect("a list of nodes").iter().any(|it| it["node"] == node.node.as_str())
 }
 
-/// The workers that execute tasks of a job.
+/// Returns the workers that are running tasks of a job.
 #[track_caller]
 fn busy_workers(cluster: &Cluster, job: &str) -> BTreeSet<String> {
     let tasks = cluster.run(&["tasks", job, "--running", "--json"]).json();
@@ -52,7 +52,7 @@ fn busy_workers(cluster: &Cluster, job: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_worker_that_left_for_good_is_forgotten_and_one_that_comes_back_works() {
+fn a_dead_worker_can_be_forgotten_and_can_rejoin() {
     let cluster = Cluster::start(SHAPE);
     until_health(&cluster, 0, "worker ok 2 of 2");
     let worker = cluster.tier("worker").remove(0);
@@ -85,8 +85,8 @@ fn a_worker_that_left_for_good_is_forgotten_and_one_that_comes_back_works() {
 }
 
 #[test]
-fn a_worker_whose_folder_is_lost_is_not_taken_for_the_one_that_has_its_address() {
-    // A mount would stay behind in the folder.
+fn a_new_worker_at_the_address_of_a_lost_one_is_a_different_node() {
+    // Avoid mounts, because one would stay behind in the folder.
     let cluster = Cluster::start(&[SHAPE, &["--inputs", "materialise"]].concat());
     until_health(&cluster, 0, "worker ok 2 of 2");
     let lost = cluster.tier("worker").remove(0);
@@ -111,7 +111,7 @@ fn a_worker_whose_folder_is_lost_is_not_taken_for_the_one_that_has_its_address()
 }
 
 #[test]
-fn a_balancer_is_forgotten_without_its_seat_and_a_storage_node_stays() {
+fn a_balancer_without_a_role_can_be_forgotten_but_not_a_storage_node() {
     let cluster = Cluster::start(SHAPE);
     until_health(&cluster, 0, "balancer ok 2 of 2");
     cluster.leader("balancer");

@@ -1,17 +1,20 @@
-//! `docs/json.md`, read: for each command with `--json` what it prints, so that real output can be
-//! compared with it.
+//! Parses `docs/json.md`, so that the real `--json` output of each command can be compared with it.
 //!
-//! A section is a heading with the command in back quotes, a sentence that says how values are put
-//! together ("One object", "An array of objects", "One object a line"), and a table of fields:
-//! name, type, meaning; or, in place of the table, "with the fields of" another command. A field of
-//! an inner object is `outer.inner`, of objects in an array `outer[].inner`.
+//! Each section has these parts:
+//! - a heading with the command in backticks
+//! - a sentence with the shape: "One object", "An array of objects" or "One object a line"
+//! - a table with the name, type and meaning of each field, or the phrase "with the fields of" and
+//!   another command
+//!
+//! A field of an inner object is written `outer.inner`, and a field of the objects in an array
+//! `outer[].inner`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
 
-/// What a command prints, as it is documented.
+/// The documented output of a command.
 #[derive(Clone)]
 pub(super) struct Documented {
     shape: Shape,
@@ -31,7 +34,7 @@ struct Field {
     may_be_missing: bool,
 }
 
-/// All sections by command, such as `remuda jobs`.
+/// Returns all sections by command, such as `remuda jobs`.
 pub(super) fn read() -> BTreeMap<String, Documented> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/json.md");
     let text = std::fs::read_to_string(path).expect("docs/json.md is there");
@@ -69,7 +72,7 @@ fn parse(text: &str) -> BTreeMap<String, Documented> {
     documented
 }
 
-/// A row of a table: `| \`name\` | type or null, may be missing | meaning |`.
+/// Parses a table row: `| \`name\` | type or null, may be missing | meaning |`.
 fn field(line: &str) -> Option<(String, Field)> {
     let mut cells = line.strip_prefix("| `")?.split(" | ");
     let name = cells.next()?.trim_end_matches('`').to_owned();
@@ -81,8 +84,8 @@ fn field(line: &str) -> Option<(String, Field)> {
 }
 
 impl Documented {
-    /// Compares what a command printed; what is different, in words. No object at all is a
-    /// difference too: nothing would have been compared.
+    /// Describes how a command's output differs from the documentation. Output without any object
+    /// is a difference too, because nothing would be compared.
     pub(super) fn differences(&self, printed: &str) -> Vec<String> {
         let mut found = Vec::new();
         let mut objects = 0;
@@ -163,7 +166,7 @@ fn is_of(kind: &str, value: &Value) -> bool {
         "UUID" => value.as_str().is_some_and(|text| {
             text.len() == 36 && text.bytes().filter(|byte| *byte == b'-').count() == 4
         }),
-        // One of several words, in back quotes.
+        // A literal string in backticks.
         _ => value.as_str().is_some_and(|text| kind == format!("`{text}`")),
     }
 }
@@ -174,7 +177,7 @@ const EXAMPLE: &str = "\n## `remuda x`\n\nAn array of objects:\n\n| field | type
                        | `parts[].size` | integer | large |\n";
 
 #[test]
-fn what_is_not_as_documented_is_found() {
+fn detects_output_that_differs_from_the_documentation() {
     let documented = parse(EXAMPLE).remove("remuda x").unwrap();
     let id = "6ba7b810-9dad-41d1-80b4-00c04fd430c8";
     let object = |rest: &str| format!("[{{\"id\":\"{id}\",\"parts\":[{{\"size\":1}}]{rest}}}]");

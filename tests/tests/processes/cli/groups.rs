@@ -1,4 +1,4 @@
-//! What is shown of a cluster with two groups of balancers.
+//! Tests the node listing of a cluster with two balancer groups.
 
 use crate::cluster::Cluster;
 use crate::groups::until_shared;
@@ -19,7 +19,7 @@ const SHAPE: &[&str] = &[
     "--no-restart",
 ];
 
-/// A line of the listing without what differs from run to run: the node and its address.
+/// Removes the columns that vary between runs: the node and its address.
 fn without_places(line: &str) -> String {
     let cells = line.split_whitespace().enumerate().filter(|(at, _)| ![1, 6].contains(at));
     cells.map(|(_, cell)| cell).collect::<Vec<_>>().join("  ")
@@ -31,7 +31,7 @@ fn nodes_of_two_groups_are_shown_with_their_groups() {
     until_shared(&cluster, &[(1, 2, 1), (2, 1, 1)]);
     let said = cluster.run(&["nodes"]).ok();
     let mut lines: Vec<String> = said.lines().map(without_places).collect();
-    // Which balancer came first, and has which seat, differs as well.
+    // The order and roles of the balancers also vary.
     lines[1..].sort_unstable();
     session::check("groups", &format!("$ remuda nodes\n{}\n", lines.join("\n")));
 }

@@ -1,5 +1,7 @@
-//! The command line as a whole: what every command prints and how it ends, held by reviewed files;
-//! JSON as it is documented; signals, pipes and colours.
+//! Tests the command line as a whole: output, exit codes, JSON, signals, pipes and colours.
+//!
+//! `session` compares output and exit codes with snapshots, and `documented` compares JSON with
+//! `docs/json.md`. `departures`, `groups` and `rings` test the commands that manage nodes.
 
 mod departures;
 mod documented;
@@ -22,7 +24,7 @@ use session::Session;
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "2"];
 
-/// Every command with the words that lead to it, as the manual has a page for each.
+/// Returns the words of every command, taken from the names of the manual pages.
 fn commands(cluster: &Cluster) -> Vec<Vec<String>> {
     cluster.run(&["man", "pages"]).ok();
     let pages = std::fs::read_dir(cluster.place().join("pages")).expect("the manual");
@@ -32,7 +34,7 @@ fn commands(cluster: &Cluster) -> Vec<Vec<String>> {
         let name = name.strip_suffix(".1").expect("a page of section 1");
         name.split('-').skip(1).map(str::to_owned).collect::<Vec<String>>()
     });
-    // The help of `help` is that of all others.
+    // The subcommands of `help` only repeat the other commands.
     words.filter(|words| words.first().is_none_or(|it| it != "help")).collect()
 }
 
@@ -42,7 +44,7 @@ fn help(cluster: &Cluster, words: &[String]) -> Said {
 }
 
 #[test]
-fn the_help_of_every_command_is_the_reviewed_one() {
+fn the_help_of_every_command_matches_its_snapshot() {
     let cluster = Cluster::home();
     let commands = commands(&cluster);
     assert!(commands.len() > 25, "{commands:?}");
@@ -59,7 +61,7 @@ fn the_help_of_every_command_is_the_reviewed_one() {
 }
 
 #[test]
-fn the_version_names_a_commit_or_says_that_nobody_knows_it() {
+fn the_version_names_a_commit_or_says_that_it_is_unknown() {
     let cluster = Cluster::home();
     let said = cluster.run(&["--version"]).ok();
     let built_from = said.strip_prefix("remuda 0.1.0 (").and_then(|it| it.strip_suffix(")\n"));
@@ -70,9 +72,9 @@ fn the_version_names_a_commit_or_says_that_nobody_knows_it() {
     assert!(built_from.is_some_and(is_known), "{said}");
 }
 
-/// Exit codes 2 and 3, and 1 where no cluster is needed for it.
+/// Covers exit codes 2 and 3, and 1 in the cases that need no cluster.
 #[test]
-fn what_is_wrong_is_said_in_the_reviewed_words() {
+fn error_messages_match_their_snapshot() {
     let cluster = Cluster::home();
     write(cluster.place(), "script", "echo hello\n");
     let mut session = Session::new(&cluster, "wrong");
@@ -98,7 +100,7 @@ fn what_is_wrong_is_said_in_the_reviewed_words() {
         "dev --slots 0",
         "serve master --config absent.toml",
         "completion csh",
-        // What a number, a size, a duration or an id may be.
+        // Invalid numbers, sizes, durations and IDs.
         "priority last high",
         "submit --priority 1.5 -- true",
         "submit --retries often -- true",
@@ -117,7 +119,7 @@ fn what_is_wrong_is_said_in_the_reviewed_words() {
         "bench noop --tasks 0",
         "nodes forget",
         "nodes --follow forget 7",
-        // Nothing says which cluster, none is there, nobody listens.
+        // No cluster is configured, exists or listens.
         "jobs",
         "submit -- true",
         "jobs --cluster nowhere",
@@ -190,7 +192,7 @@ fn a_dry_run_checks_everything_and_sends_nothing() {
         ("submit --dry-run --each-line lines --script tool -- {line}", 0),
         ("submit --dry-run -- echo {line}", 0),
         ("submit --dry-run --input absent -- true", 2),
-        // Whether a cluster has something, only a cluster knows.
+        // Only a cluster can check that a name exists.
         ("submit --dry-run --input name:data -- true", 3),
     ] {
         assert_eq!(session.run(line).exit, exit, "{line}");
@@ -205,7 +207,7 @@ fn a_dry_run_checks_everything_and_sends_nothing() {
 }
 
 #[test]
-fn what_commands_of_a_cluster_say_is_reviewed() {
+fn command_output_on_a_cluster_matches_its_snapshots() {
     let cluster = Cluster::start(SMALL);
     jobs(&cluster);
     files(&cluster);
@@ -301,7 +303,7 @@ fn files(cluster: &Cluster) {
 }
 
 #[test]
-fn clusters_are_made_in_the_reviewed_words() {
+fn cluster_init_and_join_match_their_snapshot() {
     let cluster = Cluster::start(SMALL);
     let master = cluster.tier("master").remove(0).address;
     let place = cluster.place();
@@ -347,7 +349,7 @@ fn nodes(cluster: &Cluster) {
     session.end();
 }
 
-/// JSON of a command, and which one it is in `docs/json.md`.
+/// The commands with JSON output: each one's section in `docs/json.md` and its arguments.
 const JSON: &[(&str, &[&str])] = &[
     ("remuda jobs", &["jobs", "--json"]),
     ("remuda status", &["status", "first", "--json"]),
@@ -380,7 +382,7 @@ const JSON: &[(&str, &[&str])] = &[
     ("remuda dev status", &["dev", "status", "--json"]),
 ];
 
-/// Documented, and not run here: why.
+/// The documented commands that are not run here, each with the reason.
 const NOT_RUN: &[(&str, &str)] = &[
     ("remuda bench", "it starts clusters of its own and measures for a long time"),
     ("remuda nodes --follow", "it does not end; another test reads what it prints"),
@@ -401,7 +403,7 @@ fn json_is_as_documented() {
     let first = ["submit", "--name", "first", "--array", "0-1", "--wait", "--", "sh", "-c", script];
     assert_eq!(cluster.run(&first).exit, 1);
     cluster.submit(&["--name", "prints", "--wait", "--", "echo", "it"]);
-    // Takes both slots until it is cancelled.
+    // This job occupies both slots until it is cancelled.
     cluster.submit(&["--name", "sleeps", "--array", "0-5", "--", "sleep", "600"]);
     let is_running = || cluster.run(&["tasks", "sleeps", "--running", "--json"]).ok() != "[]\n";
     until("a task that runs", LONG, || is_running().then_some(()));
@@ -416,7 +418,7 @@ fn json_is_as_documented() {
         let differences = section.differences(&printed.stdout);
         found.extend(differences.iter().map(|it| format!("{arguments:?}: {it}")));
     }
-    // Nothing is documented that nobody looks at, and nothing printed that nobody documented.
+    // Every documented command must be tested, and every `--json` command documented.
     let run = JSON.iter().map(|(command, _)| *command);
     let known: Vec<&str> = run.chain(NOT_RUN.iter().map(|(command, _)| *command)).collect();
     for command in documented.keys() {
@@ -435,7 +437,7 @@ fn json_is_as_documented() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error() {
+fn a_closed_output_pipe_is_not_an_error() {
     let cluster = Cluster::start(SMALL);
     cluster.run(&["submit", "--name", "one", "--wait", "--", "echo", "it"]).ok();
     write(cluster.place(), "x", "x");
@@ -465,19 +467,19 @@ fn a_reader_that_goes_away_is_no_error() {
         let output = cluster.command(arguments).stdout(writer).output().unwrap();
         assert!(output.status.success() && output.stderr.is_empty(), "{arguments:?}: {output:?}");
     }
-    // A full disk is one, and is told.
+    // A full disk is an error and is reported.
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let output = cluster.command(&["jobs"]).stdout(full).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
 }
 
-/// A command that is killed at the latest when the test ends.
+/// A running command that is killed on drop.
 struct Waiting(Child);
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        // It may have ended, as it should.
+        // It may already have ended.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -490,7 +492,8 @@ impl Waiting {
         Waiting(command.spawn().expect("run the program"))
     }
 
-    /// Interrupts it as soon as it listens to that; how it ends and what it says.
+    /// Sends SIGINT once the command has a handler for it. Returns its exit status and error
+    /// output.
     fn interrupt(mut self) -> (ExitStatus, String) {
         let pid = self.0.id();
         until("a command that waits", LONG, || {
@@ -507,7 +510,7 @@ impl Waiting {
 }
 
 #[test]
-fn an_interrupted_wait_says_that_the_job_goes_on() {
+fn an_interrupted_wait_says_that_the_job_continues() {
     let cluster = Cluster::start(SMALL);
     let mut submit = Waiting::start(&cluster, &["submit", "--wait", "--", "sleep", "600"]);
     let mut job = String::new();
@@ -529,7 +532,7 @@ fn an_interrupted_wait_says_that_the_job_goes_on() {
 }
 
 #[test]
-fn what_nodes_say_is_as_documented() {
+fn the_json_of_nodes_follow_is_as_documented() {
     let cluster = Cluster::start(SMALL);
     let documented = documented::read();
     let section = documented.get("remuda nodes --follow").expect("it is documented");
@@ -540,10 +543,10 @@ fn what_nodes_say_is_as_documented() {
     assert_eq!(follow.interrupt().0.code(), Some(0));
 }
 
-/// What a command prints to a terminal.
+/// Returns the output of a command on a terminal.
 fn on_terminal(cluster: &Cluster, arguments: &str, variables: &[(&str, &str)]) -> String {
     let line = format!("{} {arguments}", program().display());
-    // `script` runs it on a terminal of its own.
+    // `script` runs the command on a pseudo-terminal.
     let mut command = Command::new("script");
     let own = cluster.command(&[]);
     let environment = own.get_envs().filter_map(|(name, value)| Some((name, value?)));
@@ -560,7 +563,7 @@ fn on_terminal(cluster: &Cluster, arguments: &str, variables: &[(&str, &str)]) -
 }
 
 #[test]
-fn colours_are_for_terminals_and_for_those_who_want_them() {
+fn colours_appear_only_on_terminals_and_can_be_disabled() {
     let cluster = Cluster::start(SMALL);
     cluster.run(&["submit", "--name", "bad", "--wait", "--", "false"]);
     let red = "\x1b[1m\x1b[31mfailed\x1b[0m";
@@ -570,7 +573,7 @@ fn colours_are_for_terminals_and_for_those_who_want_them() {
         for variable in [("NO_COLOR", "1"), ("TERM", "dumb")] {
             let plain = on_terminal(&cluster, arguments, &[variable]);
             assert!(plain.contains("failed") && !plain.contains('\x1b'), "{plain:?}");
-            // The colours are all that differs, and how old the job is by now.
+            // Only the colours and the job's age may differ.
             let mut stripped = coloured.clone();
             for code in ["\x1b[1m", "\x1b[31m", "\x1b[0m"] {
                 stripped = stripped.replace(code, "");
@@ -583,7 +586,7 @@ fn colours_are_for_terminals_and_for_those_who_want_them() {
 }
 
 #[test]
-fn scratch_is_kept_only_where_that_was_asked_for() {
+fn the_scratch_folder_is_kept_only_on_request() {
     let cluster = Cluster::start(SMALL);
     let kept = |name: &str| find(&cluster.folder(), name);
     for (flags, is_kept) in [(&[][..], false), (&["--keep-scratch"], true)] {
@@ -595,7 +598,7 @@ fn scratch_is_kept_only_where_that_was_asked_for() {
     }
 }
 
-/// The words of a text but for numbers of seconds.
+/// Returns the words of a text, without durations in seconds.
 fn without_ages(text: &str) -> Vec<&str> {
     let is_age =
         |word: &&str| word.strip_suffix('s').is_some_and(|number| number.parse::<f64>().is_ok());
@@ -642,7 +645,7 @@ fn shells_complete_commands_and_flags() {
 }
 
 #[test]
-fn what_is_installed_and_given_away_is_complete() {
+fn the_installation_and_the_release_archive_are_complete() {
     let cluster = Cluster::home();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let place = cluster.place();
@@ -703,7 +706,7 @@ fn what_is_installed_and_given_away_is_complete() {
     let is_page = |it: &&str| it.contains("/share/man/man1/remuda") && it.ends_with(".1");
     let pages = std::fs::read_dir(image.join("share/man/man1")).expect("the manual").count();
     assert_eq!(listed.lines().filter(is_page).count(), pages);
-    // It runs where it is unpacked, and the units start what lies in it.
+    // The binary runs where it is unpacked, and the systemd units start it.
     let unpacked = Command::new("tar").arg("xzf").arg(&archive).arg("-C").arg(place).status();
     assert!(unpacked.expect("run tar").success());
     let unpacked = place.join("remuda-0.1.0-some-target");
@@ -719,7 +722,7 @@ fn what_is_installed_and_given_away_is_complete() {
     assert!(same, "the same program and sources give the same archive");
 }
 
-/// Links of a page to files that are not in its folder.
+/// Returns the links of a page to files that are missing from `folder`.
 fn dead_links(page: &Path, folder: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(page).expect("a page");
     let links = text.split("](").skip(1).filter_map(|behind| behind.split(')').next());

@@ -1,4 +1,5 @@
-//! `remuda ring`: who may be drained and removed, what is waited for, and what `put --replicas` says.
+//! Tests `remuda ring`: which nodes may be drained and removed, waiting for a change, and the
+//! messages of `put --replicas`.
 
 use cluster_tests::wait::until;
 use serde_json::Value;
@@ -34,14 +35,14 @@ fn status(cluster: &Cluster) -> Value {
     ring(cluster, &["status", "--json"]).json()
 }
 
-/// What a node is to the ring, by its UUID.
+/// Returns a node's state in the ring, or "" if it is not listed.
 fn state(status: &Value, node: &Listed) -> String {
     let nodes = status["nodes"].as_array().expect("a list of nodes");
     let found = nodes.iter().find(|it| it["node"] == node.node.as_str());
     found.map_or_else(String::new, |it| it["state"].as_str().expect("a state").to_owned())
 }
 
-/// All nodes are members, and nothing moves.
+/// Waits until the ring has `count` members and no blocks are moving.
 fn until_at_rest(cluster: &Cluster, count: usize) -> Value {
     until("a ring at rest", LONG, || {
         let status = status(cluster);
@@ -53,7 +54,7 @@ fn until_at_rest(cluster: &Cluster, count: usize) -> Value {
 }
 
 #[test]
-fn the_last_storage_node_stays_and_strangers_are_told_apart() {
+fn the_last_storage_node_cannot_leave_and_wrong_nodes_are_refused() {
     let cluster = Cluster::start(SMALL);
     until_at_rest(&cluster, 1);
     let storage = cluster.tier("storage").remove(0);
@@ -85,7 +86,7 @@ fn the_last_storage_node_stays_and_strangers_are_told_apart() {
 }
 
 #[test]
-fn a_drained_node_has_handed_over_all_that_it_had() {
+fn a_drained_node_has_moved_all_its_blocks_away() {
     let cluster = Cluster::start(THREE);
     until_at_rest(&cluster, 3);
     let place = cluster.place();
@@ -97,7 +98,7 @@ fn a_drained_node_has_handed_over_all_that_it_had() {
     let said = ring(&cluster, &["drain", &leaving.node, "--wait"]).ok();
     assert!(said.contains("is moving its data away"), "{said}");
     assert_eq!(state(&status(&cluster), &leaving), "drained");
-    // What the master tells of a node is a second old.
+    // The master's data about a node can be a second old.
     until("an empty node", LONG, || {
         let status = status(&cluster);
         let mut nodes = status["nodes"].as_array().expect("a list of nodes").iter();
@@ -110,13 +111,13 @@ fn a_drained_node_has_handed_over_all_that_it_had() {
         let copied = std::fs::read_to_string(place.join(format!("copy/{at}")));
         assert_eq!(copied.ok(), Some(format!("file {at}")));
     }
-    // It is no part of the ring any more: nothing but the roster knows of it.
+    // The node has left the ring, so only the roster still lists it.
     cluster.run(&["nodes", "forget", &leaving.node]).ok();
     assert_eq!(state(&status(&cluster), &leaving), "");
 }
 
 #[test]
-fn one_change_at_a_time_unless_it_is_forced() {
+fn only_one_ring_change_runs_at_a_time_unless_forced() {
     let cluster = Cluster::start(THREE);
     until_at_rest(&cluster, 3);
     write(cluster.place(), "file", "some bytes");
@@ -124,7 +125,7 @@ fn one_change_at_a_time_unless_it_is_forced() {
     let storage = cluster.tier("storage");
     let [one, other, silent] = &storage[..] else { panic!("three storage nodes: {storage:?}") };
     let frozen = Frozen::freeze(silent.pid.expect("it runs"));
-    // It cannot be done while a member that is not removed yet says nothing.
+    // The drain cannot finish while an unresponsive node is still a member.
     ring(&cluster, &["drain", &one.node]).ok();
     is_refused(&ring(&cluster, &["drain", &other.node]), 1, "an earlier change is under way");
     let status = status(&cluster);
@@ -138,7 +139,7 @@ fn one_change_at_a_time_unless_it_is_forced() {
     assert!(lacking["owners"].as_u64() >= Some(2), "{lacking}");
     let text = ring(&cluster, &["lacking"]).ok();
     assert!(text.contains(&silent.address) && text.contains("fewer replicas"), "{text}");
-    // Files are read meanwhile, and a change of mind is possible.
+    // Files stay readable meanwhile, and the drain can be undone.
     assert_eq!(cluster.run(&["cat", "name:data"]).ok(), "some bytes");
     ring(&cluster, &["add", &one.node, "--force"]).ok();
     drop(frozen);

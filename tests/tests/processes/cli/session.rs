@@ -1,42 +1,42 @@
-//! What commands print, written down: the command as one would type it, what it says, how it ends,
-//! with everything masked that differs from run to run. Compared with a file that people review.
+//! Snapshot tests of command transcripts: each command line, its output and its exit code.
 //!
-//! `UPDATE=1` writes the file anew. Masked are ids (numbered as they appear, so that two mentions of
-//! one job stay one job), ports, times, long numbers, who runs the test and where.
+//! Values that vary between runs are masked: IDs, ports, times, long numbers, the user and the
+//! folder. IDs are numbered in order of appearance, so two mentions of one job still match.
+//! `UPDATE=1` rewrites the snapshot for review.
 
 use std::path::{Path, PathBuf};
 
 use crate::cluster::{Cluster, Said};
 
-/// How many characters a UUID has.
+/// The length of a UUID in characters.
 const UUID: usize = 36;
 
-/// Digits from which on a number is a time in microseconds or the like.
+/// The number of digits from which a number is masked as a timestamp or similar.
 const LONG_NUMBER: usize = 10;
 
-/// A transcript that grows.
+/// A transcript in progress.
 pub(super) struct Session<'a> {
     cluster: &'a Cluster,
     name: &'static str,
-    /// The ids so far; each is shown as its position.
+    /// The IDs seen so far. Each is shown as its position.
     ids: Vec<String>,
     text: String,
 }
 
 impl<'a> Session<'a> {
-    /// An empty one, to be compared with `snapshots/NAME.txt`.
+    /// Creates an empty transcript, to be compared with `snapshots/NAME.txt`.
     pub(super) fn new(cluster: &'a Cluster, name: &'static str) -> Session<'a> {
         Session { cluster, name, ids: Vec::new(), text: String::new() }
     }
 
-    /// Runs a command and writes down what it says.
+    /// Runs a command and records its output.
     pub(super) fn run(&mut self, line: &str) -> Said {
         let said = self.cluster.run(&words(line).iter().map(String::as_str).collect::<Vec<_>>());
         self.write(line, &said, false);
         said
     }
 
-    /// The same for what tells amounts of this machine: every number is masked.
+    /// Like `run`, but masks every number. For output that depends on the machine.
     pub(super) fn run_numbers(&mut self, line: &str) {
         let said = self.cluster.run(&words(line).iter().map(String::as_str).collect::<Vec<_>>());
         self.write(line, &said, true);
@@ -63,11 +63,11 @@ impl<'a> Session<'a> {
         let place = self.cluster.place().display().to_string();
         let text = ports(&self.uuids(&text.replace(&place, "HOME")));
         let masked = numbers(&words_of_this_run(&text), LONG_NUMBER);
-        // What is masked had another width: columns would stand elsewhere each time.
+        // Masked values vary in width, which would shift the columns between runs.
         if masked == text && !text.contains(":PORT") { masked } else { squeeze(&masked) }
     }
 
-    /// Ids as their position, as wide as they were.
+    /// Replaces each ID with its position, padded to the same width.
     fn uuids(&mut self, text: &str) -> String {
         let mut masked = String::new();
         let mut rest = text;
@@ -91,19 +91,19 @@ impl<'a> Session<'a> {
         masked
     }
 
-    /// Compares what was written down with what was reviewed.
+    /// Compares the transcript with its snapshot.
     #[track_caller]
     pub(super) fn end(self) {
         check(self.name, &self.text);
     }
 }
 
-/// Compares a text with a reviewed one, or makes it the reviewed one for `UPDATE=1`.
+/// Compares a text with its snapshot, or rewrites the snapshot if `UPDATE` is set.
 #[track_caller]
 pub(super) fn check(name: &str, text: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/cli/snapshots");
     let path: PathBuf = folder.join(format!("{name}.txt"));
-    // The help has blanks at the ends of lines, which no file of the repository may have.
+    // The help has trailing spaces, which files in this repository may not have.
     let text: String = text.lines().map(|line| format!("{}\n", line.trim_end())).collect();
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &text).expect("write what is to be reviewed");
@@ -130,7 +130,7 @@ pub(super) fn check(name: &str, text: &str) {
     );
 }
 
-/// A line as a shell would split it; only single quotes are known.
+/// Splits a line as a shell would. Only single quotes are supported.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (at, part) in line.split('\'').enumerate() {
@@ -150,7 +150,7 @@ fn is_uuid(text: &str) -> bool {
     })
 }
 
-/// Ports of addresses, and paths of sockets.
+/// Masks the ports of addresses and the paths of sockets.
 fn ports(text: &str) -> String {
     let is_of_path = |it: char| it.is_ascii_alphanumeric() || "/-.".contains(it);
     let text =
@@ -164,7 +164,7 @@ fn ports(text: &str) -> String {
     masked
 }
 
-/// Ages, such as `12s`, times, and who runs the test.
+/// Masks ages such as `12s`, measured times and the user's name.
 fn words_of_this_run(text: &str) -> String {
     let is_word = |it: char| !it.is_whitespace() && !"\",:{}".contains(it);
     let masked = each_run(text, is_word, |word| {
@@ -179,7 +179,7 @@ fn words_of_this_run(text: &str) -> String {
     times(&masked)
 }
 
-/// What was measured, with the unit behind it: times, which have a point, and space.
+/// Masks measurements that have a unit: seconds with a decimal point, and sizes.
 fn times(text: &str) -> String {
     let mut words: Vec<String> = text.split(' ').map(str::to_owned).collect();
     for at in 1..words.len() {
@@ -199,7 +199,7 @@ fn times(text: &str) -> String {
     words.join(" ")
 }
 
-/// Digits, with at most one point between them.
+/// Returns true for digits with at most one decimal point between them.
 fn is_number(text: &str) -> bool {
     let is_digits = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
     match text.split_once('.') {
@@ -208,7 +208,7 @@ fn is_number(text: &str) -> bool {
     }
 }
 
-/// Bytes that are few, and times: others have their unit masked already.
+/// Masks the units of sizes and times whose numbers are already masked.
 fn units(text: &str) -> String {
     let mask = |text: String, unit: &str, word: &str| {
         let (amid, at_end) = (format!("# {unit} "), format!("# {unit}\n"));
@@ -220,12 +220,12 @@ fn units(text: &str) -> String {
     ["µs", "ms", "s"].iter().fold(text, |text, unit| mask(text, unit, "TIME"))
 }
 
-/// Numbers of that many digits at least.
+/// Masks numbers with at least `digits` digits.
 fn numbers(text: &str, digits: usize) -> String {
     each_run(text, |it| it.is_ascii_digit(), |run| (run.len() >= digits).then_some("#"))
 }
 
-/// Replaces runs of such characters, as told for each.
+/// Replaces each run of characters that match `is_in` with the result of `replace`, if any.
 fn each_run(
     text: &str,
     is_in: impl Fn(char) -> bool,
@@ -245,7 +245,7 @@ fn each_run(
     masked
 }
 
-/// Two blanks in place of more.
+/// Collapses runs of more than two spaces to two.
 fn squeeze(text: &str) -> String {
     let mut text = text.to_owned();
     while text.contains("   ") {
@@ -255,7 +255,7 @@ fn squeeze(text: &str) -> String {
 }
 
 #[test]
-fn masks_hide_what_differs_and_nothing_else() {
+fn masks_hide_only_values_that_vary_between_runs() {
     let cluster = Cluster::home();
     let mut session = Session::new(&cluster, "none");
     let one = "6ba7b810-9dad-41d1-80b4-00c04fd430c8";
