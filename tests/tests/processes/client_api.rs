@@ -1,6 +1,6 @@
-//! A program written against package `client` of version 0.1.0: it calls each method once.
+//! A program written against version 0.1.0 of the `client` crate that calls every method.
 //!
-//! It must compile and pass unchanged in every later version. Only additions belong here.
+//! It must compile and pass unchanged with every later version. Only add to this file.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -113,7 +113,7 @@ fn shell(script: &str) -> Draft {
     Draft::new(Work::Command { program, arguments: vec![b"-c".into(), script.into()] })
 }
 
-/// A job whose first task prints its input, and whose second one fails.
+/// Submits a job whose first task prints its input and whose second task fails.
 fn submission(cluster: &Cluster, client: &Client) -> JobId {
     let Draft { settings, work, mut inputs, tasks: _one } =
         shell("[ {index} = 0 ] && cat $REMUDA_INPUTS/it");
@@ -256,7 +256,8 @@ fn nodes(cluster: &Cluster, client: &Client) {
     assert_eq!(client.nodes().unwrap().len(), 4);
 }
 
-/// Programs match these enums without a wildcard, so they gain no variant.
+/// Asserts that an enum has exactly these variants. Programs match these enums without a wildcard,
+/// so they must not gain a variant.
 macro_rules! closed {
     ($type:ty: $($variant:ident)+) => {
         const _: fn(&$type) = |value| {

@@ -1,7 +1,7 @@
-//! A real local cluster for one test: the program as users have it, in folders of its own.
+//! A real local cluster for one test, which runs the `remuda` binary in its own folders.
 //!
-//! Nothing is built here. When it goes out of scope its processes are ended, and killed where they
-//! do not end; nothing else is ever signalled.
+//! The binary must already be built. Dropping the cluster stops its processes, and kills them if
+//! that fails. No other process is ever signalled.
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -14,16 +14,17 @@ use proto::time::Duration;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
 
-/// Long enough for a machine that does much else.
+/// A timeout that is long enough for a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// Longer than any command may take that ends by itself.
+/// The timeout of a command that should end on its own.
 const LONGEST: Duration = Duration::from_secs(150);
 
-/// What a worker says whose predecessor was killed, which nobody but a test does here.
+/// The warning of a worker that restarts after being killed. It is always allowed, because only
+/// tests kill workers here.
 const KILLED: &str = "the worker died with tasks the last time";
 
-/// The program, next to where tests lie.
+/// Returns the path of the `remuda` binary, next to the folder of the test binaries.
 pub(crate) fn program() -> PathBuf {
     let test = std::env::current_exe().expect("a test has a path");
     let deps = test.parent().expect("a test lies in a folder");
@@ -36,7 +37,7 @@ pub(crate) fn program() -> PathBuf {
     program
 }
 
-/// What a command said and how it ended.
+/// The output and exit code of a command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) exit: i32,
@@ -54,14 +55,14 @@ impl Said {
         }
     }
 
-    /// Standard output of a command that must succeed.
+    /// Asserts success and returns the standard output.
     #[track_caller]
     pub(crate) fn ok(self) -> String {
         assert_eq!(self.exit, 0, "{self:?}");
         self.stdout
     }
 
-    /// Standard output as JSON of a command that must succeed.
+    /// Asserts success and parses the standard output as JSON.
     #[track_caller]
     pub(crate) fn json(self) -> Value {
         let text = self.ok();
@@ -81,15 +82,15 @@ pub(crate) struct Listed {
     pub(crate) starts: u64,
 }
 
-/// A local cluster, and a place for its user.
+/// A local cluster and a working folder for its user.
 pub(crate) struct Cluster {
     home: tempfile::TempDir,
-    /// Parts of the warnings that this test provokes.
+    /// Substrings of the warnings that this test expects.
     provoked: Mutex<Vec<&'static str>>,
 }
 
 impl Cluster {
-    /// A running cluster; `shape` are flags of `remuda dev`.
+    /// Starts a cluster. `shape` contains flags for `remuda dev`.
     #[track_caller]
     pub(crate) fn start(shape: &[&str]) -> Cluster {
         let cluster = Cluster::home();
@@ -97,13 +98,13 @@ impl Cluster {
         cluster
     }
 
-    /// A place for a cluster, without one.
+    /// Creates the working folder without starting a cluster.
     pub(crate) fn home() -> Cluster {
-        // On a real disk: /tmp lies in memory on many machines.
+        // Use a real disk, because /tmp is in memory on many machines.
         Cluster::home_in(Path::new(env!("CARGO_TARGET_TMPDIR")))
     }
 
-    /// A place for a cluster inside of a folder.
+    /// Creates the working folder inside `room`.
     pub(crate) fn home_in(room: &Path) -> Cluster {
         let home = tempfile::Builder::new().prefix("remuda-test-").tempdir_in(room);
         let home = home.expect("make a folder");
@@ -111,13 +112,13 @@ impl Cluster {
         Cluster { home, provoked: Mutex::default() }
     }
 
-    /// Says that a warning with these words is no surprise. Every other one, and every error, in a
-    /// log of this cluster fails the test at its end.
+    /// Allows warnings that contain `words`. Any other warning, and any error, in the cluster's
+    /// logs fails the test at its end.
     pub(crate) fn provokes(&self, words: &'static str) {
         self.provoked.lock().unwrap_or_else(PoisonError::into_inner).push(words);
     }
 
-    /// What nobody expected in the logs.
+    /// Returns the errors and unexpected warnings in the logs.
     fn surprises(&self) -> Vec<String> {
         let provoked = self.provoked.lock().unwrap_or_else(PoisonError::into_inner);
         let is_surprise = |line: &&str| {
@@ -135,22 +136,22 @@ impl Cluster {
             .collect()
     }
 
-    /// A folder that is removed with the cluster.
+    /// Returns the working folder, which is removed with the cluster.
     pub(crate) fn place(&self) -> &Path {
         self.home.path()
     }
 
-    /// The cluster's folder.
+    /// Returns the cluster's folder.
     pub(crate) fn folder(&self) -> PathBuf {
         self.home.path().join(".remuda")
     }
 
-    /// A command of this cluster's user, whose working folder is the cluster's place.
+    /// Builds a `remuda` command that runs in the working folder.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         self.command_of(&program(), arguments)
     }
 
-    /// The same with another program.
+    /// Like `command`, with another program.
     pub(crate) fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
         command
@@ -164,7 +165,7 @@ impl Cluster {
         command
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     #[track_caller]
     pub(crate) fn run(&self, arguments: &[&str]) -> Said {
         let mut command = self.command(arguments);
@@ -183,19 +184,19 @@ impl Cluster {
         }
     }
 
-    /// Starts the cluster, again or for the first time, and waits until it answers.
+    /// Starts or restarts the cluster and waits until it responds.
     #[track_caller]
     pub(crate) fn dev(&self, shape: &[&str]) -> Said {
         self.run(&[&["dev", "--detach"], shape].concat())
     }
 
-    /// Ends the cluster.
+    /// Stops the cluster.
     #[track_caller]
     pub(crate) fn stop(&self) {
         self.run(&["dev", "stop"]).ok();
     }
 
-    /// Its processes.
+    /// Returns the cluster's processes.
     #[track_caller]
     pub(crate) fn status(&self) -> Vec<Listed> {
         let list = self.run(&["dev", "status", "--json"]).json();
@@ -212,13 +213,13 @@ impl Cluster {
         list.as_array().expect("a list of processes").iter().map(listed).collect()
     }
 
-    /// The processes of a tier.
+    /// Returns the processes of a tier.
     #[track_caller]
     pub(crate) fn tier(&self, tier: &str) -> Vec<Listed> {
         self.status().into_iter().filter(|it| it.tier == tier).collect()
     }
 
-    /// The leading process of a tier, as soon as there is one.
+    /// Waits for a tier to have a leader and returns it.
     #[track_caller]
     pub(crate) fn leader(&self, tier: &str) -> Listed {
         until(&format!("a leading {tier}"), LONG, || {
@@ -226,14 +227,14 @@ impl Cluster {
         })
     }
 
-    /// The log of a process.
+    /// Returns the log of a process.
     pub(crate) fn log(&self, name: &str) -> String {
         let tier = name.split('-').next().unwrap_or_default();
         let path = self.folder().join(name).join(format!("{tier}.log"));
         std::fs::read_to_string(path).unwrap_or_default()
     }
 
-    /// Starts a process that is dead, and waits until it is one of the cluster's again.
+    /// Restarts a dead process and waits until the roster has its new incarnation.
     #[track_caller]
     pub(crate) fn start_again(&self, name: &str) {
         self.run(&["dev", "start", name]).ok();
@@ -247,26 +248,26 @@ impl Cluster {
         });
     }
 
-    /// How often a node's folder was opened.
+    /// Returns the incarnation stored in a node's data folder.
     fn incarnation(&self, name: &str) -> Option<u64> {
         let text = std::fs::read_to_string(self.folder().join(name).join("identity")).ok()?;
         let identity: toml::Table = text.parse().ok()?;
         u64::try_from(identity.get("incarnation")?.as_integer()?).ok()
     }
 
-    /// The process that keeps the others running.
+    /// Returns the PID of the supervisor, which keeps the other processes running.
     pub(crate) fn supervisor(&self) -> Option<u32> {
         let text = std::fs::read_to_string(self.folder().join("lock")).ok()?;
         text.trim().parse().ok()
     }
 
-    /// Submits a job; its UUID.
+    /// Submits a job and returns its UUID.
     #[track_caller]
     pub(crate) fn submit(&self, arguments: &[&str]) -> String {
         self.run(&[&["submit"], arguments].concat()).ok().trim().to_owned()
     }
 
-    /// The state of a job.
+    /// Returns the status of a job.
     #[track_caller]
     pub(crate) fn job(&self, job: &str) -> Value {
         self.run(&["status", job, "--json"]).json()
@@ -304,18 +305,18 @@ fn signal(pid: u32, signal: Signal) {
     pidfd_send_signal(&process, signal).expect("it may be signalled");
 }
 
-/// Ends a process as a power cut would.
+/// Kills a process with SIGKILL.
 pub(crate) fn kill(pid: u32) {
     signal(pid, Signal::KILL);
 }
 
-/// A process that is stopped, as on a machine that hangs; goes on when this goes out of scope.
+/// A process stopped with SIGSTOP, as if its machine hung. It resumes on drop.
 pub(crate) struct Frozen {
     process: OwnedFd,
 }
 
 impl Frozen {
-    /// Stops it.
+    /// Stops the process.
     pub(crate) fn freeze(pid: u32) -> Frozen {
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a process");
         let process = pidfd_open(pid, PidfdFlags::empty()).expect("the process runs");
@@ -326,12 +327,12 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        // It may be gone, with the cluster.
+        // The process may have ended with the cluster.
         let _ = pidfd_send_signal(&self.process, Signal::CONT);
     }
 }
 
-/// True while a process runs; one that nobody has waited for yet does not.
+/// Returns true if a process is running. A zombie is not.
 pub(crate) fn runs(pid: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = status.rsplit(')').next().and_then(|rest| rest.trim_start().chars().next());

@@ -1,5 +1,5 @@
-//! What processes of a cluster count: storage nodes of blocks, the kernel of the bytes that went
-//! through a process's sockets.
+//! Reads the block counters of storage nodes, and the kernel's byte counters of a process's
+//! sockets.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -20,10 +20,10 @@ use proto::wire::items_of;
 
 use crate::cluster::{Cluster, LONG};
 
-/// Between two looks at the sockets.
+/// The interval between samples of the sockets.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The counters of all storage nodes together.
+/// Returns the sum of the counters of all storage nodes.
 #[track_caller]
 pub(crate) fn storage_counters(cluster: &Cluster) -> StorageCounters {
     let mut sum = StorageCounters::default();
@@ -65,22 +65,25 @@ fn ask(address: &str) -> StorageCounters {
 /// Both ends of a connection, as `ss` prints them.
 type Ends = (String, String);
 
-/// Looks at the sockets of processes until it is asked what went through them. A connection that
-/// is opened and closed between two looks is not seen; none of ours is.
+/// Samples the byte counters of the sockets of some processes.
+///
+/// A connection that opens and closes between two samples is missed, but Remuda's connections last
+/// longer.
 pub(crate) struct SocketBytes {
     stop: Sender<()>,
     looking: JoinHandle<BTreeMap<Ends, (u64, u64)>>,
 }
 
 impl SocketBytes {
-    /// Begins to look.
+    /// Starts sampling.
     pub(crate) fn of(pids: Vec<u32>) -> SocketBytes {
         let (stop, stopped) = channel();
         let looking = std::thread::spawn(move || look(&pids, &stopped));
         SocketBytes { stop, looking }
     }
 
-    /// Bytes in both directions since the beginning, and how many connections there were.
+    /// Stops sampling. Returns the bytes sent and received since the start, and the number of
+    /// connections.
     pub(crate) fn end(self) -> (u64, usize) {
         self.stop.send(()).expect("it looks");
         let seen = self.looking.join().expect("it looked");
@@ -88,8 +91,8 @@ impl SocketBytes {
     }
 }
 
-/// Bytes of each connection at its first and last look; one that was not there at the beginning
-/// began with none.
+/// Returns each connection's bytes at its first and last sample. A connection opened later starts
+/// at zero.
 fn look(pids: &[u32], stopped: &Receiver<()>) -> BTreeMap<Ends, (u64, u64)> {
     let mut seen: BTreeMap<Ends, (u64, u64)> =
         connections(pids).into_iter().map(|(ends, bytes)| (ends, (bytes, bytes))).collect();
@@ -105,7 +108,7 @@ fn look(pids: &[u32], stopped: &Receiver<()>) -> BTreeMap<Ends, (u64, u64)> {
     }
 }
 
-/// The connections of processes, and the bytes that each has sent and received.
+/// Returns the connections of the processes, each with its bytes sent and received.
 fn connections(pids: &[u32]) -> Vec<(Ends, u64)> {
     let output = Command::new("ss").args(["-t", "-i", "-n", "-p", "-H", "-O"]).output();
     let output = output.expect("`make setup` installs ss");
@@ -121,7 +124,7 @@ fn connections(pids: &[u32]) -> Vec<(Ends, u64)> {
                     word.strip_prefix("bytes_sent:").or(word.strip_prefix("bytes_received:"));
                 number.and_then(|number| number.parse::<u64>().ok())
             });
-            // State, two queues, then both ends.
+            // The columns are the state, two queues, and both ends.
             ((words[3].to_owned(), words[4].to_owned()), bytes.sum())
         })
         .collect()

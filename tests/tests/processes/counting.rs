@@ -1,5 +1,5 @@
-//! What a cluster does is counted: blocks for what many tasks print, bytes at the tiers that
-//! contents never pass.
+//! Checks that the outputs of many tasks need few blocks, and that file contents bypass masters and
+//! balancers.
 
 use std::io::Write;
 
@@ -13,19 +13,19 @@ use crate::counters::{SocketBytes, storage_counters};
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "2", "--slots", "2"];
 
-/// Replicas of every block where nothing else was asked for.
+/// The default number of replicas of a block.
 const REPLICAS: u64 = 2;
 
-/// Bytes that tasks read, unless `REMUDA_READ_MIB` says more.
+/// The MiB that the tasks read, unless `REMUDA_READ_MIB` is set.
 const READ_MIB: u64 = 256;
 
-/// Tasks that read them.
+/// The number of tasks that read the file.
 const READERS: u64 = 12;
 
-/// What heartbeats, logs and answers may come to while the tasks read.
+/// The allowance for heartbeats, log entries and replies while the tasks read.
 const SMALL_TALK_BYTES: u64 = 4 << 20;
 
-/// Blocks that a cluster has stored, copies not counted.
+/// Returns the number of blocks that a cluster has stored, not counting replicas.
 #[track_caller]
 fn stored_blocks(cluster: &Cluster) -> u64 {
     let blocks = storage_counters(cluster).put_count / REPLICAS;
@@ -55,7 +55,7 @@ fn processes_that_print_make_few_blocks() {
     let job = cluster.submit(&tasks);
     let blocks = stored_blocks(&cluster);
     println!("{blocks} blocks of 5,000 tasks");
-    // On an idle machine they are about 20: one a second and worker. The slower the machine, the more.
+    // An idle machine makes about 20 blocks, one per second and worker. A slower one makes more.
     assert!(blocks < 200, "{blocks} blocks of 5,000 tasks");
     for task in [0, 2_500, 4_999] {
         let printed = cluster.run(&["cat", &format!("job:{job}/{task}/stdout")]).ok();
@@ -63,7 +63,7 @@ fn processes_that_print_make_few_blocks() {
     }
 }
 
-/// Writes a file of numbers, no two blocks of which are equal.
+/// Writes a file of consecutive numbers, so that no two blocks are equal.
 fn make_numbers(path: &std::path::Path, bytes: u64) {
     let mut file = std::io::BufWriter::new(std::fs::File::create(path).expect("make a file"));
     for number in 0..bytes / 8 {
@@ -73,15 +73,15 @@ fn make_numbers(path: &std::path::Path, bytes: u64) {
 }
 
 #[test]
-fn contents_pass_neither_masters_nor_balancers() {
+fn file_contents_bypass_masters_and_balancers() {
     if !has(Need::Ss) {
         return;
     }
     let told = std::env::var("REMUDA_READ_MIB").ok().and_then(|told| told.parse().ok());
     let mib: u64 = told.unwrap_or(READ_MIB);
     let bytes = mib << 20;
-    // On one machine workers would read the storage nodes' files, and nothing would pass a socket.
-    // The kernel counts the bytes of TCP connections only.
+    // On a shared machine, workers would read the storage nodes' files directly, without a socket.
+    // The kernel counts bytes only for TCP connections.
     let ports = crate::ports::Ports::claim();
     let tcp = ports.first.to_string();
     let cluster = Cluster::start(&["--slots", "2", "--machines", "apart", "--tcp", &tcp]);
@@ -93,7 +93,8 @@ fn contents_pass_neither_masters_nor_balancers() {
     let workers = SocketBytes::of(pids("worker").collect());
     cluster.run(&["put", "numbers", "numbers"]).ok();
     let before = storage_counters(&cluster);
-    // Each task reads its share, in words of eight bytes, and prints the first one and how much follows.
+    // Each task reads its share of 8-byte words, and prints the first word and the remaining
+    // length.
     let share = bytes / READERS / 8;
     let script = format!(
         "dd if=$REMUDA_INPUTS/numbers bs=65536 iflag=skip_bytes,count_bytes \
@@ -114,7 +115,7 @@ fn contents_pass_neither_masters_nor_balancers() {
         "{mib} MiB read, {} MiB from storage, {passed} B at {connections} connections",
         read >> 20
     );
-    // The rest of a division, in words.
+    // The shares leave out the remainder of the division.
     let wanted = share * 8 * READERS;
     assert!(read >= wanted, "storage nodes gave {read} of {wanted} bytes");
     assert!(fetched >= wanted, "workers got {fetched} of {wanted} bytes");

@@ -1,4 +1,4 @@
-//! Workers that die with their tasks: evidence is counted, and only so often.
+//! Tests workers that die while running tasks: each crash is counted once, up to the job's limit.
 
 use std::path::Path;
 
@@ -11,15 +11,15 @@ use proto::status::{JobState, TaskState};
 
 use crate::cluster::{Cluster, Frozen, LONG, kill};
 
-/// Tells that it runs, waits until the spawn helper noted that, and kills the worker, which is the
-/// parent of its parent.
+/// A task that kills its worker, which is its grandparent. It first logs the attempt and waits
+/// until the spawn helper has recorded its process.
 pub(crate) const DEADLY: &str = "echo attempt >> $TOLD
                       until test -s ../process; do sleep 0.01; done
                       kill -9 $(cut -d ' ' -f 4 /proc/$PPID/stat)
                       sleep 3600";
 
 #[test]
-fn a_task_that_kills_its_workers_fails_in_the_end() {
+fn a_task_that_keeps_killing_its_worker_eventually_fails() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     let cluster = Cluster::start(&[&shape[..], &["--slots", "1"]].concat());
     let client = Client::connect(vec![cluster.tier("master").remove(0).address]).unwrap();
@@ -37,11 +37,11 @@ fn a_task_that_kills_its_workers_fails_in_the_end() {
     assert_eq!((&outcomes[0].tasks, outcomes[0].state), (&(0..1), TaskState::Failed));
     assert_eq!(std::fs::read_to_string(&told).unwrap(), "attempt\nattempt\n");
     assert!(cluster.tier("worker")[0].starts >= 3);
-    // The worker that came back last works on.
+    // The restarted worker still runs tasks.
     cluster.submit(&["--noop", "--array", "0-9", "--wait"]);
 }
 
-/// Whether a worker noted that a process of a task runs, in the folder of that task.
+/// Returns true if the worker has recorded a running process in any task's folder.
 fn has_noted_a_process(tasks: &Path) -> bool {
     let folders = std::fs::read_dir(tasks).into_iter().flatten().flatten();
     let marks = folders.map(|folder| folder.path().join("process"));
@@ -49,10 +49,10 @@ fn has_noted_a_process(tasks: &Path) -> bool {
 }
 
 #[test]
-fn evidence_outlives_a_worker_that_is_killed_again_before_a_master_heard_it() {
+fn a_crash_report_survives_a_second_kill_before_it_reaches_a_master() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     let cluster = Cluster::start(&[&shape[..], &["--slots", "1"]].concat());
-    // The first crash is one too many; an attempt behind it would not end.
+    // The first crash reaches the limit. A further attempt would never end.
     let job = cluster.submit(&["--max-crashes", "1", "--", "sleep", "3600"]);
     let data = cluster.folder().join("worker-1");
     until("a task that runs", LONG, || has_noted_a_process(&data.join("tasks")).then_some(()));
@@ -60,7 +60,7 @@ fn evidence_outlives_a_worker_that_is_killed_again_before_a_master_heard_it() {
     let master = Frozen::freeze(cluster.tier("master")[0].pid.expect("it runs"));
     kill(worker().pid.expect("it runs"));
     for start in 2..=3 {
-        // What the task left is removed, so nothing but the note tells of it now.
+        // The worker removes the task's files, so only the crash report remains.
         until("the worker's next start", LONG, || {
             let is_over = !has_noted_a_process(&data.join("tasks"));
             (is_over && data.join("crashed").exists() && worker().starts == start).then_some(())
@@ -78,7 +78,7 @@ fn evidence_outlives_a_worker_that_is_killed_again_before_a_master_heard_it() {
     assert_eq!(waited.exit, 1, "{waited:?}");
     let it = cluster.job(&job);
     assert_eq!((&it["state"], &it["crashed_attempts"]), (&"failed".into(), &1.into()), "{it}");
-    // It is told no more once it was heard.
+    // The crash report is deleted once a master has acknowledged it.
     until("no evidence", LONG, || (!data.join("crashed").exists()).then_some(()));
     cluster.submit(&["--noop", "--array", "0-9", "--wait"]);
 }

@@ -1,5 +1,7 @@
-//! Links fail: a node hears nobody, or not those of another tier, for a while. Work goes on around
-//! it, it comes back by itself, and every outcome is right.
+//! Tests network partitions that cut a node off from all nodes or from one tier.
+//!
+//! Work must continue without the node, the node must rejoin on its own, and every outcome must be
+//! correct.
 
 use std::io::Read;
 use std::process::Stdio;
@@ -14,13 +16,13 @@ use crate::islands::Islands;
 use crate::jobs::assert_runs;
 use crate::work::{assert_ends, ended, submit, until_it_goes_on};
 
-/// How long a cluster may take until it goes on.
+/// How long a cluster may take to make progress again.
 const RECOVERY: Duration = Duration::from_secs(20);
 
-/// A second of work or two.
+/// Enough tasks for one or two seconds of work.
 const TASKS: u64 = 1_500;
 
-/// Cuts a machine off from others amid a job and mends that when the job is over.
+/// Cuts a machine off from `others` during a job, and heals the partition after the job.
 #[track_caller]
 fn strike(islands: &Islands, one: &str, others: &[&str]) {
     let job = submit(islands, TASKS);
@@ -33,17 +35,17 @@ fn strike(islands: &Islands, one: &str, others: &[&str]) {
 }
 
 #[test]
-fn whoever_is_cut_off_is_missed_by_no_job_and_comes_back() {
+fn jobs_survive_a_partition_of_any_node_and_the_node_rejoins() {
     let Some(islands) = Islands::start("") else { return };
     let everybody = islands.all(&["master", "storage", "balancer", "worker", "client"]);
-    // From the other masters only: whoever asks it must turn to the one that leads now.
+    // Cut off from the other masters only. Its peers must switch to the new leader.
     let leader = islands.leader("master");
     strike(&islands, leader, &islands.all(&["master"]));
-    // From everybody, at the same time.
+    // Cut off from all nodes at once.
     let leader = islands.leader("master");
     strike(&islands, leader, &everybody);
     strike(&islands, "worker-1", &everybody);
-    // Primaries that reach only a part of the others; the second one finds what the first one left.
+    // Primaries that reach only some tiers. The second starts from the state that the first left.
     let primary = islands.leader("balancer");
     strike(&islands, primary, &islands.all(&["master"]));
     assert_ne!(islands.leader("balancer"), primary, "another one deals now");
@@ -54,7 +56,7 @@ fn whoever_is_cut_off_is_missed_by_no_job_and_comes_back() {
     strike(&islands, primary, &islands.all(&["worker"]));
     assert_ne!(islands.leader("balancer"), primary, "another one deals now");
     strike(&islands, "storage-2", &everybody);
-    // All are there and do their part.
+    // All nodes are back and working.
     let job = submit(&islands, 300);
     assert_ends(&islands, &job, 300);
     until("all workers at work", LONG, || {
@@ -83,7 +85,7 @@ fn reads_and_writes_go_on_while_a_storage_node_is_cut_off() {
     stdout.read_to_end(&mut bytes).unwrap();
     assert!(reader.wait().unwrap().success());
     assert!(bytes == content, "what was read");
-    // And what is written meanwhile is there without it.
+    // Files written meanwhile are readable without the node.
     content.rotate_left(1);
     std::fs::write(islands.place().join("second"), &content).unwrap();
     let source = islands.run(&["put", "second"]).ok();
@@ -93,13 +95,13 @@ fn reads_and_writes_go_on_while_a_storage_node_is_cut_off() {
 }
 
 #[test]
-fn a_storage_node_that_is_cut_off_amid_a_write_costs_no_byte_of_it() {
+fn a_write_loses_nothing_if_a_storage_node_is_cut_off_during_it() {
     let Some(islands) = Islands::start("") else { return };
     let mut random = fastrand::Rng::with_seed(2);
     let mut content = vec![0; 40 << 20];
     random.fill(&mut content);
     std::fs::write(islands.place().join("file"), &content).unwrap();
-    // The client sends each byte twice: several seconds.
+    // The client sends each byte twice, so the upload takes several seconds.
     islands.slow_down(160_000);
     let everybody = islands.all(&["master", "storage", "balancer", "worker", "client"]);
     let folder = islands.place().join("storage-2");
@@ -111,7 +113,7 @@ fn a_storage_node_that_is_cut_off_amid_a_write_costs_no_byte_of_it() {
     let mut source = String::new();
     writer.stdout.take().unwrap().read_to_string(&mut source).unwrap();
     assert!(writer.wait().unwrap().success());
-    // While it is cut off, when it is back, and without another one: each block is on two nodes.
+    // Each block is on two nodes, so the file is readable without any one of them.
     for without in [Some("storage-2"), None, Some("storage-1"), Some("storage-3")] {
         islands.heal("storage-2");
         if let Some(node) = without {
@@ -140,12 +142,12 @@ fn slow_and_lossy_links_lose_nothing() {
 }
 
 #[test]
-fn a_master_that_was_away_catches_up_by_a_snapshot_while_jobs_run() {
+fn a_restarted_master_catches_up_from_a_snapshot_while_jobs_run() {
     let Some(mut islands) = Islands::start("snapshot_bytes = 65536") else { return };
     let leader = islands.leader("master");
     let away = islands.all(&["master"]).into_iter().find(|name| *name != leader).unwrap();
     islands.kill(away);
-    // One task of a hundred fails, so that the outcomes do not come to a few runs.
+    // One task in a hundred fails, so that the outcomes do not compress into a few runs.
     let many = ["submit", "--noop", "5", "--noop-failed", "10000", "--array", "0-999999"];
     let job = islands.run(&many).ok();
     assert_eq!(islands.run(&["wait", job.trim()]).exit, 1);
@@ -156,7 +158,7 @@ fn a_master_that_was_away_catches_up_by_a_snapshot_while_jobs_run() {
         islands.log(away).contains("another member's snapshot").then_some(())
     });
     assert_ends(&islands, &running, 4 * TASKS);
-    // With one of the others gone, nothing is committed without the one that was away.
+    // With another master dead, every commit needs the restarted one.
     let other = islands.all(&["master"]).into_iter().find(|name| *name != leader && *name != away);
     islands.kill(other.unwrap());
     let job_after = submit(&islands, 300);

@@ -1,15 +1,16 @@
-//! The script of `make demo` on a small folder, with the program that is tested.
+//! Runs the script of `make demo` on a small folder, with the binary under test.
 
 use std::process::{Command, Stdio};
 
 use crate::cluster::{Cluster, program};
 use crate::foreign::repository;
 
-/// Few enough for `make test`. With a pause they wait for the four kills.
+/// The number of tasks, small enough for `make test`, and a pause that makes them outlast the four
+/// kills.
 const TASKS: (&str, &str) = ("96", "0.3");
 
 #[test]
-fn the_demo_comes_to_what_a_plain_script_comes_to() {
+fn the_demo_gives_the_same_result_as_a_plain_script() {
     let home = Cluster::home();
     let place = home.place();
     let (sources, room) = (place.join("sources"), place.join("room"));

@@ -1,27 +1,27 @@
-//! How many descriptors daemons may have open, and what is left of that for tasks.
+//! Tests the file descriptor limits of daemons and their tasks.
 
 use std::process::Command;
 
 use crate::cluster::{Cluster, Said, program};
 
-/// The soft limit that the cluster is started with: less than a worker of these slots needs.
+/// The soft limit with which the cluster starts. A worker with this many slots needs more.
 const SOFT_LIMIT: u64 = 200;
 
 const SHAPE: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "24"];
 
-/// Soft and hard limit of a process.
+/// Returns the soft and hard limit of a process.
 fn limits(pid: u32) -> (u64, u64) {
     let text = std::fs::read_to_string(format!("/proc/{pid}/limits")).expect("it runs");
     let line = text.lines().find(|line| line.starts_with("Max open files")).expect("a limit");
     let mut numbers = line.split_whitespace().skip(3);
-    // Without a limit it is a word.
+    // An absent limit is shown as "unlimited".
     let mut next = || numbers.next().and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
     (next(), next())
 }
 
 #[test]
-fn daemons_take_the_hard_limit_and_tasks_have_the_soft_one() {
+fn daemons_use_the_hard_limit_and_tasks_keep_the_soft_limit() {
     let cluster = Cluster::home();
     let script = format!("ulimit -Sn {SOFT_LIMIT} && exec \"$0\" dev --detach \"$@\"");
     let mut dev = Command::new("sh");
@@ -37,7 +37,7 @@ fn daemons_take_the_hard_limit_and_tasks_have_the_soft_one() {
         let (soft, hard) = limits(it.pid.expect("it runs"));
         assert_eq!(soft, hard.min(1 << 20), "{}", it.name);
     }
-    // All slots have a process at the same time.
+    // All slots run a process at the same time.
     let script = "touch $PLACE/$REMUDA_TASK
                   until test $(ls $PLACE | wc -l) = 24; do sleep 0.1; done
                   ulimit -Sn; ulimit -Hn";

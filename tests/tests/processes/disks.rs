@@ -1,5 +1,7 @@
-//! Masters whose disk is full: leadership moves to one that has room, a single one refuses with a
-//! clear error what would need more, and all goes on when there is room again.
+//! Tests masters with full disks.
+//!
+//! Leadership moves to a master with free space. A single master refuses requests that need more
+//! space, with a clear error. Work resumes once space is freed.
 
 use std::fs;
 
@@ -15,13 +17,13 @@ use proto::time::Duration;
 use crate::cluster::{Cluster, Frozen, LONG};
 use crate::small_disk::SmallDisk;
 
-/// Room for two files of the log, and less than another when something else takes the rest.
+/// Enough for two log files. Once the rest is filled, there is no space for another.
 const DISK: &str = "80m";
 
-/// More submissions than half a file of the log has room for.
+/// More submissions than fit in half a log file.
 const SUBMISSIONS: usize = 600;
 
-/// A cluster whose masters have small disks. The disks are unmounted after it ended.
+/// Starts a cluster whose masters have small disks. The disks are unmounted after it stops.
 fn cluster(masters: usize) -> (Cluster, Vec<SmallDisk>) {
     let cluster = Cluster::home_in(&std::env::temp_dir());
     let number = masters.to_string();
@@ -37,7 +39,7 @@ fn cluster(masters: usize) -> (Cluster, Vec<SmallDisk>) {
     (cluster, disks)
 }
 
-/// A job whose entry in the log is large.
+/// Returns a submission with a large log entry.
 fn large(job: JobId) -> Submission {
     let mut script = b"#!/bin/sh\nexit 0\n# ".to_vec();
     script.resize(28 << 10, b'x');
@@ -52,7 +54,7 @@ fn client(cluster: &Cluster, patience: Duration) -> Client {
     client
 }
 
-/// Submits until `ends`, or an error; what was acknowledged.
+/// Submits jobs until `ends` returns true or an error occurs. Returns the acknowledged jobs.
 fn submit_until(
     client: &Client,
     seed: u64,
@@ -79,7 +81,7 @@ fn assert_done(client: &Client, jobs: &[JobId]) {
 }
 
 #[test]
-fn a_single_master_with_a_full_disk_says_so_loses_nothing_and_goes_on() {
+fn a_single_master_reports_a_full_disk_loses_nothing_and_recovers() {
     if !has(Need::Root) {
         return;
     }
@@ -95,7 +97,7 @@ fn a_single_master_with_a_full_disk_says_so_loses_nothing_and_goes_on() {
     let said = cluster.run(&["submit", "--noop", "3"]);
     assert_eq!(said.exit, 1, "{said:?}");
     assert!(said.stderr.starts_with("error: the masters' disk is full: free space"), "{said:?}");
-    // What makes room is carried out, and what is asked is answered.
+    // Requests that free space still succeed, and so do reads.
     cluster.run(&["forget", &first]).ok();
     assert_ne!(cluster.run(&["status", &first]).exit, 0);
     assert!(jobs.iter().all(|job| client.status(JobSelector::Id(*job)).unwrap().task_count == 1));
@@ -112,7 +114,7 @@ fn a_single_master_with_a_full_disk_says_so_loses_nothing_and_goes_on() {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_hands_over_and_jobs_go_on() {
+fn a_leader_with_a_full_disk_hands_over_and_jobs_continue() {
     if !has(Need::Root) {
         return;
     }
@@ -128,7 +130,7 @@ fn a_leader_with_a_full_disk_hands_over_and_jobs_go_on() {
         count % 20 == 19 && moved()
     });
     went.expect("all are accepted");
-    // The full one fills up to its last byte and hears no more; the others go on.
+    // The old leader's disk fills completely and it stops following. The others continue.
     let (more, went) = submit_until(&client, 3, |count| count >= SUBMISSIONS);
     went.expect("all are accepted");
     jobs.extend(more);
@@ -138,7 +140,7 @@ fn a_leader_with_a_full_disk_hands_over_and_jobs_go_on() {
         cluster.log(&full.name).contains("has room for the log again").then_some(())
     });
     assert_done(&client, &jobs);
-    // It counts again: without it there is no majority when another one is gone.
+    // The old leader votes again: with another master frozen, a majority needs it.
     let leader = cluster.leader("master");
     let _frozen = Frozen::freeze(leader.pid.expect("it runs"));
     let job = cluster.submit(&["--noop", "3"]);

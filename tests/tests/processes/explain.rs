@@ -1,5 +1,4 @@
-//! Why jobs do not run, what they used, and how the cluster is, as the command line tells it of
-//! real processes: healthy ones, frozen ones, dead ones.
+//! Tests `remuda explain`, `accounting` and `health` with healthy, frozen and dead processes.
 
 use cluster_tests::wait::until;
 use serde_json::Value;
@@ -12,7 +11,7 @@ const SMALL: &[&str] =
 /// A task that runs until its job is cancelled.
 const ENDLESS: &[&str] = &["--noop", "--noop-shortest", "600000000"];
 
-/// What a job, or a task of it, waits for, as soon as this is the first reason.
+/// Waits until the first reason that `explain` gives for a job or task is `wanted`, and returns it.
 #[track_caller]
 fn reason(cluster: &Cluster, arguments: &[&str], wanted: &str) -> Value {
     until(wanted, LONG, || {
@@ -22,14 +21,14 @@ fn reason(cluster: &Cluster, arguments: &[&str], wanted: &str) -> Value {
     })
 }
 
-/// Asks again until the answer is as wanted.
+/// Polls `remuda health` until `is_it` accepts the output.
 #[track_caller]
 fn health(cluster: &Cluster, what: &str, is_it: impl Fn(&Said) -> bool) -> Said {
     until(what, LONG, || Some(cluster.run(&["health"])).filter(&is_it))
 }
 
 #[test]
-fn a_job_says_what_holds_it_up() {
+fn explain_says_why_a_job_is_waiting() {
     let cluster = Cluster::start(SMALL);
     let worker = cluster.tier("worker")[0].node.clone();
 
@@ -74,7 +73,7 @@ fn a_job_says_what_holds_it_up() {
 }
 
 #[test]
-fn whoever_does_not_answer_is_named() {
+fn unresponsive_nodes_are_named() {
     let cluster = Cluster::start(&["--no-restart", "--workers", "2", "--slots", "1"]);
     let whole = health(&cluster, "a healthy cluster", |said| said.exit == 0);
     let lines: Vec<&str> = whole.stdout.lines().collect();
@@ -128,7 +127,7 @@ fn whoever_does_not_answer_is_named() {
 }
 
 #[test]
-fn what_tasks_used_is_told_of_each_and_of_all() {
+fn accounting_is_shown_per_task_and_in_total() {
     let cluster = Cluster::start(SMALL);
     let script = "exit $((REMUDA_TASK % 2))";
     let flags = ["--array", "0-19", "--retries", "1", "--name", "used"];

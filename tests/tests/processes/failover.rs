@@ -1,8 +1,8 @@
-//! Any one process dies, hangs or vanishes with its data folder while a job runs, and stays so: the
-//! job ends with every outcome right, and nothing else is started again because of it.
+//! Kills or freezes any one process during a job, or removes it with its data folder.
 //!
-//! What storage nodes do to readers and writers is in `failover_storage`, what a job's limits do
-//! in `failover_rules`, networks that are cut in `cutoff`.
+//! The job must end with correct outcomes while the process is away, and no other process may
+//! restart. See `failover_storage` for reads and writes, `failover_rules` for a job's limits, and
+//! `cutoff` for network partitions.
 
 use std::path::{Path, PathBuf};
 
@@ -13,29 +13,29 @@ use serde_json::Value;
 use crate::cluster::{Cluster, Frozen, LONG, Listed, kill};
 use crate::work::{assert_ends, ended, submit, until_it_goes_on, until_it_works};
 
-/// How long a cluster may take until it goes on. What it should take is measured by `remuda bench
-/// recover`; a busy machine must not fail a test.
+/// How long a cluster may take to make progress again. It is generous so that a busy machine does
+/// not fail a test; `remuda bench recover` measures the real time.
 const RECOVERY: Duration = Duration::from_secs(20);
 
-/// More than a deployment of the first phase, so that each tier has one to lose.
+/// A cluster larger than the phase-1 deployment, so that each tier can lose a process.
 const SHAPE: &[&str] =
     &["--workers", "3", "--slots", "2", "--no-restart", "--inputs", "materialise"];
 
-/// Tasks of a job; a few seconds of work, so that what happens amid it does.
+/// Enough tasks for a few seconds of work, so that a fault occurs during the job.
 const TASKS: u64 = 6_000;
 
-/// What is done to a process.
+/// The fault to apply to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// It is killed, and started again only when its job is over.
+    /// The process is killed and restarted only after the job.
     Killed,
-    /// It is killed, and its data folder taken away.
+    /// The process is killed and its data folder removed.
     Vanished,
-    /// It is stopped, and goes on when its job is over.
+    /// The process is stopped and resumed after the job.
     Frozen,
 }
 
-/// The process of a tier that the most depends on.
+/// Returns a tier's leader, or any running process if the tier has no leader role.
 #[track_caller]
 fn first_of(cluster: &Cluster, tier: &str) -> Listed {
     match tier {
@@ -44,8 +44,8 @@ fn first_of(cluster: &Cluster, tier: &str) -> Listed {
     }
 }
 
-/// Lets the first process of a tier meet its fate amid a job. Returns which it was when the job is
-/// over, with what keeps it from going on.
+/// Applies a fault to a tier's most important process during a job, and waits for the job. Returns
+/// the process and the guard that keeps it frozen, if any.
 #[track_caller]
 fn strike(cluster: &Cluster, tier: &str, fate: Fate) -> (Listed, Option<Frozen>) {
     let victim = first_of(cluster, tier);
@@ -73,7 +73,7 @@ fn strike(cluster: &Cluster, tier: &str, fate: Fate) -> (Listed, Option<Frozen>)
     (victim, frozen)
 }
 
-/// Asserts that nothing but these died or was started again.
+/// Asserts that no process except `victims` died or restarted.
 #[track_caller]
 fn assert_only(cluster: &Cluster, before: &[Listed], victims: &[String]) {
     for it in cluster.status() {
@@ -85,7 +85,7 @@ fn assert_only(cluster: &Cluster, before: &[Listed], victims: &[String]) {
     }
 }
 
-/// One fate for one process of each of these tiers, one after the other.
+/// Applies the fault to one process of each tier in turn.
 #[track_caller]
 fn strike_each(fate: Fate, tiers: &[&str]) {
     let cluster = Cluster::start(SHAPE);
@@ -96,7 +96,7 @@ fn strike_each(fate: Fate, tiers: &[&str]) {
         match fate {
             Fate::Killed => cluster.start_again(&victim.name),
             Fate::Frozen => drop(frozen),
-            // One of each tier is missing in the end.
+            // In the end, each tier lacks one process.
             Fate::Vanished => {}
         }
         if fate != Fate::Frozen {
@@ -104,7 +104,7 @@ fn strike_each(fate: Fate, tiers: &[&str]) {
         }
     }
     assert_only(&cluster, &before, &victims);
-    // Whatever came back does its part, whatever did not is missed by nobody.
+    // Restarted processes work again, and the missing ones are not needed.
     let job = submit(&cluster, 300);
     assert_ends(&cluster, &job, 300);
 }
@@ -112,7 +112,7 @@ fn strike_each(fate: Fate, tiers: &[&str]) {
 const TIERS: &[&str] = &["master", "worker", "balancer", "storage"];
 
 #[test]
-fn a_killed_process_of_any_tier_is_missed_by_no_job() {
+fn a_job_survives_a_killed_process_of_any_tier() {
     strike_each(Fate::Killed, TIERS);
 }
 
@@ -122,18 +122,18 @@ fn a_process_of_any_tier_may_vanish_with_its_data_folder() {
 }
 
 #[test]
-fn a_process_of_any_tier_may_hang_and_go_on_later() {
+fn a_process_of_any_tier_may_hang_and_resume_later() {
     strike_each(Fate::Frozen, TIERS);
 }
 
 #[test]
-fn a_job_waits_for_a_balancer_where_both_are_gone() {
+fn a_job_waits_for_a_balancer_if_both_are_dead() {
     let cluster = Cluster::start(&["--masters", "1", "--slots", "2", "--no-restart"]);
     let job = submit(&cluster, TASKS);
     until_it_works(&cluster, &job);
     let balancers = cluster.tier("balancer");
     balancers.iter().for_each(|it| kill(it.pid.unwrap()));
-    // Workers end what they hold, then nothing happens.
+    // The workers finish the tasks that they hold, then the job stalls.
     let idle = |it: &Listed| {
         let tasks = cluster.run(&["tasks", &job, "--running", "--json"]).json();
         !tasks.as_array().unwrap().iter().any(|task| task["worker"] == it.node.as_str())
@@ -141,18 +141,18 @@ fn a_job_waits_for_a_balancer_where_both_are_gone() {
     until("idle workers", LONG, || cluster.tier("worker").iter().all(idle).then_some(()));
     let before = ended(&cluster, &job);
     assert!(before < TASKS, "there is something left to deal");
-    // Either of them takes it up again.
+    // Either balancer can resume the job.
     cluster.start_again(&balancers[1].name);
     until_it_goes_on(&cluster, &job, before, RECOVERY);
     assert_ends(&cluster, &job, TASKS);
 }
 
-/// Lines that tasks wrote so far.
+/// Returns the number of lines that tasks have written so far.
 fn lines(path: &Path) -> usize {
     std::fs::read_to_string(path).unwrap_or_default().lines().count()
 }
 
-/// Submits tasks that are a shell script; `$TOLD` is a folder for what they tell.
+/// Submits a shell script. `$TOLD` is a folder in which its tasks can leave files for the test.
 #[track_caller]
 fn submit_script(cluster: &Cluster, script: &str, flags: &[&str]) -> (String, PathBuf) {
     let told = cluster.place().join("told");
@@ -163,10 +163,10 @@ fn submit_script(cluster: &Cluster, script: &str, flags: &[&str]) -> (String, Pa
 }
 
 #[test]
-fn a_late_result_of_a_worker_that_hung_is_as_good_as_the_second_attempts() {
+fn a_late_result_from_a_hung_worker_is_accepted() {
     let shape = ["--masters", "1", "--storage", "1", "--slots", "1", "--no-restart"];
     let cluster = Cluster::start(&shape);
-    // The first attempt ends while its worker hangs; the second one would take for ever, and fail.
+    // The first attempt ends while its worker hangs. The second would run for an hour and fail.
     let script = "if mkdir $TOLD/first; then sleep 1; touch $TOLD/over; exit 0; fi
                   touch $TOLD/second; sleep 3600; exit 9";
     let (job, told) = submit_script(&cluster, script, &[]);
@@ -186,7 +186,7 @@ fn a_late_result_of_a_worker_that_hung_is_as_good_as_the_second_attempts() {
     has("second");
     drop(frozen);
     assert_eq!(cluster.run(&["wait", &job]).exit, 0);
-    // The second attempt was ended, and its worker has its slot again.
+    // The second attempt was killed, and its slot is free again.
     for it in cluster.tier("worker") {
         until("an idle worker", LONG, || (!busy(&it)).then_some(()));
     }
@@ -194,7 +194,7 @@ fn a_late_result_of_a_worker_that_hung_is_as_good_as_the_second_attempts() {
 }
 
 #[test]
-fn workers_go_on_without_masters_and_deliver_when_these_are_back() {
+fn workers_continue_without_masters_and_report_once_they_return() {
     let cluster = Cluster::start(&["--storage", "1", "--slots", "2", "--no-restart"]);
     let script = "echo $REMUDA_TASK >> $TOLD/begun; until test -e $TOLD/go; do sleep 0.05; done
                   echo $REMUDA_TASK >> $TOLD/over";
@@ -211,7 +211,7 @@ fn workers_go_on_without_masters_and_deliver_when_these_are_back() {
         cluster.run(&["dev", "start", &it.name]).ok();
     }
     assert_eq!(cluster.run(&["wait", &job]).exit, 0);
-    // Nothing was done twice, and nothing but the masters was started again.
+    // No task ran twice, and only the masters restarted.
     let it = cluster.job(&job);
     assert_eq!((lines(&told.join("begun")), &it["lost_attempts"]), (4, &Value::from(0)), "{it}");
     let names: Vec<String> = masters.into_iter().map(|it| it.name).collect();
@@ -219,7 +219,7 @@ fn workers_go_on_without_masters_and_deliver_when_these_are_back() {
 }
 
 #[test]
-fn a_cluster_that_is_killed_as_a_whole_goes_on_with_all_that_it_acknowledged() {
+fn killing_the_whole_cluster_loses_nothing_that_was_acknowledged() {
     let cluster = Cluster::start(&["--slots", "2", "--no-restart"]);
     let content = vec![42; 300_000];
     std::fs::write(cluster.place().join("kept"), &content).unwrap();
@@ -236,14 +236,15 @@ fn a_cluster_that_is_killed_as_a_whole_goes_on_with_all_that_it_acknowledged() {
         let before = ended(&cluster, &job);
         pids.iter().copied().for_each(kill);
         for pid in pids {
-            // What it held, the lock of the folder too, is free when it is gone.
+            // A process releases its resources, including the folder's lock, only once it has
+            // exited.
             let stat = std::path::PathBuf::from(format!("/proc/{pid}/stat"));
             until("the end of a killed process", LONG, || {
                 let stat = std::fs::read_to_string(&stat).unwrap_or_default();
                 (stat.is_empty() || stat.contains(") Z ")).then_some(())
             });
         }
-        // Nobody is asked between the last look and the kill.
+        // No request is made between reading the count and the kill.
         cluster.dev(&["--no-restart"]).ok();
         let after = ended(&cluster, &job);
         assert!(after >= before, "{after} of {before} outcomes are left");

@@ -1,4 +1,5 @@
-//! What a job asks for holds when the leader dies amid it: retries, limits, cancellation.
+//! Tests that a job's retries, limits and cancellation still apply if the leader dies during the
+//! job.
 
 use std::path::Path;
 
@@ -8,15 +9,15 @@ use serde_json::Value;
 use crate::cluster::{Cluster, LONG, kill};
 use crate::crashes::DEADLY;
 
-/// A job and what must become of it.
+/// A job and its expected result.
 struct Case {
     name: &'static str,
     flags: &'static [&'static str],
     script: &'static str,
     state: &'static str,
-    /// Attempts that began; each writes a line.
+    /// The expected number of attempts. Each writes a line.
     attempts: std::ops::RangeInclusive<usize>,
-    /// The cause of the failure of its first task.
+    /// The expected cause of the first task's failure.
     cause: Option<&'static str>,
 }
 
@@ -63,7 +64,7 @@ const CASES: &[Case] = &[
     },
 ];
 
-/// Lines that the attempts of a job wrote so far.
+/// Returns the number of lines that a job's attempts have written so far.
 fn attempts(told: &Path, name: &str) -> usize {
     std::fs::read_to_string(told.join(name)).unwrap_or_default().lines().count()
 }
@@ -77,7 +78,7 @@ fn submit(cluster: &Cluster, told: &Path, name: &str, flags: &[&str], script: &s
 }
 
 #[test]
-fn what_a_job_asks_for_holds_when_the_leader_dies() {
+fn retries_limits_and_cancellation_survive_a_leader_change() {
     let shape = ["--balancers", "1", "--storage", "1", "--slots", "4", "--no-restart"];
     let cluster = Cluster::start(&shape);
     let told = cluster.place().join("told");
@@ -124,7 +125,7 @@ fn crashes_are_counted_across_the_death_of_a_leader() {
     cluster.run(&["dev", "start", "worker-1"]).ok();
     until("the second crash", LONG, || (count() == 2).then_some(()));
     until_dead();
-    // One crash is counted, the other one is told to the next leader.
+    // The first crash is already counted. The second is reported to the next leader.
     let leader = cluster.leader("master");
     kill(leader.pid.unwrap());
     cluster.run(&["dev", "start", "worker-1"]).ok();

@@ -1,4 +1,4 @@
-//! A storage node dies or hangs amid a read and amid a write: both go on without it.
+//! Tests that reads and writes continue if a storage node dies or hangs during them.
 
 use std::io::Read;
 use std::process::Stdio;
@@ -7,10 +7,10 @@ use cluster_tests::wait::until;
 
 use crate::cluster::{Cluster, Frozen, LONG, Listed, kill};
 
-/// Twelve blocks: every node has some of them.
+/// Twelve blocks, so that every node has some.
 const BYTES: usize = 48 << 20;
 
-/// Bytes that do not repeat from block to block.
+/// Returns content in which no two blocks are equal.
 fn content(seed: u64) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut bytes = vec![0; BYTES];
@@ -18,7 +18,7 @@ fn content(seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// What is done to a node.
+/// The fault to apply to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Killed,
@@ -37,7 +37,7 @@ fn strike(node: &Listed, fate: Fate) -> Option<Frozen> {
     }
 }
 
-/// Reads a file, of which a node dies when the first bytes are there.
+/// Reads a file and applies the fault to a node once the first bytes have arrived.
 #[track_caller]
 fn read_amid(
     cluster: &Cluster,
@@ -51,7 +51,7 @@ fn read_amid(
         .spawn()
         .expect("start the program");
     let mut stdout = reader.stdout.take().expect("a pipe");
-    // The pipe takes no more before somebody reads, so most of the file is still to be fetched.
+    // The reader blocks on the full pipe, so most of the file is not fetched yet.
     let mut bytes = vec![0; 1 << 20];
     stdout.read_exact(&mut bytes).expect("read the beginning");
     let frozen = strike(node, fate);
@@ -60,7 +60,8 @@ fn read_amid(
     (bytes, frozen)
 }
 
-/// Writes a file, of which a node dies when it has got the first bytes of it; what it is called.
+/// Writes a file and applies the fault to a node once it has the first bytes. Returns the file's
+/// source.
 #[track_caller]
 fn write_amid(
     cluster: &Cluster,
@@ -82,7 +83,7 @@ fn write_amid(
     (source.trim().to_owned(), frozen)
 }
 
-/// Bytes of a folder's files, as far as they are written.
+/// Returns the allocated bytes of all files under a folder.
 pub(crate) fn size(folder: &std::path::Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
@@ -112,7 +113,7 @@ fn reads_and_writes_go_on_without_a_storage_node() {
         let written = content(seed);
         std::fs::write(cluster.place().join(&file), &written).unwrap();
         let (source, frozen) = write_amid(&cluster, &file, &nodes[1], fate);
-        // Still without that node.
+        // The node is still down.
         cluster.run(&["get", &source, "copy"]).ok();
         assert!(std::fs::read(cluster.place().join("copy")).unwrap() == written, "{fate:?}");
         std::fs::remove_file(cluster.place().join("copy")).unwrap();

@@ -1,4 +1,4 @@
-//! Processes are killed while a cluster works; no accepted job and no file is lost.
+//! Tests that no accepted job and no file is lost if processes are killed in a working cluster.
 
 use cluster_tests::wait::until;
 
@@ -16,7 +16,7 @@ fn a_killed_worker_costs_attempts_and_nothing_else() {
 }
 
 #[test]
-fn a_dead_leader_stops_nothing() {
+fn a_job_survives_the_death_of_the_leader() {
     let cluster = Cluster::start(&["--no-restart"]);
     let job = submit(&cluster, 3_000);
     until_it_works(&cluster, &job);
@@ -61,7 +61,7 @@ fn a_file_outlives_a_storage_node() {
     kill(cluster.tier("storage")[1].pid.unwrap());
     cluster.run(&["get", source.trim(), "after"]).ok();
     assert!(std::fs::read(cluster.place().join("after")).unwrap() == content);
-    // And with one node dead there are two left for what comes new.
+    // With one node dead, two are left for new files.
     std::fs::write(cluster.place().join("new"), &content[1..]).unwrap();
     let source = cluster.run(&["put", "new"]).ok();
     let printed = cluster.command(&["cat", source.trim()]).output().unwrap();
@@ -69,7 +69,7 @@ fn a_file_outlives_a_storage_node() {
 }
 
 #[test]
-fn a_balancer_that_was_killed_goes_on_with_what_is_unfinished() {
+fn a_restarted_balancer_resumes_unfinished_work() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--slots", "2"];
     let cluster = Cluster::start(&shape);
     let job = submit(&cluster, 3_000);
