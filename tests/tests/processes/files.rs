@@ -1,4 +1,4 @@
-//! Folders and names on a real cluster: what is stored comes back as it was.
+//! Tests folders and names on a real cluster: stored data is read back unchanged.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "0"];
 
-/// A folder of real sources, and of everything that a folder may hold.
+/// Fills a folder with real sources and every kind of entry that a folder may have.
 pub(crate) fn make_folder(folder: &Path) {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
     let copied = Command::new("cp").arg("-a").arg(sources).arg(folder).status().expect("run cp");
@@ -32,7 +32,7 @@ pub(crate) fn make_folder(folder: &Path) {
     for inner in ["a/b/c", "empty", "closed"] {
         std::fs::create_dir_all(folder.join(inner)).expect("make it");
     }
-    // A folder whose list is long enough for a tree file of its own, with another one inside.
+    // A folder with enough entries for its own tree file, and a subfolder.
     std::fs::create_dir_all(folder.join("wide/inner")).expect("make it");
     std::fs::write(folder.join("wide/inner/file"), "deep").expect("make it");
     for number in 0..300 {
@@ -51,7 +51,8 @@ pub(crate) fn make_folder(folder: &Path) {
     }
 }
 
-/// Every path with its kind, mode and link target, sorted, and the digest of every file.
+/// Returns every path with its kind, mode and link target, and the digest of every file, both
+/// sorted.
 pub(crate) fn describe(folder: &Path) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let lines = |script: &str| {
         let output =
@@ -87,7 +88,7 @@ fn a_folder_comes_back_as_it_was() {
     let unnamed = place.join(source.strip_prefix("file:").unwrap());
     assert_eq!(describe(&unnamed), wanted);
 
-    // A part of it: a folder, a file into a folder, a file to standard output.
+    // Get parts of the tree: a folder, a file into a folder, and a file to standard output.
     cluster.run(&["get", "name:data/proto/src/tree/", "part"]).ok();
     assert_eq!(describe(&place.join("part")), describe(&folder.join("proto/src/tree")));
     cluster.run(&["get", "name:data/wide", "wide"]).ok();
@@ -100,7 +101,7 @@ fn a_folder_comes_back_as_it_was() {
     let within = format!("{source}/program");
     assert_eq!(cluster.run(&["cat", &within]).ok(), "#!/bin/sh\necho hello\n");
 
-    // With times, each file has its own again.
+    // With `--times`, each entry gets its modification time back.
     let old = std::fs::File::options().write(true).open(folder.join("program")).unwrap();
     let time = std::time::UNIX_EPOCH + std::time::Duration::new(1_000_000_000, 123_456_789);
     old.set_modified(time).unwrap();
@@ -113,7 +114,7 @@ fn a_folder_comes_back_as_it_was() {
         };
         assert_eq!(of(&place.join("timed")), of(&folder), "{inner}");
     }
-    // What nobody may write into, nobody but root could remove.
+    // Only root could remove the read-only folders.
     let opened = Command::new("chmod").args(["-R", "u+w"]).arg(place).status().unwrap();
     assert!(opened.success());
 }
@@ -142,7 +143,7 @@ fn names_are_set_listed_moved_and_removed() {
     let table = cluster.run(&["ls", "f"]).ok();
     assert_eq!(table, format!("NAME   KIND  BYTES  SOURCE\nfirst  file  3      {one}"));
 
-    // A name is a pointer: it leads to something else from then on.
+    // A name is a pointer, so it can be moved to another file.
     std::fs::write(place.join("one"), "another").unwrap();
     cluster.run(&["put", "one", "first"]).ok();
     assert_eq!(cluster.run(&["cat", "name:first"]).ok(), "another");

@@ -1,11 +1,11 @@
-//! Chosen numbers, limits, and jobs that wait for other jobs or read their results.
+//! Tests array syntax, concurrency limits, and jobs that wait for other jobs or read their results.
 
 use cluster_tests::wait::until;
 
 use crate::cluster::{Cluster, LONG, kill};
 
 #[test]
-fn arrays_mean_what_they_mean_in_slurm() {
+fn arrays_have_the_same_meaning_as_in_slurm() {
     let cluster = Cluster::small();
     cluster.prints("run --array 5 -- echo {index}", "5\n");
     cluster.prints("run --array 1,3,7-9:2 -- echo {index}", "1\n3\n7\n9\n");

@@ -1,5 +1,7 @@
-//! Folding of segments on a real cluster: few are listed, and nothing that tasks wrote or used is
-//! another afterwards, also where a worker is killed in the middle of a fold.
+//! Tests merging of segments on a real cluster.
+//!
+//! Few segments must remain, and outputs and accounting must be unchanged, even if a worker is
+//! killed during a merge.
 
 use client::Client;
 use client::logic::jobs::{JobSelector, Submission, Write};
@@ -16,7 +18,8 @@ const SHAPE: &[&str] =
 
 const TASKS: u64 = 4_000;
 
-/// What tasks print: a hundred of them make a segment, and four hundred fill it.
+/// The tasks of the job. The output of a hundred makes a segment, and that of four hundred fills
+/// it.
 const NOOP: Noop = Noop {
     seed: 11,
     shortest: Duration::ZERO,
@@ -36,7 +39,7 @@ fn segments(client: &Client, job: JobId) -> Vec<FileId> {
     segments
 }
 
-/// How many folds a worker has begun and not ended, by its log.
+/// Returns the number of merges in progress on a worker, according to its log.
 fn open_folds(cluster: &Cluster, worker: &Listed) -> usize {
     let log = cluster.log(&worker.name);
     let count = |words: &str| log.matches(words).count();
@@ -44,11 +47,11 @@ fn open_folds(cluster: &Cluster, worker: &Listed) -> usize {
 }
 
 #[test]
-fn folded_segments_tell_the_same_although_a_worker_is_killed_in_a_fold() {
+fn merging_keeps_all_results_even_if_a_worker_is_killed_in_a_merge() {
     let cluster = Cluster::start(SHAPE);
     let addresses = cluster.tier("master").into_iter().map(|it| it.address).collect();
     let client = Client::connect(addresses).expect("connect to the cluster");
-    // So few that workers have to wait for folds now and then.
+    // The limits are so low that workers sometimes have to wait for merges.
     let settings = [("setting/fold_segments", "2"), ("setting/listed_segments", "6")];
     let settings = settings.map(|(key, value)| Write {
         key: key.as_bytes().to_vec(),
@@ -65,20 +68,20 @@ fn folded_segments_tell_the_same_although_a_worker_is_killed_in_a_fold() {
         let worker = workers.iter().find(|worker| open_folds(&cluster, worker) > 0)?;
         let pid = worker.pid.expect("it runs");
         let _frozen = Frozen::freeze(pid);
-        // It may have ended the fold before it was stopped.
+        // The worker may have finished the merge before it was stopped.
         let is_folding = open_folds(&cluster, worker) > 0;
         is_folding.then(|| kill(pid))
     });
     client.wait(JobSelector::Id(job)).unwrap();
 
-    // In the end one of each level, each of half a dozen.
+    // In the end there is one segment per level, at most six in all.
     until("few segments, and a large one", LONG, || {
         let listed = segments(&client, job);
         let is_large = |it: &FileId| client.file_length(*it).unwrap() > 16 << 20;
         (listed.len() <= 6 && listed.iter().any(is_large)).then_some(())
     });
 
-    // All outputs, each once.
+    // Every output appears exactly once.
     let mut found = vec![false; TASKS as usize];
     let mut outputs = client.outputs(job, 0..TASKS);
     while let Some(task) = outputs.next_task().unwrap() {
@@ -89,13 +92,13 @@ fn folded_segments_tell_the_same_although_a_worker_is_killed_in_a_fold() {
         assert!(!before, "task {} has two results", task.task_index);
     }
     assert!(found.iter().all(|&is_found| is_found));
-    // One task of a large segment.
+    // Read single tasks from large segments.
     for task in [0, TASKS / 2, TASKS - 1].map(TaskIndex) {
         let outputs = client.task_outputs(job, task).unwrap();
         assert_eq!(client.read_output(&outputs[0]).unwrap(), NOOP.printed(task));
     }
 
-    // What they used.
+    // Every task has its accounting.
     let mut accounting = client.accounting(job).unwrap();
     for task in 0..TASKS {
         let entry = accounting.next_entry().unwrap().expect("every task has an entry");
@@ -104,7 +107,7 @@ fn folded_segments_tell_the_same_although_a_worker_is_killed_in_a_fold() {
     }
     assert_eq!(accounting.next_entry().unwrap(), None);
 
-    // And as users read it.
+    // The command line returns the same outputs.
     let name = job.to_string();
     let logs = cluster.run(&["logs", &name]).ok();
     let wanted: Vec<u8> = (0..TASKS).flat_map(|task| NOOP.printed(TaskIndex(task))).collect();
@@ -114,7 +117,7 @@ fn folded_segments_tell_the_same_although_a_worker_is_killed_in_a_fold() {
         let path = cluster.place().join("all").join(task.to_string()).join("stdout");
         assert!(std::fs::read(path).unwrap() == NOOP.printed(TaskIndex(task)), "task {task}");
     }
-    // The masters' own jobs are nobody's.
+    // The masters' internal jobs are not listed.
     let jobs = cluster.run(&["jobs", "--json"]).json();
     assert_eq!(jobs.as_array().map(Vec::len), Some(1), "{jobs}");
 }

@@ -1,5 +1,7 @@
-//! Programs that use nothing of ours talk to a real cluster: a C program compiled against the
-//! generated header and a Python script with pyzmq and `struct` submit a job and fetch a file.
+//! Tests third-party clients against a real cluster.
+//!
+//! A C program built with the generated header and a Python script with pyzmq and `struct` each
+//! submit a job and fetch a file.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,12 +12,12 @@ use proto::time::Duration;
 
 use crate::cluster::Cluster;
 
-/// A path in this repository.
+/// Returns the absolute path of a file in this repository.
 pub(crate) fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace").join(path)
 }
 
-/// Lets a program submit a job and fetch a file; compares what came of both.
+/// Runs a program that submits a job and fetches a file, and checks both results.
 fn check(cluster: &Cluster, program: &mut Command, job: &str) {
     let content = b"what a file says\nand goes on to say\n";
     let file = cluster.place().join("file");
@@ -27,8 +29,8 @@ fn check(cluster: &Cluster, program: &mut Command, job: &str) {
     let description: String = description.iter().map(|byte| format!("{byte:02x}")).collect();
     let address = |tier: &str| cluster.tier(tier).remove(0).address;
     program.args([&address("master"), &address("storage"), job, "1000", &description, &uuid]);
-    // A storage node hears of those that joined after it within a second, and does not look for the
-    // file there before. Submitting the same job again changes nothing.
+    // A storage node takes up to a second to learn of nodes that joined after it, and does not look
+    // for the file on them until then. Submitting the same job again has no effect.
     let output = until("the program succeeds", Duration::from_secs(20), || {
         let output = program.output().expect("it starts");
         eprintln!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
@@ -49,7 +51,7 @@ fn the_c_and_python_clients_of_the_first_release_still_work() {
     check_both(crate::released::first_interfaces().path());
 }
 
-/// Checks the two clients below a root, with the header there.
+/// Checks both clients under `root`, using the header there.
 fn check_both(root: &Path) {
     let cluster = &Cluster::start(&["--masters", "1", "--balancers", "1", "--workers", "1"]);
     let program = cluster.place().join("client");
@@ -65,7 +67,7 @@ fn check_both(root: &Path) {
     assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
     check(cluster, &mut Command::new(&program), "c0000000000040008000000000000001");
 
-    // `make setup` makes the environment that has pyzmq.
+    // `make setup` creates the environment with pyzmq.
     let python = repository(".venv/bin/python3");
     assert!(python.is_file(), "{} is missing: run `make setup`", python.display());
     let mut script = Command::new(python);

@@ -1,5 +1,6 @@
-//! Strangers send what is no message to every port of a cluster: each is told what is wrong where it
-//! can be told, no process dies, and work goes on.
+//! Sends invalid messages to every port of a cluster.
+//!
+//! Nodes must reply with an error if they can, no process may die, and jobs must still run.
 
 use cluster_tests::wait::until;
 use proto::catalogue::MESSAGES;
@@ -12,7 +13,7 @@ use proto::time::Duration;
 use crate::cluster::{Cluster, LONG};
 use crate::strangers::{Stranger, count, most_memory_mib};
 
-/// A hello that is accepted, and begins a session.
+/// Returns a valid `hello` that begins a session.
 fn hello() -> Vec<u8> {
     let hello = Hello {
         protocol_version: proto::catalogue::PROTOCOL_VERSION,
@@ -24,19 +25,21 @@ fn hello() -> Vec<u8> {
     record
 }
 
-/// Frames that are wrong in one way each.
+/// Returns frames that are each invalid in one way.
 fn garbage() -> Vec<Vec<u8>> {
     let mut frames = vec![vec![], vec![0x08], vec![0xff; 24], vec![0; 64], vec![0x5a; 1 << 20]];
     let mut random = fastrand::Rng::with_seed(20);
     for layout in MESSAGES {
-        // Claims a fixed part longer than the frame, than any limit, or shorter than it ever was.
+        // The claimed header length exceeds the frame or every limit, or is shorter than in any
+        // version.
         for header_length in [u64::MAX, 1 << 40, 4_000, 26, 0] {
             let mut frame = vec![0; layout.length];
             frame[0] = layout.message_type;
             frame[17..25].copy_from_slice(&header_length.to_le_bytes());
             frames.push(frame);
         }
-        // The right length and any content: lengths of parts, enumerations and counts are wrong.
+        // The right length with random content, so part lengths, enum values and counts are
+        // invalid.
         for _ in 0..4 {
             let mut frame: Vec<u8> = (0..layout.length + 40).map(|_| random.u8(..)).collect();
             frame[0] = layout.message_type;
@@ -47,7 +50,7 @@ fn garbage() -> Vec<Vec<u8>> {
     frames
 }
 
-/// Sends everything to one port; returns the codes of the refusals that came back.
+/// Sends all invalid frames to one port and returns the error codes of the replies.
 fn attack(address: &str) -> Vec<u16> {
     let context = zmq::Context::new();
     let socket = context.socket(zmq::DEALER).expect("a socket");
@@ -72,11 +75,11 @@ fn attack(address: &str) -> Vec<u16> {
     codes
 }
 
-/// Frames of a connection after which it says hello anew: a mutated number makes the node drop what
-/// comes after it.
+/// The number of frames after which the client repeats its `hello`. A mutated number makes the node
+/// drop the following frames.
 const FRAMES_PER_HELLO: usize = 100;
 
-/// What became of mutated frames at one port.
+/// The replies to the mutated frames at one port.
 #[derive(Debug, Default)]
 struct Told {
     accepted: usize,
@@ -95,7 +98,7 @@ impl Told {
     }
 }
 
-/// A record of some type with nothing in it, in which nothing or a few bytes were changed.
+/// Returns an empty record of a random type with up to three mutations.
 fn mutated(stranger: &mut Stranger, random: &mut fastrand::Rng, request: u64) -> Vec<u8> {
     let layout = &MESSAGES[random.usize(..MESSAGES.len())];
     let mut frame = vec![0; layout.length];
@@ -117,7 +120,7 @@ fn mutated(stranger: &mut Stranger, random: &mut fastrand::Rng, request: u64) ->
     frame
 }
 
-/// Sends so many mutated frames to one port, and hears what is said to them.
+/// Sends `frames` mutated frames to one port and counts the replies.
 fn bombard(address: &str, frames: usize) -> Told {
     let context = zmq::Context::new();
     let mut random = fastrand::Rng::with_seed(frames as u64);
@@ -133,7 +136,7 @@ fn bombard(address: &str, frames: usize) -> Told {
             told.count(&frame);
         }
     }
-    // What is answered last has come when nothing came for a while.
+    // Assume that all replies have arrived after a second of silence.
     let mut silent = 0;
     while silent < 20 {
         silent += 1;
@@ -146,9 +149,9 @@ fn bombard(address: &str, frames: usize) -> Told {
     told
 }
 
-/// `REMUDA_FRAMES` sets how many each port gets, 20,000 where it is not set.
+/// `REMUDA_FRAMES` sets the number of frames per port. The default is 20,000.
 #[test]
-fn mutated_frames_at_every_port_are_accepted_or_refused_and_stop_nobody() {
+fn mutated_frames_are_accepted_or_refused_and_crash_no_node() {
     let cluster = Cluster::start(&["--masters", "1", "--workers", "1", "--slots", "1"]);
     let frames = count("REMUDA_FRAMES", 20_000);
     let before = cluster.status();
@@ -167,7 +170,7 @@ fn mutated_frames_at_every_port_are_accepted_or_refused_and_stop_nobody() {
 }
 
 #[test]
-fn garbage_at_every_port_is_refused_and_stops_nobody() {
+fn garbage_at_every_port_is_refused_and_crashes_no_node() {
     let cluster = Cluster::start(&["--masters", "3", "--workers", "1", "--slots", "1"]);
     let before = cluster.status();
     for process in &before {

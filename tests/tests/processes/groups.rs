@@ -1,4 +1,4 @@
-//! Several balancer groups: a job is shared by them, and one of them is lost for good.
+//! Tests several balancer groups that share a job, and the permanent loss of one group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
@@ -23,7 +23,7 @@ const PAIRS: &[&str] = &[
     "--no-restart",
 ];
 
-/// The nodes of a tier by their groups.
+/// Returns the nodes of a tier by group.
 fn groups(cluster: &Cluster, tier: &str) -> BTreeMap<u64, BTreeSet<String>> {
     let nodes = cluster.run(&["nodes", "--json"]).json();
     let mut groups: BTreeMap<u64, BTreeSet<String>> = BTreeMap::new();
@@ -34,7 +34,7 @@ fn groups(cluster: &Cluster, tier: &str) -> BTreeMap<u64, BTreeSet<String>> {
     groups
 }
 
-/// Waits until each of the groups has so many balancers, and so many workers.
+/// Waits until the groups match `expected`, a list of (group, balancer count, worker count).
 #[track_caller]
 pub(crate) fn until_shared(cluster: &Cluster, expected: &[(u64, usize, usize)]) {
     let counts = |tier: &str| -> Vec<(u64, usize)> {
@@ -49,7 +49,7 @@ pub(crate) fn until_shared(cluster: &Cluster, expected: &[(u64, usize, usize)]) 
     });
 }
 
-/// The processes of a group's balancers.
+/// Returns the PIDs of a group's balancers.
 #[track_caller]
 fn balancers_of(cluster: &Cluster, group: u64) -> Vec<u32> {
     let members = groups(cluster, "balancer").remove(&group).expect("the group");
@@ -57,7 +57,7 @@ fn balancers_of(cluster: &Cluster, group: u64) -> Vec<u32> {
     listed.filter(|it| members.contains(&it.node)).map(|it| it.pid.expect("it runs")).collect()
 }
 
-/// Names of the workers of a group.
+/// Returns the names of a group's workers.
 #[track_caller]
 fn workers_of(cluster: &Cluster, group: u64) -> BTreeSet<String> {
     let members = groups(cluster, "worker").remove(&group).expect("the group");
@@ -65,14 +65,14 @@ fn workers_of(cluster: &Cluster, group: u64) -> BTreeSet<String> {
     listed.filter(|it| members.contains(&it.node)).map(|it| it.name).collect()
 }
 
-/// A job whose tasks tell where they run, once for each attempt.
+/// A job whose tasks log their worker, once per attempt.
 struct Telling<'a> {
     cluster: &'a Cluster,
     job: String,
 }
 
 impl<'a> Telling<'a> {
-    /// Submits it; each task takes so many seconds.
+    /// Submits the job. Each task sleeps for `seconds`.
     #[track_caller]
     fn submit(cluster: &'a Cluster, task_count: u64, seconds: &str) -> Telling<'a> {
         let told = cluster.place().join("told");
@@ -82,7 +82,7 @@ impl<'a> Telling<'a> {
         Telling { cluster, job }
     }
 
-    /// What was told: task and worker of each attempt.
+    /// Returns the task and worker of each attempt so far.
     fn attempts(&self) -> Vec<(u64, String)> {
         let told = std::fs::read_to_string(self.cluster.place().join("told")).unwrap_or_default();
         let attempt = |line: &str| {
@@ -93,7 +93,7 @@ impl<'a> Telling<'a> {
         told.lines().filter_map(attempt).collect()
     }
 
-    /// Names of the workers that began a task.
+    /// Returns the names of the workers that started a task.
     fn workers(&self) -> BTreeSet<String> {
         self.attempts().into_iter().map(|(_, worker)| worker).collect()
     }
@@ -109,7 +109,7 @@ impl<'a> Telling<'a> {
         assert_eq!(self.cluster.job(&self.job)["done"], task_count);
     }
 
-    /// Every task was begun exactly once.
+    /// Asserts that every task started exactly once.
     #[track_caller]
     fn assert_once(&self, task_count: u64) {
         let mut tasks: Vec<u64> = self.attempts().into_iter().map(|(task, _)| task).collect();
@@ -134,11 +134,11 @@ fn four_balancers_are_two_groups_that_share_a_job() {
 }
 
 #[test]
-fn what_runs_when_a_whole_group_is_lost_is_not_run_again() {
+fn running_tasks_are_not_repeated_when_a_whole_group_is_lost() {
     let cluster = Cluster::start(PAIRS);
     until_shared(&cluster, &[(1, 2, 2), (2, 2, 2)]);
     let lost = workers_of(&cluster, 2);
-    // Eight run; as many of either group's tasks wait.
+    // Eight tasks run, and eight more from both groups wait.
     let job = Telling::submit(&cluster, 16, "20");
     job.until_begun(8);
     assert!(!job.workers().is_disjoint(&lost), "what is done to the group would prove nothing");
@@ -156,7 +156,7 @@ struct Joined(Child);
 
 impl Drop for Joined {
     fn drop(&mut self) {
-        // It ends with this test, however that ends.
+        // The balancer must end with this test, even if the test fails.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -186,14 +186,14 @@ fn a_third_balancer_takes_over_its_share_of_the_workers() {
     let shape = ["--masters", "1", "--storage", "1", "--workers", "2", "--slots", "2"];
     let cluster = Cluster::start(&[&shape[..], &["--balancers", "2", "--no-restart"]].concat());
     until_shared(&cluster, &[(1, 2, 2)]);
-    // What runs when its worker is moved goes on, under the group that dealt it.
+    // A task keeps running when its worker moves, under the group that dispatched it.
     let job = Telling::submit(&cluster, 8, "6");
     job.until_begun(4);
     let third = join(&cluster);
     until_shared(&cluster, &[(1, 2, 1), (2, 1, 1)]);
     job.assert_done(8);
     job.assert_once(8);
-    // And the other way round, when it is gone.
+    // The worker moves back once the third balancer is gone.
     let job = submit(&cluster, 3_000);
     until_it_works(&cluster, &job);
     drop(third);
@@ -202,7 +202,7 @@ fn a_third_balancer_takes_over_its_share_of_the_workers() {
 }
 
 #[test]
-fn a_pair_that_was_frozen_until_its_group_was_lost_comes_back_with_new_seats() {
+fn balancers_frozen_until_their_group_is_lost_rejoin_in_a_new_group() {
     let cluster = Cluster::start(PAIRS);
     until_shared(&cluster, &[(1, 2, 2), (2, 2, 2)]);
     let running = submit(&cluster, 6_000);

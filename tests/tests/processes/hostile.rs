@@ -1,5 +1,7 @@
-//! Tasks that turn against their worker, and workers whose machine lets them down: each ends with a
-//! clear result, nothing is lost, and the next task finds a slot that is as good as before.
+//! Tests hostile tasks, and workers on machines with full disks or missing features.
+//!
+//! Each case must end with a clear result and lose nothing, and the slot must still work for the
+//! next task.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -15,31 +17,31 @@ use serde_json::Value;
 use crate::cluster::{Cluster, LONG, runs};
 use crate::small_disk::SmallDisk;
 
-/// Everything but a worker.
+/// A cluster without workers.
 const WORKERLESS: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "0"];
 
-/// The same with one.
+/// The same cluster with one worker.
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
 
-/// A bomb that never needs the machine's last number of a process, also where nothing bounds it.
+/// Limits a fork bomb, so that it cannot exhaust the machine's PIDs even without another limit.
 const FUSE: &str = "ulimit -u 500";
 
-/// A worker beside a local cluster, as an operator would start it: tasks run as somebody else where
-/// it is root.
+/// An extra worker for a local cluster, started as an operator would. If it runs as root, its tasks
+/// run as another user.
 struct Worker {
     process: Child,
     log: PathBuf,
 }
 
 impl Worker {
-    /// Starts it on a data folder with these settings, by way of a shell script that executes what
-    /// it is called with.
+    /// Starts the worker with a data folder and settings. An optional `script` runs first in a new
+    /// mount namespace and must execute its arguments.
     #[track_caller]
     fn start(cluster: &Cluster, data: &Path, settings: &str, script: Option<&str>) -> Worker {
         let master = cluster.tier("master").remove(0).address;
         let place = cluster.place();
-        // The user of tasks passes through.
+        // The tasks' user must be able to traverse the folder.
         fs::set_permissions(place, fs::Permissions::from_mode(0o711)).expect("open the folder");
         let (config, log) = (place.join("worker.toml"), place.join("worker.log"));
         let text = format!(
@@ -78,7 +80,7 @@ impl Worker {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The most memory that it had at a time.
+    /// Returns the worker's peak resident memory, in bytes.
     #[track_caller]
     fn peak_memory(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
@@ -91,7 +93,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The worker may already have exited.
         let _ = kill_process(Pid::from_child(&self.process), Signal::TERM);
         let _ = self.process.wait();
         if std::thread::panicking() {
@@ -100,10 +102,11 @@ impl Drop for Worker {
     }
 }
 
-/// A cluster without a worker whose tasks, whoever they run as, may write to the folder `told`.
+/// Starts a cluster without workers. Also returns the folder `told`, to which tasks of any user may
+/// write.
 #[track_caller]
 fn workerless() -> (Cluster, String) {
-    // Others may not pass through the folder that this repository is in.
+    // Other users may be unable to traverse the folder that contains this repository.
     let cluster = Cluster::home_in(&std::env::temp_dir());
     cluster.dev(WORKERLESS).ok();
     let told = told(&cluster);
@@ -118,20 +121,20 @@ fn told(cluster: &Cluster) -> String {
     told.to_str().expect("UTF-8").to_owned()
 }
 
-/// Submits shell scripts with flags; the job.
+/// Submits a shell script with flags and returns the job's UUID.
 #[track_caller]
 fn submit(cluster: &Cluster, flags: &[&str], script: &str) -> String {
     cluster.submit(&[flags, &["--", "bash", "-c", script]].concat())
 }
 
-/// Waits for the end of a job; its record.
+/// Waits for a job to end and returns its status.
 #[track_caller]
 fn ended(cluster: &Cluster, job: &str) -> Value {
     cluster.run(&["wait", job]);
     cluster.job(job)
 }
 
-/// State, exit code and cause of a job's first task.
+/// Returns the state, exit code and cause of a job's first task.
 #[track_caller]
 fn outcome(cluster: &Cluster, job: &str) -> (String, i64, String) {
     ended(cluster, job);
@@ -149,7 +152,7 @@ fn wait_for_file(path: &str) -> String {
     until(path, LONG, || fs::read_to_string(path).ok().filter(|text| text.ends_with('\n')))
 }
 
-/// Processes with a variable in their environment.
+/// Returns the processes that have `variable` in their environment.
 fn with_variable(variable: &str) -> Vec<u32> {
     let processes = fs::read_dir("/proc").expect("processes").flatten();
     let numbers = processes.filter_map(|it| it.file_name().to_str()?.parse::<u32>().ok());
@@ -161,7 +164,7 @@ fn with_variable(variable: &str) -> Vec<u32> {
 }
 
 #[test]
-fn a_task_that_prints_a_gibibyte_costs_neither_memory_nor_other_tasks() {
+fn a_task_that_prints_a_gibibyte_uses_little_memory_and_harms_no_other() {
     let (cluster, _told) = workerless();
     let data = cluster.place().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 2", None);
@@ -181,7 +184,7 @@ fn a_task_that_prints_a_gibibyte_costs_neither_memory_nor_other_tasks() {
 }
 
 #[test]
-fn a_task_that_forks_without_end_fails_and_nothing_of_it_is_left() {
+fn a_fork_bomb_fails_and_leaves_no_process_behind() {
     if !has(Need::Root) {
         return;
     }
@@ -194,9 +197,9 @@ fn a_task_that_forks_without_end_fails_and_nothing_of_it_is_left() {
     }
     let variable = format!("BOMB={}", cluster.place().display());
     let bombs = [
-        // All in the task's group.
+        // All processes stay in the task's process group.
         "exec perl -e 'fork while 1'",
-        // Each in a session of its own, and the first one ends.
+        // Each process starts its own session, and the first one exits.
         "perl -MPOSIX -e 'while (1) { fork; POSIX::setsid() }' & sleep 0.3; exit 0",
     ];
     for bomb in bombs {
@@ -208,7 +211,7 @@ fn a_task_that_forks_without_end_fails_and_nothing_of_it_is_left() {
         assert!(printed.contains(reason), "{printed}");
         let left = with_variable(&variable);
         assert!(left.is_empty(), "{bomb}: {left:?} run on");
-        // The slot is as good as before, up to the limit.
+        // The slot still runs many processes, within the limit.
         let many = "for i in $(seq 60); do sleep 0.5 & done; wait; echo done";
         let job = submit(&cluster, &[], many);
         assert_eq!(outcome(&cluster, &job), is("done", 0, ""));
@@ -217,7 +220,7 @@ fn a_task_that_forks_without_end_fails_and_nothing_of_it_is_left() {
 }
 
 #[test]
-fn a_task_that_ignores_signals_is_killed_all_the_same() {
+fn a_task_that_ignores_signals_is_still_killed() {
     let cluster = Cluster::start(&[SMALL, &["--slots", "1"]].concat());
     let told = told(&cluster);
     let stubborn = |name: &str| {
@@ -240,7 +243,7 @@ fn a_task_that_ignores_signals_is_killed_all_the_same() {
     until("the end of a cancelled task", LONG, || (!runs(process)).then_some(()));
     assert_eq!(ended(&cluster, &job)["state"], "cancelled");
 
-    // A worker that stops does not wait for it either, and the task is attempted again.
+    // A stopping worker does not wait for the task either, and the task is attempted again.
     let job = submit(&cluster, &[], &stubborn("stopped"));
     let process = pid("stopped");
     let worker = cluster.tier("worker").remove(0);
@@ -257,12 +260,12 @@ fn a_task_that_ignores_signals_is_killed_all_the_same() {
 }
 
 #[test]
-fn a_task_that_destroys_its_folder_harms_nobody_else() {
+fn a_task_that_destroys_its_folder_does_not_affect_later_tasks() {
     let (cluster, _told) = workerless();
     let data = cluster.place().join("worker");
     let mut users = vec![""];
     if rustix::process::geteuid().is_root() {
-        // As its worker, it may do more.
+        // A task that runs as the worker's user can do more damage.
         users.push("user = \"root\"");
     }
     for user in users {
@@ -302,7 +305,7 @@ fn a_task_that_destroys_its_folder_harms_nobody_else() {
 }
 
 #[test]
-fn a_full_disk_fails_who_filled_it_and_delays_the_others() {
+fn a_full_disk_fails_the_task_that_filled_it_and_delays_the_others() {
     if !has(Need::Root) {
         return;
     }
@@ -311,13 +314,13 @@ fn a_full_disk_fails_who_filled_it_and_delays_the_others() {
     let data = disk.folder().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 2", None);
 
-    // Who fills it fails and is told why, each time.
+    // The task that fills the disk fails with that cause on every attempt.
     let greedy = "head -c 500M /dev/zero > large; exit 3";
     let job = submit(&cluster, &["--retries", "1"], greedy);
     assert_eq!(outcome(&cluster, &job), is("failed", 3, "disk_full"));
     assert_eq!(cluster.job(&job)["lost_attempts"], 0);
 
-    // Something else fills it while a task runs: what that did is recorded all the same.
+    // If something else fills the disk while a task runs, the task's outcome is still recorded.
     let script = format!("echo > {told}/begun; until test -e {told}/go; do sleep 0.1; done");
     let running = submit(&cluster, &[], &script);
     wait_for_file(&format!("{told}/begun"));
@@ -340,7 +343,7 @@ fn a_full_disk_fails_who_filled_it_and_delays_the_others() {
     );
     assert!(worker.runs());
 
-    // There is room again.
+    // Free the space again.
     fs::remove_file(filler).expect("it is there");
     assert_eq!(ended(&cluster, &waiting)["done"], 10);
     let later = fs::read_to_string(format!("{told}/later")).expect("they ran");
@@ -356,7 +359,7 @@ fn a_worker_without_fuse_or_cgroups_materialises_and_says_so() {
     }
     let (cluster, _told) = workerless();
     let data = cluster.place().join("worker");
-    // Nobody outside of its own view of the mounts sees any of this.
+    // These changes are visible only in the worker's own mount namespace.
     let script = "mount --bind /dev/null /dev/fuse
                   umount -l /sys/fs/cgroup/pids /sys/fs/cgroup 2> /dev/null || :
                   exec \"$0\" \"$@\"";
@@ -387,7 +390,7 @@ fn a_mount_that_dies_under_a_task_costs_an_attempt_not_a_wrong_result() {
 }
 
 #[test]
-fn an_image_whose_connection_dies_under_a_task_costs_an_attempt_not_a_wrong_result() {
+fn a_dead_image_connection_costs_an_attempt_not_a_wrong_result() {
     if has(Need::Root) && has(Need::Fuse) && has(Need::Erofs) {
         end_the_connection(
             "erofs",
@@ -397,7 +400,7 @@ fn an_image_whose_connection_dies_under_a_task_costs_an_attempt_not_a_wrong_resu
     }
 }
 
-/// Ends the connection that is mounted at a folder of a worker while a task reads through it.
+/// Aborts the FUSE connection of one of a worker's mounts while a task reads through it.
 #[track_caller]
 fn end_the_connection(way: &str, folder: &str, said: &'static str) {
     let cluster = Cluster::start(&[SMALL, &["--slots", "1", "--inputs", way]].concat());
@@ -406,7 +409,7 @@ fn end_the_connection(way: &str, folder: &str, said: &'static str) {
     let told = told(&cluster);
     let large: Vec<u8> = (0..13_000_000u32).map(|at| (at % 251) as u8).collect();
     fs::write(cluster.place().join("large"), &large).expect("write an input");
-    // The end of a pipe does not tell that its beginning failed: the task itself is content.
+    // A pipeline hides the failure of its first command, so the task itself succeeds.
     let script = format!(
         "(head -c 1000 > /dev/null; echo $REMUDA_ATTEMPT >> {told}/begun
           until test -e {told}/go; do sleep 0.05; done; cat) < $REMUDA_INPUTS/large | wc -c

@@ -1,5 +1,7 @@
-//! Inputs mounted as EROFS: the same as by the plain way, fetched as they are read, and nothing that
-//! hangs when whoever serves them is gone.
+//! Tests inputs that are mounted as EROFS.
+//!
+//! They must look the same as in the plain mount and be fetched on demand. No reader may hang if
+//! the serving process is gone.
 
 use std::fs;
 use std::io::Read;
@@ -25,12 +27,12 @@ use crate::mount::is_mounted;
 
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "0"];
 
-/// What these tests take of a machine.
+/// Returns true if the machine meets the requirements of these tests.
 pub(crate) fn is_possible() -> bool {
     has(Need::Fuse) && has(Need::Root) && has(Need::Erofs)
 }
 
-/// Both ways beside each other, as a worker has them. Unmounted when it goes out of scope.
+/// A plain mount and EROFS images side by side, as in a worker. Dropping it unmounts both.
 pub(crate) struct Both {
     images: Images,
     mount: Mount,
@@ -47,7 +49,7 @@ impl Both {
         Both { images: images.expect("images"), mount }
     }
 
-    /// Where some inputs stand by the plain way and as an image.
+    /// Mounts inputs in both ways. Returns the plain path and the image's path.
     #[track_caller]
     pub(crate) fn show(&self, number: u64, inputs: &[(String, InputShown)]) -> (PathBuf, PathBuf) {
         let job = JobId(u128::from(number) << 64);
@@ -68,7 +70,7 @@ pub(crate) fn put(client: &Client, folder: &Path) -> InputShown {
     InputShown::Tree { tree: pointer.file, length: pointer.length }
 }
 
-/// All that is said of every entry, but what each file system has its own numbers for.
+/// Returns the attributes of every entry, except those that depend on the file system.
 #[track_caller]
 fn attributes(folder: &Path) -> Vec<Vec<u8>> {
     let script =
@@ -121,7 +123,7 @@ fn grow(folder: &Path, random: &mut fastrand::Rng, depth: usize) {
 }
 
 #[test]
-fn both_ways_show_the_same() {
+fn plain_and_erofs_mounts_show_the_same_tree() {
     if !is_possible() {
         return;
     }
@@ -148,7 +150,7 @@ fn both_ways_show_the_same() {
     let kind = said(Command::new("stat").args(["-f", "-c", "%T"]).arg(&image));
     assert_eq!(kind, b"erofs\n");
 
-    // Programs, and pages that come as they are used; zeros behind the end.
+    // Programs run, mapped pages load on demand, and the bytes after the end are zeros.
     assert_eq!(said(&mut Command::new(image.join("bin/run"))), b"ran\n");
     fs::copy("/bin/true", folder.join("true")).unwrap();
     let (_, second) = both.show(2, &[("more".to_owned(), put(&client, &folder))]);
@@ -175,14 +177,15 @@ with open(sys.argv[1], 'rb') as file:
         }
     });
 
-    // Nothing can be changed, and nobody but a task's own rights decides who reads.
+    // The image is read-only.
     let refused = |result: std::io::Result<()>| result.expect_err("it is read-only").raw_os_error();
     let read_only = Some(rustix::io::Errno::ROFS.raw_os_error());
     assert_eq!(refused(fs::write(image.join("data/new"), "")), read_only);
     assert_eq!(refused(fs::remove_file(image.join("data/program"))), read_only);
     assert_eq!(refused(fs::create_dir(image.join("new"))), read_only);
 
-    // Equal inputs stand at one place until the last one goes; who is in it stays in it.
+    // Equal inputs share one mount until the last job releases it. Open files stay readable after
+    // that.
     let (_, same) = both.show(3, &inputs);
     assert_eq!((same == image, both.images.tree_count()), (true, 2));
     both.images.hide(1);
@@ -201,7 +204,7 @@ with open(sys.argv[1], 'rb') as file:
 }
 
 #[test]
-fn only_what_is_touched_is_fetched() {
+fn only_blocks_that_are_read_are_fetched() {
     if !is_possible() {
         return;
     }
@@ -223,7 +226,7 @@ fn only_what_is_touched_is_fetched() {
     let mut buffer = [0; 4_096];
     fs::File::open(&path).unwrap().read_exact_at(&mut buffer, 9 * gib).unwrap();
     assert!(buffer[..] == written);
-    // The block, and the manifest that names it with 32 bytes for each block.
+    // Expect the block and its manifest, which has 32 bytes per block.
     let after = both.mount.counters();
     let fetched = after.fetched - before.fetched;
     let bytes = after.fetched_bytes - before.fetched_bytes;
@@ -232,7 +235,7 @@ fn only_what_is_touched_is_fetched() {
     assert!(fs::metadata(&path).unwrap().blocks() > 0);
 }
 
-/// A place for mounts, and a client that nobody answers: what is not read needs no cluster.
+/// Returns a folder for mounts and a client without a cluster, which is enough if nothing is read.
 fn alone() -> (tempfile::TempDir, PathBuf, Arc<Client>) {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let place = folder.path().canonicalize().expect("it is there");
@@ -240,9 +243,9 @@ fn alone() -> (tempfile::TempDir, PathBuf, Arc<Client>) {
     (folder, place, Arc::new(client))
 }
 
-/// Somebody may be about to show a tree while the connection breaks and another one is made.
+/// A caller may be about to mount a tree while the connection breaks and is replaced.
 #[test]
-fn images_that_ended_leave_their_folder_to_others() {
+fn ended_images_leave_their_folder_to_a_new_instance() {
     if !is_possible() {
         return;
     }
@@ -259,7 +262,7 @@ fn images_that_ended_leave_their_folder_to_others() {
 }
 
 #[test]
-fn what_is_lent_goes_when_nobody_uses_it() {
+fn a_shared_mount_is_unmounted_once_it_is_idle() {
     if !is_possible() {
         return;
     }
@@ -288,7 +291,7 @@ fn what_is_lent_goes_when_nobody_uses_it() {
 }
 
 #[test]
-fn what_a_dead_worker_mounted_goes_whatever_way_the_next_one_takes() {
+fn a_dead_workers_mounts_are_removed_whichever_input_mode_follows() {
     if !is_possible() {
         return;
     }
@@ -298,7 +301,7 @@ fn what_a_dead_worker_mounted_goes_whatever_way_the_next_one_takes() {
     let inside = [&plain, &image].map(|path| fs::File::open(path).unwrap());
     let left = [place.join("mount"), place.join("images"), image];
     for at in &left[..2] {
-        // Its connection ends, as with its process, and it stays because somebody is in it.
+        // The connection ends as if its process had died. The mount stays because it is in use.
         let ended = Command::new("umount").arg("-f").arg(at).output().unwrap();
         assert!(!ended.status.success(), "{ended:?}");
     }
@@ -310,15 +313,15 @@ fn what_a_dead_worker_mounted_goes_whatever_way_the_next_one_takes() {
     drop((inputs, inside, both));
 }
 
-/// A script that prints a small input once a file exists, and the path of that file.
+/// Returns a script that prints a small input once a file exists, and the path of that file.
 fn held_reader(cluster: &Cluster) -> (String, PathBuf) {
     let [begun, go_on] = ["begun", "go-on"].map(|name| cluster.place().join(name));
     let wait = format!("touch {begun:?}; while ! [ -e {go_on:?} ]; do sleep 0.1; done");
     (format!("{wait}; cat $REMUDA_INPUTS/data/small"), go_on)
 }
 
-/// A worker's own mount of the inputs of a [`held_reader`], once its task runs. Before that the
-/// worker would mend a mount while the test breaks it.
+/// Waits for the task of a [`held_reader`] to run, and returns the worker's mount of its inputs.
+/// Before the task runs, the worker would repair the mount while the test breaks it.
 #[track_caller]
 fn mounted_tree(cluster: &Cluster) -> PathBuf {
     until("the task's start", LONG, || cluster.place().join("begun").exists().then_some(()));
@@ -329,8 +332,10 @@ fn mounted_tree(cluster: &Cluster) -> PathBuf {
     })
 }
 
-/// Whether every thread of a process is stopped. One that is about to take a question of the kernel
-/// takes it before it stops, and whoever asked that cannot be killed meanwhile.
+/// Returns true if every thread of a process is stopped.
+///
+/// A thread that is about to read a FUSE request does so before it stops. The requesting process
+/// then cannot be killed until it gets a reply.
 fn is_stopped(pid: u32) -> bool {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
     let stat = |path: PathBuf| fs::read_to_string(path.join("stat")).unwrap_or_default();
@@ -338,7 +343,7 @@ fn is_stopped(pid: u32) -> bool {
     stats.all(|stat| stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" T")))
 }
 
-/// Reads a page of a file, in a process of its own that is killed when it takes too long.
+/// Reads a page of a file in a separate process, which is killed after a timeout.
 fn read_page(path: &Path, page: u64) -> bool {
     let skip = format!("skip={page}");
     let from = format!("if={}", path.display());
@@ -348,7 +353,7 @@ fn read_page(path: &Path, page: u64) -> bool {
 }
 
 #[test]
-fn whoever_serves_a_tree_may_freeze_or_die() {
+fn readers_do_not_hang_if_the_worker_freezes_or_dies() {
     if !is_possible() {
         return;
     }
@@ -367,7 +372,7 @@ fn whoever_serves_a_tree_may_freeze_or_die() {
     assert_eq!(fs::read_to_string(&small).unwrap(), "small");
     assert!(read_page(&path, 0));
 
-    // Frozen: what is cached goes on, who waits for the rest can be killed.
+    // With the worker frozen, cached reads succeed, and a blocked reader can be killed.
     cluster.provokes("gone and is made again");
     cluster.provokes("inputs could not be read while a task ran");
     let worker = cluster.tier("worker")[0].pid.expect("it runs");
@@ -376,17 +381,17 @@ fn whoever_serves_a_tree_may_freeze_or_die() {
     until("the worker to stop", LONG, || is_stopped(worker).then_some(()));
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| read_page(&path, 9_000));
-        // It goes on where this fails, so that nothing waits for ever.
+        // Move the guard here so that a panic resumes the worker and nothing hangs.
         let frozen = frozen;
         until("the reader's end", LONG, || reader.is_finished().then_some(()));
         drop(frozen);
         assert!(!reader.join().unwrap());
     });
-    // For so long that its connections were ended, perhaps.
+    // The worker may have been frozen for so long that its connections were aborted.
     until("the tree again", LONG, || read_page(&path, 9_000).then_some(()));
 
-    // Frozen with a question that it has taken, as storage is slow: whoever asked cannot be killed,
-    // and gets an error in time.
+    // Freeze the worker while it waits for slow storage to serve a request. The reader cannot be
+    // killed, but must get an error in time.
     let storage: Vec<u32> = cluster.tier("storage").iter().filter_map(|it| it.pid).collect();
     std::thread::scope(|scope| {
         let storage: Vec<Frozen> = storage.into_iter().map(Frozen::freeze).collect();
@@ -397,8 +402,8 @@ fn whoever_serves_a_tree_may_freeze_or_die() {
         until("an error of a frozen worker", LONG, || reader.is_finished().then_some(()));
         drop((frozen, storage));
         let error = reader.join().unwrap().expect_err("nobody read it");
-        // Its connection was ended by force. The kernel tries again then, and says either that the
-        // content could not be read, or that nobody is there to say where it is.
+        // The connection was aborted. The kernel then retries, and reports either that the content
+        // is unreadable or that no server is connected to locate it.
         let either = [rustix::io::Errno::IO, rustix::io::Errno::NOTCONN];
         assert!(
             either.map(|it| Some(it.raw_os_error())).contains(&error.raw_os_error()),
@@ -407,7 +412,8 @@ fn whoever_serves_a_tree_may_freeze_or_die() {
     });
     until("the tree again", LONG, || read_page(&path, 8_000).then_some(()));
 
-    // Killed: errors, and another start mounts at the same place while somebody is in the old one.
+    // With the worker killed, reads fail. The restarted worker mounts at the same path while the
+    // old mount is still in use.
     let inside = fs::File::open(&path).unwrap();
     let mut page = [0; 4_096];
     kill(worker);
@@ -421,9 +427,9 @@ fn whoever_serves_a_tree_may_freeze_or_die() {
     assert!(inside.read_exact_at(&mut page, 28_000_000).is_err(), "the old one stays as it was");
 }
 
-/// The place where a tree was mounted is taken when it is to be mounted again.
+/// The mount point of a tree is occupied when the tree must be mounted again.
 #[test]
-fn inputs_that_cannot_be_mounted_again_are_shown_elsewhere() {
+fn inputs_that_cannot_be_remounted_are_provided_elsewhere() {
     if !is_possible() {
         return;
     }
@@ -455,11 +461,11 @@ fn inputs_that_cannot_be_mounted_again_are_shown_elsewhere() {
 }
 
 #[test]
-fn inputs_are_written_over_by_each_task_alone() {
+fn writes_to_inputs_are_private_to_each_task() {
     if !is_possible() {
         return;
     }
-    // Tasks are root here, so that layers lie over both.
+    // Tasks run as root here, so both modes use an overlay.
     for way in ["erofs", "materialise"] {
         let shape = [&SMALL[..6], &["--workers", "1", "--slots", "2", "--inputs", way]].concat();
         let cluster = Cluster::start(&shape);
