@@ -1,7 +1,7 @@
-//! Files of large blocks: written and named before their records are.
+//! Writes the files of large blocks, which must be durable before their records are written.
 //!
-//! Deliberately not here: what makes them count (`disk.rs`), and where they are after their record
-//! was moved: they stay in the folder that they were made in.
+//! See `disk.rs` for the records. A file stays in its original folder even if compaction moves its
+//! record.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,8 +11,8 @@ use node::files::{Files, Open, is_full};
 use crate::disk::{Disk, Put, PutError};
 
 impl Disk {
-    /// Writes the files of large blocks and makes them and their names durable. They do not count
-    /// before their records are in the volume.
+    /// Writes the files of large blocks and makes their content and names durable. A block exists
+    /// only once its record is in the volume.
     pub(crate) fn write_own_files(&mut self, puts: &[Put], results: &mut [Result<(), PutError>]) {
         let is_own = |(_, put): &(usize, &Put)| self.is_own(put);
         let own: Vec<(usize, &Put)> = puts.iter().enumerate().filter(is_own).collect();
@@ -58,9 +58,9 @@ impl Disk {
     }
 }
 
-/// The file of a large block while it is being written.
+/// The file of a large block that is being written.
 struct OwnFile<'a> {
-    /// Position of its put.
+    /// The index of the block's put.
     at: usize,
     content: &'a [u8],
     temporary: PathBuf,
@@ -77,15 +77,16 @@ impl OwnFile<'_> {
         let file = files.open(&self.temporary, Open::Either).map_err(WriteError::Write)?;
         file.set_len(0).map_err(WriteError::Write)?;
         file.write_all_at(self.content, 0).map_err(WriteError::Write)?;
-        // Some file systems look for room only now; the file has no name yet under which it counts.
+        // Some file systems allocate space only during the sync. That failure is harmless, because
+        // the file still has its temporary name.
         file.sync_data().map_err(|error| {
             if is_full(&error) { WriteError::Write(error) } else { WriteError::Sync(error) }
         })
     }
 }
 
-/// Writes and syncs files, several at the same time: a disk is faster with more to do, and copying
-/// megabytes into the page cache takes a processor longer than the sync takes the disk (measured).
+/// Writes and syncs files in parallel. A disk is faster with more requests in flight, and copying
+/// megabytes into the page cache takes longer than syncing them (measured).
 fn write_files(
     files: &dyn Files,
     own: &[OwnFile<'_>],
@@ -99,7 +100,7 @@ fn write_files(
         let parts = own.chunks(own.len().div_ceil(threads));
         let started = parts.map(|part| {
             let thread = std::thread::Builder::new().name("large blocks".into());
-            // Where there is no further thread, this one does it.
+            // If no thread can be spawned, the current thread does the work.
             thread.spawn_scoped(scope, move || write(part)).map_err(|_| part)
         });
         let started: Vec<_> = started.collect();

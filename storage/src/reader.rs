@@ -1,8 +1,7 @@
-//! The reading side: finds blocks through the index and verifies what it reads.
+//! The reading side of the block store: looks blocks up in the index, reads and verifies them.
 //!
-//! Any number of threads read at the same time, beside the one that stores. A block whose bytes
-//! turn out to be wrong is forgotten, so that it can be stored again, and counted. Deliberately
-//! not here: what becomes durable when (`disk.rs`).
+//! Any number of threads can read concurrently with the one that writes. A damaged block is counted
+//! and removed from the index, so that it can be stored again. See `disk.rs` for durability.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -20,34 +19,34 @@ use crate::index::{Entry, Index, Place};
 use crate::space::Space;
 use crate::volume::{ALIGNMENT, Record, read_content};
 
-/// Times that a block is looked up for one read: more than once where it is moved meanwhile, which
-/// compaction does once in seconds at most.
+/// The maximum number of attempts per read. A retry is needed if compaction moves the block, which
+/// happens at most once in several seconds.
 const READ_ATTEMPTS: usize = 8;
 
-/// Open volumes that are kept for reading.
+/// The maximum number of volumes kept open for reading.
 const OPEN_VOLUMES: usize = 64;
 
-/// A block as it was read: its digest is right.
+/// A block that was read and verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The context of its digest.
+    /// The block's kind, which is the context of its digest.
     pub kind: BlockKind,
-    /// Its bytes.
+    /// The block's content.
     pub content: Vec<u8>,
 }
 
-/// What is known of a block that is durable here.
+/// The metadata of a durable block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Which.
+    /// The block's UUID.
     pub block: BlockId,
-    /// The context of its digest.
+    /// The block's kind, which is the context of its digest.
     pub kind: BlockKind,
-    /// Its bytes.
+    /// The block's length in bytes.
     pub length: u32,
-    /// Round that it is stamped with.
+    /// The last garbage collection round in which the block was stored or requested.
     pub stamp: u64,
-    /// Replicas that it wants; 0 for the cluster's default.
+    /// The required number of replicas, or 0 for the cluster's default.
     pub replica_count: u8,
 }
 
@@ -61,31 +60,34 @@ impl Held {
 /// Why a block could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// This node does not hold it.
+    /// This node does not have the block.
     #[error("this node does not hold the block")]
     NotFound,
-    /// Its bytes are not what they should be; from now on the node does not hold it.
+    /// The content does not match the digest. The node has dropped the block.
     #[error("the block is damaged here; read another replica")]
     Damaged,
-    /// The piece that is asked for begins behind the block's end.
+    /// The requested offset is past the end of the block.
     #[error("the block ends before the offset that is asked for")]
     Range,
-    /// The disk did not give it; until it does, the block counts as absent.
+    /// An I/O error. The block counts as absent until a read succeeds.
     #[error("the disk failed; read another replica")]
     Failed,
 }
 
-/// Who proves that what was read is the block.
+/// The side that verifies a block's digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// This node.
+    /// This node verifies the block.
     Here,
-    /// Whoever gets the block, and asks for a piece of it where it is wrong, which is proven here. Of a
-    /// large block, that is: a small one may be moved while it is read, which only its digest tells.
+    /// The receiver verifies the block. If it is wrong, the receiver requests a part of it, which
+    /// makes this node verify it.
+    ///
+    /// This applies only to large blocks. Compaction may move a small block during the read, and
+    /// only the digest reveals that.
     Receiver,
 }
 
-/// Reads blocks. Clones share one index; any thread may have one.
+/// A handle for reading blocks from any thread. Clones share one index.
 #[derive(Clone)]
 pub struct Reader {
     pub(crate) shared: Arc<Shared>,
@@ -98,21 +100,22 @@ impl std::fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Reads a block and verifies its digest. One that turns out to be damaged is forgotten, so
-    /// that it can be stored again.
+    /// Reads a block and verifies its digest. A damaged block is dropped, so that it can be stored
+    /// again.
     ///
     /// # Errors
-    /// [`ReadError`].
+    /// See [`ReadError`].
     pub fn read(&self, block: BlockId) -> Result<Block, ReadError> {
         let (kind, content) = self.read_behind(block, Proof::Here, |_, _| Vec::new())?;
         Ok(Block { kind, content })
     }
 
-    /// As [`Reader::read`], with the block's bytes behind what `head` makes of its kind and length: who
-    /// sends a block has it where it is sent from, without a copy. `proof` says who looks at the digest.
+    /// Like [`Reader::read`], but appends the content to the buffer that `head` builds from the
+    /// block's kind and length. The caller can then send it without a copy. `proof` selects which
+    /// side verifies the digest.
     ///
     /// # Errors
-    /// [`ReadError`].
+    /// See [`ReadError`].
     pub fn read_behind(
         &self,
         block: BlockId,
@@ -150,15 +153,15 @@ impl Reader {
         Err(ReadError::Failed)
     }
 
-    /// Up to `limit` blocks behind `after` (from the first one without it), ascending. From memory.
+    /// Lists up to `limit` blocks in ascending order, starting after `after` if given. Does no I/O.
     #[must_use]
     pub fn list(&self, after: Option<BlockId>, limit: usize) -> Vec<Held> {
         let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
         index.behind(after).take(limit).map(|(block, entry)| Held::new(block, entry)).collect()
     }
 
-    /// Where the file of a large block lies, from the root on, and its bytes; `None` for a block that
-    /// has no file of its own.
+    /// Returns the absolute path and the length of a large block's file, or `None` if the block has
+    /// no file of its own.
     #[must_use]
     pub fn own_file(&self, block: BlockId) -> Option<(PathBuf, u32)> {
         let entry = self.shared.get(block)?;
@@ -167,27 +170,26 @@ impl Reader {
         Some((path, entry.length))
     }
 
-    /// What is known of a block; `None` where it is not durable here.
+    /// Returns a block's metadata, or `None` if the block is not durable on this node.
     #[must_use]
     pub fn held(&self, block: BlockId) -> Option<Held> {
         self.shared.get(block).map(|entry| Held::new(block, &entry))
     }
 
-    /// Whether a block is durable here.
+    /// Returns true if the block is durable on this node.
     #[must_use]
     pub fn contains(&self, block: BlockId) -> bool {
         self.shared.index.read().unwrap_or_else(PoisonError::into_inner).contains(block)
     }
 
-    /// For each block in order 1 where it is durable here, else 0.
+    /// Returns one byte per block: 1 if it is durable on this node, otherwise 0.
     #[must_use]
     pub fn presence(&self, blocks: &[BlockId]) -> Vec<u8> {
         let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
         blocks.iter().map(|&block| u8::from(index.contains(block))).collect()
     }
 
-    /// What is held and what was stored since the start; what was read is counted by whoever
-    /// answers.
+    /// Returns the counters of stored blocks, and of puts since startup. The logic counts reads.
     #[must_use]
     pub fn counters(&self) -> StorageCounters {
         let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
@@ -202,15 +204,15 @@ impl Reader {
     }
 }
 
-/// Whether bytes that were read are those of the block.
+/// The result of checking the bytes that were read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Soundness {
     Sound,
-    /// They are not, or they are not there.
+    /// The bytes are wrong or missing.
     Damaged,
 }
 
-/// What reading and writing side share.
+/// The state that readers and the writer share.
 pub(crate) struct Shared {
     pub(crate) files: Arc<dyn Files>,
     /// The folder of volumes.
@@ -220,7 +222,7 @@ pub(crate) struct Shared {
     pub(crate) put_count: AtomicU64,
     pub(crate) put_bytes: AtomicU64,
     pub(crate) damaged_count: AtomicU64,
-    /// Called when a block is found damaged, so that it is soon forgotten on the disk too.
+    /// Called when a read finds a damaged block, so that its delete record is written soon.
     pub(crate) alarm: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -258,7 +260,7 @@ impl Shared {
         self.volumes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The name of what says which volumes there were.
+    /// Returns the path of the list of removed volumes.
     pub(crate) fn removed_path(&self) -> PathBuf {
         self.folder.join("removed")
     }
@@ -267,7 +269,7 @@ impl Shared {
         self.folder.join("reserve")
     }
 
-    /// A volume is not read any more.
+    /// Closes a volume that will not be read again.
     pub(crate) fn close(&self, volume: u32) {
         self.open_volumes().remove(&volume);
     }
@@ -291,7 +293,7 @@ impl Shared {
         self.index.read().unwrap_or_else(PoisonError::into_inner).get(block)
     }
 
-    /// Applies records of `volume` that are durable.
+    /// Applies durable records of `volume` to the index.
     pub(crate) fn apply(&self, volume: u32, records: &[Record], space: &mut Space) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         for record in records {
@@ -299,7 +301,7 @@ impl Shared {
         }
     }
 
-    /// Appends what is on the disk of a block.
+    /// Reads a block's content, appends it to `bytes`, and checks it.
     pub(crate) fn read_entry(
         &self,
         block: BlockId,
@@ -330,7 +332,7 @@ impl Shared {
         Ok(if is_right { Soundness::Sound } else { Soundness::Damaged })
     }
 
-    /// The disk gave the bytes of a block, and they are right.
+    /// Clears a block's unreadable mark after a successful read.
     fn given(&self, block: BlockId) {
         let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
         let was_unreadable = index.is_unreadable(block);
@@ -340,7 +342,7 @@ impl Shared {
         }
     }
 
-    /// The disk did not give the bytes of a block: nobody may count on it.
+    /// Marks a block as unreadable, so that it does not count as a replica.
     fn not_given(&self, block: BlockId, entry: &Entry) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         if index.note_unreadable(block, entry) {
@@ -348,7 +350,7 @@ impl Shared {
         }
     }
 
-    /// Whoever stores a block again that the disk does not give takes its place.
+    /// Drops a block if it is unreadable, so that a new put can replace it.
     pub(crate) fn give_up_unreadable(&self, block: BlockId) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         if index.is_unreadable(block)
@@ -358,15 +360,15 @@ impl Shared {
         }
     }
 
-    /// Forgets a block that was read as `entry` says and was not what it should be; false where it
-    /// is elsewhere by now or sound after all, because it was moved, or deleted and stored again,
-    /// while it was read.
+    /// Drops a block whose read at `entry` returned wrong bytes. Returns false if the block has
+    /// moved or is intact after all, because it was compacted, or deleted and stored again, during
+    /// the read.
     pub(crate) fn forget_if_damaged(&self, block: BlockId, entry: &Entry) -> bool {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         if !index.get(block).is_some_and(|it| it.lies_as(entry)) {
             return false;
         }
-        // Under the lock nothing moves: what is in the index is on the disk.
+        // Nothing moves while the lock is held, so the index matches the disk.
         let read = self.read_entry(block, entry, Proof::Here, &mut Vec::new());
         let is_forgotten = matches!(read, Ok(Soundness::Damaged)) && index.forget(block, entry);
         drop(index);
@@ -380,7 +382,7 @@ impl Shared {
         is_forgotten
     }
 
-    /// Whether the file of a block is there and as long as its record says.
+    /// Returns true if the block's file exists and has the recorded length.
     pub(crate) fn has_own_file(&self, block: BlockId, folder: u32, entry: &Entry) -> bool {
         let path = self.own_path(folder, block);
         let length = self.files.open(&path, Open::Existing).and_then(|file| file.len());

@@ -1,8 +1,9 @@
-//! What a start does: fills the index from tables and volumes, and cuts what was never
-//! acknowledged.
+//! Recovery at startup: rebuilds the index from tables and volumes, and truncates unacknowledged
+//! writes.
 //!
-//! Afterwards every block in the index is durable and every block that was ever acknowledged and
-//! is not damaged is in it. Damage among good records is counted and passed over, never served.
+//! Afterwards, every block in the index is durable, and every acknowledged block that is not
+//! damaged is in the index. Damaged records between good ones are counted and skipped, and never
+//! served.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -19,16 +20,16 @@ use crate::space::Space;
 use crate::table::{decode_table, encode_table};
 use crate::volume::{Check, Extent, Record, What, scan};
 
-/// What the start found.
+/// The findings of recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Volumes there are, without removed ones.
+    /// The number of volumes, excluding removed ones.
     pub volume_count: u64,
-    /// Volumes that were read whole, for want of a table that fits.
+    /// The number of volumes that were scanned because they had no valid table.
     pub scanned_count: u64,
-    /// Bytes behind the last good record that were cut: a write that was never acknowledged.
+    /// The bytes of an unacknowledged write that were truncated after the last good record.
     pub cut_bytes: u64,
-    /// Bad places among good records.
+    /// The number of damaged places between good records.
     pub damaged_count: u64,
 }
 
@@ -36,16 +37,16 @@ pub struct Recovery {
 pub(crate) struct Tail {
     pub(crate) volume: u32,
     pub(crate) file: Arc<dyn File>,
-    /// Where the next record goes.
+    /// The offset of the next record.
     pub(crate) end: u64,
-    /// Up to here the file is allocated.
+    /// The offset up to which the file is allocated.
     pub(crate) prepared: u64,
     pub(crate) records: Vec<Record>,
-    /// Blocks with files in its folder that it has a record of.
+    /// The number of the volume's records whose block has a file in the volume's folder.
     pub(crate) file_count: usize,
 }
 
-/// Writes the table of a sealed volume. Without it the volume is read at the next start.
+/// Writes the table of a sealed volume. If that fails, the next startup scans the volume.
 pub(crate) fn write_table(shared: &Shared, volume: u32, volume_bytes: u64, records: &[Record]) {
     let table = encode_table(volume, volume_bytes, records);
     if let Err(error) = replace(&*shared.files, &shared.table_path(volume), &table) {
@@ -53,7 +54,7 @@ pub(crate) fn write_table(shared: &Shared, volume: u32, volume_bytes: u64, recor
     }
 }
 
-/// The numbers of the volumes in order. Removes what replacing a table left behind.
+/// Returns the volume numbers in order. Also removes leftover temporary files.
 pub(crate) fn list_volumes(shared: &Shared) -> io::Result<Vec<u32>> {
     let mut volumes = Vec::new();
     for name in shared.files.list(&shared.folder)? {
@@ -73,26 +74,26 @@ pub(crate) fn list_volumes(shared: &Shared) -> io::Result<Vec<u32>> {
     Ok(volumes)
 }
 
-/// What a start learns, volume after volume.
+/// The state of recovery while it goes through the volumes.
 #[derive(Default)]
 pub(crate) struct Start {
     pub(crate) space: Space,
     pub(crate) recovery: Recovery,
     pub(crate) removed: Removed,
-    /// Blocks with a file of their own in volumes that were scanned: whether the files are there
-    /// is asked when all deletes are known.
+    /// The large blocks of scanned volumes. Their files are checked once all deletes are known.
     unproven: Vec<(BlockId, u32)>,
-    /// Blocks that the last volume deletes, with the folder of the file that may still be there.
+    /// The large blocks that the last volume deletes, with the folder in which each file may
+    /// remain.
     deleted: Vec<(BlockId, u32)>,
 }
 
 impl Start {
-    /// Nothing but which volumes were removed is known.
+    /// Starts recovery from the list of removed volumes.
     pub(crate) fn new(removed: Removed) -> Start {
         Start { removed, ..Start::default() }
     }
 
-    /// Reports volumes that are missing among these, which are in order.
+    /// Logs and counts gaps in `volumes`, which must be sorted.
     pub(crate) fn find_missing(&mut self, volumes: &[u32]) {
         let mut expected = 0;
         for &volume in volumes {
@@ -114,10 +115,10 @@ impl Start {
         let length = file.len()?;
         let table = read_all(&*shared.files, &shared.table_path(volume));
         if length == 0 {
-            // A process that was killed leaves a length that was never synced.
+            // A killed process may have left the length unsynced.
             file.sync_data()?;
             if table.is_ok() {
-                // Compaction removes the table first.
+                // Compaction would have removed the table first.
                 self.recovery.damaged_count += 1;
                 tracing::error!(volume, "a sealed volume lost all that it had");
             }
@@ -161,7 +162,7 @@ impl Start {
             self.recovery.cut_bytes = written_bytes(&*file, found.end)?;
             file.set_len(found.end)?;
         }
-        // A process that was killed leaves records that were written and never synced.
+        // A killed process may have left records written but unsynced.
         write_again(&*file, found.last_write..found.end)?;
         if found.damaged > 0 {
             tracing::error!(volume, damaged = found.damaged, "the last volume is damaged");
@@ -195,7 +196,8 @@ impl Start {
         })
     }
 
-    /// Looks after the files of large blocks, when all volumes are recovered.
+    /// Checks the files of large blocks and removes orphaned ones. Call this after all volumes are
+    /// recovered.
     pub(crate) fn check_own_files(&mut self, shared: &Shared, tail: u32) -> io::Result<()> {
         for (block, volume) in std::mem::take(&mut self.unproven) {
             let Some(entry) = shared.get(block).filter(|entry| entry.volume == volume) else {
@@ -210,7 +212,7 @@ impl Start {
                 index.forget(block, &entry);
             }
         }
-        // A delete is followed by the removal of the file, unless a crash comes between.
+        // A crash may have come between a delete record and the removal of the file.
         for (block, folder) in std::mem::take(&mut self.deleted) {
             if !has_file_in(shared, block, folder) {
                 remove_if_there(shared, &shared.own_path(folder, block))?;
@@ -235,8 +237,8 @@ fn remove_if_there(shared: &Shared, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the files in a volume's folder that no record refers to: of the last volume those that
-/// were being written when the power failed, of a removed one those of which nobody knows.
+/// Removes the files in a volume's folder that no record refers to, such as writes that a power
+/// failure interrupted. Used for the last volume and for removed ones.
 pub(crate) fn remove_unrecorded(shared: &Shared, volume: u32) -> io::Result<()> {
     let folder = shared.own_files(volume);
     let names: BTreeSet<PathBuf> = match shared.files.list(&folder) {
@@ -257,7 +259,8 @@ pub(crate) fn remove_unrecorded(shared: &Shared, volume: u32) -> io::Result<()> 
     Ok(())
 }
 
-/// Bytes behind `from` up to the last one that is not zero: without what was written ahead.
+/// Returns the number of bytes from `from` to the last nonzero byte, which excludes preallocated
+/// space.
 fn written_bytes(file: &dyn File, from: u64) -> io::Result<u64> {
     let mut window = vec![0; 1 << 20];
     let mut at = from;

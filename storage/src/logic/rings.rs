@@ -1,7 +1,6 @@
-//! The versions of the ring that this node knows, with what is needed to reach their nodes.
+//! The ring versions that this node knows, and the addresses of their nodes.
 //!
-//! What a master's `ring_reply` says, checked and taken apart. When to ask for it is
-//! `membership.rs`'s matter.
+//! They are parsed from a master's `ring_reply`. See `membership.rs` for when the ring is fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,26 +15,26 @@ use proto::wire::items_of;
 
 use super::fetches::Sources;
 
-/// A version before the newest.
+/// A ring version older than the newest.
 #[derive(Debug)]
 struct Older {
     ring: Ring,
     by_it: RingUse,
 }
 
-/// All versions of the ring that are not left yet.
+/// All ring versions that are still in use.
 #[derive(Debug)]
 pub(super) struct Rings {
     newest: Ring,
     older: Vec<Older>,
     replica_count: usize,
     addresses: BTreeMap<NodeId, String>,
-    /// The active version of each part of the registers.
+    /// The active version of each register shard.
     registers: Vec<RingVersion>,
 }
 
 impl Rings {
-    /// Reads a `ring_reply`; `None` where it makes no sense.
+    /// Parses a `ring_reply`. Returns `None` if it is invalid.
     pub(super) fn read(record: &Record<'_>) -> Option<Rings> {
         let (reply, parts) = record.open::<RingReply, 5>().ok()?;
         let [members, addresses, older, older_members, registers] = parts;
@@ -46,7 +45,7 @@ impl Rings {
         for item in members.iter().chain(older_members) {
             let length = usize::try_from(item.address_length).ok()?;
             let (address, behind) = rest.split_at_checked(length)?;
-            // The newest version's members come first: what they say counts.
+            // The members of the newest version come first, so their addresses win.
             by_node.entry(NodeId::from(item.node_uuid)).or_insert_with(|| address.to_owned());
             rest = behind;
         }
@@ -60,42 +59,43 @@ impl Rings {
             let count = usize::try_from(item.member_count).ok()?;
             let (its, behind) = older_members.split_at_checked(count)?;
             older_members = behind;
-            // What a later version of this program calls it: blocks are looked for there.
+            // A newer release may send an unknown value. To be safe, look for blocks in that
+            // version.
             let by_it = RingUse::from_wire(item.holds_blocks).unwrap_or(RingUse::Blocks);
             before.push(Older { ring: ring(item.ring_version, its)?, by_it });
         }
         let registers = read_registers(&newest, items_of::<RegisterRun>(registers)?)?;
-        // More replicas than nodes changes nothing; this only bounds what a wrong number costs.
+        // The limit only bounds the cost of a wrong number; more replicas than nodes are harmless.
         let replica_count = (reply.replica_count as usize).clamp(1, limits::REPLICAS);
         Some(Rings { newest, older: before, replica_count, addresses: by_node, registers })
     }
 
-    /// The newest version.
+    /// Returns the newest version.
     pub(super) fn newest(&self) -> &Ring {
         &self.newest
     }
 
-    /// All versions, the newest first.
+    /// Returns all versions, the newest first.
     pub(super) fn all(&self) -> impl Iterator<Item = &Ring> {
         std::iter::once(&self.newest).chain(self.older.iter().map(|older| &older.ring))
     }
 
-    /// The active version of each part of the registers, in order.
+    /// Returns the active version of each register shard, in order.
     pub(super) fn registers(&self) -> &[RingVersion] {
         &self.registers
     }
 
-    /// True while blocks or registers go by a version before the newest.
+    /// Returns true while blocks or registers are still placed by an older version.
     pub(super) fn is_moving(&self) -> bool {
         self.older.iter().any(|older| older.by_it != RingUse::Absent)
     }
 
-    /// Where a node is reached; `None` where nobody says.
+    /// Returns a node's address, if known.
     pub(super) fn address(&self, node: NodeId) -> Option<&str> {
         self.addresses.get(&node).map(String::as_str).filter(|address| !address.is_empty())
     }
 
-    /// How many replicas a block has that asks for `replica_count`; 0 asks for the default.
+    /// Returns the effective replica count for `replica_count`; 0 means the cluster's default.
     pub(super) fn replicas(&self, replica_count: u8) -> usize {
         match usize::from(replica_count) {
             0 => self.replica_count,
@@ -103,19 +103,19 @@ impl Rings {
         }
     }
 
-    /// The owners of a partition by the newest version, for a block that asks for most replicas:
-    /// one that asks for fewer has the first of them.
+    /// Returns a partition's owners in the newest version, for the maximum replica count. A block
+    /// with fewer replicas uses a prefix of the list.
     pub(super) fn owners_of_most(&self, partition: Partition) -> Vec<NodeId> {
         self.newest.nodes(partition, limits::REPLICAS)
     }
 
-    /// The owners of a block by the newest version.
+    /// Returns a block's owners in the newest version.
     pub(super) fn owners(&self, block: BlockId, replica_count: u8) -> Vec<NodeId> {
         self.newest.owners(block, self.replicas(replica_count))
     }
 
-    /// Where a block may be, without `except`: its owners and candidates by each version by which
-    /// blocks lie, the newest first.
+    /// Returns the nodes other than `except` that may hold a block: its owners and candidates in
+    /// every version that still places blocks, the newest version first.
     pub(super) fn holders(&self, block: BlockId, except: NodeId) -> Sources {
         let count = self.replica_count + CANDIDATE_COUNT;
         let mut nodes = self.newest.owners(block, count.max(limits::REPLICAS));
@@ -130,7 +130,7 @@ impl Rings {
                 }
             }
             let lay = older.ring.owners(block, count).into_iter();
-            // Who was removed for its silence is not asked in vain.
+            // Skip nodes that were removed from the ring as unresponsive.
             let is_asked =
                 |node: &NodeId| older.by_it == RingUse::Blocks || self.newest.has_member(*node);
             nodes.extend(lay.filter(is_asked));
@@ -150,7 +150,7 @@ impl Rings {
     }
 }
 
-/// The active version of each part; that of `newest` where the masters know no registers.
+/// Returns the active version of each register shard. Without any runs, all shards use `newest`.
 fn read_registers(newest: &Ring, runs: &[RegisterRun]) -> Option<Vec<RingVersion>> {
     let part_count = register::part_count(newest) as usize;
     if runs.is_empty() {

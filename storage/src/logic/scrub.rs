@@ -1,9 +1,8 @@
-//! Scrubbing: the digest of every own block is checked once in a period, evenly spread, or at once
-//! where a user asks for it.
+//! Verifies the digest of every local block once per period, or immediately on a user's request.
 //!
-//! One block at a time, so that readers hardly feel it. Begins anywhere, so that a node that is
-//! often restarted checks all its blocks all the same. What becomes of a damaged block is
-//! `mend.rs`'s matter.
+//! The scrub reads one block at a time, spread evenly over the period, so that it barely affects
+//! readers. It starts at a random block, so that a node that restarts often still covers all
+//! blocks. See `mend.rs` for the repair of damaged blocks.
 
 use std::collections::VecDeque;
 
@@ -14,13 +13,13 @@ use proto::time::{Duration, Instant};
 use super::{Effect, Pending, Ticket, Works};
 use crate::disk::{Held, ReadError};
 
-/// Blocks that are listed at once.
+/// The number of blocks listed at once.
 const LIST_COUNT: usize = 256;
 
-/// How soon an empty node looks again whether there is something to check.
+/// The delay before an empty node looks for blocks again.
 const EMPTY_PAUSE: Duration = Duration::from_secs(60);
 
-/// How far a round is, for the leader.
+/// The progress of a requested scrub, as reported to the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScrubProgress {
     pub(super) round: u64,
@@ -28,19 +27,19 @@ pub(super) struct ScrubProgress {
     pub(super) total: u64,
 }
 
-/// The state of scrubbing.
+/// The state of the scrub.
 #[derive(Debug)]
 pub(super) struct Scrub {
     period: Duration,
-    /// Listed up to here.
+    /// The last block listed so far.
     cursor: Option<BlockId>,
-    /// True where the list has ended and begins again.
+    /// True if the listing has reached the last block and will wrap around.
     is_at_end: bool,
     listed: VecDeque<Held>,
     listing: Option<Ticket>,
     verifying: Option<(Ticket, Held)>,
     due: Instant,
-    /// The round that is being done as fast as it goes.
+    /// The requested round in progress, which runs at full speed.
     urgent: Option<u64>,
     progress: ScrubProgress,
 }
@@ -60,7 +59,7 @@ impl Scrub {
         }
     }
 
-    /// Begins what is due. Answers whether a round has ended.
+    /// Starts the work that is due. Returns true if a requested round has ended.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -98,7 +97,7 @@ impl Scrub {
         false
     }
 
-    /// The next blocks to check.
+    /// Handles the next listed blocks.
     pub(super) fn listed(&mut self, now: Instant, ticket: Ticket, held: Vec<Held>, total: u64) {
         if self.listing != Some(ticket) {
             return;
@@ -115,7 +114,8 @@ impl Scrub {
         }
     }
 
-    /// A block is checked; answers with it where it is not what it should be, and why.
+    /// Handles the result of a verification. Returns the block and the error if it is damaged or
+    /// unreadable.
     pub(super) fn verified(
         &mut self,
         now: Instant,
@@ -133,7 +133,7 @@ impl Scrub {
         matches!(error, ReadError::Damaged | ReadError::Failed).then_some((held, error))
     }
 
-    /// How far it is.
+    /// Returns the progress of the scrub.
     pub(super) fn progress(&self) -> ScrubProgress {
         self.progress
     }

@@ -1,10 +1,12 @@
-//! Sweeping: deletes the blocks that nobody refers to, round by round.
+//! Garbage collection on a storage node: deletes unreferenced blocks in numbered rounds.
 //!
-//! The masters tell the round, with which this node stamps what it takes on or says it has, and the
-//! pages of the round's mark when there is one. The node compares its blocks with the mark, page by
-//! page, and collects those that are not marked and were last stamped two rounds ago or earlier. It
-//! deletes them as far as the [`Brake`] allows. The disk looks at each stamp once more, in order with
-//! puts, so a block that is stored or found present meanwhile stays. See `docs/decisions/sweeps.md`.
+//! The masters announce the current round and, once it exists, the pages of its live set. The node
+//! stamps every block that it stores or reports as present with the round. It compares its blocks
+//! with the live set page by page, and collects the unlisted ones whose stamp is at least two
+//! rounds old. It then deletes as many as the [`Brake`] allows.
+//!
+//! The disk checks each stamp again, in order with puts, so a block survives if it was stored or
+//! queried in the meantime. See `docs/decisions/sweeps.md`.
 
 mod brake;
 
@@ -17,59 +19,60 @@ use self::brake::Brake;
 use super::{Effect, Form, Pending, Storage, Ticket, Works};
 use crate::disk::PutError;
 
-/// Blocks that are looked for, and deleted, at once.
+/// The maximum number of blocks per search and per delete.
 const BLOCKS: usize = 4096;
 
-/// Rounds for which a block is kept after it was stamped, whether it is marked or not.
+/// The number of rounds for which a stamp protects a block that is not in the live set.
 const KEPT_ROUNDS: u64 = 2;
 
-/// Pause before a page is read again that no node gave, or blocks are deleted again that the disk kept.
+/// The delay before retrying a failed page read or delete.
 const REST: Duration = Duration::from_secs(5);
 
-/// What a sweep is doing. `page` is the ticket under which the page waits at the edge.
+/// The current step of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Nothing before this time.
+    /// Waiting until this time.
     Rests(Instant),
-    /// The page is read, here or elsewhere.
+    /// Reading a live set page, locally or from another node.
     Reads(Ticket),
-    /// Blocks are looked for that are not marked.
+    /// Searching for blocks that a page does not list. The edge keeps the page under the ticket
+    /// `page`.
     Sifts { page: Ticket, ticket: Ticket },
-    /// The last of the blocks in `garbage` are deleted.
+    /// Deleting the last blocks of `garbage`.
     Deletes(Ticket),
 }
 
-/// What the search in a page found.
+/// The result of comparing the local blocks with a live set page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sifted {
-    /// Blocks that are not marked and have been stamped before the given round.
+    /// The blocks that the page does not list and whose stamp is older than the given round.
     pub blocks: Vec<BlockId>,
-    /// All blocks of this node.
+    /// The total number of blocks on this node.
     pub held_count: u64,
-    /// Where the search goes on; `None` where the page is done.
+    /// The block after which the search continues, or `None` if the page is finished.
     pub after: Option<BlockId>,
 }
 
-/// The state of sweeping.
+/// The state of garbage collection.
 #[derive(Debug)]
 pub(super) struct Sweep {
-    /// The newest round that was told; 0 before the first time.
+    /// The newest round that the masters announced, or 0 before the first.
     round: u64,
-    /// Pages of its mark.
+    /// The pages of the round's live set.
     mark: Vec<BlockId>,
-    /// Pages that are done.
+    /// The number of finished pages.
     done: usize,
-    /// Blocks that those pages do not mark.
+    /// The deletable blocks that the finished pages do not list.
     unmarked: BTreeSet<BlockId>,
-    /// Blocks that are left to delete, once all pages are done.
+    /// The blocks still to delete. Filled once all pages are finished.
     garbage: Vec<BlockId>,
     brake: Brake,
     step: Step,
-    /// The last round that is done.
+    /// The last finished round.
     swept_round: u64,
     swept_count: u64,
-    /// Stamps may have been lost with damaged records: nothing is deleted for as many rounds as those
-    /// blocks would have been kept.
+    /// True if stamps may have been lost with damaged records. The node then deletes nothing for as
+    /// many rounds as those stamps could have protected blocks.
     distrusts_stamps: bool,
     first_trusted: u64,
 }
@@ -93,23 +96,23 @@ impl Default for Sweep {
 }
 
 impl Sweep {
-    /// The round that blocks are stamped with.
+    /// Returns the round with which blocks are stamped.
     pub(super) fn round(&self) -> u64 {
         self.round
     }
 
-    /// The last round that is done, and the blocks that were deleted since the start.
+    /// Returns the last finished round, and the number of blocks deleted since startup.
     pub(super) fn progress(&self) -> (u64, u64) {
         (self.swept_round, self.swept_count)
     }
 
-    /// Whether a block with this stamp, offered by a node that has not done as many rounds as this one,
-    /// may be one that was deleted here: it is taken when the other node has looked, too.
+    /// Returns true if an offered block may be garbage that this node has deleted and the offering
+    /// node has not yet. Such a block is accepted only after that node has finished the same round.
     pub(super) fn is_doubtful(&self, stamp: u64, swept_round: u64) -> bool {
         swept_round < self.swept_round && stamp + KEPT_ROUNDS <= self.swept_round
     }
 
-    /// The masters told the round and the pages of its mark.
+    /// Updates the round and the pages of its live set from the masters.
     pub(super) fn told(&mut self, round: u64, mark: &[BlockId]) {
         if round > self.round {
             if std::mem::take(&mut self.distrusts_stamps) {
@@ -124,16 +127,16 @@ impl Sweep {
         }
     }
 
-    /// The round is over before this node has done it.
+    /// Abandons a round that ended before this node finished it.
     fn abandon(&mut self) {
-        // A page that is being read or sifted is discarded when it comes.
+        // A page that is being read or searched is discarded when that completes.
         self.step = Step::Rests(Instant(0));
         self.unmarked.clear();
         self.garbage = Vec::new();
         self.done = 0;
     }
 
-    /// Begins what is due. Answers whether the round has ended.
+    /// Starts the work that is due. Returns true if the round has ended.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -164,7 +167,7 @@ impl Sweep {
         false
     }
 
-    /// A page is there: it is searched from its beginning.
+    /// Starts searching a page that has been read.
     fn page_came(&mut self, page: Ticket, works: &mut Works, effects: &mut Vec<Effect>) {
         if self.step == Step::Reads(page) {
             self.sift(page, None, works, effects);
@@ -185,12 +188,12 @@ impl Sweep {
         effects.push(Effect::Sift { ticket, page, after, below: self.below(), limit: BLOCKS });
     }
 
-    /// What is stamped with this round or a later one is kept.
+    /// Returns the lowest stamp that protects a block.
     fn below(&self) -> u64 {
         (self.round + 1).saturating_sub(KEPT_ROUNDS)
     }
 
-    /// Blocks were found that nobody refers to.
+    /// Handles the result of searching a page.
     fn sifted(
         &mut self,
         now: Instant,
@@ -220,7 +223,7 @@ impl Sweep {
         effects.push(Effect::Discard { ticket: page });
     }
 
-    /// They are deleted, or the disk could not do it.
+    /// Handles the result of a delete.
     pub(super) fn deleted(&mut self, now: Instant, ticket: Ticket, result: Result<u64, PutError>) {
         self.swept_count += result.unwrap_or(0);
         if self.step != Step::Deletes(ticket) {
@@ -246,12 +249,14 @@ impl Sweep {
 }
 
 impl Storage {
-    /// Damaged records were passed over at the start, and stamps may have been among them.
+    /// Suspends garbage collection for a few rounds. Call this if recovery skipped damaged records,
+    /// which may have held stamps.
     pub fn distrust_stamps(&mut self) {
         self.sweep.distrusts_stamps = true;
     }
 
-    /// A page of the mark was read here, or came from elsewhere and was verified, or neither.
+    /// Handles the result of reading or verifying a live set page. On failure, fetches the page
+    /// from other nodes.
     pub(super) fn page_read(
         &mut self,
         now: Instant,
@@ -269,7 +274,7 @@ impl Storage {
         self.fetched(now, failed, effects);
     }
 
-    /// No node gave a page: it is tried again later.
+    /// Schedules a retry for a page that no node could provide.
     pub(super) fn page_failed(&mut self, now: Instant, ticket: Ticket) {
         self.works.end(ticket);
         if self.sweep.step == Step::Reads(ticket) {
@@ -277,7 +282,7 @@ impl Storage {
         }
     }
 
-    /// A page was searched.
+    /// Handles the result of searching a page.
     pub(super) fn sifted(
         &mut self,
         now: Instant,
@@ -291,7 +296,7 @@ impl Storage {
         self.sweep.sifted(now, (page, ticket), found, &mut self.works, effects);
     }
 
-    /// A sentence for operators, once, after this node has kept blocks that a mark would delete.
+    /// Takes the alert for operators that is raised when the node withholds a mass deletion.
     pub fn take_alert(&mut self) -> Option<String> {
         self.sweep.brake.take_alert()
     }

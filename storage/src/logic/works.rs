@@ -1,4 +1,4 @@
-//! What the edges are working on, by ticket.
+//! Tracks the effects in progress by ticket.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,42 +8,42 @@ use super::fetches::Sources;
 use super::{Asker, Ticket};
 use crate::disk::Held;
 
-/// A piece of work, and what its end leads to.
+/// An effect in progress, with the context needed to handle its result.
 #[derive(Debug)]
 pub(super) enum Pending {
-    /// A block is stored for somebody.
+    /// Storing a block for a `block_put`.
     Put { asker: Asker, held: Held, bytes: usize },
-    /// A block is read for somebody.
+    /// Reading a block for a `block_get`.
     Get { asker: Asker, version: RingVersion, block: BlockId },
-    /// Somebody asks which blocks are here.
+    /// Touching blocks for a `block_query`.
     Query { asker: Asker, version: RingVersion, stamp: u64 },
-    /// Another node offers blocks.
+    /// Touching blocks that another node offers.
     Offer { asker: Asker, version: RingVersion, blocks: Vec<Offered> },
-    /// Somebody asks for room and counters.
+    /// Measuring the disk for a `storage_query`.
     Measure { asker: Asker },
-    /// The leader is told them with the next report.
+    /// Measuring the disk for the next report to the leader.
     MeasureForReport,
-    /// A block of a file that is gathered.
+    /// Gathering a block of a whole file.
     Piece { assembly: u64 },
-    /// A block is read for a node that wants it.
+    /// Reading a block to send to another node.
     Hand { node: NodeId, block: BlockId },
-    /// A damaged block is fetched from another node.
+    /// Fetching the replacement for a damaged block.
     Mend { block: BlockId },
-    /// It is stored again; where it came wrong, these have it too.
+    /// Storing that replacement. `rest` lists the nodes to try if it is damaged too.
     MendPut { block: BlockId, rest: Sources },
-    /// The next blocks of the pass.
+    /// Listing blocks for the replica check.
     ListPass,
-    /// The next blocks whose digest is checked.
+    /// Listing blocks for the scrub.
     ListScrub,
-    /// A digest is checked.
+    /// Verifying a block for the scrub.
     Verify,
-    /// Blocks that do not belong here are deleted.
+    /// Deleting misplaced blocks.
     Delete,
-    /// A page of a sweep round's mark is read, here or elsewhere.
+    /// Reading a live set page, locally or from another node.
     MarkPage { block: BlockId },
-    /// Blocks are looked for that are not marked on a page.
+    /// Searching for blocks that a live set page does not list.
     Sift { page: Ticket },
-    /// Blocks that nobody refers to are deleted.
+    /// Deleting unreferenced blocks.
     Sweep,
 }
 
@@ -52,11 +52,11 @@ pub(super) enum Pending {
 pub(super) struct Offered {
     pub(super) block: BlockId,
     pub(super) replica_count: u8,
-    /// It may be one that was swept here and not there.
+    /// True if the block may be garbage that this node has deleted and the other node has not yet.
     pub(super) is_doubtful: bool,
 }
 
-/// All of it.
+/// All effects in progress.
 #[derive(Debug, Default)]
 pub(super) struct Works {
     pending: BTreeMap<Ticket, Pending>,
@@ -64,7 +64,7 @@ pub(super) struct Works {
 }
 
 impl Works {
-    /// A ticket for new work.
+    /// Registers an effect and returns its ticket.
     pub(super) fn begin(&mut self, pending: Pending) -> Ticket {
         let ticket = Ticket(self.next);
         self.next += 1;
@@ -76,12 +76,12 @@ impl Works {
         self.pending.get(&ticket)
     }
 
-    /// The work is done, or nobody waits for it any more.
+    /// Removes an effect that has finished or was cancelled.
     pub(super) fn end(&mut self, ticket: Ticket) -> Option<Pending> {
         self.pending.remove(&ticket)
     }
 
-    /// Blocks that are being stored.
+    /// Returns the tickets of all puts in progress, including repairs.
     pub(super) fn puts(&self) -> BTreeSet<Ticket> {
         let is_put = |it: &Pending| matches!(it, Pending::Put { .. } | Pending::MendPut { .. });
         self.pending.iter().filter(|(_, it)| is_put(it)).map(|(&ticket, _)| ticket).collect()
@@ -91,12 +91,12 @@ impl Works {
         self.pending.values().filter(|it| is(it)).count()
     }
 
-    /// Puts that are admitted.
+    /// Returns the number of admitted puts.
     pub(super) fn put_count(&self) -> usize {
         self.count(|it| matches!(it, Pending::Put { .. }))
     }
 
-    /// Other work that is admitted.
+    /// Returns the number of admitted reads and queries.
     pub(super) fn read_count(&self) -> usize {
         self.count(|it| {
             matches!(

@@ -1,4 +1,4 @@
-//! Stories of registers while replicas die, lag and the ring changes.
+//! Tests of registers while replicas crash or lag and the ring changes.
 
 mod world;
 
@@ -31,7 +31,7 @@ fn value(tag: Tag, value: &str) -> Got {
     Got::Value(tag, value.as_bytes().to_vec())
 }
 
-/// Three replicas of everything, one part.
+/// Creates a world with three replicas and one shard.
 fn three() -> World {
     let mut world = World::new(1, 1);
     world.announce(&[1, 2, 3]);
@@ -40,11 +40,11 @@ fn three() -> World {
 }
 
 #[test]
-fn an_interrupted_write_is_written_back_overwritten_and_its_retry_changes_nothing() {
+fn retrying_an_interrupted_write_does_not_undo_a_later_write() {
     let mut world = three();
     let first = register(5, tag(1, 1), "first");
     assert_eq!(world.write_at(1, 1, &first), Got::Written, "and there the writer is interrupted");
-    // A reader meets it, and so has to see to it that later readers do.
+    // A reader that sees the value must write it back, so that later readers see it too.
     assert_eq!(world.read(5), Some((first.tag, b"first".to_vec())));
     assert_eq!(world.read_at(3, 1, 5), value(first.tag, "first"));
     let second = register(5, tag(2, 2), "second");
@@ -57,7 +57,7 @@ fn an_interrupted_write_is_written_back_overwritten_and_its_retry_changes_nothin
 }
 
 #[test]
-fn what_is_not_synced_is_not_shown_and_a_crash_takes_it_away() {
+fn an_unsynced_write_is_invisible_and_lost_in_a_crash() {
     let mut world = three();
     assert_eq!(world.write_at(1, 1, &register(5, tag(1, 1), "old")), Got::Written);
     world.replica(1).is_held = true;
@@ -89,7 +89,7 @@ fn a_value_over_the_limit_is_refused() {
 }
 
 #[test]
-fn a_write_that_waits_for_the_disk_when_the_seal_comes_is_in_the_page() {
+fn a_write_pending_at_the_seal_is_included_in_the_page() {
     let mut world = three();
     (1..=3).for_each(|number| world.replica(number).is_held = true);
     let early = register(5, tag(1, 1), "early");
@@ -110,9 +110,9 @@ fn a_write_that_waits_for_the_disk_when_the_seal_comes_is_in_the_page() {
 }
 
 #[test]
-fn a_seal_that_reaches_a_minority_stops_nothing_and_loses_nothing() {
+fn sealing_only_a_minority_blocks_no_writes_and_loses_none() {
     let mut world = three();
-    // The new replica asks all three to seal, and only the first one hears it.
+    // The new replica asks all three to seal, but only the first gets the request.
     [2, 3].iter().for_each(|&number| world.replica(number).is_cut = true);
     world.announce(&[1, 2, 4]);
     world.run(SECOND.times(5));
@@ -129,7 +129,7 @@ fn a_seal_that_reaches_a_minority_stops_nothing_and_loses_nothing() {
 }
 
 #[test]
-fn a_version_becomes_active_when_a_majority_of_its_replicas_has_everything() {
+fn a_version_becomes_active_once_a_majority_has_all_copies() {
     let mut world = three();
     let it = register(5, tag(1, 1), "kept");
     assert!(world.write(&it));
@@ -146,7 +146,7 @@ fn a_version_becomes_active_when_a_majority_of_its_replicas_has_everything() {
 }
 
 #[test]
-fn parts_that_cannot_be_moved_hold_no_others_up() {
+fn shards_that_cannot_move_do_not_block_the_others() {
     let mut world = World::new(1 << 16, 1);
     world.announce(&[1, 2, 3, 4, 5]);
     world.announce(&[3, 4, 5, 6, 7]);
@@ -168,7 +168,7 @@ fn a_replica_that_lags_cannot_be_a_majority_alone() {
     let mut world = three();
     let it = register(5, tag(1, 1), "old");
     assert!(world.write(&it));
-    // The third one hears neither of the ring nor of the seal.
+    // The third replica receives neither the new ring nor the seal.
     world.replica(3).is_deaf = true;
     world.replica(3).is_cut = true;
     world.announce(&[1, 2, 4]);
@@ -189,7 +189,7 @@ fn a_replica_that_lags_cannot_be_a_majority_alone() {
 }
 
 #[test]
-fn two_changes_before_the_first_is_activated_end_at_the_last() {
+fn two_overlapping_ring_changes_end_at_the_last_version() {
     let mut world = three();
     let it = register(5, tag(1, 1), "kept");
     assert!(world.write(&it));
@@ -200,7 +200,7 @@ fn two_changes_before_the_first_is_activated_end_at_the_last() {
     world.announce(&[3, 4, 5]);
     world.run(SECOND.times(10));
     let mut held = std::mem::take(&mut world.held_activations);
-    // The masters hear them in another order than they were sent in.
+    // The masters receive the activations in reverse order.
     held.reverse();
     held.iter().for_each(|record| world.activate(record));
     world.are_masters_silent = false;
@@ -214,7 +214,7 @@ fn two_changes_before_the_first_is_activated_end_at_the_last() {
 }
 
 #[test]
-fn a_part_that_comes_back_while_it_is_being_forgotten_keeps_what_was_written() {
+fn a_shard_that_returns_during_its_deletion_keeps_its_values() {
     let mut world = three();
     let it = register(5, tag(1, 1), "kept");
     assert!(world.write(&it));
@@ -222,11 +222,11 @@ fn a_part_that_comes_back_while_it_is_being_forgotten_keeps_what_was_written() {
     while !world.is_moved() {
         world.run(Duration::from_millis(10));
     }
-    // The old replicas hear that the part is elsewhere, and their disks take their time to forget.
+    // The old replicas learn that the shard has moved, but their disks are slow to delete it.
     (1..=3).for_each(|number| world.replica(number).is_held = true);
     world.run(SECOND.times(2));
     assert_eq!(world.read_at(1, 0, 5), value(it.tag, "kept"), "that is under way");
-    // Meanwhile it is theirs again. Whoever copies it there finds that they still have it.
+    // Meanwhile the shard moves back. The mover finds that they still have the values.
     world.announce(&[1, 2, 3]);
     world.run(SECOND.times(5));
     (1..=3).for_each(|number| world.replica(number).is_held = false);
@@ -243,7 +243,7 @@ fn a_write_between_two_activations_is_not_lost() {
     world.run(SECOND);
     let held = std::mem::take(&mut world.held_activations);
     world.announce(&[3, 4, 5]);
-    // The second version becomes active although a third one is known and being copied to.
+    // The second version becomes active while the shard is already being copied to a third.
     world.run(SECOND);
     world.activate(&held[0]);
     world.tell_all();
@@ -277,7 +277,7 @@ fn two_movers_at_once_do_no_harm() {
 }
 
 #[test]
-fn a_mover_that_dies_at_any_step_is_replaced() {
+fn another_mover_takes_over_after_a_crash_at_any_step() {
     for steps in 0..40 {
         let mut world = World::new(1, steps);
         world.announce(&[1, 2, 3]);
@@ -294,10 +294,10 @@ fn a_mover_that_dies_at_any_step_is_replaced() {
 }
 
 #[test]
-fn a_node_back_with_an_empty_folder_stands_in_for_nobody() {
+fn a_node_with_an_empty_folder_does_not_count_as_its_old_replica() {
     let mut world = three();
     let it = register(5, tag(1, 1), "kept");
-    // Acknowledged by two, one of which loses its disk.
+    // Two replicas acknowledge the write, and one of them loses its disk.
     assert_eq!(world.write_at(1, 1, &it), Got::Written);
     assert_eq!(world.write_at(2, 1, &it), Got::Written);
     world.replica(1).is_cut = true;
@@ -314,7 +314,7 @@ fn a_node_back_with_an_empty_folder_stands_in_for_nobody() {
 }
 
 #[test]
-fn a_damaged_log_takes_part_in_nothing() {
+fn a_replica_with_a_damaged_log_refuses_all_requests() {
     let mut world = three();
     assert!(world.write(&register(5, tag(1, 1), "kept")));
     let damaged = Recovered { is_damaged: true, ..Recovered::default() };
@@ -327,7 +327,7 @@ fn a_damaged_log_takes_part_in_nothing() {
 }
 
 #[test]
-fn a_part_of_many_pages_is_moved_whole() {
+fn a_shard_with_many_pages_is_moved_completely() {
     let mut world = three();
     let large = "y".repeat(limits::REGISTER_VALUE_BYTES);
     for address in 0..50 {
@@ -349,7 +349,7 @@ fn a_part_of_many_pages_is_moved_whole() {
 }
 
 #[test]
-fn all_parts_move_within_a_second_and_take_few_entries() {
+fn all_shards_move_within_a_second_with_few_log_entries() {
     let mut world = World::new(1 << 16, 1);
     world.announce(&[1, 2, 3]);
     for address in 0..600 {
@@ -367,7 +367,7 @@ fn all_parts_move_within_a_second_and_take_few_entries() {
 }
 
 #[test]
-fn nobody_seals_the_newest_version_or_copies_to_one_that_is_left() {
+fn seals_and_copies_for_the_wrong_version_are_refused() {
     let mut world = three();
     world.announce(&[1, 2, 4]);
     world.run(SECOND.times(5));
@@ -383,7 +383,7 @@ fn nobody_seals_the_newest_version_or_copies_to_one_that_is_left() {
 }
 
 #[test]
-fn nonsense_from_outside_is_refused() {
+fn invalid_seal_and_copy_requests_are_refused() {
     let mut world = World::new(4, 1);
     world.announce(&[1, 2, 3]);
     world.announce(&[1, 2, 4]);
@@ -400,7 +400,7 @@ fn nonsense_from_outside_is_refused() {
 }
 
 #[test]
-fn no_acknowledged_write_is_lost_whatever_dies_or_changes() {
+fn no_acknowledged_write_is_lost_under_random_faults_and_ring_changes() {
     let (mut acknowledged, mut changes, mut moved) = (0, 0, 0);
     for seed in 0..60 {
         let mut rng = Rng::with_seed(seed);

@@ -1,22 +1,23 @@
-//! The brake on deletion: no single mark deletes more than half of a node's blocks.
+//! A safeguard against mass deletion: no single live set deletes more than half of a node's blocks.
 //!
-//! A mark that would do so may be forged or wrong. The node then deletes only the blocks that the mark
-//! before it did not name either. A restart forgets that mark, which costs one more round.
+//! A live set that would do so may be forged or wrong. The node then deletes only the blocks that
+//! the previous live set omitted too. A restart forgets the previous live set, which costs one
+//! extra round.
 
 use std::collections::BTreeSet;
 
 use proto::ids::BlockId;
 
-/// The blocks that wait for a second mark.
+/// The deletions that wait for a second live set to confirm them.
 #[derive(Debug, Default)]
 pub(super) struct Brake {
-    /// Blocks that the last mark would have deleted, in order.
+    /// The blocks that the last live set would have deleted, sorted.
     withheld: Vec<BlockId>,
     alert: Option<String>,
 }
 
 impl Brake {
-    /// Which of a round's unmarked blocks a node with `held_count` blocks deletes.
+    /// Returns those of a round's unlisted blocks that a node with `held_count` blocks may delete.
     pub(super) fn allow(
         &mut self,
         round: u64,
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_false_mark_behind_a_true_one_deletes_only_the_blocks_that_both_leave_out() {
+    fn a_mass_deletion_removes_only_blocks_that_two_live_sets_omit() {
         let blocks = |count| (0..count).map(BlockId).collect::<BTreeSet<_>>();
         let mut brake = Brake::default();
         assert_eq!(brake.allow(3, blocks(60), 100), []);

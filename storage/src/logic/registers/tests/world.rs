@@ -1,4 +1,5 @@
-//! A handful of replicas, masters that only know rings, and a client, in one queue of messages.
+//! A small simulation for register tests: a few replicas, mock masters and a client share one
+//! message queue.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,10 +22,10 @@ use super::super::{Act, Registers};
 use crate::logic::Asker;
 use crate::registers::{Change, Job, JobDone, Recovered, Register};
 
-/// The client's place among the askers.
+/// The client's node number.
 const CLIENT: u32 = 0;
 
-/// What a replica answered to the client.
+/// A replica's reply to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Got {
     Value(Tag, Vec<u8>),
@@ -33,7 +34,7 @@ pub(super) enum Got {
     Nothing,
 }
 
-/// A disk that remembers what was synced.
+/// A mock disk that holds the synced changes.
 #[derive(Debug, Default)]
 struct Disk {
     registers: BTreeMap<u64, Register>,
@@ -69,11 +70,11 @@ pub(super) struct Replica {
     pub(super) registers: Registers,
     disk: Disk,
     waiting: VecDeque<Job>,
-    /// Nothing is synced for now.
+    /// True while the disk syncs nothing.
     pub(super) is_held: bool,
-    /// It does not hear of rings for now.
+    /// True while the replica receives no ring updates.
     pub(super) is_deaf: bool,
-    /// Nothing reaches or leaves it.
+    /// True while the replica is cut off from the network.
     pub(super) is_cut: bool,
 }
 
@@ -96,7 +97,7 @@ pub(super) struct World {
     answers: BTreeMap<(u32, RequestId), Got>,
     next_request: u64,
     rng: Rng,
-    /// One in so many messages is lost; 0 for none.
+    /// One in this many messages is lost; 0 means none.
     pub(super) loss: u32,
     pub(super) sent: usize,
 }
@@ -125,7 +126,7 @@ impl World {
         }
     }
 
-    /// Announces a version with these members and tells those that hear.
+    /// Creates a ring version with these members, and sends it to all reachable replicas.
     pub(super) fn announce(&mut self, members: &[u32]) {
         let stores: Vec<(u32, u128)> = members.iter().map(|&it| (it, u128::from(it))).collect();
         self.announce_stores(&stores);
@@ -158,7 +159,7 @@ impl World {
         self.tell_all();
     }
 
-    /// Replicas with their folders.
+    /// Returns a shard's replicas with their data folders.
     fn set(&self, version: RingVersion, part: Part) -> BTreeSet<(NodeId, StoreId)> {
         let ring = self.ring(version);
         let nodes = replicas(ring, part);
@@ -188,7 +189,7 @@ impl World {
         self.replicas.insert(number, replica);
     }
 
-    /// A replica crashes with what waits for its disk, and starts again.
+    /// Crashes and restarts a replica, which loses its unsynced changes.
     pub(super) fn restart(&mut self, number: u32, store: StoreId) {
         let old = self.replicas.remove(&number).expect("a replica");
         self.mails.retain(|mail| mail.from != number && mail.to != number);
@@ -207,7 +208,7 @@ impl World {
         numbers.into_iter().for_each(|number| self.tell(number));
     }
 
-    /// The masters tell a replica of the rings.
+    /// Sends the rings to a replica, as the masters would.
     pub(super) fn tell(&mut self, number: u32) {
         let replica = self.replicas.get_mut(&number).expect("a replica");
         if replica.is_deaf || replica.is_cut {
@@ -254,7 +255,7 @@ impl World {
         }
     }
 
-    /// Applies what a mover asks of the masters.
+    /// Applies a mover's activation request, as the masters would.
     pub(super) fn activate(&mut self, record: &[u8]) {
         self.activations += 1;
         let record = Records::of(record).next().unwrap().unwrap();
@@ -313,7 +314,7 @@ impl World {
         self.perform(to, acts);
     }
 
-    /// One change becomes durable; false where none can.
+    /// Makes one pending change durable. Returns false if no disk can sync.
     fn sync_one(&mut self) -> bool {
         let ready = self.replicas.iter_mut().find(|it| !it.1.is_held && !it.1.waiting.is_empty());
         let Some((&number, replica)) = ready else { return false };
@@ -326,12 +327,12 @@ impl World {
         true
     }
 
-    /// Everything that happens without time passing.
+    /// Delivers messages and syncs changes until none are left. No time passes.
     pub(super) fn settle(&mut self) {
         self.step(u64::MAX);
     }
 
-    /// At most so many of the things that happen without time passing.
+    /// Delivers or syncs at most `count` messages and changes. No time passes.
     pub(super) fn step(&mut self, count: u64) {
         for _ in 0..count {
             if let Some(mail) = self.mails.pop_front() {
@@ -343,7 +344,7 @@ impl World {
         }
     }
 
-    /// Lets time pass; the masters are asked for the ring once a second.
+    /// Advances time. The replicas get the ring once a second.
     pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         let mut tell_at = self.now + Duration::from_secs(1);
@@ -377,7 +378,7 @@ impl World {
         request_id
     }
 
-    /// Asks one replica anything.
+    /// Sends a record to one replica and returns the reply.
     pub(super) fn ask_raw(&mut self, to: u32, record: Vec<u8>) -> Got {
         let request = self.ask(to, record);
         self.settle();
@@ -388,7 +389,7 @@ impl World {
         self.answers.remove(&(from, request_id)).unwrap_or(Got::Nothing)
     }
 
-    /// Asks one replica for a register under a version; version 0 for its own copy.
+    /// Reads a register from one replica under `version`. Version 0 reads the local copy.
     pub(super) fn read_at(&mut self, to: u32, version: u64, address: u64) -> Got {
         let read = RegisterRead {
             register_address: address,
@@ -400,7 +401,7 @@ impl World {
         self.ask_raw(to, record::encode(&read, &[]))
     }
 
-    /// Asks one replica to keep a value, and does not wait.
+    /// Sends a write to one replica without waiting for the reply.
     pub(super) fn begin_write(&mut self, to: u32, version: u64, it: &Register) -> RequestId {
         let write = RegisterWrite {
             register_address: it.address,
@@ -428,7 +429,7 @@ impl World {
         part_of(address, self.active.len() as u32)
     }
 
-    /// The replicas of a register under its active version, with that version.
+    /// Returns a register's active version and its replicas in that version.
     pub(super) fn owners(&self, address: u64) -> (u64, Vec<u32>) {
         let part = self.part(address);
         let version = self.active[part.0 as usize];
@@ -436,8 +437,8 @@ impl World {
         (version.0, nodes.into_iter().map(number_of).collect())
     }
 
-    /// A write to a majority as a client does it: true where it is acknowledged. A client tries
-    /// again where a replica does not know the ring yet; so does this, once.
+    /// Writes to a majority, and returns true if it acknowledged. Retries once, as a client does if
+    /// a replica does not know the ring yet.
     pub(super) fn write(&mut self, it: &Register) -> bool {
         self.try_write(it) || self.try_write(it)
     }
@@ -448,8 +449,7 @@ impl World {
         written.count() >= majority(owners.len())
     }
 
-    /// A read with its write-back: the highest tag of a majority, `None` where there is no
-    /// majority.
+    /// Reads the highest tag from a majority and writes it back. Returns `None` without a majority.
     pub(super) fn read(&mut self, address: u64) -> Option<(Tag, Vec<u8>)> {
         self.try_read(address).or_else(|| self.try_read(address))
     }
@@ -470,7 +470,7 @@ impl World {
         (tag == Tag::default() || self.write(&back)).then_some((tag, value))
     }
 
-    /// True where every part goes by the newest version.
+    /// Returns true if every shard's active version is the newest.
     pub(super) fn is_moved(&self) -> bool {
         self.active.iter().all(|&active| active == self.newest())
     }
