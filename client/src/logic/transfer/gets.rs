@@ -1,7 +1,8 @@
-//! Blocks and files on their way from the storage nodes: one owner first, the next on an error, on
-//! silence or on wrong bytes. Every block is proven against its id, a manifest against its file.
+//! Fetches blocks and files from the storage nodes.
 //!
-//! Deliberately not for what is done with the bytes or for what is in flight to a node.
+//! A fetch tries one owner first, and the next after an error, a timeout or wrong bytes. Every
+//! block is verified against its ID, and a manifest against its file. See [`super::nodes`] for the
+//! requests in flight.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,21 +21,21 @@ use proto::time::Instant;
 use super::nodes::Asked;
 use super::{BlockFile, FetchKey, GetId, Output, REST, Transfer, TransferError, wrong_bytes};
 
-/// Position of a file's first block, which tells whether it is all or a manifest.
+/// The index of the first block fetched for a file. It is either the whole file or its manifest.
 pub(super) const HEAD: usize = usize::MAX;
 
-/// Bytes of one file that are asked for and not used up yet (eyeballed: eight blocks, so that
-/// several nodes are read from at once).
+/// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
+/// lets several nodes send at once.
 const FILE_WINDOW: u64 = 8 * limits::BLOCK_BYTES as u64;
 
-/// What a block of unknown length counts for while it is on its way.
+/// The assumed size of a block of unknown length while it is in flight.
 const UNKNOWN_LENGTH: u64 = 512 << 10;
 
-/// Why a block is not found and may come back.
+/// The error text for a block that is missing but may come back.
 const AWAY: &str = "the storage nodes that may have it were silent and are off the ring: start them \
                     again, or give them up with `remuda ring remove`";
 
-/// What the bytes of a block have to be.
+/// The kind of block that a fetch expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
     Kind(BlockKind),
@@ -42,11 +43,11 @@ enum Expected {
     Either,
 }
 
-/// How far one node was asked for a block.
+/// The state of a fetch at one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tried {
     No,
-    /// Queued for it, or on its way.
+    /// The request is queued or in flight.
     Asked,
     NotFound,
     Failed,
@@ -57,35 +58,35 @@ struct Fetch {
     block: BlockId,
     expected: Expected,
     length: u64,
-    /// The newest version's owners first.
+    /// The nodes to try, starting with the owners in the newest version.
     places: Vec<(NodeId, Tried)>,
     owner_count: usize,
-    /// So many of the first places decide whether the block is nowhere; those behind are asked where
-    /// one of these gave no answer.
+    /// The number of leading `places` that decide whether the block is missing. The rest are tried
+    /// only if one of these fails.
     needed_count: usize,
-    /// It may be on nodes alone that were removed for their silence.
+    /// True if the block may exist only on nodes that were removed as unresponsive.
     is_away: bool,
-    /// All places have said once that they do not have it, and its owners are asked once more.
+    /// True if all nodes have denied having the block, and the owners are being queried again.
     is_second_look: bool,
-    /// Since when it fails; `None` where nothing failed.
+    /// The time of the first failure, if any.
     failing_since: Option<Instant>,
     is_resting: bool,
 }
 
 impl Fetch {
-    /// How far those are that have to say that they do not have it.
+    /// Returns the states of the nodes that must deny having the block before it counts as missing.
     fn needed(&self) -> impl Iterator<Item = Tried> {
         self.places.iter().take(self.needed_count).map(|(_, tried)| *tried)
     }
 
-    /// How many of the first places may be asked.
+    /// Returns the number of leading `places` that may be queried.
     fn asked_count(&self) -> usize {
         let has_failed = self.needed().any(|tried| tried == Tried::Failed);
         if has_failed { self.places.len() } else { self.needed_count }
     }
 }
 
-/// What a get is about.
+/// The object that a get fetches.
 #[derive(Debug)]
 enum Target {
     Block,
@@ -96,20 +97,20 @@ enum Target {
 struct Get {
     target: Target,
     manifest: Option<Arc<Manifest>>,
-    /// Blocks that were not asked for yet.
+    /// The blocks that were not requested yet.
     blocks: Range<usize>,
     fetches: usize,
-    /// Bytes asked for or handed over and not used up.
+    /// The bytes that were requested or delivered but not consumed.
     unconsumed: u64,
     delivered: u64,
 }
 
-/// All gets that are under way.
+/// The gets in progress.
 #[derive(Debug, Default)]
 pub(super) struct Gets {
     gets: BTreeMap<GetId, Get>,
     fetches: BTreeMap<FetchKey, Fetch>,
-    /// Gets with blocks that were not asked for yet.
+    /// The gets with blocks that were not requested yet.
     growing: BTreeSet<GetId>,
     without_ring: BTreeSet<FetchKey>,
     resting: BTreeSet<(Instant, FetchKey)>,
@@ -204,7 +205,7 @@ impl Transfer {
         self.place_fetch(now, key);
     }
 
-    /// Finds out by the ring who may have a block, and asks the first.
+    /// Looks up the nodes that may have a block and queries the first.
     fn place_fetch(&mut self, now: Instant, key: FetchKey) {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return;
@@ -225,7 +226,7 @@ impl Transfer {
         self.ask_next(now, key, "the ring has no storage nodes");
     }
 
-    /// Asks the best of the nodes that were not asked yet.
+    /// Queries the best node that was not tried yet.
     fn ask_next(&mut self, now: Instant, key: FetchKey, why: &str) {
         loop {
             let Some(fetch) = self.gets.fetches.get_mut(&key) else {
@@ -258,11 +259,11 @@ impl Transfer {
         }
     }
 
-    /// Nobody is left to be asked: ends the get where the answer is certain or time is up, else
-    /// asks all again in a while.
+    /// Handles a fetch with no node left to try. Ends the get if the block is certainly missing or
+    /// the timeout has passed, and otherwise schedules a retry on all nodes.
     ///
-    /// That nobody has the block is certain only when its owners have said so after all others did:
-    /// it may have moved from a node that was asked late to one that was asked early.
+    /// A block is certainly missing only if its owners deny having it after all other nodes did. It
+    /// may have moved from a node that was queried late to one that was queried early.
     fn rest_get(&mut self, now: Instant, key: FetchKey, why: &str) {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return;
@@ -289,7 +290,8 @@ impl Transfer {
         }
     }
 
-    /// Counts a failure of a block; true where it went on for too long and ended the get.
+    /// Records a failure of a block. If it has been failing for too long, fails the get and returns
+    /// true.
     fn gives_up_get(&mut self, now: Instant, key: FetchKey, why: &str) -> bool {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return true;
@@ -303,7 +305,8 @@ impl Transfer {
         is_over
     }
 
-    /// The masters did not tell the ring.
+    /// Records a failure for the fetches that wait for the ring, after the masters did not provide
+    /// it.
     pub(super) fn gets_miss_the_ring(&mut self, now: Instant) {
         for key in self.gets.without_ring.clone() {
             self.gives_up_get(now, key, "the masters do not tell the ring");
@@ -373,7 +376,7 @@ impl Transfer {
         }
     }
 
-    /// Asks for more blocks of files whose bytes were used up.
+    /// Requests more blocks of files that have room in their window.
     pub(super) fn start_gets(&mut self, now: Instant) {
         let growing: Vec<GetId> = self.gets.growing.iter().copied().collect();
         for id in growing {
@@ -467,7 +470,7 @@ impl Transfer {
         let Some(place) = fetch.places.iter_mut().find(|(at, _)| *at == node) else {
             return;
         };
-        // What was passed over as late may still say that it has nothing.
+        // A node that was skipped as late may still deny having the block.
         let was_asked = std::mem::replace(&mut place.1, how) == Tried::Asked;
         if was_asked || how == Tried::NotFound {
             self.ask_next(now, key, &format!("node {node}: {why}"));
@@ -494,7 +497,7 @@ impl Transfer {
         self.take_bytes(now, node, key, Cow::Borrowed(content));
     }
 
-    /// A node on this machine says where it has a block.
+    /// Handles the reply of a node on this machine with the path of a block's file.
     pub(super) fn take_place(
         &mut self,
         now: Instant,
@@ -530,7 +533,7 @@ impl Transfer {
         self.get_again(now, node, key);
     }
 
-    /// Proves that bytes are the block that was asked for.
+    /// Verifies that the bytes are the requested block.
     fn take_bytes(&mut self, now: Instant, node: NodeId, key: FetchKey, content: Cow<'_, [u8]>) {
         let Some(fetch) = self.gets.fetches.get(&key) else {
             return;
@@ -549,8 +552,9 @@ impl Transfer {
         }
     }
 
-    /// A node sent wrong bytes for a block, which it does not prove itself where all of a large one is
-    /// asked for: asked for a piece it does, and mends the block. Nobody waits for the answer.
+    /// Makes a node that sent wrong bytes check its replica. A node does not verify a large block
+    /// that is requested whole, but a request for a piece makes it verify and repair the block. The
+    /// reply is ignored.
     fn complain(&mut self, node: NodeId, block: BlockId) {
         let piece = BlockGet {
             block_uuid: block.to_wire(),
@@ -586,7 +590,8 @@ impl Transfer {
             }
             Target::File { file, range } => {
                 let index = if key.index == HEAD { 0 } else { key.index };
-                // The digest proves the block, not that the manifest tells the truth about it.
+                // The digest verifies the block, but not the length that the manifest claims for
+                // it.
                 let said = get.manifest.as_ref().and_then(|manifest| manifest.block(index));
                 if let Some((block, length)) = said
                     && length != content.len()
@@ -606,7 +611,7 @@ impl Transfer {
                 let length = content.len() as u64;
                 let from = range.start.saturating_sub(begin).min(length);
                 let to = range.end.saturating_sub(begin).min(length).max(from);
-                // Only what is handed over has to be used up.
+                // Only the delivered bytes wait to be consumed.
                 get.unconsumed = get.unconsumed.saturating_sub(length - (to - from));
                 let piece = match to - from == length {
                     true => content.into_owned(),

@@ -1,12 +1,13 @@
-//! Blocks and files on their way to and from the storage nodes.
+//! Transfers blocks and files to and from the storage nodes.
 //!
-//! Responsible for where blocks go and come from, for asking before sending, for what is in flight,
-//! for dead, busy, full and refusing nodes, and for proving every byte that comes back. Contents
-//! pass through: what is to be sent is asked of the owner block by block ([`Output::ReadSource`]),
-//! what arrives is handed over ([`Output::Piece`]); neither is kept. Deliberately not for reading
-//! the source, for hashing it ([`super::files`]), nor for asking the masters for the ring
-//! ([`Output::FetchRing`]): whoever embeds this has links to them already.
-//! Operations on registers ([`super::registers`]) share its links.
+//! [`Transfer`] chooses the nodes, skips blocks that they already have, limits the requests in
+//! flight, handles dead, busy, full and refusing nodes, and verifies every fetched byte. `puts.rs`
+//! stores, `gets.rs` fetches, and `nodes.rs` tracks the links, which [`super::registers`] shares.
+//!
+//! A transfer keeps no content. It requests each block to send from its owner
+//! ([`Output::ReadSource`]) and hands over each piece that arrives ([`Output::Piece`]). The owner
+//! also hashes the source ([`super::files`]) and fetches the ring over its own links to the masters
+//! ([`Output::FetchRing`]).
 
 mod error;
 mod gets;
@@ -38,21 +39,20 @@ use gets::Gets;
 use nodes::{Asked, Nodes, Overdue};
 use puts::Puts;
 
-/// How long a block is tried again and again, from its first failure on, before it is given up,
-/// where the caller says nothing else.
+/// The default time for which a block is retried, counted from its first failure.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
-/// Pause before a block is tried again on nodes that all failed.
+/// The delay before a block is retried after all of its nodes failed.
 const REST: Duration = Duration::from_millis(300);
 
-/// Puts and gets that are under way together; beyond it they are refused.
+/// The maximum number of concurrent puts and gets. Further ones are refused.
 const TRANSFERS: usize = 65_536;
 
-/// Names a put within its [`Transfer`].
+/// The ID of a put, unique within its [`Transfer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PutId(pub u64);
 
-/// Names a get within its [`Transfer`].
+/// The ID of a get, unique within its [`Transfer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GetId(pub u64);
 
@@ -63,57 +63,58 @@ struct BlockKey {
     index: usize,
 }
 
-/// A block of a get; `index` is [`gets::HEAD`] for a file's first, which tells what it is.
+/// A block of a get. `index` is [`gets::HEAD`] for the first block fetched for a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct FetchKey {
     get: GetId,
     index: usize,
 }
 
-/// A block that is to be stored.
+/// A block to store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceBlock {
-    /// Its id, made from the digest of its bytes.
+    /// The ID, derived from the digest of the content.
     pub block: BlockId,
-    /// What it holds.
+    /// The kind of the block.
     pub kind: BlockKind,
-    /// Its bytes.
+    /// The length in bytes.
     pub length: u64,
 }
 
-/// Under which terms blocks are stored.
+/// The options of a put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PutTerms {
-    /// Replicas that each block is to have, 1 to [`proto::limits::REPLICAS`], or one on each node
-    /// where there are fewer nodes; 0 for the cluster's default.
+    /// The number of replicas per block: 1 to [`proto::limits::REPLICAS`], or 0 for the cluster's
+    /// default. A cluster with fewer nodes keeps one replica per node.
     pub replica_count: u8,
-    /// The blocks are on storage already and there is no source: they are only asked for, so that
-    /// each node that has one stamps it. One node is enough.
+    /// True if the blocks are already stored and the put has no source. The put only queries for
+    /// them, so that each node that has a block stamps it. One replica is enough.
     pub is_only_found: bool,
 }
 
-/// What a put did.
+/// The statistics of a finished put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PutReport {
-    /// Blocks in all.
+    /// The total number of blocks.
     pub block_count: u64,
-    /// Their bytes.
+    /// The total size of the blocks in bytes.
     pub block_bytes: u64,
-    /// Blocks that were durable on enough nodes before, or are the same as another one of the put.
+    /// The number of blocks that were already durable on enough nodes, or that duplicate another
+    /// block of the put.
     pub present_count: u64,
-    /// Their bytes.
+    /// The total size of those blocks in bytes.
     pub present_bytes: u64,
-    /// Bytes that were sent, replicas counted each.
+    /// The number of bytes sent, counting each replica.
     pub sent_bytes: u64,
-    /// Nodes on which every block is durable, at least; 0 where nothing was stored.
+    /// The lowest number of durable replicas of any block, or 0 if nothing was stored.
     pub replica_count: usize,
-    /// Lowest sweep round that a block is stamped with on one of them. Whoever has the masters refer
-    /// to what was stored tells them, and is refused where it is too long ago.
+    /// The lowest stamp of any replica. Pass it along when you ask the masters to refer to the
+    /// stored data. They refuse if it is too old.
     pub stamp: u64,
 }
 
 impl PutReport {
-    /// Takes account of a block that is durable on so many nodes, stamped with this sweep round.
+    /// Records a block with `count` durable replicas and the given stamp.
     fn note_replicas(&mut self, count: usize, stamp: u64) {
         (self.replica_count, self.stamp) = match self.replica_count {
             0 => (count, stamp),
@@ -121,7 +122,7 @@ impl PutReport {
         };
     }
 
-    /// Adds what another put did.
+    /// Adds the statistics of another put.
     pub fn add(&mut self, other: PutReport) {
         self.block_count += other.block_count;
         self.block_bytes += other.block_bytes;
@@ -134,71 +135,72 @@ impl PutReport {
     }
 }
 
-/// The file of a storage node on this machine that holds a block which is being fetched. What the node
-/// says is not believed: there may be anything.
+/// The file in which a storage node on this machine keeps a requested block. The node is not
+/// trusted, so the path may lead to anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockFile {
-    /// Where it lies.
+    /// The path of the file.
     pub path: Vec<u8>,
-    /// Bytes that it should have, at most those of a block.
+    /// The expected length in bytes, at most the size of a block.
     pub length: u64,
     node: NodeId,
     key: FetchKey,
 }
 
-/// What a transfer needs or has done.
+/// A request or a result that a transfer passes to its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Ask the masters for the ring and hand the answer to [`Transfer::ring_answered`].
+    /// Fetch the ring from the masters and pass the reply to [`Transfer::ring_answered`].
     FetchRing,
-    /// Read a block of a put's source and hand it to [`Transfer::source_read`]. Asked again where
-    /// a node failed meanwhile.
+    /// Read a block of a put's source and pass it to [`Transfer::source_read`]. The same block is
+    /// requested again if a node fails.
     ReadSource {
         /// The put.
         put: PutId,
-        /// Position of the block in the list that the put was begun with.
+        /// The index of the block in the list that the put was started with.
         index: usize,
     },
-    /// Read a block from the file of a storage node on this machine and hand it to
+    /// Read a block from the file of a storage node on this machine and pass it to
     /// [`Transfer::file_read`].
     ReadFile(BlockFile),
-    /// A put ended: every block is durable on as many nodes as there are replicas, or an error.
+    /// A put ended. On success, all replicas of every block are durable.
     Stored {
         /// The put.
         put: PutId,
-        /// What it did.
+        /// The statistics, or the error.
         result: Result<PutReport, TransferError>,
     },
     /// A file was found.
     Opened {
         /// The get.
         get: GetId,
-        /// Bytes of the whole file.
+        /// The length of the whole file in bytes.
         length: u64,
     },
-    /// Bytes of a file or block, verified. Pieces come in any order, without overlap.
+    /// Verified bytes of a file or block. Pieces come in any order and do not overlap.
     Piece {
         /// The get.
         get: GetId,
-        /// Where in the file they belong.
+        /// The offset of the bytes in the file.
         offset: u64,
         /// The bytes.
         content: Vec<u8>,
     },
-    /// A get ended: all of its pieces were handed over, or an error.
+    /// A get ended. On success, all of its pieces were delivered.
     Fetched {
         /// The get.
         get: GetId,
-        /// Bytes that were handed over.
+        /// The number of delivered bytes, or the error.
         result: Result<u64, TransferError>,
     },
 }
 
-/// Stores and fetches blocks and files.
+/// A state machine that stores and fetches blocks and files.
 ///
-/// The embedding loop's contract: hand every [`NetworkEvent`] to [`Transfer::handle`], perform the
-/// effects, call [`Transfer::tick`] at [`Transfer::next_deadline`], and take
-/// [`Transfer::next_output`] until there is none after each of these.
+/// The event loop must:
+/// - pass every [`NetworkEvent`] to [`Transfer::handle`] and perform the effects;
+/// - call [`Transfer::tick`] at [`Transfer::next_deadline`];
+/// - drain [`Transfer::next_output`] after each of these calls.
 #[derive(Debug)]
 pub struct Transfer {
     view: RingView,
@@ -208,18 +210,19 @@ pub struct Transfer {
     registers: Registers,
     outputs: VecDeque<Output>,
     give_up_after: Duration,
-    /// Where this is; nil where storage nodes on the same machine are nothing special.
+    /// The machine that this runs on, or nil to treat all storage nodes as remote.
     machine: MachineId,
-    /// The newest sweep round that was told; 0 for none.
+    /// The newest known garbage collection round, or 0 if none is known.
     sweep_round: u64,
     last_id: u64,
-    /// Records that could not be read, or that nobody waits for.
+    /// The number of malformed or unexpected records.
     pub unexpected_records: u64,
 }
 
 impl Transfer {
-    /// Nothing under way. Links to storage nodes get numbers out of `links`, which the embedding
-    /// loop uses for nothing else; there should be one for each storage node.
+    /// Creates an idle transfer. Links to storage nodes take their numbers from `links`. The range
+    /// should have a number for each storage node, and the event loop must not use it for anything
+    /// else.
     #[must_use]
     pub fn new(links: Range<u32>) -> Transfer {
         Transfer {
@@ -237,42 +240,42 @@ impl Transfer {
         }
     }
 
-    /// How long a block is tried again and again, from its first failure on, before it is given up.
+    /// Sets the time for which a block is retried, counted from its first failure.
     pub fn set_give_up_after(&mut self, span: Duration) {
         self.give_up_after = span;
     }
 
-    /// Prefers storage nodes on this machine, and opens the files of their large blocks: whoever says so
-    /// answers [`Output::ReadFile`].
+    /// Makes the transfer prefer storage nodes on this machine and read their large blocks directly
+    /// from files. The caller must then handle [`Output::ReadFile`].
     pub fn set_machine(&mut self, machine: MachineId) {
         self.machine = machine;
     }
 
-    /// The ring as far as it is known.
+    /// Returns the cached ring.
     #[must_use]
     pub fn ring(&self) -> &RingView {
         &self.view
     }
 
-    /// The newest sweep round that was told; 0 for none. What is stored from now on is stamped with
-    /// it, or with a later one.
+    /// Returns the newest known garbage collection round, or 0 if none is known. Blocks that are
+    /// stored from now on are stamped with this round or a later one.
     #[must_use]
     pub fn sweep_round(&self) -> u64 {
         self.sweep_round
     }
 
-    /// Somebody told the sweep round.
+    /// Records a garbage collection round, if it is newer than the known one.
     pub fn learn_round(&mut self, round: u64) {
         self.sweep_round = self.sweep_round.max(round);
     }
 
-    /// True where nothing is under way.
+    /// Returns true if no operation is in progress.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.puts.is_empty() && self.gets.is_empty() && self.registers.is_idle()
     }
 
-    /// Begins to store blocks; ends with [`Output::Stored`].
+    /// Starts storing blocks. Ends with [`Output::Stored`].
     ///
     /// # Errors
     /// [`TransferError::TooMany`].
@@ -293,7 +296,7 @@ impl Transfer {
         Ok(put)
     }
 
-    /// Takes a block that [`Output::ReadSource`] asked for.
+    /// Supplies the block that [`Output::ReadSource`] requested.
     pub fn source_read<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -306,8 +309,8 @@ impl Transfer {
         self.go_on(now, effects);
     }
 
-    /// Takes what [`Output::ReadFile`] asked for; `None` where the file could not be read, which is then
-    /// asked of its node in another way.
+    /// Supplies the content that [`Output::ReadFile`] requested. Pass `None` if the file could not
+    /// be read; the transfer then fetches the block over the network.
     pub fn file_read<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -319,8 +322,8 @@ impl Transfer {
         self.go_on(now, effects);
     }
 
-    /// Begins to fetch one block of a known kind as a whole; ends with [`Output::Fetched`].
-    /// `length` is how many bytes are expected, where that is known.
+    /// Starts fetching one whole block of a known kind. Ends with [`Output::Fetched`]. `length` is
+    /// the expected length, if known.
     ///
     /// # Errors
     /// [`TransferError::TooMany`].
@@ -338,8 +341,10 @@ impl Transfer {
         Ok(get)
     }
 
-    /// Begins to fetch a part of a file, as much of it as there is; ends with [`Output::Fetched`].
-    /// The whole file is `0..u64::MAX`. `length` is how long the file is, where that is known.
+    /// Starts fetching a range of a file. Ends with [`Output::Fetched`].
+    ///
+    /// The range is clipped to the file, so `0..u64::MAX` fetches all of it. `length` is the length
+    /// of the file, if known.
     ///
     /// # Errors
     /// [`TransferError::TooMany`].
@@ -365,8 +370,8 @@ impl Transfer {
         Ok(GetId(self.last_id))
     }
 
-    /// Says that so many bytes of pieces were used up, so that more may be fetched: a slow disk
-    /// slows the network down.
+    /// Reports that the caller has consumed this many delivered bytes, so that more may be fetched.
+    /// This is how a slow disk slows the network down.
     pub fn consumed<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -383,12 +388,13 @@ impl Transfer {
         self.forget_get(get);
     }
 
-    /// Ends a put without further output; what was stored stays stored.
+    /// Ends a put without further output. Blocks that were already stored remain.
     pub fn cancel_put(&mut self, put: PutId) {
         self.forget_put(put);
     }
 
-    /// Takes the answer to [`Output::FetchRing`]; `None` where it failed, which asks again.
+    /// Supplies the reply to [`Output::FetchRing`]. Pass `None` if the fetch failed; the transfer
+    /// then requests the ring again.
     pub fn ring_answered<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -405,7 +411,7 @@ impl Transfer {
         for node in self.nodes.known() {
             let address = self.view.address(node);
             if address.is_some_and(|address| self.nodes.has_moved(node, address)) {
-                // A new address is a new chance.
+                // A node with a new address no longer counts as dead.
                 self.nodes.heard(now, node);
                 self.reach_again(now, node);
             }
@@ -420,7 +426,8 @@ impl Transfer {
         self.go_on(now, effects);
     }
 
-    /// Handles what the network says. False where it is about a link of somebody else.
+    /// Handles a network event. Returns false if the event is for a link that this transfer does
+    /// not own.
     pub fn handle<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -436,7 +443,7 @@ impl Transfer {
         if !self.nodes.owns(link) {
             return false;
         }
-        // A link that was closed meanwhile has nothing more to say.
+        // Ignore events of a link that was closed meanwhile.
         let Some(node) = self.nodes.node_of(link) else {
             return true;
         };
@@ -448,7 +455,7 @@ impl Transfer {
                 } else {
                     self.nodes.heard(now, node);
                     if *again {
-                        // It was restarted and knows nothing of what is in flight.
+                        // The node restarted and has lost the requests in flight.
                         for asked in self.nodes.take_all(node) {
                             self.ask_again(now, node, asked);
                         }
@@ -463,14 +470,14 @@ impl Transfer {
                     self.answer_failed(now, node, record.request_id(), "an answer is malformed");
                 }
             }
-            // What was dropped is missed in time.
+            // After an overflow, the dropped requests time out.
             _ => {}
         }
         self.go_on(now, effects);
         true
     }
 
-    /// Does what time asks for.
+    /// Handles expired timers.
     pub fn tick<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
         for overdue in self.nodes.take_overdue(now) {
             let (node, all, why) = match overdue {
@@ -489,7 +496,7 @@ impl Transfer {
         self.go_on(now, effects);
     }
 
-    /// When to call [`Transfer::tick`] if nothing else happens; `now` where that is overdue.
+    /// Returns the time at which [`Transfer::tick`] is next due, or `now` if it is overdue.
     #[must_use]
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let all = [
@@ -502,8 +509,8 @@ impl Transfer {
         all.into_iter().flatten().min().map(|deadline| deadline.max(now))
     }
 
-    /// Goes on under another node UUID, with none of the old links open: what was in flight is
-    /// asked again.
+    /// Continues under a new node UUID, with all old links closed. Resends the requests that were
+    /// in flight.
     pub fn begin_as_new_node<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
@@ -515,7 +522,7 @@ impl Transfer {
         self.go_on(now, effects);
     }
 
-    /// Opens a link to a node anew; what was in flight is asked again.
+    /// Reopens the link to a node and resends the requests that were in flight.
     fn reach_again(&mut self, now: Instant, node: NodeId) {
         let all = self.nodes.take_all(node);
         let address = self.view.address(node).map(str::to_owned);
@@ -529,7 +536,7 @@ impl Transfer {
         }
     }
 
-    /// The next thing that is needed or done.
+    /// Returns the next request or result.
     pub fn next_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -542,7 +549,7 @@ impl Transfer {
         self.registers.check_invariants();
     }
 
-    /// Starts whatever can be started, and hands out what is to be sent.
+    /// Starts all work that can start, and appends the resulting effects.
     fn go_on<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
         self.start_puts(now);
         self.start_gets(now);
@@ -632,8 +639,8 @@ impl Transfer {
         Ok(())
     }
 
-    /// A record that does not answer what was asked under its number; late answers to what was
-    /// given up are the usual case.
+    /// Handles a record that does not match the request with its number. Usually it is a late reply
+    /// to an abandoned request.
     fn unexpected(&mut self, now: Instant, node: NodeId, asked: Option<Asked>) {
         self.unexpected_records += 1;
         if let Some(asked) = asked {
@@ -663,7 +670,7 @@ impl Transfer {
                 self.nodes.hold(now, node, &asked, now + wait);
                 self.ask_again(now, node, asked);
             }
-            // It may merely not know the newest ring yet.
+            // The node may just not know the newest ring yet.
             (ErrorCode::Unavailable, asked @ (Asked::Put(_) | Asked::Query(_)))
                 if self.nodes.has_patience(now, node) =>
             {
@@ -673,7 +680,7 @@ impl Transfer {
                 self.view.want_refresh(now);
                 self.ask_again(now, node, asked);
             }
-            // What it is about was placed by a newer ring meanwhile, and is asked for by that.
+            // The block was already placed and requested again with a newer ring.
             (ErrorCode::StaleRing, _) if is_outdated => {}
             (ErrorCode::StaleRing, asked) => self.ring_refused(asked),
             (code, Asked::Get(key)) => self.get_refused(now, node, key, code, &refusal.text),
@@ -686,14 +693,15 @@ impl Transfer {
         }
     }
 
-    /// A refusal is not a death: the blocks are placed again by a newer ring.
+    /// Makes the blocks of a refused request wait for a newer ring. The node does not count as
+    /// dead.
     fn ring_refused(&mut self, asked: Asked) {
         self.view.want_newer_than(self.view.version());
         match asked {
             Asked::Get(key) => self.get_waits_for_ring(key),
             Asked::Put(key) => self.put_waits_for_ring(key),
             Asked::Query(keys) => keys.into_iter().for_each(|key| self.put_waits_for_ring(key)),
-            // Registers have versions of their own.
+            // Registers track their ring versions themselves.
             Asked::Register(_) => {}
         }
     }
@@ -704,7 +712,7 @@ impl Transfer {
         }
     }
 
-    /// What was asked of a node is asked of it once more.
+    /// Retries a request on the same node.
     fn ask_again(&mut self, now: Instant, node: NodeId, asked: Asked) {
         match asked {
             Asked::Get(key) => self.get_again(now, node, key),
@@ -714,7 +722,7 @@ impl Transfer {
         }
     }
 
-    /// What was asked of a node has to come from, or go to, another one.
+    /// Fails a request on one node, so that another node is tried.
     fn asked_failed(&mut self, now: Instant, node: NodeId, asked: Asked, why: &str) {
         match asked {
             Asked::Get(key) => self.get_failed(now, node, key, why),
@@ -727,7 +735,7 @@ impl Transfer {
     }
 }
 
-/// Says in words that bytes are other ones than those that were asked for.
+/// Formats the error text for bytes that do not match the requested block.
 fn wrong_bytes(wrong: WrongDigest) -> String {
     format!("it sent wrong bytes: {wrong}")
 }

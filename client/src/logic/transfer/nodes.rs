@@ -1,7 +1,7 @@
-//! The storage nodes that a transfer talks to: their links, what is in flight to each, and which of
-//! them are silent.
+//! Tracks the storage nodes of a transfer: their links, their requests in flight, and their
+//! timeouts.
 //!
-//! Deliberately not for which block goes where: see [`super::puts`] and [`super::gets`].
+//! See [`super::puts`] and [`super::gets`] for the choice of a node for each block.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -13,62 +13,63 @@ use proto::time::{Duration, Instant};
 use super::{BlockKey, FetchKey};
 use crate::logic::registers::AskKey;
 
-/// Contents on their way to one node, or asked of it: eight blocks, a quarter of a second on
-/// 1 Gbit/s, and half of what the session queues for one peer.
+/// The maximum number of content bytes in flight to or from one node. This is eight blocks, a
+/// quarter of a second at 1 Gbit/s, and half of what the session queues for one peer.
 const WINDOW_BYTES: u64 = 32 << 20;
 
-/// Requests of one kind on their way to one node, for small blocks.
+/// The maximum number of requests of one kind in flight to one node. This limits small blocks.
 const WINDOW_REQUESTS: usize = 4096;
 
-/// The windows to begin with: a storage node syncs many small blocks together, and reads few at
-/// once for one peer.
+/// The initial window sizes. A storage node syncs many small blocks together, but reads only a few
+/// at once for one peer.
 const FIRST_PUTS: usize = 512;
 const FIRST_GETS: usize = 64;
 
-/// A node that says that it cannot take blocks at present is asked again for this long: it learns a
-/// newer ring within that time. One that says so for longer is cut off, and another takes its place.
+/// How long a node that reports `unavailable` is retried, which is enough for it to learn a newer
+/// ring. After that it is considered cut off, and another node takes its place.
 const UNWILLING_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A node that said nothing of the kind for this long gets the whole patience again.
+/// The time without such a report after which a node gets the full [`UNWILLING_PATIENCE`] again.
 const UNWILLING_FORGOTTEN: Duration = Duration::from_secs(5);
 
-/// What is left of the window at least when a node says `busy`.
+/// The smallest size to which `busy` replies can shrink a window.
 const SMALL_WINDOW: usize = 16;
 
-/// A node that was asked for a block and says nothing for this long is passed over: another one is
-/// asked as well. What it still answers is taken, so that slow links are merely slow. Reads are to
-/// go on within half a second when a node dies.
+/// The time without a reply after which a block is requested from another node too. Late replies
+/// are still accepted, so slow links keep working. The goal is that reads resume within half a
+/// second after a node dies.
 const GET_PATIENCE: Duration = Duration::from_millis(300);
 
-/// A block that was asked for is not waited for any longer.
+/// The time after which a late fetch is abandoned.
 const GET_LOST: Duration = Duration::from_secs(30);
 
-/// A node that was given blocks and says nothing for this long counts as dead.
+/// The time without a reply to a put after which a node counts as dead.
 const PUT_PATIENCE: Duration = Duration::from_secs(3);
 
-/// More patience for each mebibyte that is on its way to the node: 4 MiB/s are slow, not dead.
+/// The extra timeout per mebibyte in flight to the node, so that 4 MiB/s counts as slow, not dead.
 const PUT_PATIENCE_PER_MIB: Duration = Duration::from_millis(250);
 
-/// A block that stays unacknowledged though its node talks was lost on its way.
+/// The time after which an unacknowledged put to a responsive node counts as lost.
 const PUT_LOST: Duration = Duration::from_secs(60);
 
-/// How long a dead node is left alone, doubled with each time in a row, at most the second.
+/// The initial and the maximum time for which a dead node is skipped. The time doubles with each
+/// consecutive failure.
 const LEFT_ALONE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// A link with nothing in flight is closed after this long. Else every worker would hold one to every
-/// storage node. Opening it again costs a round trip.
+/// The time after which an idle link is closed. Otherwise every worker would keep a link to every
+/// storage node. Reopening costs a round trip.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// What a request to a node is about.
+/// A request to a storage node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
-    /// Which of these it holds.
+    /// Report which of these blocks the node has.
     Query(Vec<BlockKey>),
-    /// To store a block.
+    /// Store a block.
     Put(BlockKey),
-    /// To send a block.
+    /// Send a block.
     Get(FetchKey),
-    /// What it has of a register, or to keep it.
+    /// Read or write a register.
     Register(AskKey),
 }
 
@@ -78,7 +79,7 @@ pub(super) struct InFlight {
     pub(super) asked: Asked,
     bytes: u64,
     since: Instant,
-    /// Version of the ring that it goes by.
+    /// The ring version that the request uses.
     version: RingVersion,
 }
 
@@ -87,28 +88,28 @@ pub(super) struct InFlight {
 pub(super) struct Node {
     address: String,
     pub(super) link: Option<Link>,
-    /// Requests that store or ask, and those that fetch: the first are given more time.
+    /// The puts and queries in flight. They have a longer timeout than `gets`.
     puts: BTreeMap<RequestId, InFlight>,
     gets: BTreeMap<RequestId, InFlight>,
-    /// Fetches for which another node was asked meanwhile.
+    /// The overdue fetches, which were also sent to another node.
     late_gets: BTreeMap<RequestId, InFlight>,
     bytes: u64,
     last_heard: Instant,
     last_asked: Instant,
-    /// It said `busy`; `None` again once somebody looked after that time.
+    /// The end of the pause after a `busy` reply. [`Nodes::release`] clears it once it has passed.
     held_until: Option<Instant>,
-    /// Requests that it is given at a time: halved when it says `busy`, one more for each answer.
+    /// The maximum number of requests in flight. A `busy` reply halves it, and each reply adds one.
     put_window: usize,
     get_window: usize,
-    /// It counts as dead.
+    /// The time until which the node counts as dead.
     down_until: Option<Instant>,
-    /// Reads try others first.
+    /// True if reads should try other nodes first.
     is_suspect: bool,
-    /// A file of it could not be read though it is on this machine: it is another user's, or in
-    /// another container.
+    /// True if a file of the node was unreadable although the node is on this machine. The node
+    /// runs as another user or in another container.
     pub(super) is_closed: bool,
     failures: u32,
-    /// From when to when it said that it cannot take blocks.
+    /// The times of the first and the last of a series of `unavailable` replies.
     unwilling: Option<(Instant, Instant)>,
     pub(super) to_query: VecDeque<BlockKey>,
     pub(super) to_get: VecDeque<FetchKey>,
@@ -140,42 +141,42 @@ impl Node {
         }
     }
 
-    /// True where it counts as dead at present.
+    /// Returns true if the node counts as dead now.
     pub(super) fn is_down(&self, now: Instant) -> bool {
         self.down_until.is_some_and(|until| now < until)
     }
 
-    /// True where another block of so many bytes may be sent to it.
+    /// Returns true if the window has room to send a block of this size.
     pub(super) fn has_room_for_put(&self, now: Instant, bytes: u64) -> bool {
         self.has_room(now, bytes, self.puts.len() < self.put_window)
     }
 
-    /// True where another block of so many bytes may be asked of it.
+    /// Returns true if the window has room to fetch a block of this size.
     pub(super) fn has_room_for_get(&self, now: Instant, bytes: u64) -> bool {
         let count = self.gets.len() + self.late_gets.len();
         self.has_room(now, bytes, count < self.get_window)
     }
 
-    /// True where something may be asked about a register: blocks that are on their way do not stop
-    /// it.
+    /// Returns true if the window has room for a register request. The byte limit does not apply.
     pub(super) fn has_room_for_register(&self, now: Instant) -> bool {
         !self.is_held(now) && self.gets.len() + self.late_gets.len() < self.get_window
     }
 
-    /// A node with nothing in flight takes anything, so that the largest block is never refused for
-    /// ever.
+    /// Checks the byte limit. An idle node accepts any size, so that the largest block is never
+    /// stuck.
     fn has_room(&self, now: Instant, bytes: u64, is_in_window: bool) -> bool {
         let is_idle = self.puts.is_empty() && self.gets.is_empty() && self.late_gets.is_empty();
         let fits = is_in_window && self.bytes.saturating_add(bytes) <= WINDOW_BYTES;
         !self.is_held(now) && (is_idle || fits)
     }
 
-    /// True where nothing may be sent because it said `busy`.
+    /// Returns true if sending is paused after a `busy` reply.
     pub(super) fn is_held(&self, now: Instant) -> bool {
         self.held_until.is_some_and(|until| now < until)
     }
 
-    /// What reads prefer: nodes that answer, then those with little in flight.
+    /// Returns the sort key for reads: responsive nodes first, then those with fewer bytes in
+    /// flight.
     pub(super) fn read_rank(&self, now: Instant) -> (bool, bool, u64) {
         (self.is_down(now), self.is_suspect, self.bytes)
     }
@@ -220,31 +221,31 @@ impl Node {
     }
 }
 
-/// What became overdue at a node.
+/// The requests to one node that have timed out.
 #[derive(Debug)]
 pub(super) enum Overdue {
-    /// The node counts as dead: everything that was in flight or queued there.
+    /// The node counts as dead. Holds all of its queued and in-flight requests.
     Dead(NodeId, Vec<Asked>),
-    /// These requests were passed over; the node may be alive.
+    /// These requests are late, but the node may be alive.
     Late(NodeId, Vec<Asked>),
 }
 
-/// The nodes that were spoken to lately, by UUID.
+/// The recently used nodes, by UUID.
 #[derive(Debug)]
 pub(super) struct Nodes {
     nodes: BTreeMap<NodeId, Node>,
     links: BTreeMap<Link, NodeId>,
-    /// Nodes with something in their queues.
+    /// The nodes with queued requests.
     waiting: BTreeSet<NodeId>,
     range: Range<u32>,
     last_request: u64,
-    /// Version of the ring that requests go by.
+    /// The ring version that new requests use.
     version: RingVersion,
     effects: Vec<NetworkEffect>,
 }
 
 impl Nodes {
-    /// No nodes yet; their links get numbers out of `range`.
+    /// Creates an empty set. Links take their numbers from `range`.
     pub(super) fn new(range: Range<u32>) -> Nodes {
         Nodes {
             nodes: BTreeMap::new(),
@@ -269,12 +270,12 @@ impl Nodes {
         self.links.get(&link).copied()
     }
 
-    /// Requests go by this version of the ring from now on.
+    /// Sets the ring version for new requests.
     pub(super) fn set_version(&mut self, version: RingVersion) {
         self.version = version;
     }
 
-    /// True for a request that goes by an older version than those that are sent now.
+    /// Returns true if a request was sent with an older ring version than the current one.
     pub(super) fn is_outdated(&self, node: NodeId, request: RequestId) -> bool {
         let Some(state) = self.nodes.get(&node) else {
             return false;
@@ -284,12 +285,12 @@ impl Nodes {
         found.is_some_and(|it| it.version < self.version)
     }
 
-    /// The nodes that were spoken to lately.
+    /// Returns the recently used nodes.
     pub(super) fn known(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
     }
 
-    /// True where a node is known under another address.
+    /// Returns true if the node is known under a different address.
     pub(super) fn has_moved(&self, node: NodeId, address: &str) -> bool {
         self.nodes.get(&node).is_some_and(|state| state.address != address)
     }
@@ -302,12 +303,12 @@ impl Nodes {
         self.nodes.get_mut(&node)
     }
 
-    /// The nodes that have something in their queues.
+    /// Takes the set of nodes with queued requests.
     pub(super) fn take_waiting(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.waiting)
     }
 
-    /// Queues the question whether a node holds a block.
+    /// Queues a query whether a node has a block.
     pub(super) fn queue_query(&mut self, node: NodeId, key: BlockKey) {
         if let Some(state) = self.nodes.get_mut(&node) {
             state.to_query.push_back(key);
@@ -323,12 +324,13 @@ impl Nodes {
         }
     }
 
-    /// Looks at a node's queues again when something changes.
+    /// Marks a node so that its queues are checked again at the next event.
     pub(super) fn wait_on(&mut self, node: NodeId) {
         self.waiting.insert(node);
     }
 
-    /// A node that may be sent to: it has an address and an open link.
+    /// Opens a link to the node at `address` unless one is open. Returns `None` if no link number
+    /// is free.
     pub(super) fn reach(&mut self, node: NodeId, address: &str) -> Option<&mut Node> {
         let state = self.nodes.entry(node).or_insert_with(|| Node::new(address.to_owned()));
         if state.address != address {
@@ -349,7 +351,7 @@ impl Nodes {
         Some(state)
     }
 
-    /// Takes a request into the books and gives it its number. It is sent by [`Nodes::send`].
+    /// Registers a request as in flight and returns its number. [`Nodes::send`] sends it.
     pub(super) fn book(
         &mut self,
         now: Instant,
@@ -370,7 +372,8 @@ impl Nodes {
         Some(request)
     }
 
-    /// Sends the record of a booked request. False where it is no longer in the books.
+    /// Sends the record of a registered request. Returns false if the request is no longer
+    /// registered.
     pub(super) fn send(
         &mut self,
         now: Instant,
@@ -398,14 +401,14 @@ impl Nodes {
         true
     }
 
-    /// Sends what wants no answer and may get lost.
+    /// Sends a record that needs no reply and may be lost.
     pub(super) fn tell(&mut self, node: NodeId, record: Vec<u8>) {
         if let Some(link) = self.nodes.get(&node).and_then(|state| state.link) {
             self.effects.push(NetworkEffect::Send { to: Peer::Link(link), record });
         }
     }
 
-    /// Takes an answered request out of the books.
+    /// Removes an answered request and grows the window.
     pub(super) fn answered(
         &mut self,
         now: Instant,
@@ -421,7 +424,7 @@ impl Nodes {
         asked
     }
 
-    /// A node said something: it is alive.
+    /// Marks a node as alive after a message from it.
     pub(super) fn heard(&mut self, now: Instant, node: NodeId) {
         if let Some(state) = self.nodes.get_mut(&node) {
             state.last_heard = now;
@@ -431,7 +434,7 @@ impl Nodes {
         }
     }
 
-    /// Takes a request out of the books without an answer.
+    /// Removes a request without a reply.
     pub(super) fn forget(&mut self, node: NodeId, request: RequestId) -> Option<Asked> {
         let state = self.nodes.get_mut(&node)?;
         let in_flight = state.puts.remove(&request);
@@ -444,10 +447,10 @@ impl Nodes {
         Some(in_flight.asked)
     }
 
-    /// The node asked for patience: it is given less at a time.
+    /// Handles a `busy` reply: pauses the node and halves its window.
     pub(super) fn hold(&mut self, now: Instant, node: NodeId, asked: &Asked, until: Instant) {
         if let Some(state) = self.nodes.get_mut(&node) {
-            // Many answers say so at once; they are about one window.
+            // One overfull window causes many `busy` replies, so halve it only once.
             if !state.is_held(now) {
                 let window = state.window(asked);
                 *window = (*window / 2).max(SMALL_WINDOW);
@@ -456,7 +459,7 @@ impl Nodes {
         }
     }
 
-    /// The node cannot take blocks at present: true where it may soon.
+    /// Records an `unavailable` reply. Returns true if the node should still be retried.
     pub(super) fn has_patience(&mut self, now: Instant, node: NodeId) -> bool {
         let Some(state) = self.nodes.get_mut(&node) else {
             return false;
@@ -469,21 +472,21 @@ impl Nodes {
         now < since + UNWILLING_PATIENCE
     }
 
-    /// The node took blocks, or said which it has.
+    /// Clears the record of `unavailable` replies after a successful put or query.
     pub(super) fn took_on(&mut self, node: NodeId) {
         if let Some(state) = self.nodes.get_mut(&node) {
             state.unwilling = None;
         }
     }
 
-    /// Nothing is sent to the node for a while.
+    /// Pauses sending to the node until the given time.
     pub(super) fn pause(&mut self, node: NodeId, until: Instant) {
         if let Some(state) = self.nodes.get_mut(&node) {
             state.held_until = state.held_until.max(Some(until));
         }
     }
 
-    /// Goes on with nodes whose time of patience is over.
+    /// Resumes sending to nodes whose pause has ended.
     pub(super) fn release(&mut self, now: Instant) {
         for (node, state) in &mut self.nodes {
             if state.held_until.is_some_and(|until| now >= until) {
@@ -493,7 +496,7 @@ impl Nodes {
         }
     }
 
-    /// Closes the links that were idle for long, and forgets their nodes.
+    /// Closes the links that have been idle for too long, and drops their nodes.
     pub(super) fn close_idle(&mut self, now: Instant) {
         let is_idle =
             |_: &NodeId, state: &mut Node| state.idle_deadline().is_some_and(|due| now >= due);
@@ -503,7 +506,7 @@ impl Nodes {
         }
     }
 
-    /// The node counts as dead: closes its link and returns everything that waited for it.
+    /// Marks a node as dead, closes its link, and returns all of its requests.
     pub(super) fn declare_down(&mut self, now: Instant, node: NodeId) -> Vec<Asked> {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
@@ -519,7 +522,7 @@ impl Nodes {
         self.take_all(node)
     }
 
-    /// Everything that is in flight to a node or queued for it, taken out of the books.
+    /// Removes and returns all queued and in-flight requests of a node.
     pub(super) fn take_all(&mut self, node: NodeId) -> Vec<Asked> {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
@@ -539,7 +542,8 @@ impl Nodes {
         all
     }
 
-    /// All links are gone together with the node that opened them. Returns whose they were.
+    /// Drops all links, which were lost when this client changed its node UUID. Returns their
+    /// nodes.
     pub(super) fn lose_links(&mut self) -> Vec<NodeId> {
         let lost: Vec<NodeId> = std::mem::take(&mut self.links).into_values().collect();
         for node in &lost {
@@ -550,7 +554,7 @@ impl Nodes {
         lost
     }
 
-    /// Finds the nodes that are silent for too long.
+    /// Returns the requests that have timed out, and marks unresponsive nodes as dead.
     pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Overdue> {
         let mut overdue = Vec::new();
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
@@ -562,7 +566,7 @@ impl Nodes {
                 && state.put_deadline().is_some_and(|deadline| now >= deadline)
             {
                 if state.last_heard > since {
-                    // It talks, so this request was lost.
+                    // The node is responsive, so this request was lost.
                     let lost = state.puts.first_key_value().map(|(request, _)| *request);
                     let lost = lost.and_then(|request| self.forget(node, request));
                     overdue.push(Overdue::Late(node, lost.into_iter().collect()));
@@ -592,9 +596,8 @@ impl Nodes {
         overdue
     }
 
-    /// When the next node is silent for too long, or one that was held may be sent to. A time of
-    /// patience that is over counts until [`Nodes::release`] was called: whoever slept past it must
-    /// not sleep on.
+    /// Returns the next timeout or end of a pause. An expired pause counts until [`Nodes::release`]
+    /// is called, so that a loop that overslept wakes at once.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let of_node = |node: &Node| {
             let silent = [node.put_deadline(), node.get_deadline(), node.lost_deadline()];
@@ -609,7 +612,7 @@ impl Nodes {
             let bytes: u64 = all.iter().flat_map(|it| it.values()).map(|it| it.bytes).sum();
             assert_eq!(state.bytes, bytes, "bytes to {node}");
             let count: usize = all.iter().map(|it| it.len()).sum();
-            // Puts and gets have a window each; a query may be sent beside them.
+            // Puts and gets have one window each, and one query may be sent in addition.
             assert!(count <= 2 * WINDOW_REQUESTS + 1, "windows of {node}");
             if let Some(link) = state.link {
                 assert_eq!(self.links.get(&link), Some(node), "{link:?} is known by its number");

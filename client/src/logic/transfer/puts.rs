@@ -1,7 +1,8 @@
-//! Blocks on their way to the storage nodes: ask all owners, send what is missing, and count a
-//! block as stored only when as many nodes as there are replicas said that it is durable.
+//! Stores blocks on the storage nodes.
 //!
-//! Deliberately not for reading the source or for what is in flight to a node.
+//! A put queries all owners of a block and sends it to those that lack it. The block counts as
+//! stored only when every replica is confirmed durable. See [`super::nodes`] for the requests in
+//! flight.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,55 +18,55 @@ use super::{
     BlockKey, Output, PutId, PutReport, PutTerms, REST, SourceBlock, Transfer, TransferError,
 };
 
-/// Blocks that are being asked about or sent at a time, of all puts together.
+/// The maximum number of blocks that are being queried or sent, over all puts.
 const ACTIVE_BLOCKS: usize = 16_384;
 
-/// Blocks of one question: 64 KiB of UUIDs.
+/// The maximum number of blocks per query, which is 64 KiB of UUIDs.
 const QUERY_BLOCKS: usize = 4096;
 
-/// Blocks that are looked at for one that all of its nodes have room for, so that one slow node
-/// does not hold up what others could take.
+/// How many blocks without room on their nodes are skipped in search of a block that fits. This
+/// keeps one slow node from delaying blocks for other nodes.
 const LOOKED_AT: usize = 64;
 
-/// What is known of one node that should hold a block.
+/// The state of a block at one node that should hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PlaceState {
-    /// Asked whether it has the block.
+    /// A query whether the node has the block is pending.
     Asked,
-    /// It has not.
+    /// The node lacks the block.
     Absent,
-    /// The source is being read for it.
+    /// The block is being read from the source.
     Reading(RequestId),
-    /// The block is on its way.
+    /// The block is in flight.
     Sent(RequestId),
-    /// It said that the block is durable there.
+    /// The node confirmed that the block is durable.
     Durable,
-    /// It cannot have it.
+    /// The node cannot take the block.
     Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     node: NodeId,
-    /// The dead owner whose place this node takes; nil for an owner.
+    /// The dead owner for which this node takes a hand-off, or nil if the node is an owner.
     hand_off: NodeId,
     state: PlaceState,
 }
 
-/// A block that is asked about or sent.
+/// A block that is being queried or sent.
 #[derive(Debug)]
 struct ActiveBlock {
     source: SourceBlock,
     terms: PutTerms,
     places: Vec<Place>,
-    /// Nodes that may still take a dead owner's place, the first at the end.
+    /// The remaining nodes for a hand-off, with the preferred node last.
     spare: Vec<NodeId>,
     replicas: usize,
-    /// Since when nothing about it succeeded; `None` where nothing failed.
+    /// The time of the first failure since the last success, if any.
     failing_since: Option<Instant>,
     was_sent: bool,
     disk_full: bool,
-    /// Lowest sweep round that a node stamped it with; none before one has it.
+    /// The lowest stamp of any replica, or `None` until a node has the block.
     stamp: Option<u64>,
 }
 
@@ -74,7 +75,7 @@ impl ActiveBlock {
         self.places.iter().filter(|place| is(place.state)).count()
     }
 
-    /// A node has it durably.
+    /// Records the stamp of a durable replica.
     fn stamped(&mut self, stamp: u64) {
         self.stamp = Some(self.stamp.map_or(stamp, |lowest| lowest.min(stamp)));
     }
@@ -89,21 +90,21 @@ impl ActiveBlock {
 struct Put {
     blocks: Vec<SourceBlock>,
     terms: PutTerms,
-    /// The first block that was not begun.
+    /// The index of the first block that was not started.
     next: usize,
-    /// Positions of blocks that stand in the list before: a file of zeros sends one.
+    /// The indexes of blocks that duplicate an earlier one. A file of zeros sends only one block.
     doubles: BTreeSet<usize>,
     unfinished: usize,
     report: PutReport,
 }
 
-/// All puts that are under way.
+/// The puts in progress.
 #[derive(Debug, Default)]
 pub(super) struct Puts {
     puts: BTreeMap<PutId, Put>,
     unstarted: VecDeque<PutId>,
     active: BTreeMap<BlockKey, ActiveBlock>,
-    /// Blocks to be sent whose source has not been asked for.
+    /// The blocks to send whose content was not requested from the source yet.
     ready: BTreeSet<BlockKey>,
     without_ring: BTreeSet<BlockKey>,
     resting: BTreeSet<(Instant, BlockKey)>,
@@ -197,7 +198,7 @@ impl Transfer {
         }
     }
 
-    /// Decides by the newest ring where a block belongs, and asks there.
+    /// Looks up the owners of a block in the newest ring and queries them.
     fn place_block(&mut self, now: Instant, key: BlockKey) {
         self.clear_places(key);
         let Some(block) = self.puts.active.get_mut(&key) else {
@@ -218,7 +219,7 @@ impl Transfer {
         if block.terms.is_only_found
             && let Some(places) = self.view.places(block.source.block)
         {
-            // It may not have been moved to its new owners yet.
+            // The block may not have moved to its new owners yet.
             block.spare = places.nodes.into_iter().skip(places.owner_count).collect();
         }
         block.spare.reverse();
@@ -236,8 +237,8 @@ impl Transfer {
         self.review(now, key, "all its owners are dead");
     }
 
-    /// Asks a node for a block that it should hold; where it is known to be dead its place stays
-    /// open for another one.
+    /// Queries a node that should hold a block. A node that is known to be dead is marked as
+    /// failed, so that another can replace it.
     fn add_place(&mut self, now: Instant, key: BlockKey, node: NodeId, hand_off: NodeId) {
         let is_down = self.nodes.get(node).is_some_and(|it| it.is_down(now));
         let address = self.view.address(node).map(str::to_owned);
@@ -252,7 +253,8 @@ impl Transfer {
         }
     }
 
-    /// Gives up what is under way for a block; what was sent may still arrive and harms nothing.
+    /// Abandons the requests for a block. Data that was already sent may still arrive, which is
+    /// harmless.
     fn clear_places(&mut self, key: BlockKey) {
         self.puts.ready.remove(&key);
         self.puts.without_ring.remove(&key);
@@ -265,7 +267,7 @@ impl Transfer {
         }
     }
 
-    /// Goes on with a block after something about one of its places changed.
+    /// Advances a block after the state of one of its replicas changed.
     fn review(&mut self, now: Instant, key: BlockKey, why: &str) {
         if self.puts.active.get(&key).is_some_and(|block| block.terms.is_only_found) {
             return self.review_found(now, key, why);
@@ -285,7 +287,7 @@ impl Transfer {
                 self.rest_put(now, key, why);
                 return;
             };
-            // The spare node takes the place of an owner that nobody stands in for yet.
+            // The spare node stands in for a dead owner that has no substitute yet.
             let stands_in = |owner: &NodeId| {
                 let live = |it: &&Place| it.state != PlaceState::Failed;
                 block.places.iter().filter(live).any(|it| it.hand_off == *owner)
@@ -303,8 +305,8 @@ impl Transfer {
         }
     }
 
-    /// The same for a block that is only looked for: its owners are asked, and the others where none
-    /// of these has it.
+    /// Advances a block that is only searched for. Queries its owners first, and the other nodes if
+    /// no owner has it.
     fn review_found(&mut self, now: Instant, key: BlockKey, why: &str) {
         while let Some(block) = self.puts.active.get_mut(&key)
             && block.count(|state| state == PlaceState::Asked) == 0
@@ -326,7 +328,8 @@ impl Transfer {
         }
     }
 
-    /// No node is left for one of the replicas: tries all again in a while, or gives up.
+    /// Handles a replica with no node left to try. Schedules a retry on all nodes, or fails the
+    /// put.
     fn rest_put(&mut self, now: Instant, key: BlockKey, why: &str) {
         let Some(block) = self.puts.active.get(&key) else {
             return;
@@ -341,7 +344,8 @@ impl Transfer {
         }
     }
 
-    /// Counts a failure of a block; true where it went on for too long and ended the put.
+    /// Records a failure of a block. If it has been failing for too long, fails the put and returns
+    /// true.
     fn gives_up_put(&mut self, now: Instant, key: BlockKey, why: &str) -> bool {
         let Some(block) = self.puts.active.get_mut(&key) else {
             return true;
@@ -355,7 +359,8 @@ impl Transfer {
         is_over
     }
 
-    /// The masters did not tell the ring.
+    /// Records a failure for the blocks that wait for the ring, after the masters did not provide
+    /// it.
     pub(super) fn puts_miss_the_ring(&mut self, now: Instant) {
         for key in self.puts.without_ring.clone() {
             self.gives_up_put(now, key, "the masters do not tell the ring");
@@ -401,8 +406,8 @@ impl Transfer {
         self.puts.puts.remove(&put);
     }
 
-    /// Everything that is under way is placed again, by a newer ring. What was sent and stored is
-    /// found there when it is asked for.
+    /// Places all active blocks again with a newer ring. The new queries find any replicas that
+    /// were already stored.
     pub(super) fn place_puts_anew(&mut self) {
         let keys: Vec<BlockKey> = self.puts.active.keys().copied().collect();
         self.puts.resting.clear();
@@ -446,7 +451,7 @@ impl Transfer {
         while keys.len() < QUERY_BLOCKS
             && let Some(&key) = state.to_query.front()
         {
-            // What was given up meanwhile is not asked for.
+            // Skip blocks that were abandoned meanwhile.
             let wanted = self.puts.active.get(&key).filter(|block| {
                 let is_asked = |it: &Place| it.node == node && it.state == PlaceState::Asked;
                 block.places.iter().any(is_asked)
@@ -521,7 +526,7 @@ impl Transfer {
         }
     }
 
-    /// Asks for the source of blocks that all of their nodes have room for.
+    /// Requests the content of blocks for which all target nodes have room.
     pub(super) fn read_sources(&mut self, now: Instant) {
         let looked_at: Vec<BlockKey> = self.puts.ready.iter().copied().take(LOOKED_AT).collect();
         let mut without_room = 0;
@@ -540,7 +545,7 @@ impl Transfer {
         }
     }
 
-    /// False where one of the block's nodes has no room at present.
+    /// Requests the content of one block. Returns false if one of its nodes has no room.
     fn read_source(&mut self, now: Instant, key: BlockKey) -> bool {
         let Some(block) = self.puts.active.get(&key) else {
             return true;
@@ -549,7 +554,8 @@ impl Transfer {
         let absent = block.places.iter().filter(|it| it.state == PlaceState::Absent);
         let targets: Vec<NodeId> = absent.map(|place| place.node).collect();
         for node in &targets {
-            // The block may have waited for another node until this one's link was idle.
+            // This node's link may have been closed as idle while the block waited for another
+            // node.
             if let (None, Some(address)) = (self.nodes.get(*node), self.view.address(*node)) {
                 self.nodes.reach(*node, address);
             }
@@ -642,8 +648,7 @@ impl Transfer {
         self.review(now, key, "");
     }
 
-    /// The block has to be sent to the node once more, because what was sent did not arrive or was
-    /// too much for it.
+    /// Schedules a block to be sent to a node again, because it was lost or the node was busy.
     pub(super) fn put_again(&mut self, now: Instant, node: NodeId, key: BlockKey) {
         let Some(block) = self.puts.active.get_mut(&key) else {
             return;

@@ -1,6 +1,7 @@
-//! Operations on registers over the links of a transfer, because a node has one link to any other.
+//! Runs register operations over the links of a transfer, because a node has only one link to any
+//! other node.
 //!
-//! Deliberately not for what is asked and what follows: see [`crate::logic::registers`].
+//! See [`crate::logic::registers`] for the protocol.
 
 use node::logic::network::NetworkEffect;
 use proto::time::{Duration, Instant};
@@ -10,8 +11,8 @@ use super::nodes::Asked;
 use crate::logic::registers::{Ask, Ended, OperationId, RegisterError, RegisterRequest};
 
 impl Transfer {
-    /// Begins an operation on a register, which ends within `patience` with
-    /// [`Transfer::next_register`].
+    /// Starts a register operation that ends within the timeout `patience`.
+    /// [`Transfer::next_register`] returns the result.
     ///
     /// # Errors
     /// [`RegisterError::TooLong`] and [`RegisterError::TooMany`].
@@ -28,7 +29,7 @@ impl Transfer {
         begun
     }
 
-    /// The next operation on a register that ended.
+    /// Returns the next register operation that ended.
     pub fn next_register(&mut self) -> Option<Ended> {
         self.registers.next_ended()
     }
