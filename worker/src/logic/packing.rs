@@ -32,8 +32,8 @@ use proto::time::{Duration, Instant};
 use super::results::Outcome;
 use super::storing::NewSegment;
 
-/// The interval between the segments of a busy worker. At a thousand tasks per second, 100,000
-/// tasks that print one line each produce 200 segments (`docs/decisions/segments.md`).
+/// The interval between the segments of a busy worker. It keeps the number of segments low even if
+/// a thousand tasks per second each print a line. See `docs/decisions/segments.md`.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest interval between the segments of a busy worker that runs calls.
