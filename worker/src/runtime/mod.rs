@@ -1,8 +1,11 @@
-//! What executes a task: one trait, one implementation for each runtime.
+//! Executes tasks, with one runtime for each kind of job.
 //!
-//! A slot is a thread that executes one task after the other and may block in it. Outcome, start
-//! and end are taken per task, the same way for every runtime. Deliberately not here: which task is
-//! executed where.
+//! A slot is a thread that runs one task after another through [`Runtimes`] and may block.
+//! `command.rs` runs programs, `calls/` runs Python calls, `noop.rs` serves benchmarks, and
+//! `fold.rs` and `mark.rs` run the masters' internal jobs. For a program, `folder.rs` and
+//! `stage.rs` set up the folders, `invocation.rs` builds the command, and `outputs.rs` collects the
+//! outputs. Outcomes and times are recorded per task. See [`crate::logic`] for which task runs in
+//! which slot.
 
 mod calls;
 mod command;
@@ -57,19 +60,19 @@ pub(crate) use own_inputs::PATH_BYTES;
 pub(crate) use streams::END_BYTES;
 pub(crate) use temporary::TemporaryFolders;
 
-/// Asks a slot's task to end. Shared by the loop, which asks, and the slot, which looks.
+/// A cancellation token for a slot's tasks. The event loop sets it and the slot checks it.
 #[derive(Clone, Debug)]
 pub struct Cancel {
     asked: Arc<Asked>,
     slot: Thread,
-    /// The lowest urgency that counts for this copy.
+    /// The lowest urgency that this clone treats as a cancellation.
     heeded: Urgency,
 }
 
-/// How soon a task is to end.
+/// How soon a task must end.
 #[derive(Clone, Copy, Debug)]
 enum Urgency {
-    /// After the job's grace time.
+    /// After the job's grace period.
     Cancelled = 1,
     /// After [`DEFAULT_GRACE`] at most.
     Stopping,
@@ -80,38 +83,38 @@ enum Urgency {
 struct Asked {
     /// The highest [`Urgency`] so far; 0 for none.
     urgency: AtomicU8,
-    /// What the slot polls, where it does not just sleep.
+    /// The eventfd that the slot polls, if it does not simply park.
     wake: Mutex<Option<Arc<OwnedFd>>>,
 }
 
 impl Cancel {
-    /// For what a slot's thread is about to execute.
+    /// Creates a token for the tasks that the thread `slot` is about to run.
     #[must_use]
     pub fn new(slot: Thread) -> Cancel {
         Cancel { asked: Arc::default(), slot, heeded: Urgency::Cancelled }
     }
 
-    /// Asks, and wakes the slot where it waits.
+    /// Cancels the task and wakes the slot if it is waiting.
     pub fn cancel(&self) {
         self.ask(Urgency::Cancelled);
     }
 
-    /// Asks because the worker stops.
+    /// Cancels the task because the worker is stopping.
     pub fn stop(&self) {
         self.ask(Urgency::Stopping);
     }
 
-    /// Asks, and leaves no grace time.
+    /// Cancels the task without a grace period.
     pub fn kill(&self) {
         self.ask(Urgency::Killed);
     }
 
-    /// A copy that ignores everything but [`Cancel::kill`].
+    /// Returns a clone that ignores everything but [`Cancel::kill`].
     fn only_killing(&self) -> Cancel {
         Cancel { heeded: Urgency::Killed, ..self.clone() }
     }
 
-    /// The part of a job's grace time that a task gets.
+    /// Returns how much of the job's grace period the task gets.
     fn grace(&self, of_job: Duration) -> Duration {
         match self.asked.urgency.load(Ordering::Relaxed) {
             urgency if urgency >= Urgency::Killed as u8 => Duration::ZERO,
@@ -121,34 +124,34 @@ impl Cancel {
     }
 
     fn ask(&self, urgency: Urgency) {
-        // Relaxed: the flag carries no data; the lock and unparking order it before the slot's next
-        // look.
+        // Relaxed: the flag carries no data, and the lock and the unpark order it before the slot's
+        // next check.
         self.asked.urgency.fetch_max(urgency as u8, Ordering::Relaxed);
         if let Some(wake) = &*self.wake() {
-            // A counter takes more than anybody asks.
+            // The write fails only if the counter overflows.
             let _ = rustix::io::write(wake, &1u64.to_ne_bytes());
         }
         self.slot.unpark();
     }
 
-    /// True once it was asked.
+    /// Returns true if the task was cancelled.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.asked.urgency.load(Ordering::Relaxed) >= self.heeded as u8
     }
 
-    /// From now on the counter `wake` is raised as well. Whoever calls this looks afterwards whether
-    /// it was asked before.
+    /// Registers an eventfd to signal on cancellation. The caller must then check for an earlier
+    /// cancellation.
     fn raise(&self, wake: &Arc<OwnedFd>) {
         *self.wake() = Some(wake.clone());
     }
 
     fn wake(&self) -> MutexGuard<'_, Option<Arc<OwnedFd>>> {
-        // Nothing is half done where a holder panics.
+        // A panic under the lock cannot leave the value inconsistent.
         self.asked.wake.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits on the slot's thread until a moment, or until it is asked.
+    /// Parks the slot's thread until `until`, or until the task is cancelled.
     fn wait(&self, clock: Clock, until: Instant) {
         while !self.is_cancelled() {
             let left = until.since(clock.now());
@@ -160,12 +163,12 @@ impl Cancel {
     }
 }
 
-/// The counter that wakes a polling slot when its task is cancelled; made for the first task.
+/// The eventfd that wakes a polling slot on cancellation. It is created on first use.
 #[derive(Debug, Default)]
 struct Wake(Option<Arc<OwnedFd>>);
 
 impl Wake {
-    /// See [`Cancel::raise`].
+    /// Registers the eventfd with `cancel` and returns it. See [`Cancel::raise`].
     fn raised_by(&mut self, cancel: &Cancel) -> io::Result<Arc<OwnedFd>> {
         let wake = match self.0.take() {
             Some(wake) => wake,
@@ -178,16 +181,16 @@ impl Wake {
 
 /// The tasks of a piece after the current one, for a runtime that takes several at a time.
 pub trait Following {
-    /// Takes all that have not begun, and returns their number.
+    /// Claims all unstarted tasks and returns their number.
     fn claim(&mut self) -> u64;
-    /// Gives back the last of the claimed tasks, which have not begun.
+    /// Gives back `tasks`, an unstarted suffix of the claimed tasks.
     fn give_back(&mut self, tasks: Range<u64>);
-    /// Hands over the ends of the tasks before the current one.
+    /// Delivers the results of the tasks before the current one.
     fn tell(&mut self, ends: &mut Vec<TaskEnd>);
     /// Lends the slot while the current task waits for other tasks.
     ///
     /// # Errors
-    /// A sentence for the task's author if the worker has too many loans.
+    /// Returns a message for the user if the worker has too many loans.
     fn lend(&mut self) -> Result<(), String>;
     /// Ends the loan, if there is one.
     fn reclaim(&mut self);
@@ -196,39 +199,39 @@ pub trait Following {
 /// One task to execute.
 #[derive(Clone, Copy, Debug)]
 pub struct Task<'a> {
-    /// Its job.
+    /// The job.
     pub spec: &'a JobSpec,
-    /// Which of its tasks.
+    /// The task's index.
     pub index: TaskIndex,
     /// The attempt.
     pub attempt: u64,
-    /// Environment variables that name its devices.
+    /// The environment variables that name the task's devices.
     pub devices: &'a [(String, String)],
-    /// When it began.
+    /// The start time.
     pub started: Instant,
 }
 
-/// How a task ended, before it is put beside its times.
+/// The result of a task as a runtime returns it, without the start and run time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
-    /// Done, failed or lost.
+    /// Done, failed, lost or returned.
     pub state: TaskState,
-    /// Exit code, minus the signal's number where one ended it.
+    /// The exit code, or the negated signal number if a signal ended the task.
     pub exit_code: i32,
-    /// Why, where the state alone does not say it.
+    /// The reason, if the state alone does not explain it.
     pub cause: Cause,
-    /// CPU time that it used.
+    /// The CPU time used.
     pub cpu: Duration,
-    /// Largest resident memory that it had, in bytes.
+    /// The peak resident memory, in bytes.
     pub peak_memory_bytes: u64,
-    /// What it wrote: packed within the limits of one task, or durable on storage already.
+    /// The outputs: either packed, within the limits for one task, or already durable in storage.
     pub outputs: Vec<Output>,
-    /// Lowest sweep round that what is durable is stamped with; the highest number where nothing is.
+    /// The lowest stamp of the durable outputs; `u64::MAX` if there are none.
     pub stored_round: u64,
 }
 
 impl Ending {
-    /// Of a task that ended by itself and wrote nothing.
+    /// Returns the result of a task that exited by itself without outputs.
     #[must_use]
     pub fn exit(exit_code: i32) -> Ending {
         let state = if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
@@ -243,13 +246,13 @@ impl Ending {
         }
     }
 
-    /// Of a task that did not end by itself.
+    /// Returns the result of a task that did not exit by itself.
     #[must_use]
     pub fn of(state: TaskState, exit_code: i32, cause: Cause) -> Ending {
         Ending { state, cause, ..Ending::exit(exit_code) }
     }
 
-    /// Adds the task and its times.
+    /// Adds the slot, the task's index and its times.
     fn at(self, slot: u32, task: TaskIndex, start_unix_us: u64, wall: Duration) -> TaskEnd {
         let Ending { state, exit_code, cause, cpu, peak_memory_bytes, outputs, stored_round } =
             self;
@@ -271,37 +274,37 @@ impl Ending {
 
 /// Executes tasks of one kind, one at a time, on the thread of one slot.
 pub trait Runtime: Send {
-    /// Executes a task and returns when it ended. A cancelled one ends soon, as lost.
+    /// Executes a task and blocks until it ends. A cancelled task ends soon, as lost.
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending;
 }
 
-/// What the runtimes of all slots of a worker share.
+/// The services that the runtimes of all slots share.
 #[derive(Clone, Debug)]
 pub struct Equipment {
     /// The worker's clock.
     pub clock: Clock,
-    /// Idle interpreters. They end before the fields below.
+    /// The idle interpreters. They must be dropped before the fields below.
     pub interpreters: Pool,
-    /// The folder of the running program, which tasks may want to call.
+    /// The folder of the worker's executable, which tasks may want to call.
     pub programs: Option<PathBuf>,
-    /// The variables that name the user of tasks.
+    /// The environment variables that describe the user of tasks.
     pub account: Vec<(&'static str, OsString)>,
-    /// Starts processes.
+    /// The starter of processes.
     pub spawner: Spawner,
-    /// Reaches storage.
+    /// The client for storage and the masters.
     pub client: Arc<Client>,
-    /// Where they tell what runs.
+    /// The list of running tasks.
     pub running: Running,
-    /// Brings what tasks need.
+    /// The provider of the tasks' inputs.
     pub inputs: Inputs,
-    /// Addresses of masters, as tasks that are clients too are told them.
+    /// The comma-separated addresses of the masters, for tasks that act as clients.
     pub cluster: String,
-    /// The worker and its incarnation; zero where nobody asks the masters in its name.
+    /// The worker's UUID and incarnation; zero if no requests are made in its name.
     pub worker: (NodeId, Incarnation),
 }
 
 impl Equipment {
-    /// With nothing running yet, for a cluster with masters at these addresses.
+    /// Creates the shared services for a cluster with masters at these addresses.
     #[must_use]
     pub fn new(
         clock: Clock,
@@ -329,7 +332,7 @@ impl Equipment {
         }
     }
 
-    /// The same for a worker of the roster, in whose name segments are folded.
+    /// Sets the identity of the registered worker, in whose name merges are reported.
     #[must_use]
     pub fn of_worker(self, node: NodeId, incarnation: Incarnation) -> Equipment {
         Equipment { worker: (node, incarnation), ..self }
@@ -348,7 +351,7 @@ pub struct Runtimes {
 }
 
 impl Runtimes {
-    /// All that this worker has.
+    /// Creates one runtime of each kind.
     #[must_use]
     pub fn new(equipment: Equipment) -> Runtimes {
         let clock = equipment.clock;
@@ -376,7 +379,7 @@ impl Runtimes {
         }
     }
 
-    /// Executes a task, and some that follow it if they are calls. Returns the end of the last.
+    /// Executes a task and, for calls, some of the following tasks. Returns the result of the last.
     pub fn execute_next(
         &mut self,
         slot: u32,
@@ -385,7 +388,7 @@ impl Runtimes {
         cancel: &Cancel,
         following: &mut dyn Following,
     ) -> TaskEnd {
-        // Only the file of a long description says which runtime the job has.
+        // If the description is stored, only its file names the runtime.
         let is_stored = matches!(task.spec.description.runtime, RuntimeKind::Stored { .. });
         let prepared =
             is_stored.then(|| self.equipment.inputs.prepare(task.spec, cancel).ok()).flatten();
@@ -398,7 +401,7 @@ impl Runtimes {
         calls::execute(&self.equipment, (slot, epoch), (&task, calls), following, (cancel, wake))
     }
 
-    /// Executes a task and takes its times. `epoch` is the time of day at which the clock read
+    /// Executes a task and measures its times. `epoch` is the time of day at which the clock read
     /// zero.
     pub fn execute(
         &mut self,

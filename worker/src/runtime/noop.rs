@@ -1,5 +1,5 @@
-//! The runtime that does nothing, for measuring: outcome, duration and what is printed follow from
-//! the task's index and the job's seed.
+//! A runtime for benchmarks that does no work. The outcome, duration and output of a task follow
+//! from its index and the job's seed.
 
 use node::clock::Clock;
 use proto::description::Runtime as RuntimeKind;
@@ -9,7 +9,7 @@ use proto::time::Duration;
 
 use super::{Cancel, Ending, Runtime, Task};
 
-/// Executes tasks that only take time.
+/// Executes tasks that only sleep.
 #[derive(Debug)]
 pub(super) struct NoopRuntime {
     clock: Clock,

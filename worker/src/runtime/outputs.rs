@@ -1,7 +1,7 @@
-//! Gathers the streams and outputs of a task whose processes have ended.
+//! Collects the streams and outputs of a task whose processes have ended.
 //!
-//! Small contents come back as bytes for a segment. Larger ones are durable before this returns, so that
-//! an outcome never names something that is missing (invariant 7). See `listing.rs` for which files are
+//! Small files are returned as bytes for a segment. Larger files are made durable first, so that an
+//! outcome never refers to missing data (invariant 7). See `listing.rs` for which files are
 //! outputs.
 
 use std::collections::VecDeque;
@@ -28,19 +28,19 @@ use super::listing::{Kind, Listed, Listing, STREAMS, Sources, open_inside, open_
 use super::{Cancel, Ending};
 use crate::spawn::TaskUser;
 
-/// Files of one task that are on their way to storage together. Each keeps a descriptor.
+/// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
 const UNDER_WAY: usize = 64;
-/// Notes about one task's outputs; a last one counts the rest.
+/// The maximum number of notes about one task's outputs. A final note counts the rest.
 const NOTES: usize = 20;
-/// The room for names and contents, next to the entries of the streams and of a tree.
+/// The bytes available for names and contents, after the entries for the streams and a tree.
 const ROOM: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUTPUT.len());
 
-/// Why something is not gathered.
+/// The reason why an output was not collected.
 #[derive(Debug)]
 enum NotGathered {
-    /// The task's own fault, as a sentence for its author.
+    /// The task is at fault. Carries a message for the user.
     Task(String),
-    /// The fault of the machine or of storage: another attempt may succeed.
+    /// The machine or storage failed. Another attempt may succeed.
     Machine(String),
     Cancelled,
 }
@@ -54,9 +54,10 @@ impl From<io::Error> for NotGathered {
     }
 }
 
-/// Adds the streams and outputs to an ending. A task that was done fails if some of its data cannot be
-/// kept through its own fault; the attempt is lost if this machine or storage fails. Of a cancelled
-/// attempt only the streams are kept.
+/// Adds the streams and outputs to an ending.
+///
+/// A successful task fails if, through its own fault, some of its data cannot be kept. The attempt
+/// is lost if this machine or storage fails. A cancelled attempt keeps only its streams.
 pub(super) fn gather(
     ending: Ending,
     folder: &mut TaskFolder,
@@ -81,7 +82,7 @@ pub(super) fn gather(
             streams_only(Ending::of(TaskState::Lost, 0, Cause::Cancelled), folder, client, cancel)
         }
         Err(NotGathered::Task(why)) => {
-            // The task may have left no place for the reason.
+            // The task may have replaced its standard error file.
             let _ = folder.explain(&why);
             let ending = match ending.state {
                 TaskState::Done => {
@@ -114,11 +115,11 @@ fn streams_only(
     }
 }
 
-/// A file on its way to storage.
+/// A file that is being uploaded.
 struct UnderWay {
     name: Vec<u8>,
     begun: Begun<PutReport>,
-    /// Keeps the content in existence.
+    /// Keeps the file open while the upload reads it.
     _file: File,
 }
 
@@ -128,7 +129,7 @@ struct Gathering<'a> {
     /// The owner of the task's files, if that is not the worker's own user.
     user: Option<TaskUser>,
     outputs: Vec<Output>,
-    /// Lowest sweep round that the stored files are stamped with.
+    /// The lowest stamp of the stored files.
     stored_round: u64,
     /// Bytes that may still be packed.
     room: usize,
@@ -145,7 +146,7 @@ impl<'a> Gathering<'a> {
         Ending { outputs: self.outputs, stored_round: self.stored_round, ..*ending }
     }
 
-    /// Gathers everything. Returns true if some data is missing.
+    /// Collects all streams and outputs. Returns true if some data is missing.
     fn all(
         &mut self,
         folder: &mut TaskFolder,
@@ -217,7 +218,8 @@ impl<'a> Gathering<'a> {
         Ok(())
     }
 
-    /// Replaces the outputs by a tree. The result of a call stays, because its reader expects it listed.
+    /// Replaces the outputs with a tree. The result of a call stays outside, because its reader
+    /// expects it in the list.
     fn store_as_tree(&mut self) -> Result<(), NotGathered> {
         self.finish()?;
         let failed = |error| not_stored(b"the folder of outputs", &error);
@@ -232,7 +234,7 @@ impl<'a> Gathering<'a> {
         Ok(())
     }
 
-    /// Returns false if the task has replaced a stream by something else.
+    /// Starts to collect the streams. Returns false if the task replaced one with something else.
     fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, NotGathered> {
         let was_cut = folder.join_streams()?;
         let Ok(root) = open_root(folder.path()) else { return Ok(false) };
@@ -256,7 +258,7 @@ impl<'a> Gathering<'a> {
         Ok(has_all)
     }
 
-    /// Returns the bytes of a file if there is room for them, else begins to store the file.
+    /// Returns the bytes of a file if they can be packed, and otherwise starts to upload it.
     fn content(
         &mut self,
         file: File,
@@ -282,7 +284,7 @@ impl<'a> Gathering<'a> {
         if u64::try_from(found.st_size).is_ok_and(|length| length <= room as u64) {
             let mut bytes = Vec::with_capacity(found.st_size as usize);
             (&file).take(room as u64 + 1).read_to_end(&mut bytes)?;
-            // It may have grown meanwhile.
+            // The file may have grown in the meantime.
             if bytes.len() <= room {
                 self.room -= bytes.len();
                 return Ok(OutputContent::Packed(bytes));
@@ -291,7 +293,7 @@ impl<'a> Gathering<'a> {
         if self.under_way.len() >= UNDER_WAY {
             self.finish_first()?;
         }
-        // This very file, whatever its path means by now.
+        // Refer to the open file, because its path may lead elsewhere by now.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let begun = self.client.begin_put_file(Path::new(&path));
         let (stored, length, begun) = begun.map_err(|error| not_stored(name, &error))?;
@@ -299,7 +301,7 @@ impl<'a> Gathering<'a> {
         Ok(OutputContent::File { file: stored, length })
     }
 
-    /// Waits until everything is durable.
+    /// Waits until all uploads are durable.
     fn finish(&mut self) -> Result<(), NotGathered> {
         while !self.under_way.is_empty() {
             self.finish_first()?;
@@ -317,7 +319,8 @@ impl<'a> Gathering<'a> {
         loop {
             if let Poll::Ready(stored) = Pin::new(&mut begun).poll(&mut context) {
                 let stored = stored.map_err(ClientError::Stopped).flatten();
-                // The file is listed already, so its loss must not pass as a note.
+                // The file is already in the list of outputs, so a note about its loss would not be
+                // enough.
                 let stored = stored.map_err(|error| match not_stored(&name, &error) {
                     NotGathered::Task(why) => NotGathered::Machine(why),
                     other => other,
@@ -341,7 +344,7 @@ impl Wake for Unpark {
     }
 }
 
-/// The bytes of an output in a segment, without the content of a file.
+/// Returns the size of an output in a segment, excluding the content of a file.
 fn packed_bytes(listed: &Listed) -> usize {
     let target = if let Kind::Link(target) = &listed.kind { target.len() } else { 0 };
     size_of::<OutputEntry>() + listed.name.len() + target

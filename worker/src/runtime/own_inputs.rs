@@ -1,8 +1,7 @@
-//! The inputs that differ from task to task, such as the file that a task's line names, and the folder
-//! in which a task sees them beside those of all.
+//! Finds a task's per-task inputs, such as the file named by its line, and combines them with the
+//! common inputs in one folder.
 //!
-//! Deliberately not here: where they come from (`inputs/trees.rs`), and writing over them
-//! (`layer.rs`).
+//! See `inputs/trees.rs` for fetching them and `layer.rs` for making them writable.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -16,19 +15,18 @@ use super::folder::TaskFolder;
 use super::invocation::Places;
 use crate::inputs::{Missing, View};
 
-/// Longest path that Linux takes.
+/// The longest path that Linux accepts.
 pub(crate) const PATH_BYTES: usize = 4095;
 
-/// Permissions of a folder that everybody may read and nobody write.
+/// The mode of a folder that all may read and none may write.
 const READABLE_FOLDER: u32 = 0o555;
 
-/// The inputs of one task that other tasks of its job see something else as: the name of each, and
-/// where it stands.
+/// The name and local path of each per-task input of one task.
 #[derive(Debug, Default)]
 pub(super) struct OwnInputs(Vec<(String, PathBuf)>);
 
 impl OwnInputs {
-    /// Finds them. What no mount shows is fetched into the folder of the task.
+    /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
     pub(super) fn find(
         view: &View,
         (origin, places): (TaskIndex, &Places),
@@ -37,7 +35,7 @@ impl OwnInputs {
     ) -> Result<OwnInputs, Missing> {
         let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
         let find = |(number, input): (usize, &proto::description::Input)| {
-            // What is too long for a path is one of nothing: the beginning says so, too.
+            // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
             let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
             let path = path.unwrap_or_else(|| input.entry.clone().into_bytes());
             let at = folder.path().join(format!("input-{number}"));
@@ -49,18 +47,18 @@ impl OwnInputs {
         inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(OwnInputs)
     }
 
-    /// Each with its name.
+    /// Returns the name and path of each input.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Path, &Path)> {
         self.0.iter().map(|(name, at)| (Path::new(name), at.as_path()))
     }
 
-    /// Where a task sees them beside the inputs of all: that is where these are if it has none of its
-    /// own, else a folder of links.
+    /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
+    /// this is the common folder, and otherwise a new folder of links.
     pub(super) fn beside(&self, view: &View, folder: &TaskFolder) -> io::Result<PathBuf> {
         if self.0.is_empty() {
             return Ok(view.inputs.clone());
         }
-        // The worker's, so that no other task can lead it elsewhere meanwhile.
+        // The worker owns this folder, so that no other task can redirect the links.
         let links = folder.path().join("links");
         let common = view.common_names().into_iter().map(|name| {
             let at = view.inputs.join(&name);

@@ -1,8 +1,8 @@
-//! Patterns of `--output`: which files of a scratch folder they mean.
+//! Matches the patterns of `--output` against the files of a scratch folder.
 //!
-//! As in a shell: `*`, `?`, `[a-z]`, `[!a-z]` and `\` inside a name, `**` for any folders, and a
-//! leading dot is matched by a dot only. A folder that matches is meant with all that is in it.
-//! Whether a pattern is acceptable at all is said where descriptions are validated.
+//! The syntax is that of a shell: `*`, `?`, `[a-z]`, `[!a-z]` and `\` within a name, and `**` for
+//! any number of folders. Only a literal dot matches a leading dot. A matching folder is selected
+//! with all its contents. Patterns are validated as part of the job's description.
 
 /// A pattern for paths.
 #[derive(Clone, Debug)]
@@ -11,7 +11,7 @@ pub(super) struct Pattern {
     parts: Vec<Part>,
 }
 
-/// What one name of a path is compared with.
+/// The pattern for one name of a path.
 #[derive(Clone, Debug)]
 enum Part {
     /// `**`: any number of names.
@@ -19,7 +19,7 @@ enum Part {
     Name(Vec<Token>),
 }
 
-/// What one character of a name is compared with.
+/// The pattern for one character of a name.
 #[derive(Clone, Debug)]
 enum Token {
     /// `*`: any number of characters.
@@ -46,17 +46,17 @@ impl Pattern {
         &self.text
     }
 
-    /// True where the pattern means this path.
+    /// Returns true if the pattern matches this path.
     pub(super) fn matches(&self, path: &[u8]) -> bool {
         self.places(path).last() == Some(&true)
     }
 
-    /// True where it may mean something inside this folder.
+    /// Returns true if the pattern may match something inside this folder.
     pub(super) fn reaches_into(&self, path: &[u8]) -> bool {
         self.places(path).iter().take(self.parts.len()).any(|&is_here| is_here)
     }
 
-    /// How much of the pattern may have been used up by a path: one flag for each number of parts.
+    /// Returns, for each `n`, whether the first `n` parts of the pattern can match the path.
     fn places(&self, path: &[u8]) -> Vec<bool> {
         let mut places = vec![false; self.parts.len() + 1];
         places[0] = true;
@@ -75,7 +75,7 @@ impl Pattern {
         places
     }
 
-    /// `**` may stand for no name at all.
+    /// Lets each `**` match zero names.
     fn skip_folders(&self, places: &mut [bool]) {
         for (at, part) in self.parts.iter().enumerate() {
             if places[at] && matches!(part, Part::Folders) {
@@ -106,8 +106,8 @@ fn tokens(name: &str) -> Vec<Token> {
     tokens
 }
 
-/// The class whose opening bracket was read, and what stands behind it; `None` where it does not
-/// end.
+/// Parses a character class after its opening bracket, and returns it with the remaining text.
+/// Returns `None` if the class is not closed.
 fn class(text: &str) -> Option<(Token, &str)> {
     let inner = text.strip_prefix(['!', '^']);
     let is_negated = inner.is_some();
@@ -137,15 +137,15 @@ fn is_name(tokens: &[Token], name: &[u8]) -> bool {
     if name.starts_with(b".") && !matches!(tokens.first(), Some(Token::Just('.'))) {
         return false;
     }
-    // A byte that is no character is matched by what matches anything.
+    // Invalid UTF-8 bytes match only wildcards and negated classes.
     let mut characters = Vec::with_capacity(name.len());
     for chunk in name.utf8_chunks() {
         characters.extend(chunk.valid().chars().map(Some));
         characters.extend(chunk.invalid().iter().map(|_| None));
     }
     let (mut token, mut character) = (0, 0);
-    // Behind the last `*`: what follows it in the pattern, and the first character not tried as
-    // its end.
+    // The backtracking point of the last `*`: the token after it, and the character at which it
+    // currently ends.
     let mut retry = None;
     loop {
         match (tokens.get(token), characters.get(character)) {
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_a_shell_means() {
+    fn patterns_match_as_in_a_shell() {
         for (pattern, meant, not_meant) in [
             ("result.txt", &["result.txt"][..], &["result.tx", "a/result.txt", "result.txt2"][..]),
             ("*", &["a", "a.b", "ä"], &[".hidden", "a/b"]),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_take_no_time() {
+    fn many_stars_do_not_cause_exponential_time() {
         let pattern = Pattern::new(&"*a".repeat(500));
         assert!(!pattern.matches("a".repeat(255).as_bytes()));
         let pattern = Pattern::new(&format!("{}b", "**/".repeat(300)));

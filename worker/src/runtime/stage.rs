@@ -1,4 +1,4 @@
-//! Sets up the folders that one task sees: its inputs, and the folder in which it starts.
+//! Sets up the folders that one task sees: its inputs and its working folder.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -17,7 +17,7 @@ use super::own_inputs::OwnInputs;
 use crate::inputs::View;
 use crate::logic::job::JobSpec;
 
-/// The folders of one task. They must stay until its outputs are gathered.
+/// The folders of one task. They must exist until its outputs are collected.
 #[derive(Debug)]
 pub(super) struct Stage<'a> {
     pub(super) sources: Sources<'a>,
@@ -29,7 +29,7 @@ impl<'a> Stage<'a> {
         Stage { sources: Sources { patterns, ..Sources::default() }, layer: None }
     }
 
-    /// Makes the folders, and returns `$REMUDA_INPUTS`.
+    /// Creates the folders and returns `$REMUDA_INPUTS`.
     pub(super) fn set(
         &mut self,
         spec: &JobSpec,

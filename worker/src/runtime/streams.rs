@@ -1,4 +1,5 @@
-//! Bounds the files that hold a task's standard output and standard error, and keeps both ends.
+//! Limits the size of a task's standard output and standard error by keeping only the head and the
+//! tail.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,33 +9,34 @@ use std::path::Path;
 use proto::limits::STREAM_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// The bytes that are kept of each end.
+/// The size of the head and of the tail.
 pub(crate) const END_BYTES: u64 = STREAM_BYTES / 2;
 
 /// The state of one stream's file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stream {
-    /// Bytes that were cut off because the file system has no holes.
+    /// The bytes that were removed because the file system does not support holes.
     cut_bytes: u64,
     is_joined: bool,
 }
 
 impl Stream {
-    /// Frees the middle of a long file while the task runs. Without holes, the bytes after the first
-    /// end go, and the task writes a new last end.
+    /// Frees the middle of a long file while the task runs, by punching a hole. If holes are not
+    /// supported, moves the tail to right after the head.
     pub(super) fn thin(&mut self, path: &Path) -> io::Result<()> {
         let Some((file, length)) = open_if_longer(path, STREAM_BYTES)? else { return Ok(()) };
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         if fallocate(&file, flags, END_BYTES, length - STREAM_BYTES).is_err() {
-            // Bytes that the task writes during these calls are lost, but not its last 8 MiB before.
+            // Bytes that the task writes during the move are lost, but the 8 MiB before them are
+            // kept.
             self.cut_bytes += length - STREAM_BYTES;
             move_end(&file, length, b"")?;
         }
         Ok(())
     }
 
-    /// Puts both ends together once the task has ended, with a line between them. Returns true if
-    /// bytes are missing.
+    /// Joins the head and the tail after the task has ended, with a notice between them. Returns
+    /// true if bytes are missing.
     pub(super) fn join(&mut self, path: &Path) -> io::Result<bool> {
         let longest = STREAM_BYTES - u64::from(self.cut_bytes > 0);
         if !self.is_joined
@@ -52,7 +54,7 @@ impl Stream {
     }
 }
 
-/// Moves the last end of a file to right after its first end and `between`.
+/// Moves the tail of a file to right after its head and `between`.
 fn move_end(file: &File, length: u64, between: &[u8]) -> io::Result<()> {
     let mut bytes = [between, &vec![0; END_BYTES as usize]].concat();
     file.read_exact_at(&mut bytes[between.len()..], length - END_BYTES)?;

@@ -1,5 +1,6 @@
-//! The folders that tasks have as `$TMPDIR`. Their paths are short, because the path of a socket has room
-//! for 107 bytes.
+//! Provides the folders that tasks get as `$TMPDIR`.
+//!
+//! Their paths are short, because the path of a Unix socket is limited to 107 bytes.
 
 use std::fs;
 use std::io;
@@ -16,17 +17,17 @@ use super::remove_folder;
 /// The longest path that leaves room for a number and a socket of Python's multiprocessing.
 const SHORT_BYTES: usize = 56;
 
-/// The folder `t` of a worker's data folder.
+/// The folder `t` in a worker's data folder.
 #[derive(Debug)]
 pub(crate) struct TemporaryFolders {
     path: PathBuf,
-    /// A link to it in `/tmp`, if its own path is too long.
+    /// A link in `/tmp` to the folder, if `path` is too long.
     link: Option<PathBuf>,
     last_number: AtomicU64,
 }
 
 impl TemporaryFolders {
-    /// Makes the folder empty. `data` is absolute.
+    /// Creates or empties the folder. `data` must be absolute.
     pub(crate) fn open(data: &Path) -> io::Result<TemporaryFolders> {
         let path = data.join("t");
         if path.exists()
@@ -43,7 +44,7 @@ impl TemporaryFolders {
         &self.path
     }
 
-    /// A path that is not in use, and its short form.
+    /// Returns an unused path and its short form.
     pub(super) fn next(&self) -> (PathBuf, PathBuf) {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed).to_string();
         (self.path.join(&number), self.link.as_ref().unwrap_or(&self.path).join(number))
@@ -52,16 +53,17 @@ impl TemporaryFolders {
 
 impl Drop for TemporaryFolders {
     fn drop(&mut self) {
-        // The next start takes over a link that stays.
+        // If this fails, the next start reuses the link.
         let _ = self.link.as_ref().map(fs::remove_file);
     }
 }
 
-/// Returns `None` if another user has taken the name, or `/tmp` is not writable.
+/// Creates a link to `path` in `/tmp`. Returns `None` if another user has taken the name or `/tmp`
+/// is not writable.
 fn link_to(path: &Path) -> Option<PathBuf> {
     let digest = Digest::of(BlockKind::Content, path.as_os_str().as_bytes()).file_id();
     let link = PathBuf::from(format!("/tmp/remuda-t{:012x}", digest.0 >> 80));
-    // It may be there from an earlier start.
+    // The link may exist from an earlier start.
     let _ = symlink(path, &link);
     let is_own = fs::symlink_metadata(&link).ok()?.uid() == rustix::process::geteuid().as_raw();
     (is_own && fs::read_link(&link).ok()? == path).then_some(link)

@@ -1,4 +1,5 @@
-//! The command runtime with real processes, started by a real helper: this test binary again.
+//! Tests of the command runtime with real processes. The test binary itself acts as the spawn
+//! helper.
 
 mod hostile;
 mod memory;
@@ -24,7 +25,7 @@ use crate::spawn::{HelperProgram, helper_main};
 #[test]
 #[ignore = "is the helper of the tests below"]
 fn helper_process() {
-    // Only what starts the helper has a socket there; for all others this returns at once.
+    // Returns immediately unless standard input is a socket, as it is for a helper.
     let _ = helper_main();
 }
 
@@ -74,7 +75,7 @@ impl Bench {
         self.data.path().join(name)
     }
 
-    /// What is left of the folders of tasks.
+    /// Returns the remaining task folders.
     fn folders(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.spawner.folder()).unwrap();
         entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect()
@@ -96,7 +97,7 @@ fn helper_program() -> HelperProgram {
     HelperProgram { program, arguments, user: None }
 }
 
-/// What tasks here have: nothing of theirs is on storage, so no address is asked.
+/// Returns the equipment for tests. Their tasks use no storage, so no address is contacted.
 fn equipment(data: &Path, spawner: &Spawner) -> Equipment {
     let (clock, client) = (Clock::start(), Arc::new(Client::connect(Vec::new()).unwrap()));
     let settings = WorkerConfig { inputs: InputsWay::Materialise, ..WorkerConfig::default() };
@@ -131,7 +132,7 @@ fn how(end: &TaskEnd) -> (TaskState, i32, Cause) {
     (end.state, end.exit_code, end.cause)
 }
 
-/// Waits until a file has a whole line, and tells it.
+/// Waits until a file has a complete line, and returns it.
 fn line_of(path: &Path) -> String {
     let clock = Clock::start();
     let until = clock.now() + Duration::from_secs(60);
@@ -144,7 +145,7 @@ fn line_of(path: &Path) -> String {
     }
 }
 
-/// Waits until a process ended. Nobody may be there to collect it, so a zombie counts as ended.
+/// Waits until a process has exited. A zombie counts, because it may never be reaped.
 fn expect_end(pid: &str) {
     let clock = Clock::start();
     let until = clock.now() + Duration::from_secs(60);
@@ -156,7 +157,7 @@ fn expect_end(pid: &str) {
 }
 
 #[test]
-fn exit_codes_and_signals_are_told() {
+fn exit_codes_and_signals_are_reported() {
     let bench = Bench::new();
     for (script, wanted) in [
         ("exit 0", (TaskState::Done, 0, Cause::None)),
@@ -170,7 +171,7 @@ fn exit_codes_and_signals_are_told() {
 }
 
 #[test]
-fn what_a_task_used_is_told() {
+fn cpu_time_and_peak_memory_are_reported() {
     let bench = Bench::new();
     let end = bench.execute(&shell("i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done"), 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
@@ -204,20 +205,20 @@ fn a_task_has_its_folder_arguments_and_environment() {
 }
 
 #[test]
-fn a_task_that_is_tried_again_has_the_number_that_it_had() {
+fn a_retried_task_keeps_its_original_index() {
     let bench = Bench::new();
     let mut spec = named("sh", &["-c", "echo {index} $REMUDA_INDEX $REMUDA_TASK"]);
     spec.description.array = Array { first: 100, step: 2 };
     spec.description.retry = Some(Retry { job: JobId(9), tasks: vec![3..4, 7..9] });
     assert_eq!(how(&bench.execute(&spec, 2)), (TaskState::Done, 0, Cause::None));
     assert_eq!(fs::read_to_string(bench.kept(2).join("stdout")).unwrap(), "116 116 2\n");
-    // One that the other job did not have is none.
+    // A task without an original does not start.
     let ending = bench.execute(&spec, 3);
     assert_eq!(how(&ending), (TaskState::Failed, EXIT_NOT_STARTED, Cause::NotStarted));
 }
 
 #[test]
-fn folders_are_removed_whatever_is_in_them() {
+fn folders_are_removed_regardless_of_their_permissions() {
     let bench = Bench::new();
     let mut spec = shell("mkdir -p a/b && touch a/b/c && chmod 500 a/b a . && exit 1");
     spec.description.keep_scratch = false;
@@ -226,7 +227,7 @@ fn folders_are_removed_whatever_is_in_them() {
 }
 
 #[test]
-fn a_script_runs_by_its_first_line() {
+fn a_script_runs_with_its_shebang() {
     let bench = Bench::new();
     let mut spec = job(Program::Inline, &["{index}"]);
     spec.program = b"#!/bin/sh\necho \"script $1\"\nexit 4\n".to_vec();
@@ -235,7 +236,7 @@ fn a_script_runs_by_its_first_line() {
 }
 
 #[test]
-fn what_cannot_be_started_fails_with_a_reason() {
+fn a_program_that_cannot_start_fails_with_a_reason() {
     let bench = Bench::new();
     let plain = bench.file("plain");
     fs::write(&plain, "text").unwrap();
@@ -261,7 +262,7 @@ fn a_time_limit_kills_grandchildren_too() {
     let bench = Bench::new();
     let child = bench.file("child");
     let mut spec = shell(&format!("sleep 3600 & echo $! > {}; wait", child.display()));
-    // Long enough for the child to be started before it.
+    // Long enough for the child to start first.
     spec.description.time_limit = Some(Duration::from_secs(2));
     let end = bench.execute(&spec, 0);
     assert_eq!(how(&end), (TaskState::Failed, -15, Cause::TimeLimit));
@@ -272,7 +273,7 @@ fn a_time_limit_kills_grandchildren_too() {
 #[test]
 fn a_memory_limit_kills() {
     let bench = Bench::new();
-    // The shell keeps the whole text of the variable.
+    // The shell holds the whole value of the variable in memory.
     let mut spec =
         shell("x=0123456789abcdef; while [ ${#x} -lt 67108864 ]; do x=$x$x; done; sleep 3600");
     spec.description.memory_bytes = 32 << 20;
@@ -307,7 +308,7 @@ fn cancelling_kills_a_leader_that_left_its_group() {
 }
 
 #[test]
-fn what_the_leader_leaves_in_its_group_ends_with_it() {
+fn processes_left_in_the_group_die_with_the_leader() {
     let bench = Bench::new();
     let child = bench.file("child");
     let script = format!("sleep 3600 & echo $! > {}", child.display());
@@ -316,7 +317,7 @@ fn what_the_leader_leaves_in_its_group_ends_with_it() {
 }
 
 #[test]
-fn what_left_its_group_and_its_environment_ends_with_its_task() {
+fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
     let bench = Bench::new();
     let child = bench.file("child");
     let script = format!(
@@ -329,7 +330,7 @@ fn what_left_its_group_and_its_environment_ends_with_its_task() {
 }
 
 #[test]
-fn a_task_finds_nothing_of_the_one_before_it() {
+fn a_task_sees_nothing_of_the_previous_task() {
     let bench = Bench::new();
     let mut runtimes = bench.runtimes();
     let cancel = Cancel::new(std::thread::current());
@@ -352,7 +353,7 @@ fn a_task_finds_nothing_of_the_one_before_it() {
         };
         let text = String::from_utf8(text.clone()).unwrap();
         printed.push(text.replace(&format!("{}-{index}-3", JobId(1)), "TASK"));
-        // Those before the fifth leave it as it was.
+        // The first four tasks leave the folder unchanged.
         assert_eq!(bench.folders().len(), usize::from(index < 4));
     }
     assert!(printed.iter().all(|text| text == &printed[0]), "{printed:?}");
@@ -360,7 +361,7 @@ fn a_task_finds_nothing_of_the_one_before_it() {
 }
 
 #[test]
-fn a_dead_helper_loses_its_tasks_and_another_one_serves() {
+fn a_dead_helper_loses_its_task_and_is_replaced() {
     let bench = Bench::new();
     let child = bench.file("child");
     let script = format!("echo $$ > {}; exec sleep 3600", child.display());
@@ -373,7 +374,7 @@ fn a_dead_helper_loses_its_tasks_and_another_one_serves() {
 }
 
 #[test]
-fn a_helper_ends_with_its_worker_and_kills_what_runs() {
+fn a_helper_exits_with_its_worker_and_kills_its_task() {
     let bench = Bench::new();
     let child = bench.file("child");
     let script = format!("sleep 3600 & echo $! > {}; wait", child.display());
@@ -386,7 +387,7 @@ fn a_helper_ends_with_its_worker_and_kills_what_runs() {
     expect_end(&helper.to_string());
 }
 
-/// Who started a process, and the letter of its state.
+/// Returns the parent and the state letter of a process.
 fn parent_and_state(pid: &str) -> (String, String) {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let (_, fields) = stat.rsplit_once(") ").unwrap();
@@ -395,7 +396,7 @@ fn parent_and_state(pid: &str) -> (String, String) {
     (fields.next().unwrap(), state)
 }
 
-/// The data folder of the process that a test starts as a worker's predecessor.
+/// The environment variable with the data folder for `predecessor_process`.
 const DATA: &str = "REMUDA_TEST_PREDECESSOR";
 
 #[test]
@@ -411,7 +412,7 @@ fn predecessor_process() {
 }
 
 #[test]
-fn a_starting_worker_ends_what_its_predecessor_left() {
+fn a_starting_worker_kills_the_processes_of_its_predecessor() {
     let data = tempfile::tempdir().unwrap();
     let test = ["--exact", "runtime::tests::predecessor_process", "--ignored", "--nocapture"];
     let mut predecessor = std::process::Command::new(std::env::current_exe().unwrap())
@@ -422,8 +423,8 @@ fn a_starting_worker_ends_what_its_predecessor_left() {
         .unwrap();
     // The second process left its group, and is found by its environment.
     let tasks = line_of(&data.path().join("child"));
-    // A helper that cannot do it itself: stopped, then at best ended by Linux, which sends SIGHUP to
-    // stopped processes whose parent ends.
+    // Stop the helper so that it cannot clean up. Linux may still kill it, because it sends SIGHUP
+    // to stopped processes whose parent exits.
     let (parent, _) = parent_and_state(tasks.split(' ').next().unwrap());
     let helper = &parent;
     kill_process(Pid::from_raw(helper.parse().unwrap()).unwrap(), Signal::STOP).unwrap();
@@ -445,7 +446,7 @@ fn two_hundred_tasks_share_four_slots() {
     let bench = Bench::new();
     let (wake, woken) = mpsc::channel();
     let wake = move || {
-        // Nobody listens while the slots are dropped.
+        // The receiver may be gone while the slots are dropped.
         let _ = wake.send(());
     };
     let mut slots = Slots::start(4, &equipment(bench.data.path(), &bench.spawner), wake).unwrap();

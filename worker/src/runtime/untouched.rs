@@ -1,9 +1,9 @@
-//! What the folder of a task was like before anything ran in it, and whether it still is: then the
-//! next task gets it, and nothing has to be made or removed.
+//! Detects whether a task changed its folder, so that an unchanged folder can be reused for the
+//! next task.
 //!
-//! Making and removing eight files and folders takes longer than starting a process. Whoever asks
-//! must know that no process of the task is left: such a one may have any of them open. Deliberately
-//! not here: clearing what is not as it was.
+//! Creating and removing eight files and folders takes longer than starting a process. The caller
+//! must make sure that no process of the task remains, because it could still have any of them
+//! open.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,31 +18,32 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::spawn::processes::{MARK, mark_bytes, unmark};
 
-/// Room for the entries that there should be; more are not wanted.
+/// The size of the buffer for listing a folder. It fits the expected entries.
 const LIST_BYTES: usize = 512;
 
-/// More names of attributes than a file is made with.
+/// An upper bound on the size of the extended attribute names of a new file.
 const ATTRIBUTES_BYTES: usize = 256;
 
-/// More room on a disk than any file system gives to a mark (in blocks of [`Room`]).
+/// An upper bound on the disk space of a PID file on any file system, in the blocks of [`Room`].
 const MARK_BLOCKS: u64 = 2048;
 
-/// How old a time of change is at which whatever comes later gets another one, in nanoseconds: the
-/// kernel stamps files by a clock that stands still for up to 10 ms.
+/// The age in nanoseconds after which a ctime is sure to differ from that of any later change. The
+/// kernel's clock for timestamps stands still for up to 10 ms.
 const SETTLED_NS: i128 = 100_000_000;
 
-/// A file or folder that is held open, and what it was like.
+/// An open file or folder with its original state.
 #[derive(Debug)]
 struct Known {
     open: OwnedFd,
     was: Picture,
     made: Room,
-    /// When it was changed last, where it was as it should be then and any later change would show.
+    /// The ctime at the last check that found it unchanged, if any later change would alter that
+    /// ctime.
     settled: Option<Changed>,
 }
 
-/// When something was changed last: its content, its entries, its attributes or what is said of it.
-/// Seconds and nanoseconds, which programs cannot set.
+/// A ctime in seconds and nanoseconds: the last change of content, entries, attributes or metadata.
+/// Programs cannot set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Changed(i64, u64);
 
@@ -51,49 +52,50 @@ impl Changed {
         Changed(found.st_ctime, found.st_ctime_nsec)
     }
 
-    /// Itself, where it lies far enough before `now`. Some file systems keep whole seconds: there a
-    /// later change may have the same time.
+    /// Returns `self` if any change after `now` would get a different ctime. This never holds on
+    /// file systems that store whole seconds.
     fn settled(self, now: i128) -> Option<Changed> {
         let at = i128::from(self.0) * 1_000_000_000 + i128::from(self.1);
         (self.1 != 0 && now - at >= SETTLED_NS).then_some(self)
     }
 }
 
-/// The time of day in nanoseconds, by the clock that files are stamped with.
+/// Returns the time of day in nanoseconds, from the clock used for file timestamps.
 fn now_ns() -> i128 {
     let now = clock_gettime(ClockId::RealtimeCoarse);
     i128::from(now.tv_sec) * 1_000_000_000 + i128::from(now.tv_nsec)
 }
 
-/// What became of the folder of a task whose processes have all ended.
+/// The changes to a task's folder after all its processes have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trace {
-    /// Nothing: it is as it was made.
+    /// The folder is unchanged.
     Nothing,
-    /// The task printed something, and did nothing else.
+    /// The task only wrote to its streams.
     Printed,
-    /// Something else changed, or nobody knows.
+    /// Something else changed, or the state is unknown.
     Changed,
 }
 
-/// What of a file or folder must not have changed.
+/// The properties of a file or folder that must not change.
 #[derive(Debug, PartialEq, Eq)]
 struct Picture {
     inode: u64,
     mode: u32,
     owner: (u32, u32),
     links: u64,
-    /// Of a folder only: it stays large when its files are gone. Files are written to.
+    /// The size, for folders only: a folder stays large after its files are removed. Files may be
+    /// written to.
     room: Option<Room>,
-    /// Names of its extended attributes, access lists among them.
+    /// The names of the extended attributes, including access control lists.
     attributes: Vec<u8>,
 }
 
-/// What something takes. A file may have room on the disk behind its end.
+/// The size of a file or folder. A file may have blocks allocated beyond its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Room {
     bytes: u64,
-    /// Of 512 bytes.
+    /// The number of 512-byte blocks.
     blocks: u64,
 }
 
@@ -109,7 +111,7 @@ impl Picture {
         let mut names = [0; ATTRIBUTES_BYTES];
         let length = match flistxattr(open, &mut names[..]) {
             Ok(length) => length,
-            // The file system has none.
+            // The file system does not support extended attributes.
             Err(Errno::OPNOTSUPP) => 0,
             Err(error) => return Err(error.into()),
         };
@@ -141,19 +143,19 @@ impl Known {
         Known::open(path, OFlags::WRONLY | OFlags::NONBLOCK)
     }
 
-    /// Whether it is what it was, but for what is in a file.
+    /// Returns true if nothing changed, apart from the content of a file.
     fn is_same(&self, found: &Stat) -> io::Result<bool> {
         Ok(Picture::of(&self.open, found)? == self.was)
     }
 
-    /// What a file takes; `None` where it changed otherwise than by being written to.
+    /// Returns the size of a file, or `None` if anything but its content changed.
     fn room(&self) -> io::Result<Option<Room>> {
         let found = fstat(&self.open)?;
         Ok(self.is_same(&found)?.then(|| Room::of(&found)))
     }
 
-    /// What became of a file that was made empty. What was not changed at all since it was found in
-    /// order needs no closer look.
+    /// Returns how an initially empty file changed. Skips the full check if the ctime is the same
+    /// as at the last one.
     fn look(&mut self) -> io::Result<Trace> {
         let now = now_ns();
         let found = fstat(&self.open)?;
@@ -171,8 +173,8 @@ impl Known {
         Ok(Trace::Nothing)
     }
 
-    /// Cuts off what is in a file. False where that does not leave as little as it was made with:
-    /// not every file system gives back what is behind the end.
+    /// Truncates a file. Returns false if it stays larger than it was at creation: not every file
+    /// system frees blocks beyond the end.
     fn clear(&self) -> io::Result<bool> {
         if Room::of(&fstat(&self.open)?) == self.made {
             return Ok(true);
@@ -181,8 +183,8 @@ impl Known {
         Ok(Room::of(&fstat(&self.open)?) == self.made)
     }
 
-    /// Whether a folder is what it was and has exactly these entries. What was not changed at all
-    /// since it was found in order needs no closer look.
+    /// Returns true if a folder is unchanged and has exactly these entries. Skips the full check if
+    /// the ctime is the same as at the last one.
     fn has_only(&mut self, wanted: &[(&str, u64)]) -> io::Result<bool> {
         let now = now_ns();
         let found = fstat(&self.open)?;
@@ -212,10 +214,10 @@ impl Known {
     }
 }
 
-/// Everything in the folder of a task as it was made.
+/// The original state of everything in a task's folder.
 #[derive(Debug)]
 pub(super) struct Untouched {
-    /// Of the file system that it is on.
+    /// The device that the folder is on.
     device: u64,
     root: Known,
     inputs: Known,
@@ -229,7 +231,7 @@ pub(super) struct Untouched {
 }
 
 impl Untouched {
-    /// Of a folder that was made just now, and in which nothing ran.
+    /// Records the state of a new folder in which nothing has run yet.
     pub(super) fn of(path: &Path, temporary: &Path) -> io::Result<Untouched> {
         let root = Known::folder(path)?;
         Ok(Untouched {
@@ -246,19 +248,20 @@ impl Untouched {
         })
     }
 
-    /// Makes the mark one that tells nothing.
+    /// Invalidates the PID file.
     pub(super) fn unmark(&self) -> io::Result<()> {
         unmark(&self.mark.open)
     }
 
-    /// What is left of a task at this path.
+    /// Returns how the task changed the folder at `path`.
     ///
     /// # Errors
-    /// Where the system does not tell, so that nobody knows.
+    /// Fails if a system call fails. The state is then unknown.
     pub(super) fn look(&mut self, path: &Path) -> io::Result<Trace> {
         let here = lstat(path)?;
         if here.st_ino != self.root.was.inode || here.st_dev != self.device {
-            // Tasks of the worker's own user may move their folder, and put another one here.
+            // A task that runs as the worker's user can move its folder and put another in its
+            // place.
             return Ok(Trace::Changed);
         }
         let root = [
@@ -269,7 +272,7 @@ impl Untouched {
             ("stderr", self.stderr.was.inode),
             (MARK, self.mark.was.inode),
         ];
-        // The next mark is written over this one, and has to reach its end.
+        // The next task's PID is written over this file, and must cover all of it.
         let is_short = |room: Room| room.bytes <= mark_bytes() && room.blocks <= MARK_BLOCKS;
         let is_as_it_was = self.root.has_only(&root)?
             && self.scratch.has_only(&[("outputs", self.outputs.was.inode)])?
@@ -288,10 +291,10 @@ impl Untouched {
         })
     }
 
-    /// Cuts off what was printed. False where that does not leave the folder as it was made.
+    /// Truncates the streams. Returns false if that does not restore the original state.
     ///
     /// # Errors
-    /// Where the system does not do it.
+    /// Fails if a stream cannot be truncated.
     pub(super) fn clear_streams(&self) -> io::Result<bool> {
         Ok(self.stdout.clear()? && self.stderr.clear()?)
     }
@@ -318,12 +321,12 @@ mod tests {
         (folder, untouched)
     }
 
-    /// Whether another task may have it.
+    /// Returns true if the folder can be reused.
     fn renew(untouched: &mut Untouched, path: &Path) -> bool {
         untouched.look(path).unwrap() != Trace::Changed && untouched.clear_streams().unwrap()
     }
 
-    /// Waits until the last changes are old enough to be told from later ones.
+    /// Waits until the last changes are old enough to be distinguished from later ones.
     fn settle() {
         let begin = now_ns();
         while now_ns() - begin < 2 * SETTLED_NS {
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_printed_is_cut_off_and_nothing_else_may_have_changed() {
+    fn printed_output_is_truncated_and_the_folder_is_reusable() {
         let (folder, mut untouched) = made();
         for _ in 0..3 {
             assert_eq!(untouched.look(folder.path()).unwrap(), Trace::Nothing);
@@ -345,14 +348,14 @@ mod tests {
     }
 
     #[test]
-    fn a_time_of_change_is_trusted_when_it_is_old_and_no_whole_second() {
+    fn a_ctime_is_trusted_if_it_is_old_and_not_a_whole_second() {
         assert_eq!(Changed(5, 1).settled(5_000_000_000 + SETTLED_NS), None);
         assert_eq!(Changed(5, 1).settled(5_000_000_001 + SETTLED_NS), Some(Changed(5, 1)));
         assert_eq!(Changed(5, 0).settled(i128::MAX), None);
     }
 
     #[test]
-    fn a_folder_that_a_task_changed_is_not_handed_on() {
+    fn a_folder_that_a_task_changed_is_not_reused() {
         type Change = fn(&Path);
         fn closed(path: &Path) {
             fs::set_permissions(path, fs::Permissions::from_mode(0o500)).unwrap();
@@ -374,7 +377,7 @@ mod tests {
             }),
         ];
         for (what, change) in changes {
-            // At once, and when all was found in order and no closer look was needed.
+            // Try both with a new folder and with settled ctimes, which skip the full check.
             for is_settled in [false, true] {
                 let (folder, mut untouched) = made();
                 if is_settled {
@@ -392,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn room_that_a_task_took_is_given_back_or_the_folder_is_not_handed_on() {
+    fn a_folder_is_reused_only_if_allocated_space_is_freed() {
         let (folder, mut untouched) = made();
         for name in ["stdout", "stderr"] {
             let file = fs::File::options().write(true).open(folder.path().join(name)).unwrap();
@@ -412,12 +415,12 @@ mod tests {
         let files = || (0..2_000).map(|it| told.join(format!("{it:0100}")));
         files().for_each(|it| fs::write(it, "").unwrap());
         files().for_each(|it| fs::remove_file(it).unwrap());
-        // Not every file system leaves it as large.
+        // Some file systems shrink the folder again.
         assert_eq!(renew(&mut untouched, folder.path()), room() == before);
     }
 
     #[test]
-    fn a_mark_that_a_task_made_longer_does_not_reach_the_next_one() {
+    fn a_folder_with_a_lengthened_pid_file_is_not_reused() {
         let (folder, mut untouched) = made();
         let mut text = vec![b'1'; usize::try_from(mark_bytes()).unwrap()];
         fs::write(folder.path().join(MARK), &text).unwrap();
@@ -428,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_was_moved_is_not_handed_on_with_what_stands_in_its_place() {
+    fn a_folder_that_was_moved_and_replaced_is_not_reused() {
         let (folder, _untouched) = made();
         let (path, other) = (folder.path().join("scratch/a"), folder.path().join("scratch/b"));
         let made = || {

@@ -1,9 +1,9 @@
-//! Tasks that turn against what watches them: their helper, and whoever waits for their end.
+//! Tests of tasks that attack their helper or the slot that waits for them.
 
 use super::*;
 use crate::spawn::TaskUser;
 
-/// Waits for the end of a task that could hold its slot for ever.
+/// Waits, with a timeout, for a task that could hold its slot forever.
 fn joined(thread: JoinHandle<TaskEnd>) -> TaskEnd {
     let clock = Clock::start();
     let until = clock.now() + Duration::from_secs(60);
@@ -27,7 +27,7 @@ fn a_task_that_stops_its_helper_does_not_keep_its_slot() {
     let pid = line_of(&marker);
     let helper = bench.spawner.helper().unwrap();
     cancel.cancel();
-    // The helper may have heard of it between two stops.
+    // The helper may have read the request between two stops.
     let (state, _, cause) = how(&joined(thread));
     assert_eq!(state, TaskState::Lost);
     assert!(matches!(cause, Cause::CutOff | Cause::Cancelled), "{cause:?}");
@@ -39,19 +39,19 @@ fn a_task_that_stops_its_helper_does_not_keep_its_slot() {
 }
 
 #[test]
-fn a_helper_that_was_stopped_without_a_task_starts_the_next_one() {
+fn a_helper_that_was_stopped_while_idle_starts_the_next_task() {
     let bench = Bench::new();
     assert_eq!(how(&bench.execute(&shell("exit 0"), 0)), (TaskState::Done, 0, Cause::None));
     let helper = bench.spawner.helper().unwrap();
     kill_process(helper, Signal::STOP).unwrap();
-    // It has no time limit: without help it would hold its slot for ever.
+    // The task has no time limit, so it would hold its slot forever unless the helper is resumed.
     let (_cancel, thread) = bench.start(shell("exit 0"));
     assert_eq!(how(&joined(thread)), (TaskState::Done, 0, Cause::None));
     assert_eq!(bench.spawner.helper(), Some(helper), "the same one");
 }
 
 #[test]
-fn a_helper_that_is_stopped_again_and_again_is_done_without() {
+fn a_helper_that_is_stopped_repeatedly_is_replaced() {
     let bench = Bench::new();
     let (_cancel, thread) =
         bench.start(shell("while kill -STOP $PPID; do sleep 0.01; done; exec sleep 3600"));
@@ -60,7 +60,7 @@ fn a_helper_that_is_stopped_again_and_again_is_done_without() {
 }
 
 #[test]
-fn a_task_that_is_traced_by_what_it_started_can_be_cancelled() {
+fn a_task_traced_by_its_own_child_can_be_cancelled() {
     let bench = Bench::new();
     let marker = bench.file("marker");
     // PTRACE_SEIZE, which stops nothing.
@@ -82,7 +82,7 @@ fn a_task_that_is_traced_by_what_it_started_can_be_cancelled() {
 }
 
 #[test]
-fn a_task_cannot_look_into_its_helper() {
+fn a_task_cannot_inspect_its_helper() {
     let data = tempfile::tempdir().unwrap();
     let is_root = rustix::process::geteuid().is_root();
     let user = is_root.then_some(TaskUser { uid: 65_534, gid: 65_534 });

@@ -1,5 +1,7 @@
-//! Memory limits that the kernel enforces. Where this process may make no cgroups there is nothing
-//! to try; limits that are measured instead are tried beside the other limits.
+//! Tests of memory limits that the kernel enforces.
+//!
+//! They are skipped if this process may not create cgroups. See the parent module for measured
+//! limits.
 
 use proto::ids::NodeId;
 
@@ -9,12 +11,12 @@ use crate::spawn::TaskUser;
 
 const LIMIT: u64 = 64 << 20;
 
-/// Keeps all of it, because no line ends, and that within less than the time of one sample.
+/// `tail` buffers all 600 MB because no line ends, and does so within one sample interval.
 const GREEDY: &str = "head -c 600M /dev/zero | tail";
 
 const NOBODY: TaskUser = TaskUser { uid: 65_534, gid: 65_534 };
 
-/// `None` where there are no cgroups to be had.
+/// Returns a fixture with cgroups, or `None` if they are unavailable.
 fn limited(user: Option<TaskUser>) -> Option<(Bench, Cgroups)> {
     let cgroups = Cgroups::open(NodeId::from_random(fastrand::u128(..)));
     if cgroups.way() == "measured" {
@@ -22,7 +24,7 @@ fn limited(user: Option<TaskUser>) -> Option<(Bench, Cgroups)> {
         return None;
     }
     let data = tempfile::tempdir().unwrap();
-    // What the other user may come to as well.
+    // A path that the other user can also execute.
     let program = HelperProgram { program: "/proc/self/exe".into(), user, ..helper_program() };
     let spawner = Spawner::open(data.path(), program).unwrap().with_cgroups(cgroups.clone());
     Some((Bench { data, spawner }, cgroups))
@@ -35,7 +37,7 @@ fn of_limit(script: &str) -> JobSpec {
 }
 
 #[test]
-fn what_allocates_fast_does_not_come_beyond_its_limit() {
+fn a_task_that_allocates_fast_cannot_exceed_its_limit() {
     let other = rustix::process::geteuid().is_root().then_some(NOBODY);
     for user in [None].into_iter().chain(other.map(Some)) {
         let Some((bench, cgroups)) = limited(user) else { return };
@@ -47,25 +49,25 @@ fn what_allocates_fast_does_not_come_beyond_its_limit() {
 }
 
 #[test]
-fn a_task_whose_child_reached_the_limit_does_not_go_on() {
+fn a_task_whose_child_reached_the_limit_is_killed() {
     let Some((bench, _cgroups)) = limited(None) else { return };
     let wanted = (TaskState::Failed, -9, Cause::MemoryLimit);
     let went_on = bench.file("went_on");
     let script = format!("{GREEDY}; sleep 60; touch {}", went_on.display());
     assert_eq!(how(&bench.execute(&of_limit(&script), 0)), wanted);
     assert!(!went_on.exists());
-    // Nor does it pass for done, where it ends before somebody looks.
+    // The task also fails if it exits before the next sample.
     assert_eq!(how(&bench.execute(&of_limit(&format!("{GREEDY}; exit 0")), 1)), wanted);
 }
 
 #[test]
-fn what_stays_below_its_limit_is_left_alone() {
+fn a_task_below_its_limit_is_left_alone() {
     let Some((bench, cgroups)) = limited(None) else { return };
     let end = bench.execute(&of_limit("head -c 30M /dev/zero | tail | wc -c"), 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
     assert!((30 << 20..LIMIT).contains(&end.peak_memory_bytes), "{end:?}");
     assert_eq!(fs::read_to_string(bench.kept(0).join("stdout")).unwrap(), "31457280\n");
-    // A limit does not change why it ended.
+    // A limit does not change the cause of other failures.
     let killed = bench.execute(&of_limit("kill -KILL $$"), 1);
     assert_eq!(how(&killed), (TaskState::Failed, -9, Cause::Signal));
     let mut spec = of_limit("true");
@@ -76,7 +78,7 @@ fn what_stays_below_its_limit_is_left_alone() {
 }
 
 #[test]
-fn a_process_that_left_its_group_and_its_environment_ends_with_its_task() {
+fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
     let Some((bench, cgroups)) = limited(None) else { return };
     let child = bench.file("child");
     let script = format!(

@@ -1,4 +1,4 @@
-//! What tasks write and what is kept of it, where no storage is needed.
+//! Tests of which outputs of a task are kept, in cases that need no storage.
 
 use std::os::unix::fs::symlink;
 
@@ -7,7 +7,7 @@ use proto::status::OutputKind;
 
 use super::*;
 
-/// Kind, name, mode and content of everything.
+/// Returns the kind, name, mode and content of each output.
 fn kept(end: &TaskEnd) -> Vec<(OutputKind, String, u16, String)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let one = |output: &Output| {
@@ -74,7 +74,7 @@ fn patterns_choose_files_of_the_scratch_folder() {
 }
 
 #[test]
-fn odd_outputs_cost_no_others_and_unreadable_ones_fail_the_task() {
+fn bad_outputs_do_not_affect_others_and_lost_ones_fail_the_task() {
     let bench = Bench::new();
     for (script, note, is_done) in [
         ("mkfifo $REMUDA_OUTPUTS/p", "p is a pipe", true),
@@ -99,7 +99,7 @@ fn odd_outputs_cost_no_others_and_unreadable_ones_fail_the_task() {
 }
 
 #[test]
-fn no_task_makes_the_worker_read_what_is_not_its_own() {
+fn a_task_cannot_make_the_worker_read_other_files() {
     let bench = Bench::new();
     let secret = bench.file("secret");
     fs::write(&secret, "not yours").unwrap();
@@ -117,7 +117,7 @@ fn no_task_makes_the_worker_read_what_is_not_its_own() {
         assert!(stderr(&end).contains(reason), "{script}: {}", stderr(&end));
         assert!(kept(&end).iter().all(|(.., text)| !text.contains("not yours")));
     }
-    // Where it took away the place of the reason, there is none.
+    // If the task replaced its standard error, the reason is lost.
     let end = bench.execute(&shell("rm ../stderr; mkfifo ../stderr"), 0);
     assert_eq!(how(&end), (TaskState::Failed, 0, Cause::OutputFailed));
     assert!(end.outputs.is_empty());
@@ -128,13 +128,13 @@ fn no_task_makes_the_worker_read_what_is_not_its_own() {
 }
 
 #[test]
-fn what_is_printed_is_bounded_and_waiting_for_storage_can_be_cancelled() {
+fn streams_are_bounded_and_waiting_for_storage_can_be_cancelled() {
     let bench = Bench::new();
     let marker = bench.file("marker");
     let script = "head -c 40000000 /dev/zero; echo few >&2; echo > MARKER";
     let (cancel, thread) = bench.start(shell(&script.replace("MARKER", marker.to_str().unwrap())));
     line_of(&marker);
-    // No storage node is known here: what is large waits for one.
+    // There is no storage node, so a large output waits until it is cancelled.
     cancel.cancel();
     let end = thread.join().unwrap();
     assert_eq!((end.state, end.cause), (TaskState::Lost, Cause::Cancelled));
