@@ -1,6 +1,7 @@
-//! The one event loop of a worker: network and slots in, logic, effects out.
+//! The worker's event loop: feeds events from the network and the slots to the logic, and performs
+//! its effects.
 //!
-//! Nothing here decides anything, and nothing here waits for a task: that is the slots' threads'.
+//! The loop makes no decisions and never waits for a task. Only the slots' threads block on tasks.
 
 use std::io;
 use std::path::Path;
@@ -37,45 +38,46 @@ use crate::runtime::{Equipment, Pool, task_of};
 use crate::slots::Slots;
 use crate::spawn::{HelperProgram, Spawner, TaskUser, left_running};
 
-/// How often the status is published.
+/// The interval between status publications.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a worker that leaves tries to reach the masters.
+/// How long a leaving worker tries to reach the masters.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why a worker cannot run.
+/// The reason why a worker cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// What every daemon needs cannot be had.
+    /// The setup common to all daemons failed.
     #[error(transparent)]
     Daemon(#[from] DaemonError),
-    /// What reaches storage cannot be started.
+    /// The storage client cannot be started.
     #[error("start the client of storage")]
     Client(#[source] ClientError),
 }
 
-/// Runs a worker until `stop` is requested and what it has is delivered, or a few seconds later.
+/// Runs a worker until `stop` is requested. The worker then takes up to a few seconds to deliver
+/// its results.
 ///
 /// # Errors
-/// [`WorkerError`], at the start; or when the first master that it meets belongs to another
-/// cluster than its folder.
+/// Returns [`WorkerError`] if startup fails, or if the first master contacted belongs to another
+/// cluster than the data folder.
 pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
     run_as(config, Stay::Lasting, stop)
 }
 
-/// Whether a worker's data folder is used again.
+/// The lifetime of a worker's data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stay {
-    /// It is, so the masters expect the worker back unless its time is over.
+    /// The folder will be used again, so the masters expect the worker back unless its time is up.
     Lasting,
-    /// It is not: the worker takes itself off the masters' list when it stops.
+    /// The folder is used once, so the worker removes itself from the roster when it stops.
     Once,
 }
 
-/// As [`run`], for either kind of data folder.
+/// Like [`run`], for either kind of data folder.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError> {
     let Config { node: settings, worker } = config;
     let allocation = Allocation::find();
@@ -99,7 +101,7 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
     if let Some(user) = user {
         tracing::info!(uid = user.uid, gid = user.gid, "tasks run as another user");
     }
-    // Before the folders go that tell it.
+    // Must precede `Spawner::open`, which removes the folders that show what was running.
     let crashed =
         left_running(folder.path()).map_err(system("find what ran when the worker died"))?;
     let crashed = crashed.iter().filter_map(|name| task_of(name)).collect();
@@ -158,10 +160,10 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
     Ok(())
 }
 
-/// Removes the data folder of a worker that has ended.
+/// Removes the data folder of a worker that has stopped.
 ///
 /// # Errors
-/// If a mount stays in it, or as the operating system says.
+/// Fails if a mount in the folder cannot be unmounted, or if the removal fails.
 pub fn remove_data(data: &Path) -> io::Result<()> {
     match crate::inputs::clean(data).into_iter().next() {
         Some(error) => Err(io::Error::other(node::log::chain(&error))),
@@ -169,7 +171,7 @@ pub fn remove_data(data: &Path) -> io::Result<()> {
     }
 }
 
-/// Takes a worker off the masters' list, so that nobody counts it as lost.
+/// Removes a worker from the roster, so that it does not count as lost.
 fn sign_off(masters: Vec<String>, (node, incarnation): (NodeId, Incarnation)) {
     let forgotten = Client::connect(masters).and_then(|mut client| {
         client.set_patience(SIGN_OFF_TIMEOUT);
@@ -180,14 +182,14 @@ fn sign_off(masters: Vec<String>, (node, incarnation): (NodeId, Incarnation)) {
     }
 }
 
-/// How many processes and threads tasks may have. The helpers are the same user's.
+/// Returns the process limits of tasks. The total includes the helpers, which run as the same user.
 fn process_limit(worker: &WorkerConfig, slot_count: u32) -> ProcessLimit {
     let each = if worker.task_processes == 0 { TASK_PROCESSES } else { worker.task_processes };
     let together = u64::from(each).saturating_add(1).saturating_mul(u64::from(slot_count));
     ProcessLimit { each, together }
 }
 
-/// What the machine has, where the settings leave it open.
+/// Returns the worker's capacity, using the machine's values for settings that are not given.
 fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<Setting> {
     let slot_count = match worker.slots {
         0 if let Some(count) = allocation.cpu_count => count,
@@ -216,7 +218,7 @@ fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<Setting>
     })
 }
 
-/// Bytes of memory of the machine, as Linux tells them.
+/// Returns the machine's total memory in bytes.
 fn machine_memory() -> io::Result<u64> {
     let text = std::fs::read_to_string("/proc/meminfo")?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -233,24 +235,25 @@ struct Service {
     running: Running,
     inputs: Inputs,
     locator: Locator,
-    /// How they are enforced.
+    /// The name of the method that enforces memory limits.
     memory_limits: &'static str,
-    /// What ran when earlier incarnations died, until the masters acknowledged it.
+    /// The tasks that were running when earlier incarnations died, until the masters acknowledge
+    /// them.
     evidence: Option<Evidence>,
     slot_count: u32,
-    /// When the status is published again, and the disk looked at.
+    /// The time of the next status publication and disk check.
     status_due: Instant,
-    /// Whether that had too little room the last time.
+    /// True if the disk was too full at the last check.
     is_short_of_room: bool,
-    /// When it stops by itself.
+    /// The time at which the worker stops by itself.
     leaves_at: Option<Instant>,
     idle_timeout: Option<Duration>,
-    /// When it was last seen with a task, and the number of tasks that had ended by then.
+    /// The last time that the worker was seen busy, and the number of ended tasks at that time.
     last_busy: (Instant, u64),
 }
 
 impl Service {
-    /// Returns true if the worker stopped by itself.
+    /// Runs the loop until the worker has stopped. Returns true if it stopped by itself.
     fn run(mut self, stop: &Stop) -> Result<bool, WorkerError> {
         let mut effects = Vec::new();
         let (mut is_stopping, mut is_due) = (false, false);
@@ -314,7 +317,7 @@ impl Service {
         Ok(is_due)
     }
 
-    /// True once its time is over, or it was idle for its timeout.
+    /// Returns true if the worker's time is up or its idle timeout has expired.
     fn is_due_to_leave(&mut self) -> bool {
         let (now, ended_count) = (self.daemon.clock.now(), self.logic.ended_count());
         if self.idle_timeout.is_some()
@@ -345,7 +348,8 @@ impl Service {
         Ok(())
     }
 
-    /// Looks at the disk and tells how this worker is, once in a while.
+    /// Once per `STATUS_INTERVAL`, checks the disk, stops idle interpreters and publishes the
+    /// status.
     fn look_around(&mut self, effects: &mut Vec<Effect>) {
         let now = self.daemon.clock.now();
         if now < self.status_due {
@@ -382,8 +386,8 @@ impl Service {
     }
 }
 
-/// The answer to a record of a peer that connected to this worker; `None` for everything that the
-/// logic handles.
+/// Returns the reply to a record from an inbound connection, or `None` if the logic handles the
+/// event.
 fn answer(event: &NetworkEvent<'_>, running: &Running, logic: &Worker) -> Option<NetworkEffect> {
     let NetworkEvent::Record { sender, record } = event else { return None };
     let Peer::Inbound(_) = sender.peer else { return None };
@@ -397,7 +401,7 @@ fn answer(event: &NetworkEvent<'_>, running: &Running, logic: &Worker) -> Option
     Some(NetworkEffect::Send { to: sender.peer, record })
 }
 
-/// Why tasks are where they are.
+/// Answers an `ExplainQuery`.
 fn explain(record: &Record<'_>, running: &Running, logic: &Worker) -> Vec<u8> {
     let query = match record.read::<ExplainQuery>() {
         Ok(query) => query,

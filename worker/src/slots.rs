@@ -1,8 +1,8 @@
-//! The threads that execute tasks, one for each slot, and what they hand back.
+//! Runs one thread per slot to execute tasks, and collects their results.
 //!
-//! Each slot has at most one piece of work, a few tasks of one job, and puts the end of each task
-//! where the loop finds it. The loop is woken when a piece is done, and looks by itself while one
-//! takes longer than it should. Deliberately not here: what a runtime does.
+//! Each slot has at most one piece: a batch of tasks of one job. It stores the result of each task
+//! for the event loop to take. It wakes the loop when the piece is done, and the loop polls while a
+//! piece takes longer than expected. See [`crate::runtime`] for how a task is executed.
 
 use std::io;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use crate::logic::job::JobSpec;
 use crate::logic::{Event, PIECE, STALL, TaskEnd};
 use crate::runtime::{Cancel, Equipment, Following, Runtimes, Task};
 
-/// What a slot is to execute, one task after the other.
+/// A batch of tasks that a slot executes in order.
 #[derive(Debug)]
 struct Piece {
     spec: Arc<JobSpec>,
@@ -28,7 +28,7 @@ struct Piece {
     cancel: Cancel,
 }
 
-/// What a slot's thread and the loop share.
+/// The state shared by a slot's thread and the event loop.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
@@ -40,17 +40,17 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     piece: Option<Piece>,
-    /// What of the piece has not begun.
+    /// The unstarted tasks of the piece.
     rest: Range<u64>,
     ends: Vec<TaskEnd>,
-    /// The piece was cancelled and the rest of it will not begin.
+    /// True if the piece was cancelled and its remaining tasks will not start.
     has_given_up: bool,
     is_closed: bool,
 }
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing is half done where a holder panics, so the state is good.
+        // A panic under the lock cannot leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -59,21 +59,21 @@ impl Shared {
 struct Slot {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
-    /// Of the piece that it has.
+    /// The cancellation token of the current piece.
     cancel: Option<Cancel>,
-    /// Tasks of it whose end was not taken yet.
+    /// The number of the piece's tasks whose result was not taken yet.
     left: u64,
-    /// When it got the piece, or an end of it was taken last.
+    /// The time when the slot got the piece or a result was last taken.
     moved_at: Instant,
-    /// As the loop knows it.
+    /// The loan state that the event loop last saw.
     is_lent: bool,
 }
 
-/// The slots of a worker. Dropping them cancels what runs and waits for it.
+/// The slots of a worker. Dropping them cancels the running tasks and waits for them.
 pub struct Slots {
     clock: Clock,
     slots: Vec<Slot>,
-    /// When the loop looks without being woken; `None` while no piece has several tasks.
+    /// The time of the next poll; `None` while no piece has several tasks.
     look_at: Option<Instant>,
     start_slot: Box<dyn Fn(u32) -> io::Result<Slot> + Send>,
 }
@@ -84,16 +84,17 @@ struct Loans {
     limit: u32,
 }
 
-/// The most tasks that wait for other tasks on one worker. Each keeps an interpreter in memory.
+/// Returns the maximum number of tasks that may wait for other tasks on one worker. Each keeps an
+/// interpreter in memory.
 fn loan_limit(slot_count: u32) -> u32 {
     slot_count.saturating_mul(8).max(64)
 }
 
 impl Slots {
-    /// Starts `count` threads. `wake` is called from them when a piece is done.
+    /// Starts `count` threads, which call `wake` when a piece is done.
     ///
     /// # Errors
-    /// Where the operating system refuses a thread.
+    /// Fails if a thread cannot be spawned.
     pub fn start(
         count: u32,
         equipment: &Equipment,
@@ -122,7 +123,7 @@ impl Slots {
     /// Starts threads until there are `count`. Loans need more threads than the worker has slots.
     ///
     /// # Errors
-    /// As [`Slots::start`].
+    /// See [`Slots::start`].
     pub fn grow(&mut self, count: u32) -> io::Result<()> {
         for number in self.slots.len() as u32..count {
             self.slots.push((self.start_slot)(number)?);
@@ -130,7 +131,8 @@ impl Slots {
         Ok(())
     }
 
-    /// A loan that began or ended since the last look. Call this after [`Slots::take`].
+    /// Returns the next loan that began or ended since the last call. Call this after
+    /// [`Slots::take`].
     pub fn take_loan(&mut self) -> Option<Event<'static>> {
         let mut slots = self.slots.iter_mut().zip(0..);
         slots.find_map(|(slot, number)| {
@@ -143,7 +145,7 @@ impl Slots {
     /// Hands tasks to a slot.
     ///
     /// # Panics
-    /// If the slot has tasks, or does not exist: a bug of ours.
+    /// Panics if the slot already has tasks or does not exist.
     pub fn execute(
         &mut self,
         number: u32,
@@ -169,7 +171,7 @@ impl Slots {
         slot.shared.changed.notify_one();
     }
 
-    /// Asks a slot to end what it executes and not to begin the rest.
+    /// Cancels a slot's current task and skips the rest of its piece.
     pub fn cancel(&self, number: u32) {
         if let Some(cancel) = self.slots.get(number as usize).and_then(|slot| slot.cancel.as_ref())
         {
@@ -177,15 +179,15 @@ impl Slots {
         }
     }
 
-    /// Cancels every task because the worker stops.
+    /// Cancels every task because the worker is stopping.
     pub fn stop(&self) {
         self.slots.iter().filter_map(|slot| slot.cancel.as_ref()).for_each(Cancel::stop);
     }
 
-    /// What ended since the last look.
+    /// Takes the results of the tasks that have ended since the last call.
     ///
     /// # Panics
-    /// If a slot's thread did: a bug of ours, and its task would never end.
+    /// Propagates the panic of a slot's thread, whose task would otherwise never end.
     pub fn take(&mut self) -> Option<Event<'static>> {
         let (mut ends, mut given_up) = (Vec::new(), Vec::new());
         let now = self.clock.now();
@@ -217,8 +219,8 @@ impl Slots {
         is_any.then_some(Event::Ended { ends, given_up })
     }
 
-    /// Takes back what stands behind a task that takes much longer than those before it did: a slot
-    /// and the tasks that it will not begin.
+    /// Takes back the unstarted tasks of a slot whose current task runs much longer than its
+    /// predecessors.
     pub fn take_back(&mut self) -> Option<Event<'static>> {
         let now = self.clock.now();
         let stalled = |slot: &Slot| slot.left > 1 && now.since(slot.moved_at) >= STALL;
@@ -228,8 +230,8 @@ impl Slots {
             }
             let mut state = slot.shared.state();
             let count = state.rest.end - state.rest.start;
-            // Where none of the piece has begun, the slot's thread got no time yet.
-            // If a runtime has claimed tasks before these, it gives those back first.
+            // Skip a slot whose thread has not started the piece yet. Also skip one whose runtime
+            // has claimed earlier tasks, which it must give back first.
             if count > 0 && count + state.ends.len() as u64 + 1 == slot.left {
                 slot.left -= count;
                 let tasks = std::mem::take(&mut state.rest);
@@ -239,8 +241,8 @@ impl Slots {
         None
     }
 
-    /// When to look although nobody woke the loop: a task in the middle of a piece may take long,
-    /// and the ends before it are not to wait for it.
+    /// Returns the time to poll without being woken. A task in the middle of a piece may take long,
+    /// and earlier results must not wait for it.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.look_at
@@ -265,7 +267,7 @@ impl Drop for Slots {
     }
 }
 
-/// Wakes the loop, at the latest when its thread ends.
+/// A waker for the event loop that also fires when its thread ends.
 struct WakeAtEnd<W: Fn()>(W);
 
 impl<W: Fn()> Drop for WakeAtEnd<W> {
@@ -274,7 +276,7 @@ impl<W: Fn()> Drop for WakeAtEnd<W> {
     }
 }
 
-/// One slot's thread.
+/// The state of one slot's thread.
 struct Executor<W: Fn()> {
     number: u32,
     clock: Clock,
@@ -282,7 +284,7 @@ struct Executor<W: Fn()> {
     line: Line<W>,
 }
 
-/// A slot's connection to the loop.
+/// A slot's channel to the event loop.
 struct Line<W: Fn()> {
     shared: Arc<Shared>,
     wake: WakeAtEnd<W>,
@@ -340,8 +342,8 @@ impl<W: Fn()> Following for Line<W> {
 impl<W: Fn()> Executor<W> {
     fn run(mut self) {
         while let Some(piece) = self.next_piece() {
-            // The time of day may jump: it is asked for once in a piece, and what lies between is
-            // measured.
+            // The time of day may jump, so read it once per piece and use the monotonic clock from
+            // there.
             let epoch = time_of_day() - Duration(self.clock.now().0);
             let mut next = self.next_task(&piece, None);
             while let Some(index) = next {
@@ -366,8 +368,10 @@ impl<W: Fn()> Executor<W> {
         }
     }
 
-    /// Tells an end and says what is next; `None` where that was the last one, or the rest is given up.
-    /// Both at once: the loop that saw the last end may hand over another piece.
+    /// Stores a result and returns the next task, or `None` if the piece is done or cancelled.
+    ///
+    /// Both happen under one lock, because the loop may hand over a new piece as soon as it sees
+    /// the last result.
     fn next_task(&self, piece: &Piece, end: Option<TaskEnd>) -> Option<u64> {
         let mut state = self.line.shared.state();
         state.ends.extend(end);
@@ -378,7 +382,7 @@ impl<W: Fn()> Executor<W> {
         state.rest.next()
     }
 
-    /// Waits for work; `None` at the end.
+    /// Waits for the next piece. Returns `None` when the slots are dropped.
     fn next_piece(&self) -> Option<Piece> {
         let mut state = self.line.shared.state();
         loop {
@@ -427,13 +431,13 @@ mod tests {
         fn new(count: u32) -> Bench {
             let (wake, woken) = mpsc::channel();
             let wake = move || {
-                // Nobody listens while the slots are dropped.
+                // The receiver may be gone while the slots are dropped.
                 let _ = wake.send(());
             };
             let data = tempfile::tempdir().unwrap();
-            // What these tests execute needs no helper, so it is never started.
+            // These tests need no helper, so it is never started.
             let spawner = Spawner::open(data.path(), HelperProgram::this_one(None)).unwrap();
-            // Nothing of theirs is on storage, so no address is asked.
+            // These tests use no storage, so no address is contacted.
             let client = Arc::new(client::Client::connect(Vec::new()).unwrap());
             let clock = Clock::start();
             let settings = WorkerConfig { inputs: InputsWay::Materialise, ..Default::default() };
@@ -444,7 +448,7 @@ mod tests {
             Bench { slots, woken, _data: data }
         }
 
-        /// Waits until so many tasks ended and slots gave up.
+        /// Waits until `end_count` tasks have ended and `given_up_count` slots have given up.
         fn wait(&mut self, end_count: usize, given_up_count: usize) -> (Vec<TaskEnd>, Vec<u32>) {
             let (mut ends, mut given_up) = (Vec::new(), Vec::new());
             while ends.len() < end_count || given_up.len() < given_up_count {
@@ -483,7 +487,7 @@ mod tests {
                 for end in of_slot {
                     assert_eq!(end.exit_code, noop.outcome(end.task).exit_code);
                     assert_eq!(end.state == TaskState::Done, end.exit_code == 0);
-                    // A step of the machine's clock during this test is not expected.
+                    // Assumes that the machine's clock does not jump during the test.
                     assert!(end.start_unix_us + 2 >= before.as_micros());
                 }
             }
@@ -491,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_takes_as_long_as_it_says() {
+    fn a_task_runs_for_its_specified_duration() {
         let span = Duration::from_millis(3);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
         let mut bench = Bench::new(1);
@@ -502,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_behind_a_long_task_is_taken_back_once() {
+    fn tasks_after_a_long_one_are_taken_back_once() {
         let span = Duration::from_secs(3_600);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
         let mut bench = Bench::new(1);
@@ -522,10 +526,10 @@ mod tests {
     }
 
     #[test]
-    fn each_task_is_of_its_piece_whenever_the_loop_looks_and_takes_back() {
+    fn pieces_never_mix_regardless_of_when_the_loop_polls_or_takes_back() {
         let mut bench = Bench::new(1);
         for seed in 0..5_000 {
-            // Outcomes follow from the seed, so that a task shows of which piece it was.
+            // Outcomes depend on the seed, which shows which piece a task came from.
             let noop = Noop { seed, failed_per_million: 500_000, ..Noop::default() };
             let mut wanted = 10 * seed..10 * seed + 1 + seed % 7;
             bench.slots.execute(0, spec(Runtime::Noop(noop)), wanted.clone(), 1, Vec::new());
@@ -546,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_slot_ends_what_runs_and_gives_up_the_rest() {
+    fn a_cancelled_slot_stops_its_task_and_gives_up_the_rest() {
         let span = Duration::from_secs(3_600);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
         let mut bench = Bench::new(2);
@@ -556,7 +560,7 @@ mod tests {
         assert!(bench.slots.next_deadline().is_some(), "a piece of several tasks is out");
         bench.slots.cancel(0);
         let (ends, given_up) = bench.wait(0, 1);
-        // It may have been cancelled before it began the first task.
+        // The slot may have been cancelled before it started the first task.
         assert!(ends.len() <= 1 && given_up == [0]);
         assert!(
             ends.iter().all(|end| (end.state, end.cause) == (TaskState::Lost, Cause::Cancelled))

@@ -1,11 +1,11 @@
-//! How processes of tasks are started: by small helper processes, which the worker asks.
+//! Starts the processes of tasks through small helper processes.
 //!
-//! - [`helper_main`] is the helper; the program starts itself again with [`ENTRY`] for it
-//! - [`Spawner`] is the worker's end: has a helper for each process that runs
-//! - [`TaskUser`] is who the helper becomes, and with it all tasks
-//! - `processes.rs` finds what a predecessor left running
+//! [`Spawner`] is the worker's side and keeps one helper per running process. A helper is the
+//! worker's own program, started again with [`ENTRY`] to run [`helper_main`]. The two exchange the
+//! records of `wire.rs`. Helpers, and therefore tasks, may run as a separate [`TaskUser`].
+//! `processes.rs` finds the processes that an earlier incarnation left running.
 //!
-//! `docs/decisions/spawn-helper.md` says why. Deliberately not here: what a task is.
+//! See `docs/decisions/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
 pub(crate) mod processes;
@@ -43,46 +43,48 @@ pub use user::TaskUser;
 pub(crate) use wire::{Answer, Command};
 use wire::{Incoming, Request, encode, send_with};
 
-/// The first argument by which a program that runs a worker knows that it is to be its helper: it
-/// calls [`helper_main`] then and nothing else.
+/// The first argument that makes the worker's program act as a helper. The program must then call
+/// only [`helper_main`].
 pub const ENTRY: &str = "--spawn-helper";
 
-/// Name of the folder of all tasks in a worker's data folder.
+/// The name of the folder that holds all task folders, in a worker's data folder.
 const TASKS: &str = "tasks";
 
-/// How long a helper may take to kill what runs before it is killed itself.
+/// How long an exiting helper may take to kill its processes before it is killed itself.
 const PATIENCE: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
-/// How long a helper may take to tell of the end of what it was to kill: longer than it tries to end
-/// what that left.
+/// How long a helper may take to report the exit of a process that it must kill. This is longer
+/// than the helper tries to kill leftover processes.
 const KILL_PATIENCE: Duration = Duration::from_secs(15);
 
-/// How long a helper may leave what it is asked for unread. One that was stopped never reads it.
+/// The timeout for writing a request to a helper. A stopped helper never reads it.
 const WRITE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
 
-/// How often a helper is made to go on while it has one process. Whoever stops it more often than by
-/// mistake has to be rid of (eyeballed).
+/// How often a stopped helper is resumed during one process (estimated). More stops are not an
+/// accident, so the helper is killed.
 const STOPS: u32 = 10;
 
-/// How often the end of a helper that was killed is looked for.
+/// The number of attempts to reap a killed helper.
 const END_TRIES: usize = 400;
 
 const END_PAUSE: std::time::Duration = std::time::Duration::from_millis(5);
 
-/// How the helper is started.
+/// The command that starts a helper.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelperProgram {
     /// The executable.
     pub program: PathBuf,
-    /// Its arguments.
+    /// The arguments.
     pub arguments: Vec<OsString>,
-    /// Who it becomes; `None` where it stays who the worker is.
+    /// The user that the helper runs as; `None` for the worker's own user.
     pub user: Option<TaskUser>,
 }
 
 impl HelperProgram {
-    /// The running program with [`ENTRY`], also when its file was replaced since; and with the
-    /// limit of descriptors that this process was started with, for what the helper starts.
+    /// Returns the command that runs the current executable with [`ENTRY`], even if its file has
+    /// been replaced.
+    ///
+    /// Tasks get the descriptor limit that this process was started with.
     #[must_use]
     pub fn this_one(user: Option<TaskUser>) -> HelperProgram {
         let soft_limit = descriptors::original().map(|limit| limit.to_string().into());
@@ -91,9 +93,10 @@ impl HelperProgram {
     }
 }
 
-/// Starts processes through helpers, one for each process that runs: each is started when it is first
-/// needed and kept for the next process, until it dies. Copies share them; with the last of these they
-/// end.
+/// Starts processes through helpers, one helper per running process.
+///
+/// A helper is started on demand and reused until it dies. Clones share the helpers, and dropping
+/// the last clone stops them.
 #[derive(Clone, Debug)]
 pub struct Spawner {
     shared: Arc<Shared>,
@@ -112,22 +115,22 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     helpers: BTreeMap<u64, Arc<Helper>>,
-    /// Those of them that nobody uses.
+    /// The numbers of the unused helpers.
     idle: Vec<u64>,
-    /// Of helpers and of requests.
+    /// The last number given to a helper or a request.
     last_number: u64,
 }
 
-/// A mutex whose holders leave nothing half done, also where they panic.
+/// Locks a mutex and ignores poisoning: a panic under the lock cannot leave the state inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Names of the folders below `tasks` of a data folder in which a process ran when a predecessor of
-/// this worker died. [`Spawner::open`] removes them.
+/// Returns the names of the task folders in which a process was running when an earlier incarnation
+/// died. [`Spawner::open`] removes those folders.
 ///
 /// # Errors
-/// Where the folder cannot be read.
+/// Fails if the folder `tasks` cannot be read.
 pub(crate) fn left_running(data: &Path) -> io::Result<Vec<OsString>> {
     let mut left = Vec::new();
     let entries = match fs::read_dir(data.join(TASKS)) {
@@ -137,7 +140,7 @@ pub(crate) fn left_running(data: &Path) -> io::Result<Vec<OsString>> {
     };
     for entry in entries {
         let entry = entry?;
-        // A call has no folder of its own, only an empty file of that name.
+        // A call has no folder of its own, only an empty file with the same kind of name.
         if processes::was_running(&entry.path()) || entry.file_type()?.is_file() {
             left.push(entry.file_name());
         }
@@ -146,11 +149,12 @@ pub(crate) fn left_running(data: &Path) -> io::Result<Vec<OsString>> {
 }
 
 impl Spawner {
-    /// Tasks run below the folder `tasks` of a worker's data folder. What a predecessor left
-    /// running there is killed first, and what it left lying is removed.
+    /// Creates a spawner whose tasks run below `tasks` in a worker's data folder.
+    ///
+    /// First kills the processes and removes the files that an earlier incarnation left there.
     ///
     /// # Errors
-    /// Where something does not end, or the folder cannot be made.
+    /// Fails if a leftover process does not exit or the folder cannot be created.
     pub fn open(data: &Path, program: HelperProgram) -> io::Result<Spawner> {
         let data = &data.canonicalize()?;
         let folder = data.join(TASKS);
@@ -161,10 +165,10 @@ impl Spawner {
             user.admit(data)?;
             user.admit(&folder)?;
         }
-        // Nothing is to be removed through them.
+        // Unmount overlays first, so that nothing is removed through them.
         mount::clean_overlays(&folder);
         let (mut killed, mut tasks) = (0, Vec::new());
-        // The helpers first: they could start something more.
+        // Kill the helpers first, because they could start more processes.
         for entry in fs::read_dir(&folder)? {
             let entry = entry?;
             let (path, name) = (entry.path(), entry.file_name());
@@ -180,7 +184,7 @@ impl Spawner {
         for path in tasks {
             killed += processes::kill_left_over(&path, &path.join(MARK), user)?;
             if let Err(error) = crate::runtime::remove_folder(&path) {
-                // The next start tries it again; tasks have folders of their own.
+                // The next start tries again, and new tasks get folders of their own.
                 tracing::warn!(folder = %path.display(), %error,
                     "what a task left cannot be removed");
             }
@@ -202,29 +206,30 @@ impl Spawner {
         Ok(Spawner { shared, cgroups: Cgroups::default(), patience: KILL_PATIENCE })
     }
 
-    /// The same, and tasks with a memory limit get cgroups of their own where there are any.
+    /// Sets the cgroups for tasks with a memory limit.
     #[must_use]
     pub fn with_cgroups(self, cgroups: Cgroups) -> Spawner {
         Spawner { cgroups, ..self }
     }
 
-    /// The same, and helpers have less time to kill.
+    /// Sets the timeout for killing a process.
     #[cfg(test)]
     pub(crate) fn with_patience(self, patience: Duration) -> Spawner {
         Spawner { patience, ..self }
     }
 
-    /// How long a helper may take to tell of the end of what it was to kill.
+    /// Returns how long a helper may take to report the exit of a process that it must kill.
     pub(crate) fn patience(&self) -> Duration {
         self.patience
     }
 
-    /// What enforces memory limits.
+    /// Returns the cgroups that enforce limits.
     pub(crate) fn cgroups(&self) -> &Cgroups {
         &self.cgroups
     }
 
-    /// A cgroup for a process with a memory limit; `None` without a limit, or if none can be made.
+    /// Creates a cgroup for a process with a memory limit. Returns `None` if `limit_bytes` is 0 or
+    /// no cgroup can be created.
     pub(crate) fn cgroup(&self, limit_bytes: u64) -> Option<Cgroup> {
         if limit_bytes == 0 {
             return None;
@@ -235,31 +240,33 @@ impl Spawner {
         })
     }
 
-    /// Where the folders of tasks are; absolute.
+    /// Returns the absolute path of the folder that holds all task folders.
     pub(crate) fn folder(&self) -> &Path {
         &self.shared.folder
     }
 
-    /// The folders that tasks have as `$TMPDIR`.
+    /// Returns the folders that tasks get as `$TMPDIR`.
     pub(crate) fn temporary(&self) -> &TemporaryFolders {
         &self.shared.temporary
     }
 
-    /// Who processes run as, where that is another user than the worker's.
+    /// Returns the user that processes run as, if it differs from the worker's.
     pub(crate) fn user(&self) -> Option<TaskUser> {
         self.shared.program.user
     }
 
-    /// Kills what runs in the folder of a task that nobody watches any more.
+    /// Kills the processes of a task whose helper is gone.
     pub(crate) fn kill_left_over(&self, folder: &Path) -> io::Result<usize> {
         processes::kill_left_over(folder, &folder.join(MARK), self.user())
     }
 
-    /// Starts a process. With the entrance of a cgroup, it is in that before its program begins; if it
-    /// cannot enter, it runs outside.
+    /// Starts a process.
+    ///
+    /// Given the `entrance` of a cgroup, the process joins that cgroup before its program starts.
+    /// If it cannot join, it runs outside.
     ///
     /// # Errors
-    /// Where there is no helper and none can be started. That is no fault of the command's.
+    /// Fails if no helper is idle and none can be started. That is not the command's fault.
     pub(crate) fn spawn(
         &self,
         command: Command,
@@ -269,7 +276,7 @@ impl Spawner {
         self.spawn_with(command, entrance, None, tells_start)
     }
 
-    /// As [`Spawner::spawn`], with a standard input that is not empty.
+    /// Like [`Spawner::spawn`], with an optional descriptor for standard input.
     pub(crate) fn spawn_with(
         &self,
         command: Command,
@@ -283,7 +290,7 @@ impl Spawner {
         let tells_start = tells_start == TellsStart::Yes;
         let bytes = encode(&Request::Spawn { id, command, has_cgroup, has_stdin, tells_start });
         let ask = |(number, helper): (u64, Arc<Helper>)| {
-            // Where this fails, the helper ends with what is returned.
+            // If the write fails, dropping `running` stops the helper.
             let (shared, incoming) = (self.shared.clone(), Incoming::default());
             let (has_started, is_good, stops) = (false, false, 0);
             let running =
@@ -308,7 +315,7 @@ impl Spawner {
         ask(self.shared.start(self.cgroups.crowds())?)
     }
 
-    /// Closes the connections, as the end of the worker's process does.
+    /// Closes the connections, as the exit of the worker would.
     #[cfg(test)]
     pub(crate) fn hang_up(&self) {
         for helper in lock(&self.shared.state).helpers.values() {
@@ -316,7 +323,7 @@ impl Spawner {
         }
     }
 
-    /// The process of the first helper; `None` while there is none.
+    /// Returns the process ID of the first helper, if there is one.
     #[cfg(test)]
     pub(crate) fn helper(&self) -> Option<Pid> {
         let state = lock(&self.shared.state);
@@ -325,7 +332,7 @@ impl Spawner {
 }
 
 impl Shared {
-    /// A new number for a request, and a helper that nobody uses if there is one.
+    /// Returns a new request number and an idle helper, if there is one.
     fn take(&self) -> (u64, Option<(u64, Arc<Helper>)>) {
         let mut state = lock(&self.state);
         state.last_number += 1;
@@ -334,7 +341,7 @@ impl Shared {
         (id, idle.and_then(|number| Some((number, state.helpers.get(&number)?.clone()))))
     }
 
-    /// Starts another helper.
+    /// Starts a new helper.
     fn start(&self, crowds: &Crowds) -> io::Result<(u64, Arc<Helper>)> {
         let number = {
             let mut state = lock(&self.state);
@@ -347,34 +354,36 @@ impl Shared {
         Ok((number, helper))
     }
 
-    /// A helper is used no more: it waits for the next process, or it ends.
+    /// Releases a helper: keeps it for reuse if `is_good`, and otherwise stops it.
     fn give_back(&self, number: u64, is_good: bool) {
         let mut state = lock(&self.state);
         if is_good {
             state.idle.push(number);
         } else {
-            // Whoever holds it last ends it, outside of the lock.
+            // Dropping the last reference stops the helper, outside the lock.
             state.helpers.remove(&number);
         }
     }
 }
 
-/// Whether somebody wants to know that a process runs before it ended.
+/// A choice of whether the helper reports the start of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TellsStart {
-    /// [`Answer::Started`] comes first.
+    /// The first answer is [`Answer::Started`].
     Yes,
-    /// The first answer is the last one.
+    /// The helper sends only the final answer.
     No,
 }
 
-/// The helper is gone, and nobody knows how the process ended.
+/// The error for a dead helper. The result of its process is unknown.
 #[derive(Debug)]
 pub(crate) struct HelperDied;
 
-/// A process that a helper was asked for. If this is dropped before its end was told, it is killed
-/// together with its helper, which also ends where it could not end all that the process left: it
-/// would try that again with each process after it.
+/// A process that was requested from a helper.
+///
+/// Dropping this before the exit was reported kills both the process and the helper. The helper is
+/// also stopped if it could not kill all leftover processes, because it would retry that after
+/// every later process.
 #[derive(Debug)]
 pub(crate) struct Running {
     id: u64,
@@ -382,16 +391,16 @@ pub(crate) struct Running {
     helper: Arc<Helper>,
     incoming: Incoming,
     has_started: bool,
-    /// Whether the helper can have another process.
+    /// True if the helper can be reused.
     is_good: bool,
-    /// How often the helper was found stopped.
+    /// The number of times that the helper was found stopped.
     stops: u32,
     shared: Arc<Shared>,
 }
 
 impl Running {
-    /// What the helper says next of it; `None` where it says nothing for so long, or something is
-    /// written to `wake` before.
+    /// Waits for the helper's next answer. Returns `None` on timeout, or if `wake` becomes readable
+    /// first.
     pub(crate) fn wait(
         &mut self,
         patience: Timespec,
@@ -401,7 +410,7 @@ impl Running {
             match self.incoming.next::<Answer>() {
                 Ok(Some(answer)) if answer.id() == self.id => {
                     match answer {
-                        // Told again and again, it would keep the worker from all else.
+                        // A helper that repeated this forever would starve the slot.
                         Answer::Started { .. } if self.has_started => return Err(HelperDied),
                         Answer::Started { .. } => self.has_started = true,
                         Answer::NotStarted { .. } => self.is_good = true,
@@ -410,7 +419,7 @@ impl Running {
                     return Ok(Some(answer));
                 }
                 Ok(None) => {}
-                // A helper that says what it should not is not heard any more.
+                // Treat a helper that violates the protocol as dead.
                 Ok(Some(_)) | Err(_) => return Err(HelperDied),
             }
             let mut polled = [
@@ -434,52 +443,56 @@ impl Running {
         }
     }
 
-    /// Becomes readable when [`Running::wait`] has an answer.
+    /// Returns a descriptor that becomes readable when [`Running::wait`] has an answer.
     pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         self.helper.stream.as_fd()
     }
 
-    /// Whether it started, or tried to start, more processes and threads than it may have.
+    /// Returns true if the process tried to exceed its limit of processes and threads.
     pub(crate) fn is_crowded(&self) -> bool {
         self.helper.crowd.as_ref().is_some_and(Crowd::was_reached)
     }
 
-    /// Has SIGTERM sent to its process group.
+    /// Asks the helper to send SIGTERM to the process group.
     pub(crate) fn terminate(&self) {
         if let Ok(bytes) = encode(&Request::Terminate { id: self.id }) {
-            // The next wait tells if the helper died.
+            // If the helper died, the next wait reports it.
             let _ = (&self.helper.stream).write_all(&bytes);
         }
     }
 
-    /// Has its process group killed, and all that it started where that is bounded.
+    /// Asks the helper to kill the process group. With a `pids` cgroup, also kills all other
+    /// descendants.
     pub(crate) fn kill(&self) {
         if let Ok(bytes) = encode(&Request::Kill { id: self.id }) {
-            // That it died is told by the next wait.
+            // If the helper died, the next wait reports it.
             let _ = (&self.helper.stream).write_all(&bytes);
         }
-        // What left the group, too: the helper would find it generation by generation.
+        // Also kill processes that left the group. The helper would find them only one generation
+        // at a time.
         self.helper.crowd.iter().for_each(Crowd::kill);
     }
 
-    /// Makes the helper go on where somebody stopped it: a task of the same user may, also while the
-    /// helper has no process, and the next one would not begin. False where that was done too often.
+    /// Resumes the helper if it was stopped. Returns false if that has happened too often.
+    ///
+    /// A task of the same user can stop a helper, even an idle one, and the next process would then
+    /// never start.
     pub(crate) fn goes_on(&mut self) -> bool {
-        // Its number is its own until it is waited for, which its last holder does. This tells of a
-        // stop and not of an end.
+        // The process ID stays valid until the last owner reaps the helper. This call reports only
+        // stops, not exits.
         let helper = Pid::from_child(&self.helper.child);
         let stopped = waitid(WaitId::Pid(helper), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
         if stopped.is_ok_and(|it| it.is_some_and(|status| status.stopped())) {
             self.stops += 1;
-            // One that ended meanwhile is told by the next wait.
+            // If the helper has exited in the meantime, the next wait reports it.
             let _ = kill_process(helper, Signal::CONT);
         }
         self.stops <= STOPS
     }
 
-    /// Kills the helper, not what it started.
+    /// Kills the helper, but not its children.
     pub(crate) fn kill_helper(&self) {
-        // Its number is its own until it is waited for, which its last holder does.
+        // The process ID stays valid until the last owner reaps the helper.
         let _ = kill_process(Pid::from_child(&self.helper.child), Signal::KILL);
     }
 }
@@ -494,14 +507,14 @@ impl Drop for Running {
     }
 }
 
-/// A helper, which ends when this is dropped.
+/// A helper process, which is stopped on drop.
 #[derive(Debug)]
 struct Helper {
     child: Child,
     stream: UnixStream,
-    /// Tells a later worker which process it was.
+    /// The PID file that identifies the helper to a later incarnation.
     mark: PathBuf,
-    /// Dropped behind the helper's end: what it left ends with it.
+    /// Dropped after the helper has exited, which kills any processes that it left.
     crowd: Option<Crowd>,
 }
 
@@ -511,15 +524,16 @@ impl Helper {
         stream.set_write_timeout(Some(WRITE_PATIENCE))?;
         let mut command = std::process::Command::new(&program.program);
         if let Some(user) = program.user {
-            // Other groups are given up as well: a root that names a user does that.
+            // When root sets the user, the standard library also drops supplementary groups.
             command.uid(user.uid).gid(user.gid);
             if let Some(most) = crowds.together() {
-                // Where there are no cgroups, its own processes are all that a user can be told from.
+                // Without cgroups, processes can only be limited per user.
                 let bound = move || {
                     let limit = Rlimit { current: Some(most), maximum: Some(most) };
                     Ok(setrlimit(Resource::Nproc, limit)?)
                 };
-                // SAFETY: between fork and exec it makes one system call and allocates nothing.
+                // SAFETY: between fork and exec, the closure makes one system call and allocates
+                // nothing.
                 unsafe { command.pre_exec(bound) };
             }
         }
@@ -531,7 +545,7 @@ impl Helper {
             .stdout(Stdio::null())
             .spawn()?;
         let pid = Pid::from_child(&child);
-        // From here on it ends if anything fails.
+        // From here on, any failure drops and stops the helper.
         let mut helper = Helper { child, stream, mark, crowd: None };
         fs::write(&helper.mark, processes::mark(pid, first))?;
         helper.crowd = crowds.admit(pid);
@@ -541,7 +555,7 @@ impl Helper {
 
 impl Drop for Helper {
     fn drop(&mut self) {
-        // Closing this end is what tells the helper to end.
+        // The helper exits when its socket is closed.
         let _ = shutdown(&self.stream, Shutdown::Both);
         let ending = pidfd_open(Pid::from_child(&self.child), PidfdFlags::empty());
         let has_ended = ending.is_ok_and(|ending| {
@@ -550,14 +564,14 @@ impl Drop for Helper {
         if !has_ended {
             let _ = self.child.kill();
         }
-        // One that is traced cannot be waited for before its tracer ended, which nobody may see to.
+        // A traced process cannot be reaped until its tracer exits, which may never happen.
         for _ in 0..END_TRIES {
             if !matches!(self.child.try_wait(), Ok(None)) {
                 break;
             }
             std::thread::park_timeout(END_PAUSE);
         }
-        // The next start would find that it tells nothing that runs.
+        // If this fails, the next start finds that the file names no running process.
         let _ = fs::remove_file(&self.mark);
     }
 }
@@ -566,7 +580,7 @@ impl Drop for Helper {
 mod tests {
     use super::*;
 
-    /// A process whose helper says these things, and what the helpers are among.
+    /// Returns a process whose helper sends these answers, and the spawner's shared state.
     fn running(answers: &[Answer]) -> (Running, Arc<Shared>) {
         let (stream, mut theirs) = UnixStream::pair().unwrap();
         for answer in answers {
@@ -594,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn a_helper_is_used_again_only_where_nothing_of_its_process_is_left() {
+    fn a_helper_is_reused_only_if_its_process_left_nothing_running() {
         let ended = |is_alone| {
             let (exit_code, cpu_us, peak_memory_bytes) = (0, 1, 1);
             Answer::Ended { id: 7, exit_code, cpu_us, peak_memory_bytes, is_alone }
@@ -610,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn a_helper_that_tells_a_start_again_is_not_heard_any_more() {
+    fn a_helper_that_reports_a_start_twice_counts_as_dead() {
         let started = || Answer::Started { id: 7, pid: 1 };
         let (mut running, _shared) = running(&[started(), started()]);
         assert!(matches!(wait(&mut running), Ok(Some(_))));

@@ -1,8 +1,8 @@
-//! What Linux tells of processes under `/proc`, and how those are found that must not run on.
+//! Reads processes from `/proc`, and finds and kills those that must not keep running.
 //!
-//! A number of a process is used again, so one is told by its number, its start and the boot of the
-//! machine; beside that, tasks are known by the folder that their environment names, and what their
-//! helper still has to wait for by who its parent is.
+//! Process IDs are reused, so a PID file identifies a process by its ID, its start time and the
+//! boot ID. The processes of a task are also found by the folder that their environment names, and
+//! the children of a helper by their parent.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -20,28 +20,28 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::user::TaskUser;
 
-/// Name of the file in a folder that tells the process that runs there.
-/// The same in the folder of all tasks, with a number behind it, tells a helper.
+/// The name of the PID file in a task's folder. A helper's PID file has this name plus a number,
+/// and is in the folder of all tasks.
 pub(crate) const MARK: &str = "process";
 
-/// More than a mark has.
+/// An upper bound on the size of a PID file.
 const MARK_BYTES: u64 = 256;
 
-/// The variable that every task has and that names a place in its folder.
+/// The environment variable that every task has and that names a path in its folder.
 pub(crate) const OUTPUTS_VARIABLE: &str = "REMUDA_OUTPUTS";
 
-/// How often killing is tried, each time waiting up to [`PATIENCE`] for one that was killed.
+/// The number of attempts to kill processes. Each waits up to [`PATIENCE`] for one to exit.
 const ROUNDS: usize = 50;
 
 const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
-/// A process.
+/// A process as described by `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug)]
 struct Process {
     pid: Pid,
     parent: i32,
     group: i32,
-    /// Clock ticks from boot to its start.
+    /// The start time, in clock ticks since boot.
     start: u64,
     resident_pages: u64,
     is_ended: bool,
@@ -49,7 +49,7 @@ struct Process {
 
 impl Process {
     fn read(pid: Pid) -> Option<Process> {
-        // It is shorter than that, and comes at once.
+        // The file is shorter than the buffer, and one read returns all of it.
         let mut text = [0; 1024];
         let length = File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut text).ok()?;
         let text = text.get(..length)?;
@@ -67,7 +67,7 @@ impl Process {
         })
     }
 
-    /// Those of the machine that this process may see.
+    /// Returns all processes that are visible to this one.
     fn all() -> io::Result<Vec<Process>> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir("/proc")? {
@@ -78,7 +78,7 @@ impl Process {
         Ok(found)
     }
 
-    /// True for what was started with an output folder below `folder`.
+    /// Returns true if the process was started with an output folder below `folder`.
     fn is_task_of(&self, folder: &Path) -> bool {
         let Ok(environment) = std::fs::read(format!("/proc/{}/environ", self.pid)) else {
             return false;
@@ -90,7 +90,7 @@ impl Process {
     }
 }
 
-/// Which boot of the machine this is; nothing where it is not told.
+/// Returns the boot ID, or an empty string if it is unavailable.
 fn boot() -> &'static str {
     static BOOT: OnceLock<String> = OnceLock::new();
     BOOT.get_or_init(|| {
@@ -99,13 +99,13 @@ fn boot() -> &'static str {
     })
 }
 
-/// The length of every mark.
+/// Returns the fixed length of a PID file.
 pub(crate) fn mark_bytes() -> u64 {
-    // The numbers and what stands between them.
+    // The fields and their separators.
     (10 + 1 + 20 + 1 + 20 + 1 + boot().len() + 1) as u64
 }
 
-/// Clock ticks since boot, of those in which the starts of processes are told.
+/// Returns the time since boot, in the clock ticks that `/proc` uses for start times.
 pub(super) fn ticks() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     let per_second = rustix::param::clock_ticks_per_second().max(1);
@@ -113,23 +113,25 @@ pub(super) fn ticks() -> u64 {
     seconds.saturating_mul(per_second) + nanos / (1_000_000_000 / per_second)
 }
 
-/// What a mark says of a process that was started not before the tick `first` and just now: number,
-/// first and last tick of its start, boot. The kernel knows the tick, and is not asked for it: that
-/// would be a file of `/proc` more for each task. All are of one length, so that a new one may be
-/// written over an old one.
+/// Returns the content of the PID file for a process that was started between the tick `first` and
+/// now.
+///
+/// The fields are the process ID, the earliest and latest start tick, and the boot ID. Reading the
+/// exact tick would cost one more `/proc` file per task. The length is fixed, so that a new content
+/// can overwrite an old one.
 pub(super) fn mark(pid: Pid, first: u64) -> String {
     format!("{:010} {first:020} {:020} {}\n", pid.as_raw_nonzero(), ticks(), boot())
 }
 
-/// Makes a mark one that tells no process.
+/// Invalidates a PID file.
 pub(crate) fn unmark(mark: impl AsFd) -> io::Result<()> {
-    // That alone is enough: what begins with it is no number of a process.
+    // One byte is enough: the first field no longer parses as a process ID.
     rustix::io::pwrite(mark, b"x", 0)?;
     Ok(())
 }
 
-/// What a mark says; nothing where it is none. A task may have written to it, or put a pipe in its
-/// place: neither may fill the worker's memory or make it wait.
+/// Reads a PID file, or returns an empty string. A task may have enlarged the file or replaced it
+/// with a pipe, so the read is bounded and does not block.
 fn text_of_mark(mark: &Path) -> String {
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let file = File::options().read(true).custom_flags(flags).open(mark);
@@ -138,7 +140,8 @@ fn text_of_mark(mark: &Path) -> String {
     if read.is_ok() { text } else { String::new() }
 }
 
-/// The process of this boot that a mark's text tells, and the ticks in which it was started.
+/// Parses a PID file into the process ID and the range of start ticks. Returns `None` if the file
+/// is invalid or from another boot.
 fn told(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
     let mut parts = text.strip_suffix('\n')?.split(' ');
     let pid = Pid::from_raw(parts.next()?.parse().ok()?)?;
@@ -146,8 +149,8 @@ fn told(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
     (parts.next() == Some(boot()) && parts.next().is_none()).then_some((pid, starts))
 }
 
-/// The process that a mark tells, if it still runs. Where tasks have a user of their own,
-/// a task could have written the mark: only that user's processes are believed to be meant.
+/// Returns the process that a PID file names, if it is still running. A task could have forged the
+/// file, so if tasks have a separate user, the process must belong to that user.
 fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
     let (pid, starts) = told(&text_of_mark(mark_file))?;
     let process = Process::read(pid).filter(|process| !process.is_ended)?;
@@ -155,21 +158,22 @@ fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
     (is_theirs && starts.contains(&process.start)).then_some(process)
 }
 
-/// Whether a folder's mark tells a process of this boot, whatever became of it since: it ran when
-/// its worker died. After a boot nobody knows, and the task is not blamed for the machine's end.
+/// Returns true if a folder has a valid PID file from this boot, which means that its task was
+/// running when the worker died. After a reboot this returns false, so that a task is not blamed
+/// for a machine failure.
 pub(super) fn was_running(folder: &Path) -> bool {
     told(&text_of_mark(&folder.join(MARK))).is_some()
 }
 
-/// Who a process runs as.
+/// Returns the user ID of a process.
 fn user_of(pid: Pid) -> Option<u32> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("Uid:"))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Bytes of memory that the processes of a group have resident together; what they share counts
-/// for each.
+/// Returns the total resident memory of a process group in bytes. Shared memory counts once per
+/// process.
 pub(crate) fn group_memory(group: u32) -> u64 {
     let all = Process::all().unwrap_or_default();
     let own = all.iter().filter(|process| u32::try_from(process.group) == Ok(group));
@@ -177,16 +181,16 @@ pub(crate) fn group_memory(group: u32) -> u64 {
     pages.saturating_mul(rustix::param::page_size() as u64)
 }
 
-/// Kills every child of this process, and waits a moment for one of them. Their own children become
-/// this one's, where it is the one that gets those whose parents ended.
+/// Kills every child of this process and waits briefly for one to exit. If this process is a
+/// subreaper, it inherits their children.
 ///
 /// # Errors
-/// Where `/proc` cannot be read.
+/// Fails if `/proc` cannot be read.
 pub(super) fn kill_children() -> io::Result<()> {
     let own = rustix::process::getpid().as_raw_nonzero().get();
     let children: Vec<Process> =
         Process::all()?.into_iter().filter(|it| it.parent == own).collect();
-    // A child's number is its own until it is waited for.
+    // A child's process ID is not reused until the child is reaped.
     for child in &children {
         let _ = kill_process(child.pid, Signal::KILL);
     }
@@ -197,11 +201,11 @@ pub(super) fn kill_children() -> io::Result<()> {
     Ok(())
 }
 
-/// Kills the process that a mark tells, and its group, and whatever else was started as a task
-/// below a folder; returns when they have ended, with their number.
+/// Kills the process that a PID file names, its group, and all other task processes below `folder`.
+/// Waits until they have exited and returns their number.
 ///
 /// # Errors
-/// Where `/proc` cannot be read or something does not end.
+/// Fails if `/proc` cannot be read or a process does not exit.
 pub(super) fn kill_left_over(
     folder: &Path,
     mark_file: &Path,
@@ -220,11 +224,11 @@ pub(super) fn kill_left_over(
         if let Some(leader) = marked
             && leader.group == leader.pid.as_raw_nonzero().get()
         {
-            // It may have ended in between.
+            // The group may have exited in the meantime.
             let _ = kill_process_group(leader.pid, Signal::KILL);
         }
         for process in &found {
-            // The number may have been given to another one since it was read.
+            // The process ID may have been reused since it was read.
             let is_same = Process::read(process.pid).is_some_and(|now| now.start == process.start);
             if is_same && kill_process(process.pid, Signal::KILL).is_ok() {
                 killed += 1;
@@ -243,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_tells_one_process_only() {
+    fn a_pid_file_identifies_exactly_one_process() {
         let folder = tempfile::tempdir().unwrap();
         let own = rustix::process::getpid();
         let start = Process::read(own).unwrap().start;
@@ -282,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_says_that_a_process_started_when_it_was_started() {
+    fn a_pid_file_covers_the_start_time_that_the_kernel_reports() {
         let first = ticks();
         let mut child = std::process::Command::new("/bin/sleep").arg("60").spawn().unwrap();
         let text = mark(Pid::from_child(&child), first);
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_memory() {
+    fn the_memory_of_a_process_group_is_measured() {
         let group = rustix::process::getpgrp().as_raw_nonzero().get();
         assert!(group_memory(u32::try_from(group).unwrap()) > 100_000);
         assert_eq!(group_memory(u32::MAX), 0);

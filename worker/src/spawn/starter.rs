@@ -1,10 +1,9 @@
-//! The helper: a small process that starts what it is asked to, one process at a time, says how it
-//! ended, and kills.
+//! The spawn helper: a small process that starts one process at a time, kills it on request, and
+//! reports its exit.
 //!
-//! Whatever a process leaves behind becomes a child of its helper, which so knows whether anything is
-//! left, and ends it. It lives as long as the other end of its standard input, a socket. When that is closed, however
-//! the worker ended, it kills what runs and ends too. Deliberately not here: which program, which
-//! folder, which limit.
+//! The helper is a subreaper, so it inherits all processes that a task leaves behind and can kill
+//! them. Its standard input is a socket to the worker. When the socket closes, however the worker
+//! ended, the helper kills its processes and exits.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -30,24 +29,24 @@ use rustix::process::{
 use super::processes;
 use super::wire::{Answer, Command, Incoming, Request, encode, receive};
 
-/// How often a busy program is tried again (eyeballed: such a moment takes microseconds).
+/// The number of retries for an executable that is busy (estimated: that state lasts microseconds).
 const BUSY_TRIES: usize = 5;
 
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
-/// How often what a process left is killed: it may start others as fast as they are found.
+/// The number of rounds of killing leftover processes, which may fork as fast as they are found.
 const ROUNDS: usize = 50;
 
-/// How long what was killed is given until it is waited for again.
+/// The pause before another attempt to reap a killed process.
 const WAIT_PAUSE: Duration = Duration::from_millis(5);
 
-/// How often those are waited for that lost their parent while the process runs.
+/// The interval at which orphans are reaped while the process runs.
 const SWEEP: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
-/// How often the helper looks for the end of processes in their grace time.
+/// The interval at which the helper checks for exits during a grace period.
 const LINGER: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
-/// Runs the helper over the socket that is its standard input, until that is closed.
+/// Runs the helper on the socket that is its standard input, until the socket is closed.
 #[must_use]
 pub fn helper_main() -> ExitCode {
     let stream = match io::stdin().as_fd().try_clone_to_owned() {
@@ -57,15 +56,15 @@ pub fn helper_main() -> ExitCode {
     if stream.peer_addr().is_err() {
         return ExitCode::FAILURE;
     }
-    // Programs that use `select` fail with higher descriptors than they were made for.
+    // Restore the original limit: programs that use `select` fail with high descriptor numbers.
     let soft_limit = std::env::args().nth(2).and_then(|limit| limit.parse().ok());
     if soft_limit.is_some_and(|limit| descriptors::lower(limit).is_err()) {
         return ExitCode::FAILURE;
     }
     // Tasks get no terminal, and a terminal's signals reach only the worker.
     let _ = rustix::process::setsid();
-    // A batch system sends SIGTERM to every process, and the worker ends its helpers itself. A handler,
-    // unlike an ignored signal, is not passed on to tasks.
+    // A batch system sends SIGTERM to every process, but the worker stops its helpers itself.
+    // Unlike an ignored signal, a handler is not inherited by tasks.
     // SAFETY: the handler does nothing.
     unsafe { libc::signal(libc::SIGTERM, ignore as extern "C" fn(i32) as libc::sighandler_t) };
     let Ok(nothing) = File::open("/dev/null") else { return ExitCode::FAILURE };
@@ -83,7 +82,7 @@ pub fn helper_main() -> ExitCode {
     let ended = helper.run();
     if let Some(child) = helper.child.take() {
         child.kill();
-        // Nobody is left who would want to know how it ended.
+        // The worker is gone, so the result is not needed.
         let _ = wait_killing(child.pid);
     }
     if helper.is_reaper {
@@ -94,9 +93,9 @@ pub fn helper_main() -> ExitCode {
 
 extern "C" fn ignore(_: i32) {}
 
-/// The leader of a process group that has not been waited for, so that its number is its own.
+/// The leader of a process group. It has not been reaped, so its process ID is still valid.
 struct Child {
-    /// The request.
+    /// The ID of the request.
     id: u64,
     pid: Pid,
     ending: OwnedFd,
@@ -110,24 +109,24 @@ struct Usage {
 
 impl Child {
     fn kill(&self) {
-        // It may have no process left but the one that was not waited for.
+        // The group may contain only the unreaped leader.
         let _ = kill_process_group(self.pid, Signal::KILL);
-        // It may have gone into a group of somebody else. Its number is its own until the wait.
+        // The leader may have moved to another group. Its process ID is valid until it is reaped.
         let _ = kill_process(self.pid, Signal::KILL);
     }
 }
 
-/// What waiting for any child says.
+/// The result of waiting for a child.
 enum Waited {
-    /// This one ended.
+    /// This child has exited.
     Ended(Pid, Usage),
-    /// There are some, and none ended.
+    /// There are children, but none has exited.
     NotYet,
-    /// There are none.
+    /// There are no children.
     Nobody,
 }
 
-/// Waits for a child and tells what it used.
+/// Waits for a child and returns its exit code and resource usage.
 fn wait(pid: Pid) -> io::Result<Usage> {
     match wait_for(pid.as_raw_nonzero().get(), 0)? {
         Waited::Ended(_, usage) => Ok(usage),
@@ -135,9 +134,10 @@ fn wait(pid: Pid) -> io::Result<Usage> {
     }
 }
 
-/// Waits for a child that ended or was killed. One that another process traces cannot be waited for
-/// before that ended; where a process started its tracer itself, that lost its parent and is a child of
-/// this one.
+/// Reaps a child that has exited or was killed.
+///
+/// A traced child cannot be reaped until its tracer exits. A tracer that the child started is by
+/// now a child of the helper, so this kills all children between attempts.
 fn wait_killing(pid: Pid) -> io::Result<Usage> {
     for _ in 0..ROUNDS {
         match wait_for(pid.as_raw_nonzero().get(), libc::WNOHANG)? {
@@ -150,10 +150,10 @@ fn wait_killing(pid: Pid) -> io::Result<Usage> {
     Err(io::Error::other("somebody else traces it"))
 }
 
-/// Waits for a child, or for any, as wait4 does.
+/// Calls `wait4` for one child, or for any if `pid` is -1.
 fn wait_for(pid: i32, options: i32) -> io::Result<Waited> {
     let mut status = 0;
-    // SAFETY: all bytes zero is a value of this struct of integers.
+    // SAFETY: all zeros is a valid value of this struct of integers.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     let waited = loop {
         // SAFETY: both pointers are to locals of the right types that outlive the call.
@@ -183,8 +183,8 @@ fn wait_for(pid: i32, options: i32) -> io::Result<Waited> {
     Ok(Waited::Ended(pid, usage))
 }
 
-/// Ends all that a process left, whatever group or environment it gave itself: it lost its parent and
-/// became a child of this process. True where certainly nothing is left.
+/// Kills all leftover processes, which the helper has inherited regardless of their group or
+/// environment. Returns true if it is certain that none remains.
 fn end_rest() -> bool {
     for _ in 0..ROUNDS {
         loop {
@@ -204,19 +204,19 @@ fn end_rest() -> bool {
 
 struct Helper {
     stream: UnixStream,
-    /// What a process reads that reads its standard input.
+    /// `/dev/null`, the default standard input of a process.
     nothing: File,
     incoming: Incoming,
-    /// Descriptors whose records have not come as a whole.
+    /// The received descriptors whose records are not complete yet.
     descriptors: VecDeque<OwnedFd>,
-    /// Whether processes that lose their parent become children of this one.
+    /// True if the helper inherits orphaned descendants.
     is_reaper: bool,
-    /// Whether other processes of its user are kept out of this one.
+    /// True if other processes of the same user cannot trace or inspect the helper.
     is_closed: bool,
     child: Option<Child>,
     /// True from SIGTERM to SIGKILL.
     is_terminating: bool,
-    /// A leader that SIGTERM ended, while processes that it started use their grace time.
+    /// A leader that exited on SIGTERM while its descendants are still in their grace period.
     lingering: Option<(Child, Usage)>,
 }
 
@@ -252,7 +252,8 @@ impl Helper {
                     Request::Terminate { id } => {
                         for child in self.child.iter().filter(|it| it.id == id) {
                             self.is_terminating = self.is_reaper;
-                            // The group may be empty. A stopped process must go on to handle it.
+                            // The group may be empty. A stopped process must be resumed to handle
+                            // SIGTERM.
                             let _ = kill_process_group(child.pid, Signal::TERM);
                             let _ = kill_process_group(child.pid, Signal::CONT);
                         }
@@ -269,8 +270,8 @@ impl Helper {
         }
     }
 
-    /// Waits until the worker says something or the child ends: which of them. Those that lost their
-    /// parents and ended are not left lying while the child runs on.
+    /// Waits for a request or for the child's exit, and returns a flag for each. Also reaps orphans
+    /// periodically while the child runs.
     fn wait_for_any(&mut self) -> io::Result<(bool, bool)> {
         let is_ready = |it: &PollFd<'_>| !it.revents().is_empty();
         let worker = PollFd::new(&self.stream, PollFlags::IN);
@@ -299,11 +300,12 @@ impl Helper {
         }
     }
 
-    /// Waits for those that ended besides the child.
+    /// Reaps all children that have exited.
     fn sweep(&mut self) -> io::Result<()> {
         loop {
             match wait_for(-1, libc::WNOHANG)? {
-                // It ended just now. Its number is given to nobody else for a long time.
+                // The leader may have exited just now. Its process ID will not be reused for a long
+                // time.
                 Waited::Ended(pid, usage) => match self.child.take_if(|child| child.pid == pid) {
                     Some(child) if self.is_terminating => self.lingering = Some((child, usage)),
                     Some(child) => return self.ended(&child, &usage),
@@ -321,7 +323,7 @@ impl Helper {
         if self.is_terminating {
             // A shell dies of SIGTERM at once, while its program may still save its state.
             self.sweep()?;
-            // A leader that is traced cannot be waited for yet.
+            // A traced leader cannot be reaped yet.
             std::thread::park_timeout(if self.child.is_some() {
                 WAIT_PAUSE
             } else {
@@ -330,7 +332,7 @@ impl Helper {
             return Ok(());
         }
         let Some(child) = self.child.take() else { return Ok(()) };
-        // What the leader left in its group ends with it; the group's number is still its own.
+        // Kill the rest of the group. The unreaped leader keeps the group's ID valid.
         child.kill();
         let usage = wait_killing(child.pid)?;
         self.ended(&child, &usage)
@@ -356,9 +358,9 @@ impl Helper {
             return Err(damaged());
         }
         if !self.is_closed {
-            // A process of the same user could else trace this one and say anything in its name. Not
-            // before the worker wrote down which process this is: where `/proc` hides what one may
-            // not trace, it could not. What is executed here is open again.
+            // Otherwise a process of the same user could trace the helper and forge its answers.
+            // This must wait until the worker has recorded the helper's identity, because `/proc`
+            // may hide untraceable processes. `exec` resets the flag for tasks.
             set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
             self.is_closed = true;
         }
@@ -390,7 +392,7 @@ impl Helper {
     }
 }
 
-/// A sentence about the mount, if the file system of a path does not let programs run.
+/// Returns an explanation if `path` is on a file system that is mounted `noexec`.
 pub(super) fn noexec(path: &Path) -> Option<String> {
     let is_noexec =
         |it: &&Path| statvfs(*it).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::NOEXEC));
@@ -402,8 +404,10 @@ fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "not a record of the worker")
 }
 
-/// Starts a process, in a cgroup where one is given. What is used here without one lets the standard
-/// library start it without a fork, which would copy tables as large as this process.
+/// Starts a process, in a cgroup if `entrance` is given.
+///
+/// Without a cgroup, these options let the standard library avoid a fork, which would copy this
+/// process's page tables.
 fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) -> io::Result<Child> {
     let stdin = command
         .stdin
@@ -424,18 +428,19 @@ fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) ->
         .stderr(append_to(&command.stderr)?);
     if let Some(entrance) = entrance {
         let enter = move || {
-            // Where this fails, its cgroup stays empty: the worker sees that and measures instead.
+            // If this fails, the cgroup stays empty. The worker notices and measures the memory
+            // instead.
             let _ = rustix::io::write(&entrance, b"0");
             Ok(())
         };
-        // SAFETY: between fork and exec it makes one system call and allocates nothing.
+        // SAFETY: between fork and exec, the closure makes one system call and allocates nothing.
         unsafe { process.pre_exec(enter) };
     }
     let first = processes::ticks();
     let child = spawn(&mut process)?;
     let pid = Pid::from_child(&child);
     let marked = || {
-        // Over the mark of the task before, which is as long.
+        // Overwrite the PID file of the previous task, which has the same length.
         let mark = OpenOptions::new()
             .write(true)
             .create(true)
@@ -445,14 +450,14 @@ fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) ->
         Ok(pidfd_open(pid, PidfdFlags::empty())?)
     };
     marked().map(|ending| Child { id, pid, ending }).inspect_err(|_: &io::Error| {
-        // What nobody would find or watch must not run.
+        // A process that cannot be found or watched must not run.
         let _ = kill_process_group(pid, Signal::KILL);
         let _ = wait(pid);
     })
 }
 
-/// Whether a process was not started for want of something that this machine may have again in a
-/// moment: a full disk or too many processes of other tasks are no fault of this one's.
+/// Returns true if a start failed because of a temporary shortage on this machine. A full disk or
+/// too many processes of other tasks are not this task's fault.
 fn is_of_machine(error: &io::Error) -> bool {
     let wants = [
         libc::EAGAIN,
@@ -469,8 +474,10 @@ fn is_of_machine(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| wants.contains(&code))
 }
 
-/// A program that was written moments ago is busy for as long as a process that its writer was just
-/// starting has a copy of the descriptor: until that executes something.
+/// Spawns a process, retrying if the executable is busy.
+///
+/// A program that was just written is busy while a forked child of its writer still has the
+/// descriptor, which lasts until that child calls `exec`.
 fn spawn(process: &mut std::process::Command) -> io::Result<std::process::Child> {
     for _ in 0..BUSY_TRIES {
         match process.spawn() {
@@ -492,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_machine_lacks_is_no_fault_of_the_command() {
+    fn a_shortage_on_the_machine_is_not_the_commands_fault() {
         let folder = tempfile::tempdir().unwrap();
         let place = |name: &str| folder.path().join(name).into_os_string().into_encoded_bytes();
         let whole = Command {
@@ -512,7 +519,7 @@ mod tests {
             Ok(child) => panic!("{} runs", child.pid),
             Err(error) => is_of_machine(&error),
         };
-        // Where a disk is full, files are still made and nothing gets into them.
+        // On a full disk, files can still be created but not written to.
         assert!(refused(&Command { mark: b"/dev/full".to_vec(), ..whole.clone() }));
         assert!(!refused(&Command { program: b"/absent".to_vec(), ..whole.clone() }));
         let arguments = vec![vec![b'x'; 1 << 20]];
