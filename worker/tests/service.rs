@@ -1,4 +1,5 @@
-//! A whole worker, its sockets and slots real, among scripted masters, balancers and storage nodes.
+//! Tests of a whole worker, with real sockets and slots, against scripted masters, balancers and
+//! storage nodes.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -29,7 +30,7 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 const JOB: JobId = JobId(0x70);
 const STORAGE: NodeId = NodeId(3);
 
-/// A peer that answers by a script on a thread of its own, until it is dropped.
+/// A peer that answers with a script on its own thread until it is dropped.
 struct Scripted {
     address: String,
     stop: Stop,
@@ -87,7 +88,7 @@ fn answer_to(record: &Record<'_>, mut answer: Vec<u8>) -> Vec<Vec<u8>> {
     vec![answer]
 }
 
-/// Keeps blocks; tells the segments in them.
+/// Returns a storage script that accepts blocks and sends their content to `segments`.
 fn storage(segments: mpsc::Sender<Vec<u8>>) -> Script {
     Box::new(move |record| match record.message_type() {
         BlockQuery::TYPE => {
@@ -105,7 +106,8 @@ fn storage(segments: mpsc::Sender<Vec<u8>>) -> Script {
     })
 }
 
-/// Registers the worker, tells the ring, acknowledges status frames.
+/// Returns a master script that registers the worker, serves the ring and acknowledges status
+/// frames.
 fn master(balancer: String, storage: String, outcomes: mpsc::Sender<WorkerStatus>) -> Script {
     let mut came = BTreeMap::<u64, BTreeSet<u32>>::new();
     let mut acknowledge = move |frame: u64, position: u32, count: u32, record: &Record<'_>| {
@@ -160,7 +162,8 @@ fn master(balancer: String, storage: String, outcomes: mpsc::Sender<WorkerStatus
     })
 }
 
-/// Deals all tasks at the first heartbeat; tells what became free and what is settled.
+/// Returns a balancer script that dispatches all tasks at the first heartbeat. It sends the counts
+/// of finished and settled tasks to `told`.
 fn balancer(noop: Noop, task_count: u64, told: mpsc::Sender<(u8, u64)>) -> Script {
     let mut has_dealt = false;
     Box::new(move |record| match record.message_type() {
@@ -259,7 +262,7 @@ fn every_task_is_executed_reported_settled_and_accounted_for() {
 }
 
 #[test]
-fn a_worker_that_is_stopped_before_it_met_anybody_ends() {
+fn a_worker_stopped_before_its_first_connection_exits() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = NodeConfig::new(folder.path());
     node.masters = vec!["tcp://127.0.0.1:1".into()];

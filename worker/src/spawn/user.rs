@@ -1,41 +1,42 @@
-//! As whom tasks run where the worker is root, and what that user must be able to reach.
+//! Chooses the user that tasks run as if the worker is root, and checks that this user can reach
+//! the worker's folders.
 //!
-//! The helper becomes that user when it is started, before it starts anything. Deliberately not
-//! here: whose a task's folder is.
+//! The helper switches to that user at startup, before it starts any process.
 
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Who tasks run as where a worker is root and its settings name nobody.
+/// The default user of tasks if the worker is root.
 const NOBODY: &str = "nobody";
 
-/// The bit that lets everybody pass through a folder.
+/// The permission bit that lets other users traverse a folder.
 const PASS: u32 = 0o001;
 
-/// Another user than the worker's own.
+/// The user that tasks run as, if it differs from the worker's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskUser {
-    /// The user.
+    /// The user ID.
     pub uid: u32,
-    /// The only group.
+    /// The ID of the user's only group.
     pub gid: u32,
 }
 
 impl TaskUser {
-    /// The user that the settings mean, by name or number; empty for `nobody` where this process is
-    /// root. `None` where tasks run as this process does.
+    /// Resolves the `user` setting, a name or a number. An empty setting means `nobody` if this
+    /// process is root. Returns `None` if tasks run as this process's user.
     ///
     /// # Errors
-    /// A sentence, where there is no such user, or this process cannot become it.
+    /// Fails if the user does not exist or this process cannot switch to it.
     pub fn of_setting(setting: &str) -> io::Result<Option<TaskUser>> {
         let own = rustix::process::geteuid().as_raw();
         let users = fs::read("/etc/passwd").unwrap_or_default();
         choose(setting, own, &String::from_utf8_lossy(&users)).map_err(io::Error::other)
     }
 
-    /// Lets this user pass through a folder of the worker's, and tells where he cannot come so far.
+    /// Lets this user traverse one of the worker's folders. Fails if a parent folder blocks the
+    /// way.
     pub(super) fn admit(self, folder: &Path) -> io::Result<()> {
         let mode = fs::metadata(folder)?.permissions().mode();
         fs::set_permissions(folder, Permissions::from_mode(mode | PASS))?;
@@ -50,7 +51,7 @@ impl TaskUser {
         }
     }
 
-    /// The first folder on an absolute path that this user cannot pass through.
+    /// Returns the innermost folder on an absolute path that this user cannot traverse.
     pub(crate) fn closed(self, path: &Path) -> io::Result<Option<PathBuf>> {
         for folder in path.ancestors() {
             let metadata = fs::metadata(folder)?;
@@ -83,7 +84,8 @@ fn choose(setting: &str, own: u32, users: &str) -> Result<Option<TaskUser>, Stri
     }
 }
 
-/// A user by name or number. A number that has no line stands for a user of its own.
+/// Finds a user by name or number in the text of `/etc/passwd`. A number without an entry is used
+/// as both the user ID and the group ID.
 fn find(users: &str, wanted: &str) -> Option<TaskUser> {
     let number = wanted.parse::<u32>().ok();
     let mut lines = users.lines().filter_map(|line| {
@@ -104,7 +106,7 @@ mod tests {
                          nobody:x:65534:65533:nobody:/nonexistent:/usr/sbin/nologin\n";
 
     #[test]
-    fn who_tasks_run_as_follows_from_the_setting_and_from_who_the_worker_is() {
+    fn the_task_user_depends_on_the_setting_and_the_workers_user() {
         let ann = Some(TaskUser { uid: 1000, gid: 1001 });
         let nobody = Some(TaskUser { uid: 65534, gid: 65533 });
         for (setting, own, wanted) in [
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_folder_on_the_way_is_told() {
+    fn a_parent_folder_that_cannot_be_traversed_is_reported() {
         let place = tempfile::tempdir().unwrap();
         let stranger = TaskUser { uid: 4_000_000_000, gid: 4_000_000_000 };
         let inner = place.path().join("inner");

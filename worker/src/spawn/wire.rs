@@ -1,8 +1,8 @@
-//! What worker and helper say to each other: records behind their length, over a socket pair; with
-//! some of them comes a descriptor.
+//! The protocol between the worker and a helper: length-prefixed records over a socket pair, some
+//! with file descriptors.
 //!
-//! Both ends are the same build of the same program, so there is no version in it. A length above
-//! the limit or bytes that are no record end the connection.
+//! Both ends are the same build of the same program, so the protocol has no version. An oversized
+//! or malformed record ends the connection.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut, Write};
@@ -18,34 +18,35 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Longest record: a description's arguments and environment, with room to spare.
+/// The maximum size of a record. It fits a description's arguments and environment with room to
+/// spare.
 const RECORD_BYTES: usize = 16 << 20;
 
-/// What the worker asks for.
+/// A request from the worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "nearly every request is a spawn")]
 pub(super) enum Request {
     /// Start a process.
     Spawn {
-        /// What answers name it by; never used twice.
+        /// The unique ID that the answers refer to.
         id: u64,
-        /// What is started.
+        /// The process to start.
         command: Command,
-        /// Whether the entrance of the cgroup that it is put into came with this record.
+        /// True if the record comes with the `cgroup.procs` descriptor of a cgroup to join.
         has_cgroup: bool,
-        /// Whether its standard input came with this record, after the entrance.
+        /// True if the record comes with a descriptor for standard input, after that of the cgroup.
         has_stdin: bool,
-        /// Whether the worker wants to know when it runs, before it hears of its end.
+        /// True if the helper must report the start, in addition to the exit.
         tells_start: bool,
     },
-    /// Send SIGTERM to the process group of one. Its end is then told when all that it started has ended.
+    /// Send SIGTERM to a process group. The exit is then reported once all descendants have exited.
     Terminate {
-        /// Which.
+        /// The ID of the `Spawn` request.
         id: u64,
     },
-    /// Kill the process group of one, if it has not ended.
+    /// Kill a process group, unless it has exited.
     Kill {
-        /// Which.
+        /// The ID of the `Spawn` request.
         id: u64,
     },
 }
@@ -55,56 +56,56 @@ pub(super) enum Request {
 pub(crate) struct Command {
     /// The executable.
     pub(crate) program: Vec<u8>,
-    /// What it sees as its own name.
+    /// The value of `argv[0]`.
     pub(crate) name: Vec<u8>,
-    /// Its arguments behind that.
+    /// The remaining arguments.
     pub(crate) arguments: Vec<Vec<u8>>,
-    /// All that it finds in its environment.
+    /// The complete environment.
     pub(crate) environment: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Where it runs.
+    /// The working folder.
     pub(crate) folder: Vec<u8>,
-    /// The file that is its standard input.
+    /// The file to use as standard input.
     pub(crate) stdin: Option<Vec<u8>>,
-    /// The mask of the files that it makes.
+    /// The file mode creation mask.
     pub(crate) umask: u32,
-    /// The file that its standard output is appended to.
+    /// The file that standard output is appended to.
     pub(crate) stdout: Vec<u8>,
-    /// The file that its standard error is appended to.
+    /// The file that standard error is appended to.
     pub(crate) stderr: Vec<u8>,
-    /// The file that tells a later worker which process it was.
+    /// The PID file that identifies the process to a later incarnation.
     pub(crate) mark: Vec<u8>,
 }
 
-/// What the helper answers.
+/// An answer from the helper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub(crate) enum Answer {
-    /// It runs.
+    /// The process is running.
     Started {
-        /// The request.
+        /// The ID of the request.
         id: u64,
-        /// Its process and process group.
+        /// The ID of the process and of its group.
         pid: u32,
     },
-    /// It does not run, and nothing else will be said of it.
+    /// The process could not be started. No further answer follows.
     NotStarted {
-        /// The request.
+        /// The ID of the request.
         id: u64,
-        /// What the system says.
+        /// The error message.
         reason: String,
-        /// True where the machine lacks something at present, false where it is the command's fault.
+        /// True if the machine is temporarily short of something, false if the command is at fault.
         is_of_machine: bool,
     },
-    /// It ended, and its process group with it.
+    /// The process and its group have exited.
     Ended {
-        /// The request.
+        /// The ID of the request.
         id: u64,
-        /// Exit code, minus the signal's number where one ended it.
+        /// The exit code, or the negated signal number if a signal ended the process.
         exit_code: i32,
-        /// CPU time of it and of what it waited for, in microseconds.
+        /// The CPU time of the process and the children that it reaped, in microseconds.
         cpu_us: u64,
-        /// Largest resident memory of one process among them.
+        /// The highest peak resident memory of any one of those processes.
         peak_memory_bytes: u64,
-        /// True where certainly no process is left that it started, directly or not.
+        /// True if it is certain that no descendant of the process remains.
         is_alone: bool,
     },
 }
@@ -119,11 +120,11 @@ impl Answer {
     }
 }
 
-/// Bytes that are not what the other end may say.
+/// The error for a malformed or oversized record.
 #[derive(Debug)]
 pub(super) struct Damaged;
 
-/// A record behind its length.
+/// Encodes a record with its length prefix.
 pub(super) fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, Damaged> {
     let mut bytes = postcard::to_extend(record, vec![0; 4]).map_err(|_| Damaged)?;
     let length = bytes.len() - 4;
@@ -135,7 +136,7 @@ pub(super) fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, Damaged> {
     Ok(bytes)
 }
 
-/// Bytes that came and are not a whole record yet.
+/// A buffer for received bytes that do not form a complete record yet.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
     bytes: Vec<u8>,
@@ -146,7 +147,7 @@ impl Incoming {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next whole record.
+    /// Takes the next complete record.
     pub(super) fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Damaged> {
         let Some((length, rest)) = self.bytes.split_first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
@@ -180,7 +181,8 @@ pub(super) fn send_with(
     stream.write_all(bytes.get(sent..).unwrap_or_default())
 }
 
-/// Reads what came; 0 at the end. Descriptors are put behind those that came before.
+/// Reads bytes into `buffer` and appends any received descriptors to `descriptors`. Returns 0 at
+/// the end of the stream.
 pub(super) fn receive(
     stream: &UnixStream,
     buffer: &mut [u8],
@@ -189,7 +191,7 @@ pub(super) fn receive(
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let parts = &mut [IoSliceMut::new(buffer)];
-    // A program that is started finds none of them.
+    // Keep started programs from inheriting the descriptors.
     let received = recvmsg(stream, parts, &mut control, RecvFlags::CMSG_CLOEXEC)?;
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(came) = message {
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_out_whole_however_they_are_cut() {
+    fn records_are_reassembled_from_single_bytes() {
         let records = [Request::Kill { id: 7 }, Request::Kill { id: u64::MAX }];
         let bytes: Vec<u8> = records.iter().flat_map(|it| encode(it).unwrap()).collect();
         let (mut incoming, mut found) = (Incoming::default(), Vec::new());
