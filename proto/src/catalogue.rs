@@ -1,5 +1,7 @@
-//! The message catalogue: one table from which numbers, names, layouts, the C header and
-//! `docs/protocol.md` are derived. A number is never used again.
+//! The message catalogue: the one table of all messages.
+//!
+//! Message numbers, names and layouts, the C header and `docs/protocol.md` are derived from it. A
+//! message number is never reused.
 
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
@@ -36,41 +38,42 @@ use crate::messages::telemetry::{
 };
 use crate::record::{Layout, Message};
 
-/// Version of the protocol that this program speaks. A peer of another one is refused at `hello`.
+/// The protocol version of this program. A peer with another version is refused at `hello`.
 pub const PROTOCOL_VERSION: u32 = 1;
 
-/// Number and name of a message; implemented by the table below and nowhere else.
+/// The number and name of a message. Only the catalogue table implements this trait.
 pub trait Numbered {
     /// Byte 0 of the record.
     const NUMBER: u8;
-    /// Its name in C.
+    /// The name of the message in C.
     const NAME: &'static str;
 }
 
 /// How the masters treat a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A question with one record as its reply.
+    /// A query that is answered with one record.
     Read,
-    /// A question whose reply is any number of records, then `list_end`.
+    /// A query that is answered with any number of records, followed by `list_end`.
     List,
-    /// A change through the log. A client may repeat it under another request id.
+    /// A change that goes through the log. A client may repeat it under a new request id.
     Again,
-    /// A change through the log. A client must look at the state before it repeats it.
+    /// A change that goes through the log. A client must check the state before it repeats the
+    /// request.
     Once,
 }
 
 impl Rule {
-    /// True where the request goes through the log, and the masters remember its reply.
+    /// Returns true if the request goes through the log and the masters remember its reply.
     #[must_use]
     pub fn is_change(self) -> bool {
         matches!(self, Rule::Again | Rule::Once)
     }
 }
 
-/// A request to the masters; implemented by the table below and nowhere else.
+/// A request to the masters. Only the catalogue table implements this trait.
 pub trait Question: Message {
-    /// Its reply; of a listing, the records before `list_end`.
+    /// The type of the reply. For a listing, the type of the records before `list_end`.
     type Reply: Message;
 }
 
@@ -89,7 +92,7 @@ macro_rules! catalogue {
             const NAME: &'static str = stringify!($name);
         })*
 
-        /// Every message, in the order of the numbers.
+        /// All messages, ordered by number.
         pub const MESSAGES: &[Layout] = &[$(Layout {
             message_type: $number,
             name: stringify!($name),
@@ -108,7 +111,7 @@ macro_rules! catalogue {
 }
 
 catalogue! {
-    // The given structs.
+    // The given structs; see `record.rs`.
     0x01 worker_request             WorkerRequest            balancer -> worker;
     0x02 worker_status              WorkerStatus             worker   -> master;
     0x03 file_request               FileRequest              any      -> storage;
@@ -233,7 +236,7 @@ catalogue! {
     0x93 telemetry_snapshot         TelemetrySnapshot        any      -> any;
 }
 
-/// Position of each number in [`MESSAGES`], for a look-up without search.
+/// The position of each message number in [`MESSAGES`], for constant-time lookup.
 const POSITIONS: [u8; 256] = {
     let mut positions = [u8::MAX; 256];
     let mut at = 0;
@@ -248,13 +251,13 @@ const POSITIONS: [u8; 256] = {
 
 const _: () = assert!(MESSAGES.len() < u8::MAX as usize);
 
-/// What the catalogue says of a number; `None` for one that it does not have.
+/// Returns the layout of a message type, or `None` if the type is unknown.
 #[must_use]
 pub fn layout(message_type: u8) -> Option<&'static Layout> {
     MESSAGES.get(POSITIONS[message_type as usize] as usize)
 }
 
-/// The name of a number, for people.
+/// Returns the name of a message type, for display.
 #[must_use]
 pub fn name(message_type: u8) -> &'static str {
     layout(message_type).map_or("unknown message", |layout| layout.name)

@@ -1,9 +1,9 @@
-//! The description of a job: everything that a submission says beside the number of its tasks.
+//! The job description: everything in a submission except the number of tasks.
 //!
-//! It travels as one version byte and `postcard`, inline up to [`limits::DESCRIPTION_BYTES`] and as
-//! a file above that. The defaults of a submission stand here and nowhere else. What is read from
-//! outside is [validated](JobDescription::validate) before anybody acts on it; executing it is the
-//! worker's matter.
+//! A description is encoded as one version byte followed by `postcard` bytes. It is sent inline up
+//! to [`limits::DESCRIPTION_BYTES`] and stored as a file above that size. The defaults of a
+//! submission are defined only here. A description from outside must be
+//! [validated](JobDescription::validate) before it is used.
 
 mod calls;
 mod files;
@@ -37,46 +37,47 @@ pub use validation::{Invalid, is_resource_name};
 /// The first byte of an encoded description without [`Settings`].
 pub const DESCRIPTION_VERSION: u8 = 5;
 
-/// The first byte of one that has settings: the bytes of version 5 follow, then the settings.
+/// The first byte of an encoded description with [`Settings`]. The fields of version 5 follow, then
+/// the settings.
 pub const SETTINGS_VERSION: u8 = 6;
 
-/// `--retries`: a non-zero exit is the task's answer.
+/// The default of `--retries`: a non-zero exit code is the task's final result.
 pub const DEFAULT_RETRIES: u32 = 0;
 
-/// `--max-crashes`: how often a task's worker may die with it.
+/// The default of `--max-crashes`: how many times a worker may die while it runs a task.
 pub const DEFAULT_MAX_CRASHES: u32 = 5;
 
-/// Lost attempts of one task before it fails: shutdowns and cut-offs are not its fault, but an end
-/// there must be.
+/// The number of lost attempts after which a task fails. Shutdowns and lost connections are not the
+/// task's fault, but the attempts must end at some point.
 pub const MAX_LOST_ATTEMPTS: u32 = 100;
 
-/// `--cpus` in thousandths.
+/// The default of `--cpus`, in thousandths of a CPU.
 pub const DEFAULT_CPU_MILLI: u32 = 1000;
 
 /// `--cpus all`: a task takes every CPU of its worker.
 pub const ALL_CPUS: u32 = u32::MAX;
 
-/// What a job is to do.
+/// The program, inputs, resources and policies of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobDescription {
-    /// For people, and for `job_query`; not unique, may be empty.
+    /// A name for display and for `job_query`. It need not be unique and may be empty.
     pub name: String,
-    /// What executes its tasks, and what they are.
+    /// The way in which the tasks are executed.
     pub runtime: Runtime,
-    /// Environment variables of its tasks, in this order, on top of the worker's and below
-    /// Remuda's own.
+    /// The environment variables of the tasks, applied in this order. They override the worker's
+    /// variables, and Remuda's own variables override them.
     pub environment: Vec<(String, String)>,
-    /// What its tasks see under `$REMUDA_INPUTS`.
+    /// The files and trees that the tasks see under `$REMUDA_INPUTS`.
     pub inputs: Vec<Input>,
-    /// Addresses of registers that its tasks use: they run beside these where they can. Which ones
-    /// they do use is theirs.
+    /// The addresses of registers that the tasks use. Tasks run on the machines of these registers
+    /// if possible, but are free to use other registers.
     pub registers: Vec<u64>,
-    /// Patterns of files in the scratch folder that are outputs beside those in
+    /// Patterns of files in the scratch folder that count as outputs, in addition to the files in
     /// `$REMUDA_OUTPUTS`.
     pub outputs: Vec<String>,
-    /// For `--each-line`: what `{line}` stands for in each task.
+    /// For `--each-line`: the value of `{line}` for each task.
     pub lines: Option<Lines>,
-    /// For `--array`: what `{index}` stands for in each task.
+    /// For `--array`: the value of `{index}` for each task.
     pub array: Array,
     /// Thousandths of a CPU that a task takes, or [`ALL_CPUS`].
     pub cpu_milli: u32,
@@ -84,43 +85,47 @@ pub struct JobDescription {
     pub memory_bytes: u64,
     /// Named resources that a task takes, such as `gpu`.
     pub resources: BTreeMap<String, u64>,
-    /// How long an attempt may take.
+    /// The longest time that an attempt may run.
     pub time_limit: Option<Duration>,
-    /// How often a failed task is attempted again.
+    /// How many times a failed task is retried.
     pub retries: u32,
-    /// How often a task's worker may die with it before the task failed.
+    /// How many times a worker may die while it runs a task before the task fails.
     pub max_crashes: u32,
-    /// The job stops dealing once more tasks than this failed.
+    /// The job stops dispatching when more than this number of tasks have failed.
     pub max_fails: Option<u64>,
-    /// Jobs of a higher one are dealt first.
+    /// The priority. Jobs with a higher priority are dispatched first.
     pub priority: i32,
-    /// Whether none of its tasks is dealt before it is released.
+    /// True if no task is dispatched until the job is released.
     pub is_held: bool,
-    /// Whether the scratch folder stays after a task.
+    /// True if the scratch folder is kept after a task ends.
     pub keep_scratch: bool,
-    /// Replicas of what its tasks write; 0 for the cluster's default.
+    /// The number of replicas of the tasks' outputs; 0 for the cluster's default.
     pub replica_count: u8,
-    /// Who submits it, as that client says: for people.
+    /// The submitter, as claimed by the client. For display.
     pub owner: String,
-    /// For `remuda retry`: which tasks of which job its tasks are.
+    /// For `remuda retry`: the tasks of another job that this job retries.
     pub retry: Option<Retry>,
-    /// Whether each of its tasks may write over its inputs and beside them; what it changes is seen by
-    /// no other one.
+    /// True if each task may overwrite its inputs and add files to them. No other task sees these
+    /// changes.
     pub writable_inputs: bool,
 }
 
-/// The tasks of another job that a job tries again. Task 0 of the new job is the first of them, and
-/// so on; `{index}` and `{line}` stand for what they stood for there.
+/// The tasks of another job that a job retries.
+///
+/// Task 0 of the new job is the first of these tasks, and so on. `{index}` and `{line}` keep the
+/// values that they had in the original job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retry {
-    /// The other job; nil if the tasks are chosen numbers of an array that was never a job.
+    /// The original job; nil if the tasks are selected numbers of an array that was never submitted
+    /// as a job.
     pub job: JobId,
-    /// Its tasks, ascending, none twice.
+    /// The tasks of the original job, in ascending order and without overlap.
     pub tasks: Vec<Range<u64>>,
 }
 
 impl Retry {
-    /// The other job's task that `task` of the new one tries again; none beyond the last.
+    /// Returns the original task that `task` of the new job retries, or `None` if `task` is out of
+    /// range.
     #[must_use]
     pub fn origin(&self, task: TaskIndex) -> Option<TaskIndex> {
         let mut left = task.0;
@@ -134,7 +139,8 @@ impl Retry {
         None
     }
 
-    /// The task of the new job that tries `origin` again: the inverse of [`Retry::origin`].
+    /// Returns the task of the new job that retries `origin`. This is the inverse of
+    /// [`Retry::origin`].
     #[must_use]
     pub fn position(&self, origin: TaskIndex) -> Option<TaskIndex> {
         let at = self.tasks.iter().position(|run| run.contains(&origin.0))?;
@@ -143,37 +149,37 @@ impl Retry {
     }
 }
 
-/// What executes a job's tasks.
+/// The way in which a job's tasks are executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Runtime {
     /// A program of any kind.
     Command {
-        /// What is executed.
+        /// The program to execute.
         program: Program,
         /// Its arguments as raw bytes; `{index}` and `{line}` are replaced.
         arguments: Vec<Vec<u8>>,
     },
-    /// Nothing, for measuring.
+    /// Tasks that do nothing, for benchmarks.
     Noop(Noop),
-    /// A program whose description would be too long to travel inline: the rest of it is a file.
+    /// A job whose description is too long to be sent inline. The rest of the description is stored
+    /// in a file.
     Stored {
-        /// An encoded [`JobDescription`]. Its runtime, environment, inputs, outputs and tasks to
-        /// try again hold instead of those of the description that names it; all else in it is
-        /// ignored.
+        /// An encoded [`JobDescription`]. Its `runtime`, `environment`, `inputs`, `outputs` and
+        /// `retry` replace those of the inline description. Its other fields are ignored.
         file: FileId,
-        /// Its bytes, at most [`limits::DESCRIPTION_FILE_BYTES`].
+        /// The length of the file in bytes, at most [`limits::DESCRIPTION_FILE_BYTES`].
         length: u64,
     },
-    /// Segments of a job are packed into one. Only the masters submit it.
+    /// Merges segments of a job into one segment. Only the masters submit such a job.
     Fold {
-        /// The job whose segments they are.
+        /// The job that owns the segments.
         job: JobId,
-        /// Number of the fold, under which the masters list them.
+        /// The number of the merge, under which the masters list its segments.
         fold: u64,
     },
-    /// The blocks are marked that somebody refers to. Only the masters submit it.
+    /// Computes the live set: the blocks that are still in use. Only the masters submit such a job.
     Mark {
-        /// The sweep round that it is for.
+        /// The garbage collection round.
         round: u64,
     },
     /// Calls of a function. Needs data format 2.
@@ -183,9 +189,9 @@ pub enum Runtime {
 /// Where a program comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Program {
-    /// The worker's own: an absolute path, or a name that is looked up.
+    /// A program on the worker: an absolute path, or a name to look up.
     Path(Vec<u8>),
-    /// A file on storage, which is fetched completely before it is started.
+    /// A file in storage. The worker fetches all of it before starting it.
     File(FileId),
     /// The `program` bytes of the submission: a script with a shebang line, or an executable.
     Inline,
@@ -194,70 +200,71 @@ pub enum Program {
 /// A file or tree that tasks see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Input {
-    /// Where under `$REMUDA_INPUTS`: names separated by `/`, none of them `.` or `..`.
+    /// The path under `$REMUDA_INPUTS`: names separated by `/`, none of them `.` or `..`.
     pub name: String,
-    /// What is seen there.
+    /// The file or tree that appears at this path.
     pub source: InputSource,
-    /// Where each task sees another entry of a tree: the path of that in the tree, in which `{index}`
-    /// and `{line}` are replaced. Empty where all tasks see the whole.
+    /// If each task sees a different entry of a tree, the path of that entry, in which `{index}`
+    /// and `{line}` are replaced. Empty if all tasks see the whole source.
     pub entry: String,
 }
 
 impl Input {
-    /// An input that is the same for all tasks.
+    /// Creates an input that is the same for all tasks.
     #[must_use]
     pub fn whole(name: impl Into<String>, source: InputSource) -> Input {
         Input { name: name.into(), source, entry: String::new() }
     }
 }
 
-/// What an input is.
+/// The content of an input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InputSource {
     /// A file.
     File {
-        /// Which.
+        /// The UUID of the file.
         file: FileId,
-        /// Its bytes.
+        /// The length of the file in bytes.
         length: u64,
-        /// Whether it is shown as a program.
+        /// True if tasks see the file as executable.
         is_executable: bool,
     },
     /// A folder.
     Tree {
-        /// Its tree file.
+        /// The UUID of the tree file.
         tree: FileId,
-        /// Bytes of the tree file.
+        /// The length of the tree file in bytes.
         length: u64,
     },
-    /// A name in the masters' keyspace; resolved when the submission is applied, never seen by a
-    /// worker.
+    /// A name in the masters' keyspace. The masters resolve it when they apply the submission, so a
+    /// worker never sees this variant.
     Name(String),
 }
 
-/// The lines of `--each-line`, a file that each task reads its own piece of.
+/// The lines of `--each-line`, stored in a file from which each task reads its own line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lines {
-    /// The lines.
+    /// The file that contains the lines.
     pub text: FileId,
-    /// Bytes of the lines.
+    /// The length of `text` in bytes.
     pub text_length: u64,
-    /// One more `u64` (little-endian) than there are lines: where each begins in `text`, then the
-    /// end. A line ends before its line feed.
+    /// A file of little-endian `u64` values: the offset of each line in `text`, then the end
+    /// offset. The line feed is not part of a line.
     pub offsets: FileId,
 }
 
-/// The numbers of `--array 0-999:2`: `first`, then `step` more for each task.
+/// The task numbers of an option such as `--array 0-999:2`: they start at `first` and grow by
+/// `step`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Array {
-    /// Number of task 0.
+    /// The number of task 0.
     pub first: u64,
-    /// Distance of two neighbours.
+    /// The difference between the numbers of consecutive tasks.
     pub step: u64,
 }
 
 impl Array {
-    /// What `{index}` stands for; the highest number where it would be above that.
+    /// Returns the value of `{index}` for a task, saturating at `u64::MAX`.
     #[must_use]
     pub fn number(&self, task: TaskIndex) -> u64 {
         self.first.saturating_add(self.step.saturating_mul(task.0))
@@ -270,20 +277,20 @@ impl Default for Array {
     }
 }
 
-/// Bytes that are not a description.
+/// An error in encoding or decoding a description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotADescription {
-    /// Longer than the limit of where they stand.
+    /// The encoding exceeds the size limit for an inline or a stored description.
     TooLarge {
-        /// Their length.
+        /// The length of the encoding in bytes.
         length: usize,
     },
-    /// Written by a version that this one does not know.
+    /// The encoding has an unknown version.
     Version {
         /// The first byte.
         version: u8,
     },
-    /// They end too early, go on behind it, or have a value that does not exist.
+    /// The encoding is truncated, has trailing bytes or contains an invalid value.
     Damaged,
 }
 
@@ -306,7 +313,7 @@ impl fmt::Display for NotADescription {
 impl std::error::Error for NotADescription {}
 
 impl JobDescription {
-    /// A description with the defaults of a submission.
+    /// Creates a description with the defaults of a submission.
     #[must_use]
     pub fn new(runtime: Runtime) -> JobDescription {
         JobDescription {
@@ -335,8 +342,7 @@ impl JobDescription {
         }
     }
 
-    /// The description with what stands in the file that its runtime names: see
-    /// [`Runtime::Stored`].
+    /// Completes this description with the fields of its stored part. See [`Runtime::Stored`].
     #[must_use]
     pub fn with_stored(self, stored: JobDescription) -> JobDescription {
         JobDescription {
@@ -349,8 +355,8 @@ impl JobDescription {
         }
     }
 
-    /// The description as bytes. Up to [`limits::DESCRIPTION_BYTES`] they travel inline, above
-    /// that they are stored as a file.
+    /// Encodes the description. An encoding of up to [`limits::DESCRIPTION_BYTES`] is sent inline;
+    /// a longer one must be stored as a file.
     ///
     /// # Errors
     /// [`NotADescription::TooLarge`] above [`limits::DESCRIPTION_FILE_BYTES`].
@@ -358,9 +364,11 @@ impl JobDescription {
         encode(DESCRIPTION_VERSION, self)
     }
 
-    /// Reads a description that travelled inline. No bytes at all are the defaults with the
-    /// submission's own program, as a request in the given form means them. It passes over
-    /// [`Settings`]: a node that accepts or runs the job reads a [`FullDescription`].
+    /// Decodes a description that was sent inline.
+    ///
+    /// Empty input, as in a request in the given form, yields the defaults with the submission's
+    /// inline program. [`Settings`] are dropped, so a node that accepts or runs the job must decode
+    /// a [`FullDescription`] instead.
     ///
     /// # Errors
     /// [`NotADescription`].
@@ -368,7 +376,7 @@ impl JobDescription {
         FullDescription::decode(bytes).map(|full| full.description)
     }
 
-    /// Reads a description that was stored as a file. It is not validated yet.
+    /// Decodes a description that was stored as a file, without validating it.
     ///
     /// # Errors
     /// [`NotADescription`].

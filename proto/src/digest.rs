@@ -1,8 +1,9 @@
-//! Digests: how bytes get their UUID, and how they are verified against it.
+//! Digests: how the UUID of a block is computed from its bytes, and how bytes are verified against
+//! a UUID.
 //!
-//! A digest is BLAKE3 in its `derive_key` mode under one of two contexts, so that no file's content
-//! can pass for a manifest and no manifest for content: the context under which a block verifies
-//! tells which of the two it is. What a manifest holds is [`crate::manifest`]'s matter.
+//! A digest is BLAKE3 in `derive_key` mode, with one context for content and another for manifests.
+//! File content therefore cannot be mistaken for a manifest or vice versa, and the context under
+//! which a block verifies reveals its kind. See [`crate::manifest`] for the content of a manifest.
 
 use std::fmt;
 
@@ -16,14 +17,14 @@ pub const CONTENT_CONTEXT: &str = "Remuda 2026-11-21 block content";
 /// Context string of a manifest.
 pub const MANIFEST_CONTEXT: &str = "Remuda 2026-11-21 file manifest";
 
-/// A BLAKE3 digest of 32 bytes; which context it is under, its place says.
+/// A 32-byte BLAKE3 digest. The value does not record the context under which it was computed.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize,
 )]
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// The digest of a whole block.
+    /// Computes the digest of a whole block.
     #[must_use]
     pub fn of(kind: BlockKind, bytes: &[u8]) -> Digest {
         let mut hasher = BlockHasher::new(kind);
@@ -31,10 +32,12 @@ impl Digest {
         hasher.finish()
     }
 
-    /// The UUIDv8 (RFC 9562) made from the digest: its first 16 bytes in order, with the upper four
-    /// bits of byte 6 replaced by 8 (the version) and the upper two bits of byte 8 by binary 10
-    /// (the variant). 122 bits of the digest are in it. As a 128-bit number the first byte is the
-    /// highest, so `upper` on the wire is bytes 0 to 7 read big-endian.
+    /// Returns the UUIDv8 (RFC 9562) derived from the digest.
+    ///
+    /// The UUID is the first 16 bytes of the digest, with the upper four bits of byte 6 replaced by
+    /// 8 (the version) and the upper two bits of byte 8 by binary 10 (the variant). It keeps 122
+    /// bits of the digest. The first byte is the most significant one of the 128-bit number, so
+    /// `upper` on the wire is bytes 0 to 7 read as big-endian.
     #[must_use]
     pub const fn to_uuid(self) -> u128 {
         let mut number = 0u128;
@@ -46,13 +49,13 @@ impl Digest {
         number & !(0xf << 76) & !(0x3 << 62) | (0x8 << 76) | (0x2 << 62)
     }
 
-    /// The block that has this digest.
+    /// Returns the UUID of the block with this digest.
     #[must_use]
     pub const fn block_id(self) -> BlockId {
         BlockId(self.to_uuid())
     }
 
-    /// The file whose only block, or whose manifest, has this digest.
+    /// Returns the UUID of the file whose only block, or whose manifest, has this digest.
     #[must_use]
     pub const fn file_id(self) -> FileId {
         FileId(self.to_uuid())
@@ -71,12 +74,12 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Makes the digest of a block from pieces that come one after the other.
+/// An incremental hasher for the digest of a block.
 #[derive(Clone, Debug)]
 pub struct BlockHasher(blake3::Hasher);
 
 impl BlockHasher {
-    /// Begins a block of the given kind.
+    /// Creates a hasher for a block of the given kind.
     #[must_use]
     pub fn new(kind: BlockKind) -> BlockHasher {
         BlockHasher(blake3::Hasher::new_derive_key(match kind {
@@ -85,24 +88,24 @@ impl BlockHasher {
         }))
     }
 
-    /// Goes on with the next piece.
+    /// Adds the next bytes of the block.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The digest of everything so far.
+    /// Returns the digest of all bytes added so far.
     #[must_use]
     pub fn finish(&self) -> Digest {
         Digest(*self.0.finalize().as_bytes())
     }
 }
 
-/// Bytes that are not those of the block that they are said to be.
+/// The error for bytes that do not match the expected block UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongDigest {
-    /// The block that was wanted.
+    /// The expected UUID.
     pub wanted: BlockId,
-    /// The block that the bytes are.
+    /// The UUID computed from the bytes.
     pub found: BlockId,
 }
 
@@ -114,20 +117,21 @@ impl fmt::Display for WrongDigest {
 
 impl std::error::Error for WrongDigest {}
 
-/// Checks that bytes are the named block of the given kind, and returns their full digest.
+/// Verifies that `bytes` are the block `block` of the given kind, and returns their full digest.
 ///
 /// # Errors
-/// [`WrongDigest`] where they are another.
+/// [`WrongDigest`] if the digest does not match.
 pub fn verify(kind: BlockKind, block: BlockId, bytes: &[u8]) -> Result<Digest, WrongDigest> {
     let digest = Digest::of(kind, bytes);
     let found = digest.block_id();
     if found == block { Ok(digest) } else { Err(WrongDigest { wanted: block, found }) }
 }
 
-/// Finds out what a whole block holds: the kind under which it verifies.
+/// Determines the kind of a whole block by verifying it under each context.
 ///
 /// # Errors
-/// [`WrongDigest`] (as of content) where it verifies under neither.
+/// [`WrongDigest`] if it verifies under neither. The error has the UUID computed as content, unless
+/// the block is too large to be content.
 pub fn recognise(block: BlockId, bytes: &[u8]) -> Result<(BlockKind, Digest), WrongDigest> {
     let largest_content = limits::BLOCK_BYTES;
     if bytes.len() > largest_content {
@@ -168,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_give_the_digest_of_the_whole() {
+    fn incremental_hashing_gives_the_digest_of_the_whole() {
         let bytes: Vec<u8> = (0..100_000u32).map(|n| n as u8).collect();
         let mut hasher = BlockHasher::new(BlockKind::Content);
         bytes.chunks(777).for_each(|piece| hasher.update(piece));

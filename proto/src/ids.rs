@@ -1,4 +1,5 @@
-//! Identifiers: one type for each idea, so that no bare number crosses a function as an id.
+//! Identifier types. Each kind of id has its own type, so that ids are never passed as bare
+//! numbers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use uuid::Uuid;
 
 use crate::wire::WireUuid;
 
-/// A text that is not the identifier it should be.
+/// The error for a string that cannot be parsed as an id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotAnId {
     what: &'static str,
@@ -31,19 +32,19 @@ macro_rules! uuid_ids {
         pub struct $name(pub u128);
 
         impl $name {
-            /// The id as it travels: upper and lower half.
+            /// Returns the wire form of the id: its upper and lower half.
             #[must_use]
             pub const fn to_wire(self) -> WireUuid {
                 WireUuid::new(self.0)
             }
 
-            /// A random id (UUIDv4) from 128 random bits; the caller brings the randomness.
+            /// Creates a UUIDv4 from 128 random bits that the caller supplies.
             #[must_use]
             pub const fn from_random(bits: u128) -> $name {
                 $name(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().as_u128())
             }
 
-            /// True for the all-zero id, which stands for "none".
+            /// Returns true for the all-zero id, which means "none".
             #[must_use]
             pub const fn is_nil(self) -> bool {
                 self.0 == 0
@@ -80,21 +81,21 @@ macro_rules! uuid_ids {
 }
 
 uuid_ids! {
-    /// A cluster: drawn by `cluster init`, carried by every `hello`.
+    /// The UUID of a cluster. `cluster init` generates it, and every `hello` carries it.
     ClusterId, "cluster UUID";
-    /// A process of a tier, or a client. Daemons keep theirs in the data folder; a client process
-    /// draws a new one at each start.
+    /// The UUID of a node or client. A daemon keeps its UUID in its data folder; a client generates
+    /// a new one at each start.
     NodeId, "node UUID";
-    /// A job; chosen by the client, so that submitting again is harmless.
+    /// The UUID of a job. The client chooses it, so that repeating a submission is harmless.
     JobId, "job UUID";
-    /// A file: made from the digest of its content (one block) or of its manifest (several).
+    /// The UUID of a file, derived from the digest of its only block or of its manifest.
     FileId, "file UUID";
-    /// A block: made from the digest of its bytes.
+    /// The UUID of a block, derived from the digest of its bytes.
     BlockId, "block UUID";
-    /// A storage node's data folder; a folder that was emptied has another one.
+    /// The UUID of a storage node's data folder. An emptied folder gets a new UUID.
     StoreId, "store UUID";
-    /// A machine: nodes on the same one reach each other without a network. Nil where it is not
-    /// known.
+    /// The UUID of a machine, or nil if unknown. Nodes on the same machine reach each other without
+    /// a network.
     MachineId, "machine UUID";
 }
 
@@ -107,7 +108,7 @@ macro_rules! number_ids {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The one after this.
+            /// Returns the next number.
             #[must_use]
             pub const fn next(self) -> $name {
                 $name(self.0 + 1)
@@ -123,23 +124,24 @@ macro_rules! number_ids {
 }
 
 number_ids! {
-    /// Fences a lease; what carries an older one is refused. From one counter of the whole
-    /// cluster that never restarts. 0 is older than every granted one.
+    /// The fencing number of a lease; messages with a lower epoch are refused. Epochs come from one
+    /// cluster-wide counter that never resets. 0 is lower than every granted epoch.
     Epoch;
-    /// One state of the ring of storage nodes.
+    /// The number of a state of the storage ring.
     RingVersion;
     /// Position of an entry in the Raft log.
     LogIndex;
-    /// How often a data folder has been started; tells a restarted process from its predecessor
-    /// without comparing clocks.
+    /// The number of times that a node was started with its data folder. It distinguishes a
+    /// restarted process from its predecessor without comparing clocks.
     Incarnation;
-    /// One connection of a node: (incarnation << 32) | sockets opened since. Later is higher.
+    /// The number of a node's connection: `(incarnation << 32) | sockets opened since the start`.
+    /// Later connections have higher numbers.
     Generation;
-    /// A request within its sender's life. For changing requests also the number under which the
-    /// masters remember the reply.
+    /// The number of a request, unique within the lifetime of its sender. The masters remember the
+    /// reply to a changing request under this number.
     RequestId;
-    /// One execution of a run of tasks: max(lease epoch, move number) << 32 | sequence. A later
-    /// attempt is always the higher one.
+    /// The number of one execution of a run of tasks: `max(lease epoch, move number) << 32 |
+    /// sequence`. A later attempt always has a higher number.
     Attempt;
     /// Index of a task in its job.
     TaskIndex;
@@ -150,7 +152,7 @@ number_ids! {
 pub struct TaskId {
     /// The job.
     pub job: JobId,
-    /// Which of its tasks.
+    /// The index of the task in the job.
     pub index: TaskIndex,
 }
 
@@ -161,7 +163,7 @@ impl fmt::Display for TaskId {
 }
 
 impl Generation {
-    /// The generation of the `opened`-th socket of an incarnation.
+    /// Returns the generation of the `opened`-th socket of an incarnation.
     #[must_use]
     pub const fn of(incarnation: Incarnation, opened: u32) -> Generation {
         Generation((incarnation.0 << 32) | opened as u64)

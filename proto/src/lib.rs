@@ -1,8 +1,13 @@
-//! What two processes of Remuda must agree about, byte for byte, and nothing else.
+//! The formats and rules on which all Remuda processes must agree, byte for byte.
 //!
-//! Message structs, ids, limits, status codes, digests and the ring's placement rule. No sockets,
-//! no files, no clock. Every tier and every client depends on this crate; it depends on none of
-//! ours. Start with [`record`] (how a message is framed) and [`catalogue`] (which there are).
+//! [`messages`] declares the wire structs from the field types in [`wire`] and the enumerations in
+//! [`status`]. [`catalogue`] numbers them and [`record`] frames them; start reading with those two.
+//! [`description`], [`manifest`], [`tree`], [`segment`], [`mark`] and [`name`] define stored
+//! formats. [`digest`] gives blocks their UUIDs, and [`ring`] and [`register`] place data on
+//! storage nodes.
+//!
+//! This crate uses no sockets, files or clocks. Every tier and client depends on it, and it depends
+//! on no other Remuda crate.
 
 pub mod catalogue;
 pub mod description;

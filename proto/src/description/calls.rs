@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::Pointer;
 
-/// The only language so far.
+/// The only supported language.
 pub const PYTHON: &str = "python";
 
-/// The output that holds the value that a call returned.
+/// The name of the output that holds the return value of a call.
 pub const RESULT_OUTPUT: &[u8] = b"result.pickle";
 
 /// The interpreter and the code that a job's calls need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calls {
-    /// [`PYTHON`].
+    /// The language; always [`PYTHON`].
     pub language: String,
     /// The version that the interpreter must have, such as `3.11`.
     pub version: String,
@@ -27,7 +27,8 @@ pub struct Calls {
     pub client_interpreter: String,
     /// Trees that the interpreter searches for modules, in this order, before its own.
     pub code: Vec<Pointer>,
-    /// Every other file or tree that `program` and the items refer to. Sweeps do not read pickles.
+    /// All other files and trees that `program` and the items refer to. They must be listed because
+    /// garbage collection does not read pickles.
     pub files: Vec<Pointer>,
     /// True if each call gets a new interpreter.
     pub is_fresh: bool,

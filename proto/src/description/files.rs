@@ -1,18 +1,18 @@
-//! The files that a description names, for whoever has to know what is referred to.
+//! Lists the files that a description refers to.
 
 use super::{InputSource, JobDescription, Program, Runtime};
 use crate::ids::FileId;
 use crate::name::Pointer;
 use crate::status::RootKind;
 
-/// A file that a description names.
+/// A file that a description refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NamedFile {
-    /// Which.
+    /// The UUID of the file.
     pub file: FileId,
-    /// What it refers to itself.
+    /// The kind of file, which determines the other files that it refers to.
     pub kind: RootKind,
-    /// Its bytes; 0 where the description does not say.
+    /// The length in bytes; 0 if the description does not include it.
     pub length: u64,
 }
 
@@ -23,8 +23,8 @@ impl From<Pointer> for NamedFile {
 }
 
 impl JobDescription {
-    /// Program, inputs and lines, and what of the description is a file itself. Inputs that are given
-    /// by name are left out.
+    /// Returns the files of the program, the inputs, the lines and the stored part of the
+    /// description. Inputs that are specified by name are omitted.
     #[must_use]
     pub fn files(&self) -> Vec<NamedFile> {
         let named = |file, kind, length| NamedFile { file, kind, length };
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn program_inputs_and_lines_are_named() {
+    fn files_lists_the_program_inputs_and_lines() {
         let program = Program::File(FileId(1));
         let runtime = Runtime::Command { program, arguments: Vec::new() };
         let mut description = JobDescription::new(runtime);

@@ -1,39 +1,41 @@
-//! The runtime that does nothing, for measuring: exit code and duration of each task follow from a
-//! seed, so that a benchmark can tell every outcome without having run it, and runs of equal
-//! outcomes cannot be foreseen by whoever deals them.
+//! The no-op runtime, for benchmarks.
+//!
+//! The exit code and duration of each task are derived from a seed. A benchmark can therefore
+//! compute every outcome without running the task, while the balancer cannot predict runs of equal
+//! outcomes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::TaskIndex;
 use crate::time::Duration;
 
-/// What tasks of the noop runtime pretend.
+/// The behaviour that no-op tasks simulate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Noop {
-    /// Where everything follows from.
+    /// The seed from which all outcomes and outputs are derived.
     pub seed: u64,
     /// Shortest duration of a task.
     pub shortest: Duration,
-    /// Longest duration of a task; a task takes something between the two.
+    /// Longest duration of a task. Each duration is drawn between `shortest` and `longest`.
     pub longest: Duration,
-    /// Of a million tasks, how many end with an exit code that is not 0.
+    /// The number of tasks per million that end with a non-zero exit code.
     pub failed_per_million: u32,
     /// Bytes that each task prints, at most [`PACKED_OUTPUT_BYTES`](crate::limits::PACKED_OUTPUT_BYTES);
     /// see [`Noop::printed`].
     pub output_bytes: u32,
 }
 
-/// How one task of the noop runtime ends, in every attempt.
+/// The outcome of one no-op task, which is the same in every attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoopOutcome {
     /// Exit code: 0, or 1 to 3.
     pub exit_code: i32,
-    /// How long it takes.
+    /// The duration of the task.
     pub duration: Duration,
 }
 
 impl Noop {
-    /// How a task ends.
+    /// Returns the outcome of a task.
     #[must_use]
     pub fn outcome(&self, task: TaskIndex) -> NoopOutcome {
         let mut random = SplitMix { state: mix(self.seed) ^ task.0 };
@@ -44,7 +46,8 @@ impl Noop {
         NoopOutcome { exit_code, duration }
     }
 
-    /// What a task prints, in every attempt: lower-case letters and a line feed at the end.
+    /// Returns the output of a task: lower-case letters followed by a line feed. It is the same in
+    /// every attempt.
     #[must_use]
     pub fn printed(&self, task: TaskIndex) -> Vec<u8> {
         let mut random = SplitMix { state: mix(self.seed ^ 1) ^ task.0 };
@@ -57,13 +60,14 @@ impl Noop {
     }
 }
 
-/// The generator SplitMix64: part of what two programs agree about, so it is spelt out here.
+/// The SplitMix64 generator. It is implemented here because all programs must agree on its output.
 struct SplitMix {
     state: u64,
 }
 
 impl SplitMix {
-    /// A number below `bound` (which is above 0), by the upper half of a product.
+    /// Returns a number below `bound`, which must be positive, using the upper half of a 128-bit
+    /// product.
     fn below(&mut self, bound: u64) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         ((u128::from(mix(self.state)) * u128::from(bound)) >> 64) as u64
@@ -98,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_never_changes() {
+    fn printed_output_never_changes() {
         let printed = |task| String::from_utf8(noop().printed(TaskIndex(task))).unwrap();
         assert_eq!([printed(0), printed(1)], ["bikyuzycyuvqwqokzyx\n", "tirvkarerbgrxvxsqwh\n"]);
         assert_eq!(Noop::default().printed(TaskIndex(0)), b"");
     }
 
     #[test]
-    fn outcomes_have_the_asked_shares() {
+    fn outcomes_follow_the_configured_distribution() {
         let outcomes: Vec<NoopOutcome> =
             (0..100_000).map(|task| noop().outcome(TaskIndex(task))).collect();
         let failed = outcomes.iter().filter(|outcome| outcome.exit_code != 0).count();

@@ -1,4 +1,4 @@
-//! The settings of a description as typed values. See `settings.rs` for their bytes.
+//! The settings of a description as typed values. See `settings.rs` for their encoding.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,11 +6,12 @@ use super::Settings;
 use crate::ids::JobId;
 use crate::time::Duration;
 
-/// The time between SIGTERM and SIGKILL unless a job sets another, and the most when a worker stops.
+/// The default time between SIGTERM and SIGKILL, and the upper limit of that time when a worker
+/// stops.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
-/// The input that `--workdir` makes.
+/// The name of the input that `--workdir` creates.
 pub const WORKDIR_INPUT: &str = ".workdir";
-/// The input that `--stdin` makes.
+/// The name of the input that `--stdin` creates.
 pub const STDIN_INPUT: &str = ".stdin";
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
@@ -20,7 +21,7 @@ pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
 /// The umask of tasks without [`UMASK_VARIABLE`].
 pub const DEFAULT_UMASK: u32 = 0o022;
 
-/// Declares the settings. A number is never used again, and its type never changes.
+/// Declares the settings. A number is never reused, and its type never changes.
 macro_rules! options {
     ($($(#[doc = $doc:literal])+ $number:literal $name:ident: $kind:ty,)+) => {
         /// Everything that a job can ask for in addition to the fields of its description. A field with
@@ -31,7 +32,7 @@ macro_rules! options {
             $($(#[doc = $doc])+ pub $name: $kind,)+
         }
 
-        /// The numbers that this version acts on.
+        /// The setting numbers that this version supports.
         pub(super) const KNOWN: &[u16] = &[$($number),+];
 
         impl From<&Options> for Settings {
@@ -46,7 +47,7 @@ macro_rules! options {
         }
 
         impl Settings {
-            /// The known settings; `None` if one of them is damaged.
+            /// Decodes the known settings. Returns `None` if one of them is damaged.
             #[must_use]
             pub fn options(&self) -> Option<Options> {
                 let mut options = Options::default();
@@ -71,7 +72,8 @@ options! {
     4 grace: Option<Duration>,
     /// Environment variables whose values are not UTF-8.
     5 byte_variables: Vec<(String, Vec<u8>)>,
-    /// Limits of running tasks: of all jobs with that name, or of this job if the name is empty.
+    /// Limits on running tasks. A named limit is shared by all jobs that use the name; a limit with
+    /// an empty name applies to this job only.
     6 at_most: Vec<(String, u64)>,
     /// The jobs that this one waits for.
     7 after: Vec<After>,
@@ -79,10 +81,10 @@ options! {
     8 results: Vec<ResultsInput>,
     /// For a retry of a retry: the job that it was made from.
     9 made_from: Option<JobId>,
-    /// A task starts only on a worker with this much time left; the time limit counts without it.
+    /// The time that a worker must have left to start a task. If unset, the time limit is used.
     10 time_request: Option<Duration>,
-    /// Set in the masters' job that lists the blocks in use, so that only a worker that follows
-    /// [`TREE_OUTPUT`](crate::segment::TREE_OUTPUT) runs it.
+    /// Set in the masters' job that computes the live set, so that it runs only on a worker that
+    /// follows [`TREE_OUTPUT`](crate::segment::TREE_OUTPUT).
     11 follows_output_trees: bool,
 }
 
@@ -103,7 +105,8 @@ pub enum Start {
 pub struct After {
     /// The job.
     pub job: JobId,
-    /// True if any end will do. Otherwise every task must be done, in the job or in its retries.
+    /// True if the job may end in any state. Otherwise every task must succeed, in the job or in
+    /// its retries.
     pub is_any_end: bool,
 }
 

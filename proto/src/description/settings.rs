@@ -1,7 +1,7 @@
-//! The tail of a description of version 6: a list of settings, each a number and its bytes.
+//! The tail of a version 6 description: a list of settings, each with a number and a value.
 //!
-//! A new setting takes the next number and needs no new version. A node refuses a number that it does
-//! not know, because the job would else run without something that its author asked for.
+//! A new setting takes the next number and needs no new version. A node refuses an unknown number,
+//! because the job would otherwise run without something that its author asked for.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,12 +11,13 @@ use crate::limits;
 
 /// A description with its settings.
 ///
-/// [`JobDescription`] cannot hold them: released programs may name all of its fields.
+/// The settings cannot be a field of [`JobDescription`], because a new field would break released
+/// programs that name all of its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullDescription {
     /// The fields of version 5.
     pub description: JobDescription,
-    /// Everything that came later.
+    /// Everything that was added after version 5.
     pub settings: Settings,
 }
 
@@ -27,19 +28,21 @@ impl From<JobDescription> for FullDescription {
 }
 
 impl FullDescription {
-    /// A description with options.
+    /// Creates a description with options.
     #[must_use]
     pub fn new(description: JobDescription, options: &Options) -> FullDescription {
         FullDescription { description, settings: options.into() }
     }
 
-    /// The options. [`FullDescription::validate`] refuses damaged ones, which count as none here.
+    /// Returns the options, or the defaults if they are damaged. [`FullDescription::validate`]
+    /// rejects damaged options.
     #[must_use]
     pub fn options(&self) -> Options {
         self.settings.options().unwrap_or_default()
     }
 
-    /// The bytes: those of [`JobDescription::encode`] where there is no setting.
+    /// Encodes the description. Without settings, the result equals that of
+    /// [`JobDescription::encode`].
     ///
     /// # Errors
     /// [`NotADescription::TooLarge`] above [`limits::DESCRIPTION_FILE_BYTES`].
@@ -50,7 +53,7 @@ impl FullDescription {
         super::encode(SETTINGS_VERSION, &(&self.description, &self.settings))
     }
 
-    /// Reads a description that travelled inline.
+    /// Decodes a description that was sent inline.
     ///
     /// # Errors
     /// [`NotADescription`].
@@ -58,7 +61,7 @@ impl FullDescription {
         super::decode(bytes, limits::DESCRIPTION_BYTES)
     }
 
-    /// Reads a description that was stored as a file.
+    /// Decodes a description that was stored as a file.
     ///
     /// # Errors
     /// [`NotADescription`].
@@ -67,18 +70,18 @@ impl FullDescription {
     }
 }
 
-/// Settings in the order of their numbers, none twice: equal jobs have equal bytes.
+/// Encoded settings, sorted by number and without duplicates, so that equal jobs have equal bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings(Vec<(u16, Vec<u8>)>);
 
 impl Settings {
-    /// True where there is none: the description is then one of version 5.
+    /// Returns true if there are no settings. The description is then encoded as version 5.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The bytes of a setting.
+    /// Returns the encoded value of a setting.
     #[must_use]
     pub fn get(&self, number: u16) -> Option<&[u8]> {
         self.0.iter().find(|(it, _)| *it == number).map(|(_, bytes)| bytes.as_slice())
@@ -92,12 +95,12 @@ impl Settings {
         }
     }
 
-    /// The first number that this version does not act on.
+    /// Returns the first setting number that this version does not support.
     pub(super) fn unknown(&self) -> Option<u16> {
         self.0.iter().map(|(number, _)| *number).find(|number| !KNOWN.contains(number))
     }
 
-    /// Reads a whole tail, which has one setting at least.
+    /// Decodes a complete tail, which must contain at least one setting.
     pub(super) fn decode(tail: &[u8]) -> Option<Settings> {
         let (settings, rest): (Settings, _) = postcard::take_from_bytes(tail).ok()?;
         let is_ordered = settings.0.is_sorted_by(|a, b| a.0 < b.0);
@@ -111,7 +114,7 @@ mod tests {
     use crate::description::{Noop, Runtime};
 
     #[test]
-    fn settings_follow_the_bytes_of_version_5_in_one_form_only() {
+    fn settings_have_one_encoding_after_the_version_5_fields() {
         let description = JobDescription::new(Runtime::Noop(Noop::default()));
         let mut full = FullDescription::from(description.clone());
         let plain = full.encode().unwrap();

@@ -1,4 +1,4 @@
-//! Descriptions: round trips, defaults, refusals, and bytes from outside.
+//! Tests of descriptions: round trips, defaults, validation and untrusted input.
 
 use std::cell::Cell;
 
@@ -42,7 +42,7 @@ fn example() -> JobDescription {
 }
 
 #[test]
-fn a_description_is_read_as_it_was_written() {
+fn a_description_round_trips() {
     let noop = JobDescription::new(Runtime::Noop(Noop::default()));
     for description in [example(), noop, command(Program::Inline)] {
         assert_eq!(description.validate(), Ok(()));
@@ -63,7 +63,7 @@ fn the_encoding_never_changes() {
 }
 
 #[test]
-fn a_retried_task_is_one_of_the_other_job() {
+fn a_retried_task_maps_to_its_original_task() {
     let retry = Retry { job: JobId(9), tasks: vec![2..5, 70..71] };
     let origins: Vec<_> = (0..5).map(|task| retry.origin(TaskIndex(task))).collect();
     assert_eq!(origins[..4], [2, 3, 4, 70].map(|task| Some(TaskIndex(task))));
@@ -108,7 +108,7 @@ fn an_array_numbers_its_tasks() {
 }
 
 #[test]
-fn a_problem_is_told_in_a_sentence() {
+fn each_validation_error_explains_the_problem() {
     fn problem(change: impl FnOnce(&mut JobDescription)) -> String {
         let mut description = example();
         change(&mut description);
@@ -194,7 +194,7 @@ fn runner(cases: u32) -> TestRunner {
 }
 
 #[test]
-fn bytes_from_outside_never_panic() {
+fn untrusted_bytes_never_cause_a_panic() {
     let [accepted, refused] = [Cell::new(0), Cell::new(0)];
     let flips = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6);
     let good = example().encode().unwrap();

@@ -1,5 +1,6 @@
-//! Whether a description makes sense: what it says must be possible, safe and within the limits.
-//! A problem is one sentence that a user can act on.
+//! Checks that a description is feasible, safe and within the limits.
+//!
+//! Each problem is reported as one sentence that a user can act on.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,17 +13,18 @@ use crate::ids::{FileId, TaskIndex};
 use crate::limits;
 use crate::time::Duration;
 
-/// Arguments, variables, output patterns and resources: eyeballed, far above any use.
+/// The maximum number of arguments, variables, output patterns or resources. An estimate, far above
+/// any real use.
 const LIST_MAX: usize = 4096;
 
-/// Longest environment variable or argument of a job that is stored. New jobs have a byte less: see
-/// [`JobDescription::check_startable`].
+/// The maximum length of an environment variable or argument in a stored job. The limit for new
+/// jobs is one byte less; see [`JobDescription::check_startable`].
 const TEXT_BYTES_MAX: usize = 128 << 10;
 
 /// Longest path of an input or an output pattern.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// Most replicas of anything.
+/// The maximum number of replicas in a description.
 const REPLICAS_MAX: u8 = 9;
 
 /// Why a description cannot be accepted, as a sentence for its author.
@@ -30,13 +32,13 @@ const REPLICAS_MAX: u8 = 9;
 pub struct Invalid(String, Option<String>);
 
 impl Invalid {
-    /// A problem, and how to mend it.
+    /// Creates an error with a hint on how to fix it.
     #[must_use]
     pub fn new(text: String, hint: impl Into<String>) -> Invalid {
         Invalid(text, Some(hint.into()))
     }
 
-    /// How to mend it, if the sentence does not say so.
+    /// Returns a hint on how to fix the problem, if the message does not include one.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
         self.1.as_deref()
@@ -51,7 +53,7 @@ impl fmt::Display for Invalid {
 
 impl std::error::Error for Invalid {}
 
-/// Fails with a sentence where a condition does not hold.
+/// Returns an [`Invalid`] error with the formatted message unless the condition holds.
 macro_rules! demand {
     ($condition:expr, $($sentence:tt)+) => {
         if !$condition {
@@ -61,7 +63,7 @@ macro_rules! demand {
 }
 
 impl FullDescription {
-    /// Checks that this version knows every setting, and that the description makes sense.
+    /// Checks that this version knows every setting and that the description is valid.
     ///
     /// # Errors
     /// [`Invalid`].
@@ -113,7 +115,8 @@ impl Options {
         for (name, value) in &self.byte_variables {
             demand!(!value.contains(&0), "the environment variable {name:.80} contains NUL");
         }
-        // These count as variables and inputs like the others.
+        // Byte variables and result inputs must pass the same checks as ordinary variables and
+        // inputs.
         let mut whole = JobDescription::new(Runtime::Noop(Default::default()));
         let variables = self.byte_variables.iter().map(|(name, _)| (name.clone(), String::new()));
         whole.environment = variables.collect();
@@ -131,11 +134,10 @@ impl Options {
 }
 
 impl JobDescription {
-    /// Checks that the description makes sense. Client, masters and worker each ask; the first
-    /// problem is told.
+    /// Checks that the description is valid. The client, the masters and the worker each call this.
     ///
     /// # Errors
-    /// [`Invalid`].
+    /// [`Invalid`] with the first problem found.
     pub fn validate(&self) -> Result<(), Invalid> {
         demand!(
             self.name.len() <= limits::NAME_BYTES && !self.name.contains(char::is_control),
@@ -177,9 +179,11 @@ impl JobDescription {
         Ok(())
     }
 
-    /// Checks that Linux can start every task of a new job. `longest_line` is the number, from 1, and
-    /// the bytes of the longest line, where the job has lines. This is no part of
-    /// [`JobDescription::validate`], which stored jobs must go on passing.
+    /// Checks that Linux can start every task of a new job.
+    ///
+    /// If the job has lines, `longest_line` is the 1-based number and the length in bytes of the
+    /// longest one. This check is separate from [`JobDescription::validate`], which stored jobs
+    /// must continue to pass.
     ///
     /// # Errors
     /// [`Invalid`].
@@ -432,14 +436,14 @@ impl JobDescription {
     }
 }
 
-/// True if a resource may have this name.
+/// Returns true if `name` is a valid resource name.
 #[must_use]
 pub fn is_resource_name(name: &str) -> bool {
     (1..=limits::NAME_BYTES).contains(&name.len())
         && name.chars().all(|it| it.is_alphanumeric() || "-_./".contains(it))
 }
 
-/// True for a relative path that stays where it is put.
+/// Returns true if `path` is a valid relative path that cannot escape its base folder.
 fn is_inside(path: &str) -> bool {
     path.len() <= PATH_BYTES_MAX
         && !path.contains('\0')
