@@ -1,5 +1,7 @@
-//! The macros that declare wire structs once: the packed struct, its fields' names, offsets
-//! and meanings (for the C header, the protocol description and the layout test).
+//! Macros that declare wire structs.
+//!
+//! One declaration yields the packed struct and a table of its fields' names, offsets and doc
+//! comments. The C header, `docs/protocol.md` and the layout test are generated from these tables.
 
 /// Describes one field of a packed struct.
 macro_rules! field {
@@ -15,7 +17,7 @@ macro_rules! field {
 }
 pub(crate) use field;
 
-/// Declares a packed struct that occurs many times in a variable part.
+/// Declares an item: a packed struct that is repeated in a variable part.
 macro_rules! item {
     (
         $(#[doc = $meaning:literal])+
@@ -43,11 +45,12 @@ macro_rules! item {
 }
 pub(crate) use item;
 
-/// Declares a message: a record's fixed part and what follows it.
+/// Declares a message: the fixed part of a record and its variable parts.
 ///
-/// `given { … }` holds the fields of a given struct, in front of the envelope; `absent { … }` the
-/// values that a sender of the given form means by not sending a field. `later { … }` holds the
-/// fields that a message gained after its first release: zero must mean what it meant without them.
+/// - `given { … }` lists the fields of a given struct, which precede the envelope.
+/// - `absent { … }` lists the values assumed for fields that the given form lacks.
+/// - `later { … }` lists fields added after the message's first release. Zero in such a field must
+///   mean the same as its absence.
 macro_rules! message {
     (
         $(#[doc = $meaning:literal])+

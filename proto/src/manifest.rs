@@ -1,9 +1,9 @@
-//! The manifest of a file of several blocks: its length and the digests of its blocks.
+//! The manifest of a multi-block file: its length and the digests of its blocks.
 //!
-//! A file of up to one block (0 to 4 MiB) has none: its UUID is that of its only block. A larger
-//! file's UUID is that of its manifest, which is itself a block under a context of its own (see
-//! [`crate::digest`]). One file has exactly one manifest: everything that could be said in two
-//! ways is refused. Fetching and storing are the client's matter.
+//! A file of at most one block (0 to 4 MiB) has no manifest, and its UUID is that of its only
+//! block. The UUID of a larger file is that of its manifest, which is itself a block with its own
+//! digest context (see [`crate::digest`]). The encoding is canonical: each file has exactly one
+//! manifest, and decoding refuses any other form.
 
 use std::fmt;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use crate::ids::{BlockId, FileId};
 use crate::limits::{BLOCK_BYTES, BLOCKS_PER_FILE, FILE_BYTES, WHOLE_FILE_BYTES};
 use crate::status::BlockKind;
 
-/// The first eight bytes: a name and a version.
+/// The first eight bytes of a manifest: a format name and a version.
 pub const MAGIC: [u8; 8] = *b"RmdFile\x01";
 
 const HEAD_BYTES: usize = 24;
@@ -27,28 +27,28 @@ pub struct Manifest {
     blocks: Vec<Digest>,
 }
 
-/// Why bytes are not a manifest.
+/// An error in creating or decoding a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ManifestError {
-    /// They do not verify against the file's UUID.
+    /// The bytes do not match the file's UUID.
     Digest,
-    /// They do not begin as one of this version.
+    /// The bytes do not begin with the header of this version.
     Magic,
-    /// Blocks of another size than this version's.
+    /// The block size differs from that of this version.
     BlockSize {
-        /// What it says.
+        /// The block size in the manifest.
         block_bytes: u64,
     },
-    /// A length that needs no manifest, or that is above the limit.
+    /// The file is too short to need a manifest, or exceeds the size limit.
     Length {
-        /// What it says.
+        /// The file length in the manifest.
         length: u64,
     },
-    /// Another number of digests than the length asks for.
+    /// The number of digests does not match the file length.
     BlockCount {
-        /// How many there should be.
+        /// The expected number of digests.
         wanted: u64,
-        /// Bytes of digests that there are.
+        /// The number of digest bytes found.
         found_bytes: usize,
     },
 }
@@ -76,8 +76,8 @@ impl fmt::Display for ManifestError {
 impl std::error::Error for ManifestError {}
 
 impl Manifest {
-    /// The manifest of a file by the content digests of its blocks; all blocks but the last have
-    /// 4 MiB.
+    /// Creates a manifest from a file's length and the content digests of its blocks. Every block
+    /// except the last has 4 MiB.
     ///
     /// # Errors
     /// [`ManifestError::Length`] and [`ManifestError::BlockCount`].
@@ -86,19 +86,19 @@ impl Manifest {
         Ok(Manifest { length, blocks })
     }
 
-    /// Bytes of the file.
+    /// Returns the length of the file in bytes.
     #[must_use]
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// Digests of the blocks in order, under the context of content.
+    /// Returns the content digests of the blocks, in order.
     #[must_use]
     pub fn blocks(&self) -> &[Digest] {
         &self.blocks
     }
 
-    /// Block and size of one position; `None` behind the last.
+    /// Returns the UUID and size of the block at `index`, or `None` if `index` is out of range.
     #[must_use]
     pub fn block(&self, index: usize) -> Option<(BlockId, usize)> {
         let digest = self.blocks.get(index)?;
@@ -106,8 +106,8 @@ impl Manifest {
         Some((digest.block_id(), rest.min(BLOCK_BYTES as u64) as usize))
     }
 
-    /// Indices of the blocks that hold the bytes from `offset` on, `length` of them or as many as
-    /// the file has.
+    /// Returns the indices of the blocks that hold `length` bytes starting at `offset`. The range
+    /// is clamped to the end of the file.
     #[must_use]
     pub fn blocks_of(&self, offset: u64, length: u64) -> Range<usize> {
         let end = offset.saturating_add(length).min(self.length);
@@ -118,8 +118,8 @@ impl Manifest {
         (offset / block) as usize..end.div_ceil(block) as usize
     }
 
-    /// The bytes that are stored and digested: [`MAGIC`], length and block size as `u64`, then the
-    /// digests.
+    /// Encodes the manifest as it is stored and hashed: [`MAGIC`], the length and the block size as
+    /// `u64`, then the digests.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + self.blocks.len() * DIGEST_BYTES);
@@ -130,16 +130,16 @@ impl Manifest {
         bytes
     }
 
-    /// The file that has this manifest.
+    /// Returns the UUID of the file that this manifest describes.
     #[must_use]
     pub fn file_id(&self) -> FileId {
         Digest::of(BlockKind::Manifest, &self.encode()).file_id()
     }
 
-    /// Reads a manifest without proving whose it is; see [`Manifest::open`].
+    /// Decodes a manifest without verifying it against a file UUID. See [`Manifest::open`].
     ///
     /// # Errors
-    /// All but [`ManifestError::Digest`].
+    /// Any [`ManifestError`] except [`ManifestError::Digest`].
     pub fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
         let Some((head, digests)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
             return Err(ManifestError::Magic);
@@ -158,8 +158,7 @@ impl Manifest {
         Ok(Manifest { length, blocks: digests.iter().copied().map(Digest).collect() })
     }
 
-    /// Proves that bytes are the manifest of `file`, and reads them. Nothing of a manifest is
-    /// trusted before.
+    /// Verifies that `bytes` are the manifest of `file`, and only then decodes them.
     ///
     /// # Errors
     /// [`ManifestError`].
@@ -180,9 +179,10 @@ fn check_count(length: u64, digest_bytes: usize) -> Result<(), ManifestError> {
     Ok(())
 }
 
-/// The UUID of a file that is in memory, and its manifest where it has more than one block. What
-/// is stored are the blocks (each [`BLOCK_BYTES`], the last one shorter; one empty block for an
-/// empty file) and the manifest.
+/// Computes the UUID of an in-memory file, and its manifest if it has more than one block.
+///
+/// A file is stored as its blocks and its manifest. Each block has [`BLOCK_BYTES`], except that the
+/// last may be shorter. An empty file has one empty block.
 ///
 /// # Errors
 /// [`ManifestError::Length`] for a file above [`FILE_BYTES`].
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_is_read_as_it_was_written() {
+    fn a_manifest_round_trips() {
         let manifest = example();
         let bytes = manifest.encode();
         assert_eq!(Manifest::decode(&bytes), Ok(manifest.clone()));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_canonical_is_refused() {
+    fn a_non_canonical_manifest_is_refused() {
         let good = example().encode();
         for (at, refusal) in [
             (0, "not a manifest of this version"),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_manifest_fits_a_plain_answer() {
+    fn the_largest_manifest_fits_in_a_file_response() {
         let blocks = vec![Digest([9; 32]); BLOCKS_PER_FILE];
         let manifest = Manifest::new(FILE_BYTES, blocks).unwrap();
         let bytes = manifest.encode();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_named_by_content_or_manifest() {
+    fn a_file_uuid_comes_from_its_content_or_its_manifest() {
         let content = vec![1; BLOCK_BYTES + 1];
         let (one, manifest) = name_file(&content[1..]).unwrap();
         assert_eq!(manifest, None);

@@ -1,29 +1,30 @@
-//! The mark of a sweep round: the blocks that somebody refers to, as storage nodes read it.
+//! The format of a live set: the blocks that are in use in one garbage collection round.
 //!
-//! Pages of one block each, which together cover all ids in order. A page is [`MAGIC`], the first and
-//! the last prefix that it speaks of, and the prefixes that are marked among them, ascending, all as
-//! `u64`. A *prefix* is the upper half of a block's UUID, of which 60 bits are the digest's: among
-//! 10^8 marked blocks an unmarked one passes for marked once in 10^10, and then is kept for a round
-//! more. Deliberately not here: who is marked, and what becomes of the others.
+//! A live set consists of pages of one block each, which together cover all UUIDs in order. A page
+//! holds [`MAGIC`], the first and last prefix of its range, and the live prefixes in that range in
+//! ascending order, all as `u64`.
+//!
+//! A *prefix* is the upper half of a block's UUID and contains 60 bits of the digest. With 10^8
+//! live blocks, one unused block in 10^10 is mistaken for a live one and is kept for another round.
 
 use crate::ids::BlockId;
 use crate::limits;
 
-/// The first bytes of a page; the last of them is the version.
+/// The first bytes of a page. The last byte is the format version.
 pub const MAGIC: [u8; 8] = *b"RmdMark\x01";
 
 const HEAD_BYTES: usize = 24;
 
-/// Prefixes that one page holds.
+/// The maximum number of prefixes in a page.
 pub const PAGE_PREFIXES: usize = (limits::BLOCK_BYTES - HEAD_BYTES) / 8;
 
-/// The part of a block's id that marks go by.
+/// Returns the part of a block's UUID that a live set stores.
 #[must_use]
 pub const fn prefix(block: BlockId) -> u64 {
     (block.0 >> 64) as u64
 }
 
-/// Makes pages of prefixes that come in ascending order.
+/// A builder that turns ascending prefixes into pages.
 #[derive(Clone, Debug, Default)]
 pub struct MarkWriter {
     first: u64,
@@ -32,10 +33,10 @@ pub struct MarkWriter {
 }
 
 impl MarkWriter {
-    /// Adds a prefix; returns the page before where that is full.
+    /// Adds a prefix. If the current page is full, returns that page and starts a new one.
     ///
     /// # Panics
-    /// Where a prefix is not above the one before: a bug of ours.
+    /// If `prefix` is not greater than the previous prefix.
     pub fn add(&mut self, prefix: u64) -> Option<Vec<u8>> {
         assert!(self.last.is_none_or(|last| last < prefix), "marks are out of order");
         let is_full = self.body.len() >= PAGE_PREFIXES * 8;
@@ -48,7 +49,7 @@ impl MarkWriter {
         page
     }
 
-    /// The last page; there is always one.
+    /// Returns the last page. Even an empty live set has one.
     #[must_use]
     pub fn finish(self) -> Vec<u8> {
         page(self.first, u64::MAX, &self.body)
@@ -64,7 +65,7 @@ fn page(first: u64, last: u64, body: &[u8]) -> Vec<u8> {
     page
 }
 
-/// A page that was read.
+/// A parsed page of a live set.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkPage<'a> {
     first: u64,
@@ -73,7 +74,7 @@ pub struct MarkPage<'a> {
 }
 
 impl<'a> MarkPage<'a> {
-    /// Reads a page; `None` where the bytes are none of a version that is known.
+    /// Parses a page. Returns `None` if the bytes are not a valid page of a known version.
     #[must_use]
     pub fn read(bytes: &'a [u8]) -> Option<MarkPage<'a>> {
         let (words, []) = bytes.as_chunks::<8>() else { return None };
@@ -83,19 +84,19 @@ impl<'a> MarkPage<'a> {
         is_page.then_some(MarkPage { first, last, prefixes })
     }
 
-    /// The first prefix that it speaks of.
+    /// Returns the first prefix of the range that the page covers.
     #[must_use]
     pub fn first(&self) -> u64 {
         self.first
     }
 
-    /// The last prefix that it speaks of.
+    /// Returns the last prefix of the range that the page covers.
     #[must_use]
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// Whether a prefix is marked.
+    /// Returns true if the page lists the prefix as live.
     #[must_use]
     pub fn has(&self, prefix: u64) -> bool {
         self.prefixes.binary_search_by_key(&prefix, |it| key(*it)).is_ok()
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_cover_all_prefixes_and_know_which_are_marked() {
+    fn pages_cover_all_prefixes_and_list_the_live_ones() {
         let mut writer = MarkWriter::default();
         let count = PAGE_PREFIXES as u64 + 5;
         let pages: Vec<Vec<u8>> = (1..=count).filter_map(|it| writer.add(it * 3)).collect();
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_marked_is_a_page_too_and_other_bytes_are_none() {
+    fn an_empty_live_set_has_a_page_and_malformed_pages_are_refused() {
         let page = MarkWriter::default().finish();
         let read = MarkPage::read(&page).unwrap();
         assert_eq!((read.first(), read.last(), read.has(0)), (0, u64::MAX, false));

@@ -1,17 +1,17 @@
-//! Files and blocks, between anybody and the storage nodes.
+//! Messages that store and fetch files and blocks on storage nodes.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
 
 message! {
-    /// Asks for a whole file of at most 32 MiB. A larger one is answered `too_large`, which names
-    /// `block_get` as the way.
+    /// Requests a whole file of at most 32 MiB. A larger file is refused with `too_large` and must
+    /// be fetched with `block_get`.
     FileRequest {
         given {
             /// The file.
             file_uuid: WireUuid,
         }
-        /// Version of the ring that the asker goes by; 0 for one that knows none.
+        /// The sender's ring version; 0 if it has none.
         ring_version: u64,
     }
 }
@@ -25,7 +25,7 @@ message! {
             /// Bytes of `content`.
             file_length: u64,
         }
-        /// Version of the ring that the answering node goes by.
+        /// The replying node's ring version.
         ring_version: u64,
     }
     parts {
@@ -35,24 +35,25 @@ message! {
 }
 
 message! {
-    /// Stores a block. Answered by `block_stored` when it is durable on the receiving node.
+    /// Stores a block. Answered by `block_stored` when the block is durable on the receiving node.
     BlockPut {
-        /// The block: made from the digest of `content` under the context that `kind` names.
+        /// The block's UUID, derived from the digest of `content` under the context of `kind`.
         block_uuid: WireUuid,
         /// See the list of block kinds.
         kind: u8,
-        /// Version of the ring that the sender goes by.
+        /// The sender's ring version.
         ring_version: u64,
-        /// Node for which a dead owner's place is taken; zero where the receiver owns it.
+        /// For a hand-off, the dead owner for which the receiver substitutes; zero if the receiver
+        /// owns the block.
         hand_off_uuid: WireUuid,
         /// Bytes of `content`.
         content_length: u64,
-        /// Replicas that the file wants; 0 for the cluster's default. The node keeps the highest
-        /// that it was told.
+        /// Number of replicas that the file needs; 0 for the cluster's default. The node keeps the
+        /// highest number that it has received.
         replica_count: u8,
-        /// Sweep round that the block is stamped with: by a storage node that hands it over, its
-        /// stamp there; by others the newest round that they know, and the receiving node's own
-        /// counts where it is higher.
+        /// The garbage collection round to stamp the block with. A storage node that transfers the
+        /// block sends the block's stamp. Other senders send the newest round that they know, and
+        /// the receiver uses its own round if that is higher.
         stamp: u64,
     }
     parts {
@@ -62,52 +63,52 @@ message! {
 }
 
 message! {
-    /// The block is durable on this node.
+    /// Confirms that the block is durable on this node.
     BlockStored {
         /// The block.
         block_uuid: WireUuid,
-        /// Version of the ring that the node goes by.
+        /// The replying node's ring version.
         ring_version: u64,
-        /// 1 where the node had it before.
+        /// 1 if the node already had the block.
         was_present: u8,
-        /// Sweep round that it is durably stamped with, at least: see `stored_round` of whatever
-        /// names it.
+        /// A lower bound of the block's durable stamp. See `stored_round` in the messages that
+        /// refer to stored files.
         stamp: u64,
     }
 }
 
 message! {
-    /// Asks for a block, or for a piece of one.
+    /// Requests a block, or a byte range of a block.
     BlockGet {
         /// The block.
         block_uuid: WireUuid,
-        /// Version of the ring that the asker goes by; 0 for one that knows none.
+        /// The sender's ring version; 0 if it has none.
         ring_version: u64,
-        /// First byte that is wanted.
+        /// Offset of the first requested byte.
         offset: u64,
-        /// Bytes that are wanted; 0 for all from `offset` on. A piece is one of a block that the node
-        /// verified when it read it. Of a whole block the asker has to do that, since it can; where it is
-        /// wrong, the asker should ask for a piece, so that the node notices.
+        /// Number of requested bytes; 0 for all from `offset` on. The node verifies the block
+        /// before it returns a partial range. The requester must verify a whole block itself. If
+        /// that fails, it should request a partial range, so that the node detects the damage.
         length: u64,
-        /// 1 where the asker is on the node's machine and wants `block_place` rather than the bytes.
+        /// 1 if the sender is on the node's machine and prefers `block_place` to the bytes.
         is_beside: u8,
     }
 }
 
 message! {
-    /// Where a whole block lies on the node's machine, for one who can open it there. Its bytes are
-    /// the asker's to verify, as with `block_get`; where it cannot open the file, it asks again
-    /// for the bytes.
+    /// The location of a whole block on the node's machine, for a requester that can open it there.
+    /// The requester must verify the bytes, as with `block_get`. If it cannot open the file, it
+    /// requests the bytes instead.
     BlockPlace {
         /// The block.
         block_uuid: WireUuid,
-        /// Bytes of the block, which are all of the file.
+        /// Length of the block in bytes. The block is the whole file at `path`.
         block_length: u64,
         /// Bytes of `path`.
         path_length: u64,
     }
     parts {
-        /// The file, from the root on.
+        /// The absolute path of the file.
         path: [u8; "bytes"] by path_length,
     }
 }
@@ -119,9 +120,9 @@ message! {
         block_uuid: WireUuid,
         /// See the list of block kinds.
         kind: u8,
-        /// Bytes of the whole block.
+        /// Length of the whole block in bytes.
         block_length: u64,
-        /// First byte that follows.
+        /// Offset of `content` in the block.
         offset: u64,
         /// Bytes of `content`.
         content_length: u64,
@@ -135,13 +136,14 @@ message! {
 message! {
     /// Asks which blocks a node holds durably. Answered by `block_presence`.
     BlockQuery {
-        /// Version of the ring that the asker goes by.
+        /// The sender's ring version.
         ring_version: u64,
-        /// The newest sweep round that the asker knows; what is present is stamped as if it were put.
+        /// The newest garbage collection round that the sender knows. Blocks that are present are
+        /// stamped as by `block_put`.
         stamp: u64,
         /// Number of `blocks`.
         block_count: u64,
-        /// Replicas that the blocks' file wants; 0 for the cluster's default.
+        /// Number of replicas that the blocks' file needs; 0 for the cluster's default.
         replica_count: u8,
     }
     parts {
@@ -151,17 +153,17 @@ message! {
 }
 
 message! {
-    /// Which of the asked blocks the node holds durably.
+    /// Reports which of the queried blocks the node holds durably.
     BlockPresence {
-        /// Version of the ring that the node goes by.
+        /// The replying node's ring version.
         ring_version: u64,
         /// Number of `present`.
         present_count: u64,
-        /// Sweep round that the present ones are durably stamped with, at least.
+        /// A lower bound of the durable stamps of the blocks that are present.
         stamp: u64,
     }
     parts {
-        /// For each asked block in order: 1 durable here, 0 not.
+        /// For each queried block, in order: 1 if it is durable on this node, otherwise 0.
         present: [u8; "flags"] by present_count,
     }
 }
@@ -171,27 +173,28 @@ item! {
     "offered_block" OfferedBlock {
         /// The block.
         block_uuid: WireUuid,
-        /// Round that it is stamped with.
+        /// The block's stamp, a garbage collection round.
         stamp: u64,
-        /// Its bytes.
+        /// Length of the block in bytes.
         length: u32,
         /// See the list of block kinds.
         kind: u8,
-        /// Replicas that it wants; 0 for the cluster's default.
+        /// Number of replicas that the block needs; 0 for the cluster's default.
         replica_count: u8,
     }
 }
 
 message! {
-    /// Offers blocks to a node that owns them by the newest ring. Answered by `block_offered`.
-    /// Refused `stale_ring` by a node that knows a newer ring, `unavailable` by one that does not
-    /// know this one yet: a confirmation counts only between two nodes at the same version.
+    /// Offers blocks to a node that owns them in the newest ring version. Answered by
+    /// `block_offered`. A confirmation counts only if both nodes have the same ring version, so a
+    /// node with a newer version refuses with `stale_ring` and a node with an older version with
+    /// `unavailable`.
     BlockOffer {
-        /// Version of the ring that the sender goes by.
+        /// The sender's ring version.
         ring_version: u64,
         /// Number of `blocks`.
         block_count: u64,
-        /// The last sweep round that the sender has done.
+        /// The last garbage collection round that the sender has completed.
         swept_round: u64,
     }
     parts {
@@ -201,51 +204,51 @@ message! {
 }
 
 message! {
-    /// What becomes of offered blocks. What is wanted is then sent with `block_put`.
+    /// Answers `block_offer` with the state of each block. The offering node then sends the wanted
+    /// blocks with `block_put`.
     BlockOffered {
-        /// Version of the ring that the node goes by.
+        /// The replying node's ring version.
         ring_version: u64,
         /// Number of `states`.
         state_count: u64,
     }
     parts {
-        /// For each offered block in order, see the list of offer states.
+        /// The state of each offered block, in order; see the list of offer states.
         states: [u8; "offer states"] by state_count,
     }
 }
 
 message! {
-    /// Asks a storage node which of its blocks have fewer durable replicas than they want. Answered by
-    /// `lacking_list`.
+    /// Asks a storage node which of its blocks are under-replicated. Answered by `lacking_list`.
     LackingQuery {}
 }
 
 item! {
-    /// A replica that a block lacks.
+    /// A missing replica of a block.
     "lacking_replica" LackingReplica {
         /// The block.
         block_uuid: WireUuid,
-        /// The storage node that should have it and did not confirm that it does.
+        /// The storage node that should hold the replica but has not confirmed it.
         owner_uuid: WireUuid,
-        /// Bytes of the block.
+        /// Length of the block in bytes.
         length: u32,
         /// See the list of block kinds.
         kind: u8,
-        /// Nodes that should have the block.
+        /// Number of nodes that should hold the block.
         owner_count: u8,
     }
 }
 
 message! {
-    /// Replicas that blocks lack, as far as the node looked since the ring changed last.
+    /// The missing replicas that the node has found since the last ring change.
     LackingList {
-        /// Blocks of the node that lack replicas. The list may end before the last of them.
+        /// Number of under-replicated blocks on the node. `replicas` may cover only some of them.
         block_total: u64,
         /// Number of `replicas`.
         replica_count: u64,
     }
     parts {
-        /// In the order of the blocks.
+        /// The missing replicas, ordered by block.
         replicas: [LackingReplica; "lacking_replica"] by replica_count,
     }
 }
@@ -264,13 +267,13 @@ item! {
         block_bytes: u64,
         /// Blocks stored since the start.
         put_count: u64,
-        /// Bytes of those.
+        /// Bytes stored since the start.
         put_bytes: u64,
-        /// Blocks, or pieces of them, answered since the start.
+        /// Blocks or byte ranges served since the start.
         get_count: u64,
-        /// Bytes of those.
+        /// Bytes served since the start.
         get_bytes: u64,
-        /// Blocks found to have another digest than they should.
+        /// Blocks found with a wrong digest.
         damaged_count: u64,
     }
 }
@@ -278,9 +281,9 @@ item! {
 message! {
     /// A storage node's counters and space.
     StorageSpace {
-        /// Bytes of the file system that holds its data folder.
+        /// Size in bytes of the file system that holds the node's data folder.
         total_bytes: u64,
-        /// Bytes that are free there.
+        /// Free bytes on that file system.
         free_bytes: u64,
         /// Number of `counters`: 1.
         counters_count: u64,

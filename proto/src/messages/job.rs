@@ -1,23 +1,23 @@
-//! Jobs, between clients and masters.
+//! Messages about jobs, between clients and masters.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
 
 message! {
-    /// Submits a job. Submitting the same job again is answered as the first time; another content
-    /// under the same UUID is refused.
+    /// Submits a job. A repeated submission gets the same reply as the first. A different job under
+    /// the same UUID is refused.
     JobSubmit {
-        /// The job, chosen by the client.
+        /// The job's UUID, chosen by the client.
         job_uuid: WireUuid,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// Lowest sweep round that the files which it names were stamped with when they were stored or
-        /// asked for; refused `lapsed` where some may have been deleted since. 0 where nobody
-        /// knows: then they are kept for a whole round at least.
+        /// The lowest garbage collection round with which the job's files were stamped when they
+        /// were stored or queried. The request is refused with `lapsed` if some of them may have
+        /// been deleted since. 0 if unknown; the files are then kept for at least one full round.
         stored_round: u64,
         /// Number of tasks.
         task_count: u64,
-        /// What `program` is; see the list of program kinds.
+        /// The content of `program`; see the list of program kinds.
         program_kind: u8,
         /// Bytes of `program`.
         program_length: u64,
@@ -27,29 +27,30 @@ message! {
         description_length: u64,
     }
     parts {
-        /// A script that begins with `#!`; empty where the description names the program.
+        /// A script that begins with `#!`; empty if the description names the program.
         program: [u8; "bytes"] by program_length,
         /// Input files in the order of the description's names.
         input_files: [WireUuid; "uuid"] by num_input_files,
-        /// Everything else; empty for the defaults.
+        /// The job description; empty for the defaults.
         description: [u8; "description"] by description_length,
     }
 }
 
 message! {
-    /// The job is committed: it survives whatever a majority of the masters survives.
+    /// Confirms that the job is committed. The job survives any failure that a majority of the
+    /// masters survives.
     JobAccepted {
         /// The job.
         job_uuid: WireUuid,
-        /// Log index of its entry.
+        /// Log index of the job's entry.
         index: u64,
     }
 }
 
 message! {
-    /// Asks for a job's state, at once or when it is final.
+    /// Requests a job's state, either immediately or once the state is final.
     JobQuery {
-        /// The job; zero where `selector` names it.
+        /// The job; zero if `selector` identifies it.
         job_uuid: WireUuid,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
@@ -59,7 +60,7 @@ message! {
         selector_length: u64,
     }
     parts {
-        /// A job's name, an unambiguous beginning of its UUID, or `last`.
+        /// A job's name, an unambiguous prefix of its UUID, or `last`.
         selector: [u8; "UTF-8"] by selector_length,
     }
 }
@@ -71,38 +72,38 @@ message! {
         job_uuid: WireUuid,
         /// See the list of job states.
         state: u8,
-        /// Log index of the state that this is read from.
+        /// Log index of the state from which this reply was read.
         index: u64,
         /// Number of tasks.
         task_count: u64,
         /// Tasks that ended with exit code 0.
         done_count: u64,
-        /// Tasks that ended otherwise, for good.
+        /// Tasks that failed and will not be attempted again.
         failed_count: u64,
-        /// Tasks that run, as the workers told within the last second.
+        /// Running tasks, as the workers reported within the last second.
         running_count: u64,
         /// Attempts that were lost and are not counted against the tasks.
         lost_attempts: u64,
         /// Log time of the submission in microseconds.
         submitted_us: u64,
-        /// Log time of the last outcome in microseconds; 0 while it is not final.
+        /// Log time of the last outcome in microseconds; 0 until the job's state is final.
         finished_us: u64,
-        /// The lowest exit code that is not 0 of a failed task; 0 where none failed.
+        /// The lowest non-zero exit code of a failed task; 0 if no task failed.
         exit_code: i32,
         /// Segments that are listed for the job.
         segment_count: u64,
         /// Bytes of `name`.
         name_length: u64,
-        /// Higher is dealt first.
+        /// The priority. Jobs with a higher priority are dispatched first.
         priority: i32,
-        /// 1 where none of its tasks is dealt until it is released.
+        /// 1 if the job is held: no task is dispatched until it is released.
         is_held: u8,
-        /// Attempts that took their worker with them.
+        /// Attempts during which the worker died.
         crashed_attempts: u64,
-        /// The job whose failed tasks this one tries again; zero for none.
+        /// The job whose failed tasks this job retries; zero for none.
         retry_of_uuid: WireUuid,
-        /// How long ago it was submitted in microseconds, as far as this master can tell: time
-        /// without a leading master is not counted.
+        /// Microseconds since the submission, as far as this master knows. Time without a leader is
+        /// not counted.
         age_us: u64,
         /// Bytes of `owner`.
         owner_length: u64,
@@ -110,15 +111,15 @@ message! {
     parts {
         /// The job's name.
         name: [u8; "UTF-8"] by name_length,
-        /// Who submitted it, as that client said.
+        /// The submitter, as claimed by the submitting client.
         owner: [u8; "UTF-8"] by owner_length,
     }
 }
 
 message! {
-    /// Asks what a job is. Answered by `job_described`.
+    /// Requests a job's definition. Answered by `job_described`.
     JobDescribe {
-        /// The job; zero where `selector` names it.
+        /// The job; zero if `selector` identifies it.
         job_uuid: WireUuid,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
@@ -126,21 +127,22 @@ message! {
         selector_length: u64,
     }
     parts {
-        /// A job's name, an unambiguous beginning of its UUID, or `last`.
+        /// A job's name, an unambiguous prefix of its UUID, or `last`.
         selector: [u8; "UTF-8"] by selector_length,
     }
 }
 
 message! {
-    /// What a job is: what was submitted, with names replaced by what they pointed to then.
+    /// A job as it was submitted, with each name replaced by the file or tree that it pointed to at
+    /// that time.
     JobDescribed {
         /// The job.
         job_uuid: WireUuid,
-        /// Log index of the state that this is read from.
+        /// Log index of the state from which this reply was read.
         index: u64,
         /// Number of tasks.
         task_count: u64,
-        /// What `program` is; see the list of program kinds.
+        /// The content of `program`; see the list of program kinds.
         program_kind: u8,
         /// Bytes of `program`.
         program_length: u64,
@@ -150,22 +152,22 @@ message! {
         description_length: u64,
     }
     parts {
-        /// A script that begins with `#!`; empty where the description names the program.
+        /// A script that begins with `#!`; empty if the description names the program.
         program: [u8; "bytes"] by program_length,
-        /// Input files that the submission named beside the description's.
+        /// Input files that the submission listed in addition to those in the description.
         input_files: [WireUuid; "uuid"] by num_input_files,
-        /// Everything else; empty for the defaults.
+        /// The job description; empty for the defaults.
         description: [u8; "description"] by description_length,
     }
 }
 
 message! {
-    /// Asks for the jobs, newest first. Answered by `job_status` records under the same request id,
+    /// Lists the jobs, newest first. Answered by `job_status` records under the same request id,
     /// then `list_end`.
     JobList {
         /// Only jobs submitted before this log index; 0 for the newest.
         before_index: u64,
-        /// At most this many; limited by the master.
+        /// Maximum number of jobs. The master may apply a lower limit.
         limit: u32,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
@@ -175,19 +177,19 @@ message! {
 message! {
     /// Ends a listing.
     ListEnd {
-        /// How many records came before.
+        /// Number of records in the listing.
         count: u64,
-        /// Where to go on: `before_index` or `first_task` of the next request; 0 where this was
-        /// all.
+        /// The value of `before_index` or `first_task` for the next request; 0 if the listing is
+        /// complete.
         next: u64,
-        /// Log index of the state that it was read from.
+        /// Log index of the state from which the listing was read.
         index: u64,
     }
 }
 
 message! {
-    /// Cancels a job. Its tasks that have no outcome by then are cancelled; a job in a final state
-    /// stays as it is. Answered by `job_status`.
+    /// Cancels a job and all its tasks that have no outcome yet. A job in a final state is not
+    /// changed. Answered by `job_status`.
     JobCancel {
         /// The job.
         job_uuid: WireUuid,
@@ -197,22 +199,22 @@ message! {
 }
 
 message! {
-    /// Changes how a job is treated from now on. Answered by `job_status`: the state after the
-    /// change, for *forget* the last one.
+    /// Holds, releases, reprioritizes or forgets a job. Answered by `job_status` with the state
+    /// after the change; for *forget*, with the job's last state.
     JobChange {
         /// The job.
         job_uuid: WireUuid,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// What is changed; see the list of job changes.
+        /// The change to make; see the list of job changes.
         change: u8,
-        /// The new priority, where that is changed.
+        /// The new priority, if the change sets it.
         priority: i32,
     }
 }
 
 message! {
-    /// Asks a node why tasks are where they are, as far as that node can tell. Answered by
+    /// Asks a node to explain the state of tasks, as far as that node knows. Answered by
     /// `explain_reply`.
     ExplainQuery {
         /// The job.
@@ -225,7 +227,7 @@ message! {
 }
 
 item! {
-    /// Why tasks of a job are where they are; they need not be consecutive.
+    /// The reason for the state of some tasks of a job. The tasks need not be consecutive.
     "explanation" Explanation {
         /// See the list of reasons.
         reason: u8,
@@ -233,21 +235,22 @@ item! {
         first_task: u64,
         /// Number of the tasks.
         task_count: u64,
-        /// The node that the reason speaks of; zero for none.
+        /// The node that the reason refers to; zero for none.
         subject_uuid: WireUuid,
-        /// A number that belongs to the reason, as the list of reasons says.
+        /// A number whose meaning depends on the reason; see the list of reasons.
         number: u64,
-        /// Bytes of what is said beside, in `texts`, behind those of the explanations before.
+        /// Length of this explanation's text in `texts`. It follows the texts of the preceding
+        /// explanations.
         text_length: u32,
     }
 }
 
 message! {
-    /// What one node knows about why tasks are where they are.
+    /// One node's explanation of the state of tasks.
     ExplainReply {
-        /// Log index of a master's state; 0 from others.
+        /// Log index of the replying master's state; 0 from other nodes.
         index: u64,
-        /// The balancer group that has the tasks; 0 where that is not known.
+        /// The balancer group that has the tasks; 0 if unknown.
         group: u64,
         /// Number of `explanations`.
         explanation_count: u64,
@@ -255,21 +258,21 @@ message! {
         texts_length: u64,
     }
     parts {
-        /// The explanations, the most pressing one first, at most 64.
+        /// At most 64 explanations, the most important one first.
         explanations: [Explanation; "explanation"] by explanation_count,
-        /// What is said beside, one text behind the other.
+        /// The texts of the explanations, concatenated.
         texts: [u8; "UTF-8"] by texts_length,
     }
 }
 
 message! {
-    /// Asks for the outcomes of a job's tasks. Answered by `task_outcomes`.
+    /// Requests the outcomes of a job's tasks. Answered by `task_outcomes`.
     TaskQuery {
         /// The job.
         job_uuid: WireUuid,
-        /// From this task on.
+        /// The first task to report.
         first_task: u64,
-        /// At most this many runs; limited by the master.
+        /// Maximum number of runs. The master may apply a lower limit.
         limit: u32,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
@@ -287,22 +290,21 @@ item! {
         state: u8,
         /// See the list of causes.
         cause: u8,
-        /// Exit code, minus the signal's number where one ended it.
+        /// The exit code, or the negated signal number if a signal ended the task.
         exit_code: i32,
-        /// Attempts that ended without an outcome: failed, crashed and lost ones that were tried
-        /// again.
+        /// Earlier attempts that failed, crashed or were lost, and were then repeated.
         earlier_attempts: u32,
     }
 }
 
 message! {
-    /// Outcomes of a job's tasks, in the order of their index, without gap.
+    /// Outcomes of a job's tasks, ordered by task index and without gaps.
     TaskOutcomes {
         /// The job.
         job_uuid: WireUuid,
-        /// Log index of the state that this is read from.
+        /// Log index of the state from which this reply was read.
         index: u64,
-        /// Where to go on; 0 where this was all.
+        /// The value of `first_task` for the next request; 0 if no tasks remain.
         next_task: u64,
         /// Number of `outcomes`.
         outcome_count: u64,
@@ -314,43 +316,44 @@ message! {
 }
 
 message! {
-    /// Asks for the segments that hold outputs and accounting of a job's tasks. Answered by
+    /// Requests the segments that hold the outputs and accounting of a job's tasks. Answered by
     /// `segment_list`.
     SegmentQuery {
         /// The job.
         job_uuid: WireUuid,
-        /// Go on after this position in the list; 0 for the first. Positions never change: what is
-        /// listed later has a higher one.
+        /// Continue after this position in the list; 0 to start at the beginning. Positions never
+        /// change, and segments that are listed later have higher positions.
         after: u64,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
-        /// Only the segments that this fold replaces; 0 for all.
+        /// Only the segments that this merge replaces; 0 for all.
         fold: u64,
     }
 }
 
 message! {
-    /// Replaces the segments of a fold by one durable segment that holds what was accepted from
-    /// them. Answered by `segment_folded`; sending it again is harmless.
+    /// Replaces the segments of a merge with one durable segment that holds their accepted results.
+    /// Answered by `segment_folded`. Repeating the request is harmless.
     SegmentFold {
-        /// The job whose segments are folded.
+        /// The job whose segments are merged.
         job_uuid: WireUuid,
-        /// Number of the fold.
+        /// Number of the merge.
         fold: u64,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// The new segment, a file on storage; zero where the old ones hold nothing that was
-        /// accepted.
+        /// The new segment, a file in storage; zero if the old segments hold no accepted results.
         segment_uuid: WireUuid,
-        /// How many of the fold's segments it holds, the first ones in the order of the list. Where
-        /// that is not all of them, the next one would have made it too large; those behind stay
-        /// listed. 0, with no segment, where the fold came to nothing: it is tried again later.
+        /// Number of the merge's segments that the new segment holds, counted from the first in
+        /// list order. It is less than all of them if the next one would have made the new segment
+        /// too large; the rest stay listed. 0, with no new segment, if the merge failed and is to
+        /// be retried later.
         segment_count: u64,
-        /// The worker whose task it is. Only one of the roster folds segments.
+        /// The worker that ran the merge. It must be in the roster.
         worker_uuid: WireUuid,
-        /// Its incarnation.
+        /// The worker's incarnation.
         worker_incarnation: u64,
-        /// Lowest sweep round that the new segment is stamped with, see `job_submit`.
+        /// The lowest garbage collection round with which the new segment is stamped; see
+        /// `job_submit`.
         stored_round: u64,
     }
 }
@@ -360,8 +363,8 @@ message! {
     SegmentFolded {
         /// Log index of the entry.
         index: u64,
-        /// 1 where the new segment is listed instead of the old ones; 0 where it is not: the old
-        /// ones were no longer listed, or the fold came to nothing.
+        /// 1 if the new segment replaced the old ones. 0 if the old segments were no longer listed
+        /// or the merge failed.
         is_listed: u8,
     }
 }
@@ -369,7 +372,7 @@ message! {
 item! {
     /// Consecutive tasks whose recorded result is in one segment.
     "segment_range" SegmentRange {
-        /// The segment, a file on storage.
+        /// The segment, a file in storage.
         segment_uuid: WireUuid,
         /// First task.
         first_task: u64,
@@ -383,9 +386,9 @@ message! {
     SegmentList {
         /// The job.
         job_uuid: WireUuid,
-        /// Log index of the state that this is read from.
+        /// Log index of the state from which this reply was read.
         index: u64,
-        /// Position to go on after; 0 where this was all.
+        /// The value of `after` for the next request; 0 if the list is complete.
         next: u64,
         /// Number of `ranges`.
         range_count: u64,
@@ -397,31 +400,31 @@ message! {
 }
 
 item! {
-    /// A job that a client watches, and how much of it the client knows.
+    /// A job that a client watches, with the job's state as the client knows it.
     "watched_job" WatchedJob {
         /// The job.
         job_uuid: WireUuid,
-        /// Tasks that are done or failed; 2^64 - 1 where only the job's end is news.
+        /// Tasks that are done or failed; 2^64 - 1 to wait only for the end of the job.
         ended_count: u64,
-        /// Tasks that run; 2^64 - 1 where the client knows nothing and wants an answer at once.
+        /// Running tasks; 2^64 - 1 if the client knows nothing yet and wants an immediate reply.
         running_count: u64,
-        /// `position` of the last `job_news`, 0 at first; 2^64 - 1 where no segments are wanted.
+        /// `position` of the last `job_news`, initially 0; 2^64 - 1 if the client wants no
+        /// segments.
         position: u64,
     }
 }
 
 message! {
-    /// Waits until one of up to 256 jobs has other counts or more segments than the client knows,
-    /// has ended or is gone. Answered by a `job_news` for each such job, then `list_end`; after 10 s
-    /// without news by `list_end` alone.
+    /// A long poll for up to 256 jobs. Waits until one of them has ended, no longer exists, or has
+    /// different counts or more segments than the client knows. Answered by a `job_news` for each
+    /// such job, then `list_end`. After 10 s without a change, answered by `list_end` alone.
     JobWatch {
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
         /// Number of `jobs`.
         job_count: u64,
         later {
-            /// The master answers after this many microseconds without news; 0 or more than 10 s
-            /// means 10 s.
+            /// The timeout of the long poll in microseconds; 0 or more than 10 s means 10 s.
             patience_us: u64,
         }
     }
@@ -432,23 +435,24 @@ message! {
 }
 
 impl JobWatch {
-    /// Jobs in one request.
+    /// The maximum number of jobs in one request.
     pub const JOBS: usize = 256;
-    /// How long a master keeps a request without news. A lost reply costs the client this much.
+    /// The longest time that a master holds a request without a change. A lost reply delays the
+    /// client by this much.
     pub const PATIENCE: crate::time::Duration = crate::time::Duration::from_secs(10);
 }
 
 message! {
-    /// News of one watched job.
+    /// An update on one watched job.
     JobNews {
         /// The job.
         job_uuid: WireUuid,
-        /// Microseconds for which the masters keep it as things stand; 2^64 - 1 where it has not
-        /// ended, or stays until it is removed.
+        /// Microseconds for which the masters currently expect to keep the job; 2^64 - 1 if it has
+        /// not ended or is kept until it is removed.
         kept_for_us: u64,
         /// Position of the last segment that `ranges` cover.
         position: u64,
-        /// 1 where more segments follow behind `position`.
+        /// 1 if more segments follow after `position`.
         is_more: u8,
         /// Bytes of `status`.
         status_length: u64,
@@ -456,23 +460,24 @@ message! {
         range_count: u64,
     }
     parts {
-        /// Its state; empty where the job is unknown or forgotten.
+        /// The job's state; empty if the job is unknown or forgotten.
         status: [u8; "`job_status` record"] by status_length,
-        /// Ranges behind the client's position. Those of the last segments before it come again,
-        /// because such a segment may have gained tasks.
+        /// The ranges after the client's position. The ranges of the last segments before that
+        /// position are repeated, because such a segment may have gained tasks.
         ranges: [SegmentRange; "segment_range"] by range_count,
     }
 }
 
 message! {
-    /// Says "I have read my jobs from A to B". The masters forget those in the range that have ended,
-    /// have no name and belong to the owner. UUIDs in a row cost them the memory of one.
+    /// Reports that the client has read its jobs in a range of UUIDs. The masters forget the jobs
+    /// in the range that have ended, have no name and belong to `owner`. They remember consecutive
+    /// UUIDs in the space of one.
     JobsRead {
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
         /// The first job.
         first_uuid: WireUuid,
-        /// The last job: as a number, at most 999 above the first.
+        /// The last job. As a number, it is at most 999 above the first.
         last_uuid: WireUuid,
         /// Bytes of `owner`.
         owner_length: u64,
@@ -484,7 +489,7 @@ message! {
 }
 
 impl JobsRead {
-    /// UUIDs in one request: `apply` must not take long.
+    /// The maximum number of UUIDs in one request, so that `apply` stays fast.
     pub const JOBS: u128 = 1_000;
 }
 
@@ -509,7 +514,7 @@ item! {
     "awaited_job" AwaitedJob {
         /// The waiting job.
         job_uuid: WireUuid,
-        /// The awaited job, or the retry that has all of its missing tasks.
+        /// The awaited job, or the retry that covers all of its missing tasks.
         awaited_uuid: WireUuid,
         /// The state of the awaited job; see the list of job states.
         state: u8,
@@ -519,19 +524,19 @@ item! {
 message! {
     /// Answers `awaited_query`.
     AwaitedList {
-        /// Log index of the state that this is read from.
+        /// Log index of the state from which this reply was read.
         index: u64,
         /// Number of `awaited`.
         awaited_count: u64,
     }
     parts {
-        /// The first 20,000 or so.
+        /// The awaited jobs, truncated after about 20,000.
         awaited: [AwaitedJob; "awaited_job"] by awaited_count,
     }
 }
 
 message! {
-    /// Asks for the output of attempts that do not count. Answered by `attempt_list`.
+    /// Requests the output of attempts whose result was not recorded. Answered by `attempt_list`.
     AttemptQuery {
         /// The job.
         job_uuid: WireUuid,
@@ -545,7 +550,8 @@ message! {
 }
 
 item! {
-    /// One attempt of consecutive tasks that was repeated, cancelled or stopped, and wrote something.
+    /// One attempt of consecutive tasks that produced output and was then repeated, cancelled or
+    /// stopped.
     "attempt_log" AttemptLog {
         /// The segment with the output.
         segment_uuid: WireUuid,
@@ -555,13 +561,13 @@ item! {
         task_count: u64,
         /// The attempt.
         attempt: u64,
-        /// Counts the attempts of the first task from 1.
+        /// The position of this attempt among those of the first task, from 1.
         number: u32,
         /// See the list of task states.
         state: u8,
         /// See the list of causes.
         cause: u8,
-        /// Exit code, minus the signal's number where one ended it.
+        /// The exit code, or the negated signal number if a signal ended the task.
         exit_code: i32,
     }
 }
@@ -569,13 +575,13 @@ item! {
 message! {
     /// Answers `attempt_query`.
     AttemptList {
-        /// Log index of the state that this is read from.
+        /// Log index of the state from which this reply was read.
         index: u64,
         /// Number of `attempts`.
         attempt_count: u64,
     }
     parts {
-        /// By first task, then by attempt; at most 10,000.
+        /// At most 10,000 attempts, ordered by first task, then by attempt.
         attempts: [AttemptLog; "attempt_log"] by attempt_count,
     }
 }

@@ -1,13 +1,14 @@
-//! The masters' ordered keyspace: names of files, limits, small values of users.
+//! Messages for the masters' ordered keyspace, which holds names of files, limits and small user
+//! values.
 
 use crate::macros::{item, message};
 
 item! {
     /// A condition of a transaction.
     "key_compare" KeyCompare {
-        /// Bytes of the key, which stands in `bytes`.
+        /// Length of the key in the transaction's `bytes`.
         key_length: u64,
-        /// Log index of the key's last change; 0 where it must not exist.
+        /// The required log index of the key's last change; 0 if the key must not exist.
         version: u64,
     }
 }
@@ -15,9 +16,9 @@ item! {
 item! {
     /// A write of a transaction.
     "key_write" KeyWrite {
-        /// Bytes of the key, which stands in `bytes`.
+        /// Length of the key in the transaction's `bytes`.
         key_length: u64,
-        /// Bytes of the value, which stands behind it.
+        /// Length of the value, which follows the key.
         value_length: u64,
         /// 0: put. 1: delete.
         is_delete: u8,
@@ -29,7 +30,8 @@ message! {
     KeyTransaction {
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// Lowest sweep round that files named by the values were stamped with, see `job_submit`.
+        /// The lowest garbage collection round with which the files that the values refer to were
+        /// stamped; see `job_submit`.
         stored_round: u64,
         /// Number of `compares`.
         compare_count: u64,
@@ -43,7 +45,7 @@ message! {
         compares: [KeyCompare; "key_compare"] by compare_count,
         /// The writes.
         writes: [KeyWrite; "key_write"] by write_count,
-        /// Keys of the conditions, then keys and values of the writes, without separator.
+        /// The keys of the conditions, then the keys and values of the writes, without separators.
         bytes: [u8; "bytes"] by bytes_length,
     }
 }
@@ -51,7 +53,7 @@ message! {
 message! {
     /// Answers `key_transaction`.
     KeyResult {
-        /// 1 where the conditions held and the writes are committed.
+        /// 1 if the conditions held and the writes are committed.
         is_applied: u8,
         /// Log index of the entry.
         index: u64,
@@ -59,10 +61,10 @@ message! {
 }
 
 message! {
-    /// Asks for keys in order. Answered by `key_entry` records under the same request id, then
+    /// Lists keys in order. Answered by `key_entry` records under the same request id, then
     /// `list_end`.
     KeyRange {
-        /// At most this many; limited by the master.
+        /// Maximum number of keys. The master may apply a lower limit.
         limit: u32,
         /// The reply must come from a state at least as new as this log index.
         seen_index: u64,
@@ -72,9 +74,9 @@ message! {
         after_length: u64,
     }
     parts {
-        /// Keys that begin so.
+        /// Only keys with this prefix.
         prefix: [u8; "bytes"] by prefix_length,
-        /// Only keys behind this one.
+        /// Only keys that sort after this key.
         after: [u8; "bytes"] by after_length,
     }
 }
@@ -82,7 +84,7 @@ message! {
 message! {
     /// A key and its value.
     KeyEntry {
-        /// Log index of its last change.
+        /// Log index of the key's last change.
         version: u64,
         /// Bytes of `key`.
         key_length: u64,

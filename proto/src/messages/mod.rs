@@ -1,4 +1,12 @@
-//! The wire structs, one file for each conversation.
+//! The wire structs, grouped by subject.
+//!
+//! Every connection starts with the messages in [`session`]. Clients send [`job`] and [`keyspace`]
+//! requests to the masters, and [`mod@file`] and [`register`] requests to storage nodes. [`node`]
+//! covers membership, leases, grants and the ring, and [`task`] covers dispatch and results.
+//! [`raft`], [`sweep`] and [`telemetry`] cover consensus, garbage collection and monitoring.
+//!
+//! The doc comments of the structs are copied into `docs/protocol.md` and the C header. After
+//! changing one, run `UPDATE=1 cargo test -p proto`.
 
 pub mod file;
 pub mod job;

@@ -1,28 +1,28 @@
-//! Membership, leases and grants, between the masters and the nodes of the other tiers.
+//! Messages about membership, leases, grants and the ring, between the masters and the other tiers.
 
 use crate::macros::{item, message};
 use crate::messages::task::TaskRun;
 use crate::wire::WireUuid;
 
 message! {
-    /// A node of another tier says that it is there. Committed to the log once for each incarnation
-    /// and answered by `node_registered`.
+    /// Registers a node of another tier with the masters. Committed to the log once per
+    /// incarnation. Answered by `node_registered`.
     NodeRegister {
         /// See the list of roles.
         role: u8,
         /// The node's incarnation.
         incarnation: u64,
-        /// Slots of a worker; 0 from others.
+        /// Slots of a worker; 0 from other nodes.
         slot_count: u32,
         /// Thousandths of a CPU that a worker's tasks may use.
         cpu_milli: u64,
         /// Bytes of memory that a worker's tasks may use, or of disk that a storage node may use.
         capacity_bytes: u64,
-        /// A storage node's data folder.
+        /// The UUID of a storage node's data folder.
         store_uuid: WireUuid,
         /// A storage node's weight on the ring.
         weight: u32,
-        /// The machine that it is on; zero where that is not known.
+        /// The node's machine; zero if unknown.
         machine_uuid: WireUuid,
         /// Bytes of `address`.
         address_length: u64,
@@ -32,27 +32,27 @@ message! {
         zone_length: u64,
     }
     parts {
-        /// Where others reach it (`tcp://HOST:PORT`).
+        /// The address at which other nodes reach the node (`tcp://HOST:PORT`).
         address: [u8; "UTF-8"] by address_length,
-        /// Where its PUB socket is bound.
+        /// The address of the node's PUB socket.
         telemetry_address: [u8; "UTF-8"] by telemetry_address_length,
-        /// Its failure zone; empty where there is only one.
+        /// The node's failure zone; empty if there is only one zone.
         zone: [u8; "UTF-8"] by zone_length,
     }
 }
 
 message! {
-    /// The node is in the roster. A worker whose group changed is told so unasked, with request id
-    /// 0, by every master with which it has a session; it takes that for its assignment where `index`
-    /// is higher than what it knows.
+    /// Confirms that the node is in the roster. When a worker's group changes, every master that
+    /// has a session with the worker also sends this message unsolicited, with request id 0. The
+    /// worker adopts it as its assignment if `index` is higher than that of its current assignment.
     NodeRegistered {
-        /// Log index of the entry; for a worker the number of its assignment to the group.
+        /// Log index of the entry; for a worker, the number of its assignment to the group.
         index: u64,
         /// The balancer group of a worker or a balancer.
         group: u64,
-        /// The group's epoch at that moment.
+        /// The group's current epoch.
         epoch: u64,
-        /// 1 where the node is the group's primary.
+        /// 1 if the node is the group's primary.
         is_primary: u8,
         /// Version of the ring.
         ring_version: u64,
@@ -66,32 +66,32 @@ message! {
 }
 
 message! {
-    /// A balancer renews its lease, every 0.25 s.
+    /// Renews a balancer's lease. Sent every 0.25 s.
     LeaseRenew {
         /// The group.
         group: u64,
         /// The balancer's incarnation.
         incarnation: u64,
-        /// The epoch that it holds; 0 from an auxiliary.
+        /// The epoch that the balancer holds; 0 from an auxiliary.
         epoch: u64,
-        /// Workers of the group that it knows.
+        /// Workers of the group that the balancer knows.
         worker_count: u32,
-        /// Workers that answered within the worker timeout.
+        /// Workers that responded within the worker timeout.
         reachable_count: u32,
-        /// Slots of those.
+        /// Slots of the reachable workers.
         slot_count: u32,
-        /// Tasks that are dealt and not settled, of all jobs.
+        /// Tasks of all jobs that are dispatched and not settled.
         dealt_count: u64,
         /// Number of `running`.
         running_count: u64,
-        /// What a primary says of its auxiliary; see the list of auxiliary states.
+        /// From a primary, the state of its auxiliary; see the list of auxiliary states.
         auxiliary: u8,
-        /// The auxiliary's incarnation that is meant.
+        /// The incarnation of the auxiliary to which `auxiliary` refers.
         auxiliary_incarnation: u64,
     }
     parts {
-        /// Tasks that run, by job, the largest first, at most 4,096; `first_task` and
-        /// `attempt` are 0.
+        /// The number of running tasks per job, largest first, for at most 4,096 jobs. `first_task`
+        /// and `attempt` are 0.
         running: [TaskRun; "task_run"] by running_count,
     }
 }
@@ -101,72 +101,73 @@ message! {
     LeaseReply {
         /// The group's epoch.
         epoch: u64,
-        /// 1 where the asker is the group's primary under that epoch.
+        /// 1 if the requester is the group's primary in that epoch.
         is_primary: u8,
-        /// The lease lasts this long from the moment when the asker sent `lease_renew`, in
-        /// milliseconds.
+        /// The duration of the lease in milliseconds, counted from when the requester sent
+        /// `lease_renew`.
         lease_ms: u32,
         /// Log index of the newest item of the group's feed.
         feed_index: u64,
-        /// 1 where a new primary must take everything that was granted up to `feed_index` for
-        /// dealt, because it was not in step when it was promoted.
+        /// 1 if a new primary must treat everything granted up to `feed_index` as dispatched,
+        /// because it was not in sync when it was promoted.
         is_all_dealt: u8,
-        /// The auxiliary as the log has it; see the list of auxiliary states.
+        /// The auxiliary's state according to the log; see the list of auxiliary states.
         auxiliary: u8,
         /// The auxiliary; zero for none.
         auxiliary_uuid: WireUuid,
-        /// Its incarnation.
+        /// The auxiliary's incarnation.
         auxiliary_incarnation: u64,
         /// Bytes of `auxiliary_address`.
         auxiliary_address_length: u64,
-        /// Workers of the group that have slots, as the log has them.
+        /// Workers of the group that have slots, according to the log.
         group_worker_count: u64,
     }
     parts {
-        /// Where the auxiliary is reached.
+        /// The auxiliary's address.
         auxiliary_address: [u8; "UTF-8"] by auxiliary_address_length,
     }
 }
 
 item! {
-    /// How far the tasks of a granted range may have been dealt.
+    /// The dispatch limit of a granted range.
     "deal_bound" DealBound {
         /// The job.
         job_uuid: WireUuid,
         /// First task of the range as it was granted.
         first_task: u64,
-        /// Every task of the range from this one on has not been dealt.
+        /// No task of the range at or above this index has been dispatched.
         dealt_below: u64,
     }
 }
 
 message! {
-    /// A primary tells its auxiliary how far it will have dealt, before it deals so far.
+    /// Sends a primary's new dispatch limits to its auxiliary, before the primary dispatches up to
+    /// them.
     DealMark {
         /// The group.
         group: u64,
         /// The primary's epoch.
         epoch: u64,
-        /// The auxiliary's incarnation that is meant.
+        /// The incarnation of the auxiliary to which the message is addressed.
         auxiliary_incarnation: u64,
         /// Number of this message within the epoch, from 1.
         mark: u64,
-        /// The primary's feed goes this far: what was granted later has the mark of its grant.
+        /// The primary's position in the feed. Later grants have their initial dispatch limit.
         feed_index: u64,
-        /// 1 where what is not named here has the mark of its grant; 0 where earlier marks of the
-        /// epoch hold beside these.
+        /// 1 if ranges that are not listed have their initial dispatch limit; 0 if earlier limits
+        /// of the epoch still apply to them.
         is_complete: u8,
         /// Number of `bounds`.
         bound_count: u64,
     }
     parts {
-        /// The marks.
+        /// The dispatch limits.
         bounds: [DealBound; "deal_bound"] by bound_count,
     }
 }
 
 message! {
-    /// The auxiliary knows the marks.
+    /// Confirms that the auxiliary has the dispatch limits.
     DealMarkReply {
         /// The group.
         group: u64,
@@ -174,13 +175,13 @@ message! {
         epoch: u64,
         /// The auxiliary's incarnation.
         auxiliary_incarnation: u64,
-        /// Every mark up to this number is known.
+        /// The auxiliary has every `deal_mark` up to this number.
         mark: u64,
     }
 }
 
 impl DealMarkReply {
-    /// What the auxiliary answers that a message is meant for, when it knows all in it.
+    /// Returns the reply with which the addressed auxiliary acknowledges `known`.
     #[must_use]
     pub fn to(known: &DealMark) -> DealMarkReply {
         DealMarkReply {
@@ -194,8 +195,8 @@ impl DealMarkReply {
 }
 
 message! {
-    /// Asks the leader for what a balancer group must know. Parked until there is something newer
-    /// than `after_index`; acknowledges everything up to it.
+    /// Fetches a balancer group's feed from the leader. A long poll: it is answered when the feed
+    /// has items after `after_index`. It acknowledges all items up to that index.
     FeedPull {
         /// The group.
         group: u64,
@@ -203,17 +204,17 @@ message! {
         incarnation: u64,
         /// Log index of the newest item that the balancer has; 0 for none.
         after_index: u64,
-        /// `next_job_uuid` of the batch before, to go on with a complete feed; else zero.
+        /// `next_job_uuid` of the previous batch, to continue a complete feed; otherwise zero.
         resume_job_uuid: WireUuid,
-        /// `next_task` of the batch before.
+        /// `next_task` of the previous batch.
         resume_task: u64,
     }
 }
 
 item! {
-    /// One thing that a balancer group must know.
+    /// A grant or job change in the feed of a balancer group.
     "feed_item" FeedItem {
-        /// Log index of the entry that made it.
+        /// Log index of the entry that produced the item.
         index: u64,
         /// See the list of feed kinds.
         kind: u8,
@@ -225,29 +226,29 @@ item! {
         task_count: u64,
         /// Priority of the job.
         priority: i32,
-        /// Where in `jobs` the record of the job begins, for a grant.
+        /// For a grant, the offset of the job's record in `jobs`.
         job_offset: u64,
-        /// 1 where the job is held: none of its tasks is dealt.
+        /// 1 if the job is held, so that none of its tasks is dispatched.
         is_held: u8,
-        /// Attempts of a granted range are numbered from here on, where this is higher than the
-        /// epoch of the lease: the range was another group's before.
+        /// If this is higher than the lease's epoch, the attempts of the granted range are numbered
+        /// from it instead. That happens when the range was moved from another group.
         move_number: u64,
     }
 }
 
 message! {
-    /// What a balancer group must know, in the order of the log.
+    /// A batch of a balancer group's feed, in log order.
     FeedBatch {
         /// The group.
         group: u64,
         /// Everything up to this log index is contained in this and earlier batches.
         up_to_index: u64,
-        /// 1 where this batch belongs to a complete feed: what it and the batches that it goes on
-        /// from do not name does not exist. Its grants name unfinished tasks only.
+        /// 1 if this batch is part of a complete feed. Anything that the batches of a complete feed
+        /// do not list no longer exists, and their grants contain only unfinished tasks.
         is_complete: u8,
-        /// Where a complete feed goes on; zero where it ends with this batch.
+        /// The job at which a complete feed continues; zero if it ends with this batch.
         next_job_uuid: WireUuid,
-        /// Where a complete feed goes on.
+        /// The task at which a complete feed continues.
         next_task: u64,
         /// Number of `items`.
         item_count: u64,
@@ -263,15 +264,15 @@ message! {
 }
 
 message! {
-    /// A balancer cannot tell what became of these runs (their worker is silent, or a deal was lost
-    /// on its way): the leader counts them as lost where `state` says so, and answers
-    /// `runs_unfinished`.
+    /// Reports runs whose outcome a balancer cannot determine, because their worker is unresponsive
+    /// or a dispatch was lost. The leader counts a run as lost if its `state` is *lost*. Answered
+    /// by `runs_unfinished`.
     RunsLost {
         /// The group.
         group: u64,
         /// The balancer's epoch.
         epoch: u64,
-        /// The worker that held them.
+        /// The worker that held the runs.
         worker_uuid: WireUuid,
         /// Number of `runs`.
         run_count: u64,
@@ -283,18 +284,19 @@ message! {
 }
 
 item! {
-    /// A worker that was not heard of for long.
+    /// A worker that has been unresponsive for a long time.
     "silent_worker" SilentWorker {
         /// The worker.
         worker_uuid: WireUuid,
-        /// Its incarnation that was heard of last.
+        /// The worker's last known incarnation.
         incarnation: u64,
     }
 }
 
 message! {
-    /// A primary has not heard of workers of its group for a minute: their slots do not count until
-    /// they register again. Not answered; the primary says so again every ten seconds.
+    /// Reports workers from which their group's primary has received nothing for a minute. Their
+    /// slots do not count until they register again. There is no reply; the primary repeats the
+    /// message every ten seconds.
     WorkersSilent {
         /// The group.
         group: u64,
@@ -310,7 +312,7 @@ message! {
 }
 
 message! {
-    /// Which of the runs of `runs_lost` have no outcome yet and are to be dealt again.
+    /// Answers `runs_lost` with the runs that have no outcome yet and must be dispatched again.
     RunsUnfinished {
         /// Log index of the entry.
         index: u64,
@@ -324,7 +326,7 @@ message! {
 }
 
 message! {
-    /// Asks for the roster. Answered by `node_entry` records under the same request id, then
+    /// Lists the roster. Answered by `node_entry` records under the same request id, then
     /// `list_end`.
     NodeList {
         /// The reply must come from a state at least as new as this log index.
@@ -349,7 +351,7 @@ message! {
         slot_count: u32,
         /// Log index of its registration.
         index: u64,
-        /// The machine that it is on; zero where that is not known.
+        /// The node's machine; zero if unknown.
         machine_uuid: WireUuid,
         /// Bytes of `address`.
         address_length: u64,
@@ -359,9 +361,9 @@ message! {
         zone_length: u64,
     }
     parts {
-        /// Where others reach it.
+        /// The address at which other nodes reach the node.
         address: [u8; "UTF-8"] by address_length,
-        /// Where its PUB socket is bound.
+        /// The address of the node's PUB socket.
         telemetry_address: [u8; "UTF-8"] by telemetry_address_length,
         /// Its failure zone.
         zone: [u8; "UTF-8"] by zone_length,
@@ -369,12 +371,12 @@ message! {
 }
 
 message! {
-    /// Takes a node that left for good out of the roster. Answered by `node_forgotten`; one that
-    /// comes back registers as a new one.
+    /// Removes a permanently lost node from the roster. Answered by `node_forgotten`. If the node
+    /// returns, it registers as a new node.
     NodeForget {
         /// The node.
         entry_uuid: WireUuid,
-        /// The incarnation that is gone, as `node_entry` named it.
+        /// The lost incarnation, as reported by `node_entry`.
         incarnation: u64,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
@@ -382,7 +384,7 @@ message! {
 }
 
 message! {
-    /// The node is no longer in the roster.
+    /// Confirms that the node is no longer in the roster.
     NodeForgotten {
         /// Log index of the entry.
         index: u64,
@@ -390,9 +392,9 @@ message! {
 }
 
 message! {
-    /// Asks for the ring and the addresses of its storage nodes.
+    /// Requests the ring and the addresses of its storage nodes.
     RingQuery {
-        /// The version that the asker has; 0 for none.
+        /// The sender's ring version; 0 if it has none.
         ring_version: u64,
     }
 }
@@ -402,23 +404,23 @@ item! {
     "ring_member" RingMember {
         /// The node.
         node_uuid: WireUuid,
-        /// Its data folder.
+        /// The UUID of its data folder.
         store_uuid: WireUuid,
         /// Its weight.
         weight: u32,
         /// Number of its zone.
         zone: u32,
-        /// The machine that it is on; zero where that is not known.
+        /// Its machine; zero if unknown.
         machine_uuid: WireUuid,
-        /// Bytes of its address; the addresses stand one after the other in `addresses`.
+        /// Length of its address in `addresses`, which holds all addresses concatenated.
         address_length: u64,
     }
 }
 
 message! {
-    /// The ring: placement is a pure function of what stands here.
+    /// The ring. Placement is a pure function of this message.
     RingReply {
-        /// Its version.
+        /// The ring version.
         ring_version: u64,
         /// Number of partitions, a power of two.
         partition_count: u64,
@@ -434,30 +436,30 @@ message! {
         older_member_count: u64,
         /// Number of `registers`.
         register_run_count: u64,
-        /// The sweep round, with which what is stored from now on is stamped.
+        /// The current garbage collection round. Blocks stored from now on are stamped with it.
         sweep_round: u64,
     }
     parts {
-        /// The storage nodes, by UUID.
+        /// The storage nodes, ordered by UUID.
         members: [RingMember; "ring_member"] by member_count,
-        /// Their addresses without separator, then those of `older_members`.
+        /// The addresses of `members`, then those of `older_members`, without separators.
         addresses: [u8; "UTF-8"] by addresses_length,
-        /// The versions before this one that are not drained or not yet left by all registers, the
-        /// newest first.
+        /// The earlier versions that are not drained or that some registers still use, newest
+        /// first.
         older: [OlderRing; "older_ring"] by older_count,
-        /// Their members, one version after the other.
+        /// The members of the earlier versions, in the order of `older`.
         older_members: [RingMember; "ring_member"] by older_member_count,
-        /// By which version each part of the registers goes at present; together all parts in order.
+        /// The active ring version of each register shard. The runs cover all shards in order.
         registers: [RegisterRun; "register_run"] by register_run_count,
     }
 }
 
 item! {
-    /// A version of the ring before the newest one.
+    /// An earlier version of the ring.
     "older_ring" OlderRing {
-        /// Its version.
+        /// The ring version.
         ring_version: u64,
-        /// Members that it has in `older_members`.
+        /// Number of this version's members in `older_members`.
         member_count: u64,
         /// See the list of ring uses.
         holds_blocks: u8,
@@ -465,44 +467,44 @@ item! {
 }
 
 item! {
-    /// Consecutive parts of the registers that go by the same version of the ring.
+    /// Consecutive register shards with the same active ring version.
     "register_run" RegisterRun {
-        /// Number of parts.
+        /// Number of shards.
         part_count: u32,
-        /// The version that is active for them.
+        /// The active ring version of these shards.
         ring_version: u64,
     }
 }
 
 message! {
-    /// Changes the ring. Answered by `ring_changed`; refused `not_allowed` while an earlier change is
-    /// under way, unless it is forced.
+    /// Changes the ring. Answered by `ring_changed`. Refused with `not_allowed` while an earlier
+    /// change is in progress, unless it is forced.
     RingChange {
         /// See the list of ring actions.
         action: u8,
-        /// The node; zero for all where the action is meant for all.
+        /// The node; zero if the action applies to all nodes.
         node_uuid: WireUuid,
-        /// Its weight; 0 for the one that it has, or that it registered with.
+        /// The node's weight; 0 to use its current weight, or the weight that it registered with.
         weight: u32,
-        /// 1 to do it although a change is under way, or although the node that is removed answers.
+        /// 1 to proceed even if a change is in progress or the node to be removed still responds.
         is_forced: u8,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// 1 where `zone` is to be set.
+        /// 1 to set the node's zone to `zone`.
         sets_zone: u8,
         /// Bytes of `zone`.
         zone_length: u64,
     }
     parts {
-        /// Its failure zone.
+        /// The node's failure zone.
         zone: [u8; "UTF-8"] by zone_length,
     }
 }
 
 message! {
-    /// The change is in the log.
+    /// Confirms that the ring change is in the log.
     RingChanged {
-        /// Version of the ring after it.
+        /// The ring version after the change.
         ring_version: u64,
         /// Log index of the entry.
         index: u64,
@@ -510,94 +512,97 @@ message! {
 }
 
 message! {
-    /// Asks the leader how the ring stands. Answered by `ring_status`.
+    /// Asks the leader for the status of the ring. Answered by `ring_status`.
     RingStatusQuery {}
 }
 
 item! {
-    /// What a storage node last reported of its work, zero where it has not reported.
+    /// The latest progress report of a storage node; all zero if it has not reported.
     "storage_progress" StorageProgress {
-        /// Version of the ring that it knows.
+        /// The node's ring version.
         ring_version: u64,
-        /// The newest version that it knew when a full pass began that has ended since: each of its
-        /// blocks was confirmed durable by all the block's owners at that version.
+        /// The node's newest ring version at the start of its last completed replica check. Every
+        /// owner in that version has confirmed a durable replica of each of the node's blocks.
         passed_version: u64,
-        /// The last round of passes that was asked for and that it has done.
+        /// The last requested round of replica checks that the node has completed.
         pass_round: u64,
-        /// The last round of checking digests that was asked for and that it has done.
+        /// The last requested scrub round that the node has completed. A scrub verifies the digests
+        /// of all blocks.
         scrub_round: u64,
         /// Blocks held.
         block_count: u64,
-        /// Bytes of them.
+        /// Bytes of the blocks held.
         block_bytes: u64,
-        /// Blocks of the running pass that are done.
+        /// Blocks that the current replica check has finished.
         pass_done: u64,
-        /// Blocks of the running pass; 0 where none runs.
+        /// Total blocks of the current replica check; 0 if none is running.
         pass_total: u64,
-        /// Blocks that had fewer durable replicas than they want when they were last looked at.
+        /// Blocks that were under-replicated when they were last checked.
         lacking_count: u64,
-        /// Blocks held of which the node is no owner.
+        /// Misplaced blocks: those that the node holds but does not own.
         foreign_count: u64,
-        /// Blocks sent to other nodes by passes since the start.
+        /// Blocks that replica checks have sent to other nodes since the start.
         moved_count: u64,
-        /// Bytes of those.
+        /// Bytes of the blocks sent.
         moved_bytes: u64,
-        /// Blocks whose digest was checked by the running scrub.
+        /// Blocks that the current scrub has verified.
         scrub_done: u64,
-        /// Blocks that it has to check; 0 where none runs.
+        /// Total blocks of the current scrub; 0 if none is running.
         scrub_total: u64,
         /// Blocks found damaged since the start.
         damaged_count: u64,
-        /// Damaged blocks that were fetched again from others since the start.
+        /// Damaged blocks repaired from other replicas since the start.
         mended_count: u64,
-        /// Bytes of the node's file system.
+        /// Size of the node's file system in bytes.
         total_bytes: u64,
-        /// Bytes that are free there.
+        /// Free bytes on that file system.
         free_bytes: u64,
-        /// The last sweep round that it has done.
+        /// The last garbage collection round that the node has completed.
         swept_round: u64,
-        /// Blocks that sweeps deleted since the start, because nobody referred to them.
+        /// Unused blocks that garbage collection has deleted since the start.
         swept_count: u64,
     }
 }
 
 message! {
-    /// A storage node tells the leader once a second how far it is; this keeps its membership lease.
-    /// Answered by `storage_told`.
+    /// Reports a storage node's progress to the leader once a second, and renews the node's
+    /// membership lease. Answered by `storage_told`.
     StorageReport {
-        /// How often its data folder was started.
+        /// The node's incarnation.
         incarnation: u64,
-        /// Its data folder.
+        /// The UUID of the node's data folder.
         store_uuid: WireUuid,
         /// Number of `progress`: 1.
         progress_count: u64,
     }
     parts {
-        /// How far it is.
+        /// The node's progress.
         progress: [StorageProgress; "storage_progress"] by progress_count,
     }
 }
 
 message! {
-    /// The leader has heard a storage node.
+    /// Answers `storage_report`.
     StorageTold {
-        /// The newest version of the ring; a node that does not know it asks for it.
+        /// The newest ring version. A node that lacks this version requests it.
         ring_version: u64,
-        /// Milliseconds from the sending of the report on for which the node may take on blocks; 0
-        /// for a node that is no member.
+        /// Milliseconds for which the node may accept blocks, counted from when it sent the report;
+        /// 0 if the node is not a member.
         lease_ms: u64,
-        /// The round of passes that was asked for last.
+        /// The last requested round of replica checks.
         pass_round: u64,
-        /// The round of checking digests that was asked for last.
+        /// The last requested scrub round.
         scrub_round: u64,
-        /// The sweep round: what is stored or found present is stamped with it.
+        /// The current garbage collection round. Blocks that are stored or found present are
+        /// stamped with it.
         sweep_round: u64,
-        /// Number of `mark`; 0 while the round has no mark, and for a node that has done it.
+        /// Number of `mark`; 0 while the round has no live set, and for a node that has completed
+        /// the round.
         mark_count: u64,
     }
     parts {
-        /// The pages of the round's mark, files of one block each. What is not marked, and was last
-        /// stamped two rounds ago or earlier, is to be deleted.
+        /// The pages of the round's live set, each a file of one block. The node must delete a
+        /// block that is not in the live set and was last stamped two or more rounds ago.
         mark: [WireUuid; "uuid"] by mark_count,
     }
 }
@@ -607,85 +612,90 @@ item! {
     "ring_node" RingNode {
         /// The node.
         node_uuid: WireUuid,
-        /// Its weight on the newest ring.
+        /// Its weight in the newest ring version.
         weight: u32,
-        /// Number of its zone there.
+        /// Number of its zone in that version.
         zone: u32,
         /// See the list of ring states.
         state: u8,
-        /// Milliseconds since the leader last heard it; 2^64-1 for never.
+        /// Milliseconds since the leader last received a message from the node; 2^64-1 for never.
         silent_ms: u64,
-        /// Milliseconds after which it is removed for its silence; 2^64-1 where it is not silent.
+        /// Milliseconds until the node is removed for being unresponsive; 2^64-1 if it is
+        /// responsive.
         removal_ms: u64,
     }
 }
 
 message! {
-    /// How the ring stands.
+    /// The status of the ring.
     RingStatus {
         /// The newest version.
         ring_version: u64,
-        /// The oldest one by which blocks may still lie; equal to the newest where nothing moves.
+        /// The oldest version whose placement some blocks may still follow; equal to the newest
+        /// version if no blocks are moving.
         oldest_version: u64,
-        /// Parts of the registers that do not go by the newest version yet.
+        /// Register shards that have not yet moved to the newest version.
         register_part_count: u64,
         /// Default number of replicas of a file.
         replica_count: u32,
         /// Number of partitions.
         partition_count: u64,
-        /// The round of passes that was asked for last.
+        /// The last requested round of replica checks.
         pass_round: u64,
-        /// The round of checking digests that was asked for last.
+        /// The last requested scrub round.
         scrub_round: u64,
         /// Number of `nodes`.
         node_count: u64,
-        /// Number of `progress`: as many.
+        /// Number of `progress`; equal to `node_count`.
         progress_count: u64,
-        /// The sweep round.
+        /// The current garbage collection round.
         sweep_round: u64,
-        /// The last round that was asked for: sweeps go on, one after the other, until it is done.
+        /// The last requested garbage collection round. Rounds run one after another until this one
+        /// is complete.
         sweep_target: u64,
-        /// 1 where the round has its mark, and the nodes sweep.
+        /// 1 if the round has its live set and the nodes are deleting unused blocks.
         is_marked: u8,
-        /// Nodes that were removed because they were silent and that may alone have some blocks, which
-        /// are unavailable until the nodes are back or a user removes them.
+        /// Nodes that were removed for being unresponsive and may hold the only replicas of some
+        /// blocks. Those blocks are unavailable until the nodes return or a user removes them.
         missed_count: u64,
     }
     parts {
-        /// The storage nodes, by UUID.
+        /// The storage nodes, ordered by UUID.
         nodes: [RingNode; "ring_node"] by node_count,
-        /// What each of them reported last.
+        /// The latest report of each node.
         progress: [StorageProgress; "storage_progress"] by progress_count,
     }
 }
 
 item! {
-    /// A part of the registers whose highest tags a majority of another version's replicas have.
+    /// A register shard whose highest tags were copied to a majority of its replicas in another
+    /// ring version.
     "register_move" RegisterMove {
-        /// Number of the part.
+        /// Number of the shard.
         part: u32,
-        /// The version that it leaves: applies only if it is still the active one.
+        /// The version that the shard leaves. The move applies only if this is still the active
+        /// version.
         from_version: u64,
-        /// The version that it goes by from now on.
+        /// The shard's new active version.
         to_version: u64,
     }
 }
 
 message! {
-    /// Asks the masters to activate a ring version for parts of the registers. Answered by
-    /// `register_activated`, also where nothing applied.
+    /// Asks the masters to activate a ring version for register shards. Answered by
+    /// `register_activated`, even if no move applied.
     RegisterActivate {
         /// Number of `moves`.
         move_count: u64,
     }
     parts {
-        /// The parts.
+        /// The shards to move.
         moves: [RegisterMove; "register_move"] by move_count,
     }
 }
 
 message! {
-    /// The entry is applied; what is active now is in the ring.
+    /// Confirms that the entry is applied. See `ring_reply` for the versions that are now active.
     RegisterActivated {
         /// Log index of the entry.
         index: u64,

@@ -1,4 +1,4 @@
-//! Between masters: consensus messages travel as opaque bytes.
+//! Messages between masters. Consensus messages are carried as opaque bytes.
 
 use crate::macros::message;
 use crate::messages::task::TaskRun;
@@ -9,7 +9,7 @@ message! {
     RaftMessage {
         /// The sending member's number in the Raft configuration.
         from_member: u64,
-        /// The receiving member's; 0, without content, where the sender only says who it is.
+        /// The receiving member's number; 0, with no content, if the sender only identifies itself.
         to_member: u64,
         /// Bytes of `content`.
         content_length: u64,
@@ -19,7 +19,7 @@ message! {
         }
     }
     parts {
-        /// What the consensus library said; its own encoding.
+        /// The message in the consensus library's own encoding.
         content: [u8; "consensus"] by content_length,
     }
 }
@@ -27,9 +27,9 @@ message! {
 message! {
     /// Asks to be added to the masters as a learner, then as a voter.
     MemberJoin {
-        /// The number that the new member drew for itself.
+        /// The number that the new member generated for itself.
         member: u64,
-        /// Its data folder's cluster; must be the receiver's.
+        /// The cluster of the new member's data folder. It must match the receiver's cluster.
         cluster_uuid: WireUuid,
         /// Bytes of `address`.
         address_length: u64,
@@ -39,23 +39,25 @@ message! {
         }
     }
     parts {
-        /// Where the other masters reach it.
+        /// The address at which the other masters reach the new member.
         address: [u8; "UTF-8"] by address_length,
     }
 }
 
 message! {
-    /// The member is in the configuration (as learner; it becomes a voter by itself).
+    /// Confirms that the member is in the configuration as a learner. It becomes a voter
+    /// automatically.
     MemberJoined {
-        /// The cluster that it now belongs to.
+        /// The cluster that the member now belongs to.
         cluster_uuid: WireUuid,
-        /// Log index of the configuration that contains it.
+        /// Log index of the configuration that contains the member.
         index: u64,
     }
 }
 
 message! {
-    /// The leader passes on how many tasks run in a balancer group, so that every master can tell.
+    /// Forwards the numbers of running tasks of a balancer group from the leader, so that every
+    /// master can report them.
     RunningCounts {
         /// The group.
         group: u64,

@@ -1,33 +1,34 @@
-//! Registers: what they hold, and how their replicas are moved when the ring changes.
+//! Messages that read and write registers, and move their replicas when the ring changes.
 //!
 //! The writes of a register are ordered by their *tags*: (sequence, writer, operation), compared in
-//! this order. A tag is all zero where nothing was written. The writer's UUID is new at each of its
-//! starts, and the operation counts its writes.
+//! this order. The tag of a register that was never written is all zero. A writer gets a new UUID
+//! at each start, and `operation` counts its writes.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
 
 message! {
-    /// Asks a replica for a register. Answered by `register_value`. Refused `stale_ring` where the
-    /// version is not the active one of the register's part, or the part is sealed.
+    /// Reads a register from one replica. Answered by `register_value`. Refused with `stale_ring`
+    /// if `ring_version` is not the active version of the register's shard, or if the shard is
+    /// sealed.
     RegisterRead {
         /// The register.
         register_address: u64,
-        /// The version of the ring that is active for the register's part.
+        /// The active ring version of the register's shard.
         ring_version: u64,
-        /// 1 where the value is wanted; 0 for the tag alone.
+        /// 1 to return the value; 0 to return only the tag.
         wants_value: u8,
-        /// 1 to look at this node's own copy, whatever the ring says.
+        /// 1 to read this node's own copy regardless of the ring.
         is_local: u8,
     }
 }
 
 message! {
-    /// What a replica has durably of a register.
+    /// The durable state of a register on one replica.
     RegisterValue {
         /// The register.
         register_address: u64,
-        /// The version of the ring that is active here for the register's part.
+        /// The active ring version of the register's shard on this node.
         ring_version: u64,
         /// Sequence of its tag.
         sequence: u64,
@@ -39,18 +40,19 @@ message! {
         value_length: u64,
     }
     parts {
-        /// The value, where it was wanted.
+        /// The value, if it was requested.
         value: [u8; "bytes"] by value_length,
     }
 }
 
 message! {
-    /// Asks a replica to keep a value if its tag is higher than the one it has. Answered by
-    /// `register_written` when that, or a higher one, is durable. Refused as `register_read` is.
+    /// Asks a replica to store a value if its tag is higher than the stored tag. Answered by
+    /// `register_written` when this tag or a higher one is durable. Refused in the same cases as
+    /// `register_read`.
     RegisterWrite {
         /// The register.
         register_address: u64,
-        /// The version of the ring that is active for the register's part.
+        /// The active ring version of the register's shard.
         ring_version: u64,
         /// Sequence of its tag.
         sequence: u64,
@@ -68,17 +70,17 @@ message! {
 }
 
 message! {
-    /// The tag, or a higher one, is durable on this node.
+    /// Confirms that the tag, or a higher one, is durable on this node.
     RegisterWritten {
         /// The register.
         register_address: u64,
-        /// The version of the ring that is active here for the register's part.
+        /// The active ring version of the register's shard on this node.
         ring_version: u64,
     }
 }
 
 item! {
-    /// A register in a page of a part.
+    /// One register in a page of a shard.
     "register_entry" RegisterEntry {
         /// The register.
         register_address: u64,
@@ -88,18 +90,18 @@ item! {
         writer_uuid: WireUuid,
         /// Operation of its tag.
         operation: u64,
-        /// Bytes of its value; the values stand one after the other.
+        /// Length of its value in `values`, which holds all values concatenated.
         value_length: u64,
     }
 }
 
 message! {
-    /// Asks a replica never again to serve a part of the registers under a version of the ring, and
-    /// for what it has of that part. Answered by `register_sealed`, page by page.
+    /// Asks a replica to permanently stop serving a register shard under a ring version, and to
+    /// return its registers of that shard. Answered by `register_sealed`, one page at a time.
     RegisterSeal {
-        /// Number of the part.
+        /// Number of the shard.
         part: u32,
-        /// The version that is left.
+        /// The ring version that the shard is leaving.
         ring_version: u64,
         /// The page begins with the first register at or above this address.
         first_address: u64,
@@ -107,13 +109,13 @@ message! {
 }
 
 message! {
-    /// The part is durably sealed; a page of what the replica has of it.
+    /// Confirms that the shard is durably sealed, and returns one page of the replica's registers.
     RegisterSealed {
-        /// Number of the part.
+        /// Number of the shard.
         part: u32,
-        /// The version that is left.
+        /// The ring version that the shard is leaving.
         ring_version: u64,
-        /// 1 where there is more behind the last register of this page.
+        /// 1 if more registers follow this page.
         has_more: u8,
         /// Number of `entries`.
         entry_count: u64,
@@ -121,7 +123,7 @@ message! {
         values_length: u64,
     }
     parts {
-        /// Registers by address.
+        /// The registers, ordered by address.
         entries: [RegisterEntry; "register_entry"] by entry_count,
         /// Their values.
         values: [u8; "bytes"] by values_length,
@@ -129,12 +131,13 @@ message! {
 }
 
 message! {
-    /// Asks a replica of a version that is not active yet to keep registers, each if its tag is
-    /// higher. Answered by `register_copied` when all of them, or higher ones, are durable.
+    /// Copies registers to a replica in a ring version that is not active yet. The replica stores
+    /// each register whose tag is higher than the stored tag. Answered by `register_copied` when
+    /// all these tags, or higher ones, are durable.
     RegisterCopy {
-        /// Number of the part.
+        /// Number of the shard.
         part: u32,
-        /// The version that they are moved to.
+        /// The ring version to which the shard is moving.
         ring_version: u64,
         /// Number of `entries`.
         entry_count: u64,
@@ -142,7 +145,7 @@ message! {
         values_length: u64,
     }
     parts {
-        /// Registers by address.
+        /// The registers, ordered by address.
         entries: [RegisterEntry; "register_entry"] by entry_count,
         /// Their values.
         values: [u8; "bytes"] by values_length,
@@ -150,11 +153,11 @@ message! {
 }
 
 message! {
-    /// The registers are durable on this node.
+    /// Confirms that the registers are durable on this node.
     RegisterCopied {
-        /// Number of the part.
+        /// Number of the shard.
         part: u32,
-        /// The version that they are moved to.
+        /// The ring version to which the shard is moving.
         ring_version: u64,
     }
 }

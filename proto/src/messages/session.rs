@@ -1,4 +1,4 @@
-//! How a connection begins, and what any node may answer.
+//! The connection handshake, and replies that any node may send.
 
 use crate::macros::message;
 use crate::wire::WireUuid;
@@ -12,7 +12,8 @@ message! {
         role: u8,
         /// The cluster that the sender belongs to; zero for a client that does not know it yet.
         cluster_uuid: WireUuid,
-        /// How often the sender's data folder was started; 0 for a client.
+        /// The sender's incarnation: how many times it was started with its data folder; 0 for a
+        /// client.
         incarnation: u64,
         /// Bytes of `binary_version`.
         binary_version_length: u64,
@@ -20,9 +21,9 @@ message! {
         address_length: u64,
     }
     parts {
-        /// Version of the sender's program, for people.
+        /// Version of the sender's program, for display.
         binary_version: [u8; "UTF-8"] by binary_version_length,
-        /// Where the sender can be reached (`tcp://HOST:PORT`); empty for a client.
+        /// The address at which the sender can be reached (`tcp://HOST:PORT`); empty for a client.
         address: [u8; "UTF-8"] by address_length,
     }
 }
@@ -36,10 +37,10 @@ message! {
         role: u8,
         /// The answering node's cluster.
         cluster_uuid: WireUuid,
-        /// How often the answering node's data folder was started.
+        /// The answering node's incarnation.
         incarnation: u64,
-        /// Log index that the answering master has applied (0 from other tiers). Changing requests
-        /// carry the one of the `hello` that opened the client's session.
+        /// Log index that the answering master has applied; 0 from other tiers. A changing request
+        /// carries the value from the `hello_reply` that opened the client's session.
         applied_index: u64,
         /// How many requests the client may have in flight.
         window: u32,
@@ -49,21 +50,21 @@ message! {
         masters_length: u64,
     }
     parts {
-        /// Version of the answering node's program, for people.
+        /// Version of the answering node's program, for display.
         binary_version: [u8; "UTF-8"] by binary_version_length,
-        /// Addresses of the masters, separated by commas, the leader first where it is known.
+        /// Comma-separated addresses of the masters, with the leader first if it is known.
         masters: [u8; "UTF-8"] by masters_length,
     }
 }
 
 message! {
-    /// Refuses a record, or says that a request failed.
+    /// Refuses a record, or reports that a request failed.
     ErrorReply {
-        /// What is wrong; see the list of error codes, which says where trying again can help.
+        /// The error; see the list of error codes. A retry can help only with codes below 100.
         code: u16,
-        /// `message_type` of the record that is refused; 0 where it cannot be told.
+        /// `message_type` of the refused record; 0 if it cannot be determined.
         refused_type: u8,
-        /// How long to wait before trying again, in milliseconds; 0 where it does not matter.
+        /// How long to wait before retrying, in milliseconds; 0 if it does not matter.
         retry_after_ms: u32,
         /// Bytes of `text`.
         text_length: u64,
@@ -71,9 +72,9 @@ message! {
         instead_length: u64,
     }
     parts {
-        /// One sentence for people: what is wrong and what to do.
+        /// One human-readable sentence that describes the problem and what to do.
         text: [u8; "UTF-8"] by text_length,
-        /// Address of the node to ask instead (the leading master), where the sender knows it.
+        /// Address of the node to ask instead (the leading master), if the sender knows it.
         instead: [u8; "UTF-8"] by instead_length,
     }
 }
@@ -89,9 +90,9 @@ message! {
 }
 
 message! {
-    /// Answers a change that has nothing else to tell.
+    /// Confirms a change that returns no other data.
     Done {
-        /// Log index of its entry.
+        /// Log index of the change's entry.
         index: u64,
     }
 }

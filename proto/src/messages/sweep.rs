@@ -1,5 +1,5 @@
-//! What is still referred to, and what is not: between the worker that marks for a sweep round and
-//! the masters.
+//! Garbage collection messages, between the masters and the worker that computes a round's live
+//! set.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
@@ -9,22 +9,25 @@ item! {
     "root" Root {
         /// The file.
         file_uuid: WireUuid,
-        /// Its bytes; 0 where the masters do not know them.
+        /// Length of the file in bytes; 0 if the masters do not know it.
         length: u64,
-        /// What else it refers to, see the list of root kinds.
+        /// The kind of file, which determines the other files that it refers to; see the list of
+        /// root kinds.
         kind: u8,
     }
 }
 
 message! {
-    /// Asks for the files that the masters refer to. Answered by `root_list`; refused `lapsed` where
-    /// the list that is gone on with is no longer kept: it is to be read from its beginning.
+    /// Requests the roots: the files that the masters refer to. Answered by `root_list`. Refused
+    /// with `lapsed` if the master no longer has the list that the request continues; the sender
+    /// must then start from the beginning.
     RootQuery {
-        /// The round that is marked for: the list is of a state behind the entry that began it.
+        /// The garbage collection round. The list reflects a state after the log entry that started
+        /// this round.
         sweep_round: u64,
-        /// Number of roots that are known already.
+        /// Number of roots that the sender has already received.
         after: u64,
-        /// `index` of the answer before; 0 to begin.
+        /// `index` of the previous reply; 0 to start.
         index: u64,
     }
 }
@@ -32,36 +35,36 @@ message! {
 message! {
     /// Files that the masters refer to, all as of one log index.
     RootList {
-        /// That log index.
+        /// The log index at which the list was taken.
         index: u64,
-        /// Number of all of them.
+        /// Total number of roots.
         root_total: u64,
         /// Number of `roots`.
         root_count: u64,
     }
     parts {
-        /// The next ones.
+        /// The next roots of the list.
         roots: [Root; "root"] by root_count,
     }
 }
 
 message! {
-    /// Tells the masters which blocks are referred to. Answered by `sweep_marked`. Only the leader
-    /// takes it, and only while the round's mark task is open.
+    /// Delivers a round's live set to the masters. Answered by `sweep_marked`. Only the leader
+    /// accepts it, and only while the task that computes the round's live set is unfinished.
     SweepMark {
-        /// The round.
+        /// The garbage collection round.
         sweep_round: u64,
         /// `applied_index` of the session's `hello_reply`.
         session_index: u64,
-        /// The worker whose task it is. Only one of the roster marks.
+        /// The worker that computed the live set. It must be in the roster.
         worker_uuid: WireUuid,
-        /// Its incarnation.
+        /// The worker's incarnation.
         worker_incarnation: u64,
         /// Number of `pages`.
         page_count: u64,
     }
     parts {
-        /// The mark, files of one block each, in order.
+        /// The pages of the live set in order, each a file of one block.
         pages: [WireUuid; "uuid"] by page_count,
     }
 }
