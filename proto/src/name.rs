@@ -1,7 +1,7 @@
-//! Names: mutable pointers to files and trees, as keys and values of the masters' keyspace.
+//! Names: mutable pointers to files and trees, stored in the masters' keyspace.
 //!
-//! Responsible for what a name may look like and for the bytes of key and value, which whoever
-//! follows a name reads. Setting, listing and following names is the client's matter.
+//! This module defines the valid names and the encoding of their keys and values. See the `client`
+//! crate for setting, listing and resolving names.
 
 use std::fmt;
 
@@ -9,33 +9,33 @@ use crate::ids::FileId;
 use crate::limits::{FILE_BYTES, NAME_BYTES};
 use crate::wire::WireUuid;
 
-/// What the keys of all names begin with.
+/// The prefix of the keys of all names.
 pub const PREFIX: &[u8] = b"name/";
 
 const VERSION: u8 = 1;
 const FILE: u8 = 1;
 const TREE: u8 = 2;
 
-/// What a name points to.
+/// The file or tree that a name points to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Pointer {
-    /// True where it is a tree.
+    /// True if the target is a tree.
     pub is_tree: bool,
     /// The file, or the tree file.
     pub file: FileId,
-    /// Its bytes.
+    /// The length of `file` in bytes.
     pub length: u64,
 }
 
-/// Why something is no name, or no pointer.
+/// The error for an invalid name or pointer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameError {
-    /// A text that no name may be.
+    /// The text is not a valid name.
     Name {
-        /// The text, shortened.
+        /// The text, truncated.
         text: String,
     },
-    /// A value that this version does not know.
+    /// The value is not a pointer that this version can decode.
     Value,
 }
 
@@ -54,11 +54,11 @@ impl fmt::Display for NameError {
 
 impl std::error::Error for NameError {}
 
-/// The key of a name.
+/// Returns the keyspace key of a name.
 ///
 /// # Errors
-/// [`NameError::Name`] for an empty or too long one, one with a slash or control characters, and
-/// for `.` and `..`: names stand beside each other in a folder of the mount.
+/// [`NameError::Name`] if the name is empty or too long, contains a slash or control characters, or
+/// is `.` or `..`. Names must be valid file names, because the mount shows them in one folder.
 pub fn key(name: &str) -> Result<Vec<u8>, NameError> {
     let is_name = (1..=NAME_BYTES).contains(&name.len())
         && !name.contains(|it: char| it == '/' || it.is_control())
@@ -70,7 +70,7 @@ pub fn key(name: &str) -> Result<Vec<u8>, NameError> {
     }
 }
 
-/// The name of a key; `None` where it is the key of something else.
+/// Returns the name in a key, or `None` if the key does not belong to a name.
 #[must_use]
 pub fn of_key(found: &[u8]) -> Option<&str> {
     let name = std::str::from_utf8(found.strip_prefix(PREFIX)?).ok()?;
@@ -78,7 +78,8 @@ pub fn of_key(found: &[u8]) -> Option<&str> {
 }
 
 impl Pointer {
-    /// The bytes of the value: a version, the kind, UUID (upper, lower) and length, little-endian.
+    /// Encodes the pointer, little-endian: a version, the kind, the UUID (upper, lower) and the
+    /// length.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let kind = if self.is_tree { TREE } else { FILE };
@@ -88,10 +89,10 @@ impl Pointer {
         bytes
     }
 
-    /// Reads a value.
+    /// Decodes a pointer.
     ///
     /// # Errors
-    /// [`NameError::Value`] for everything that [`Pointer::encode`] does not write.
+    /// [`NameError::Value`] for any bytes that [`Pointer::encode`] does not produce.
     pub fn decode(bytes: &[u8]) -> Result<Pointer, NameError> {
         let Some(([VERSION, kind], rest)) = bytes.split_first_chunk::<2>() else {
             return Err(NameError::Value);
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_fits_into_a_folder_is_a_name() {
+    fn only_valid_file_names_are_names() {
         let longest = "n".repeat(NAME_BYTES);
         for good in ["a", "data set", "...", "ü", &longest] {
             let key = key(good).unwrap();
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pointer_has_one_encoding_and_nothing_else_is_one() {
+    fn a_pointer_has_one_encoding_and_other_bytes_are_refused() {
         let pointer = Pointer { is_tree: true, file: FileId(0x0102 << 64 | 0x03), length: 0x0405 };
         let bytes = pointer.encode();
         assert_eq!(

@@ -1,10 +1,14 @@
-//! Records and frames: how a message is framed, batched, versioned and refused.
+//! Encodes and decodes records and frames.
 //!
 //! A *record* is a fixed part (a packed struct that begins with [`GenericMessage`]) followed by its
-//! variable parts. A *frame* is one or more records back to back: one ZeroMQ message. A type grows
-//! only by appended fields: a receiver reads the prefix that it knows and skips to
-//! `header_length`. Nothing here allocates before a length was checked, and nothing panics on
-//! bytes from outside.
+//! variable parts. A *frame* is one ZeroMQ message with one or more records back to back. A message
+//! type grows only by appending fields: a receiver reads the fields that it knows and skips to
+//! `header_length`.
+//!
+//! The header and four messages are *given* structs: their leading fields are frozen. Such a
+//! message is also valid in its *given form*, which ends before the [`Envelope`].
+//!
+//! Decoding checks every length before it allocates, and never panics on untrusted bytes.
 
 use bytemuck::{Pod, Zeroable};
 
@@ -12,13 +16,13 @@ use crate::catalogue;
 use crate::limits;
 use crate::wire::{Field, Part, WireUuid};
 
-/// The head of every record, as given: 25 bytes, packed.
+/// The header of every record: a given struct of 25 bytes, packed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C, packed)]
 pub struct GenericMessage {
-    /// Which record this is; see the catalogue.
+    /// The type of the record; see the catalogue.
     pub message_type: u8,
-    /// The node that made the record.
+    /// The node that created the record.
     pub node_uuid: WireUuid,
     /// Bytes of the fixed part, counted from byte 0 of the record.
     pub header_length: u64,
@@ -37,18 +41,18 @@ const _: () = {
     assert!(<file::FileResponse as Message>::GIVEN_LENGTH == 49);
 };
 
-/// The first appended fields of every message: with them an unknown record can be skipped, a reply
-/// finds its request and a message of an earlier connection is known as such.
+/// The first appended fields of every message. They let a receiver skip an unknown record, match a
+/// reply to its request and recognize a record from an earlier connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C, packed)]
 pub struct Envelope {
     /// Bytes that follow the fixed part.
     pub body_length: u64,
-    /// Chosen by the asker, repeated in the reply; 0 where no reply is wanted.
+    /// Chosen by the requester and repeated in the reply; 0 if no reply is wanted.
     pub request_id: u64,
-    /// The sender's connection; see [`crate::ids::Generation`]. Stamped when it is sent.
+    /// The sender's connection; see [`crate::ids::Generation`]. Set when the record is sent.
     pub generation: u64,
-    /// Number of this record within the connection, from 1. Stamped when it is sent.
+    /// Number of this record within the connection, from 1. Set when the record is sent.
     pub sequence: u64,
 }
 
@@ -58,51 +62,51 @@ const _: () = assert!(ENVELOPE_LENGTH == 32);
 
 /// A record type of the catalogue.
 pub trait Message: Pod {
-    /// Its number, byte 0 of the record.
+    /// The message number, byte 0 of the record.
     const TYPE: u8;
-    /// Its name in C and in the documentation.
+    /// The name in C and in the documentation.
     const NAME: &'static str;
-    /// What it is for.
+    /// The doc comment of the message.
     const MEANING: &'static str;
-    /// Bytes of the fixed part as given (for the five given structs, else 0).
+    /// The length of the fixed part in the given form; 0 if the message has no given form.
     const GIVEN_LENGTH: usize;
     /// Bytes of the fixed part without its `later` fields.
     const FIRST_LENGTH: usize;
-    /// Where the [`Envelope`] lies.
+    /// The offset of the [`Envelope`].
     const ENVELOPE_OFFSET: usize;
-    /// Its fields in order; header and envelope, which every message has, are not listed.
+    /// The fields in order, without the header and the envelope.
     const FIELDS: &'static [Field];
-    /// Its variable parts in order.
+    /// The variable parts in order.
     const PARTS: &'static [Part];
 
-    /// The values of fields that a shorter sender did not send.
+    /// Returns the default values for fields that a shorter record lacks.
     fn defaults() -> Self {
         Self::zeroed()
     }
 }
 
-/// What the framing needs to know about a type; one per line of the catalogue.
+/// The layout of a message type. The catalogue has one for each message.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
     /// Byte 0 of the record.
     pub message_type: u8,
     /// Name in C.
     pub name: &'static str,
-    /// What it is for.
+    /// The doc comment of the message.
     pub meaning: &'static str,
-    /// Who sends it.
+    /// The tier that sends the message.
     pub from: &'static str,
-    /// Who receives it.
+    /// The tier that receives the message.
     pub to: &'static str,
-    /// Of a request to the masters: its rule and the number of its reply.
+    /// For a request to the masters, its rule and the message number of its reply.
     pub answer: Option<(catalogue::Rule, u8)>,
     /// Bytes of the fixed part in this version.
     pub length: usize,
     /// Bytes of the fixed part in the first version that had the message.
     pub first_length: usize,
-    /// Bytes of the fixed part as given, 0 for messages of our own.
+    /// Bytes of the fixed part in the given form; 0 if the message has no given form.
     pub given_length: usize,
-    /// Where the envelope lies.
+    /// The offset of the envelope.
     pub envelope_offset: usize,
     /// Fields in order.
     pub fields: &'static [Field],
@@ -111,7 +115,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// True where some version sends a fixed part of this length.
+    /// Returns true if some version sends a fixed part of this length.
     #[must_use]
     pub fn accepts(&self, length: usize) -> bool {
         length >= self.length
@@ -119,29 +123,29 @@ impl Layout {
             || (length >= self.first_length && self.fields.iter().any(|it| it.offset == length))
     }
 
-    /// Where the `u64` field of this name lies.
+    /// Returns the byte range of the `u64` field `name`.
     fn place_of(&self, name: &str) -> Option<std::ops::Range<usize>> {
         let field = self.fields.iter().find(|field| field.name == name && field.size == 8)?;
         Some(field.offset..field.offset + field.size)
     }
 }
 
-/// Why bytes are not the record that they should be. The text goes to the log and to the sender.
+/// The error for a malformed or unexpected record. Its text is logged and returned to the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordError {
-    /// Fewer bytes than a generic message.
+    /// The input is shorter than a record header.
     TooShort {
-        /// How many bytes there were.
+        /// The length of the input.
         length: usize,
     },
-    /// `header_length` is no length that any version has had.
+    /// `header_length` does not match any version of the message.
     HeaderLength {
         /// The record's type.
         message_type: u8,
-        /// What it said.
+        /// The length in the record.
         header_length: u64,
     },
-    /// Fixed or variable part reaches past the end of the frame.
+    /// The fixed part or the body extends past the end of the frame.
     Truncated {
         /// The record's type.
         message_type: u8,
@@ -150,34 +154,34 @@ pub enum RecordError {
         /// Bytes left in the frame.
         left: usize,
     },
-    /// A length above its limit.
+    /// A length exceeds its limit.
     TooLong {
         /// The record's type.
         message_type: u8,
-        /// What it said.
+        /// The length in the record.
         length: u64,
     },
-    /// A type that this version does not know. What follows it in the frame is still read where
-    /// the record has an envelope.
+    /// This version does not know the message type. If the record has an envelope, the rest of the
+    /// frame can still be read.
     UnknownType {
         /// The record's type.
         message_type: u8,
     },
-    /// Another type than the one asked for.
+    /// The record does not have the expected type.
     OtherType {
-        /// The type that was asked for.
+        /// The expected type.
         wanted: u8,
         /// The record's type.
         message_type: u8,
     },
-    /// A variable part's length does not fit its elements or the record.
+    /// The length of a variable part does not match its elements or the record.
     Part {
         /// The record's type.
         message_type: u8,
         /// The part.
         part: &'static str,
     },
-    /// A value that its type does not have.
+    /// A field has an invalid value.
     Value {
         /// The record's type.
         message_type: u8,
@@ -224,7 +228,7 @@ impl std::fmt::Display for RecordError {
 
 impl std::error::Error for RecordError {}
 
-/// One record inside a frame, its lengths checked.
+/// One record in a frame, with validated lengths.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     header: GenericMessage,
@@ -235,32 +239,35 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The first record of some bytes.
+    /// Parses the first record in `bytes`.
     ///
     /// # Errors
-    /// [`RecordError`] where they begin with none.
+    /// [`RecordError`] if `bytes` do not begin with a valid record.
     pub fn first(bytes: &'a [u8]) -> Result<Record<'a>, RecordError> {
         Records::take(&mut Records::of(bytes))
     }
 
-    /// The `u64` field of this name; 0 where the record has none.
+    /// Returns the value of the `u64` field `name`, or 0 if the record lacks that field.
     #[must_use]
     pub fn number(&self, name: &str) -> u64 {
         let bytes = self.layout.place_of(name).and_then(|place| self.fixed.get(place));
         bytes.map_or(0, bytemuck::pod_read_unaligned)
     }
 
-    /// The record as it came.
+    /// Returns a copy of the record as it was received.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         [self.fixed, self.body].concat()
     }
 
-    /// The record for the log: without its stamps, and without the fields and parts that this version
-    /// does not know. A later version would else replay more than this one applied.
+    /// Returns the record in the form that is stored in the log.
+    ///
+    /// The node UUID, request id, generation and sequence are cleared. Fields and parts that this
+    /// version does not know are removed; otherwise a later version would replay more than this one
+    /// applied.
     ///
     /// # Errors
-    /// [`RecordError`] where the parts reach past the record.
+    /// [`RecordError`] if the parts extend past the end of the record.
     pub fn to_keep(&self) -> Result<Vec<u8>, RecordError> {
         let Layout { message_type, length, parts, .. } = *self.layout;
         let mut kept = self.fixed[..self.fixed.len().min(length)].to_vec();
@@ -278,58 +285,58 @@ impl<'a> Record<'a> {
         Ok(kept)
     }
 
-    /// The record's type number.
+    /// Returns the record's message number.
     #[must_use]
     pub fn message_type(&self) -> u8 {
         self.header.message_type
     }
 
-    /// The sender's node UUID as the record claims it.
+    /// Returns the sender's node UUID, as the record claims it.
     #[must_use]
     pub fn node(&self) -> crate::ids::NodeId {
         self.header.node_uuid.into()
     }
 
-    /// The envelope; zeros where a record of given length has none.
+    /// Returns the envelope, which is all zero for a record in the given form.
     #[must_use]
     pub fn envelope(&self) -> Envelope {
         self.envelope
     }
 
-    /// The id to repeat in a reply.
+    /// Returns the request id, which a reply must repeat.
     #[must_use]
     pub fn request_id(&self) -> crate::ids::RequestId {
         crate::ids::RequestId(self.envelope.request_id)
     }
 
-    /// True for a record as given, without any appended field.
+    /// Returns true if the record is in the given form, without appended fields.
     #[must_use]
     pub fn is_given_form(&self) -> bool {
         self.layout.given_length != 0 && self.fixed.len() == self.layout.given_length
     }
 
-    /// What the catalogue says of this type.
+    /// Returns the layout of the record's type.
     #[must_use]
     pub fn layout(&self) -> &'static Layout {
         self.layout
     }
 
-    /// Bytes of the whole record.
+    /// Returns the length of the whole record in bytes.
     #[must_use]
     pub fn length(&self) -> usize {
         self.fixed.len() + self.body.len()
     }
 
-    /// All bytes behind the fixed part.
+    /// Returns all bytes after the fixed part.
     #[must_use]
     pub fn body(&self) -> &'a [u8] {
         self.body
     }
 
-    /// The fixed part as `T`: the prefix that both versions know, defaults for the rest.
+    /// Returns the fixed part as a `T`. Fields that the sender did not send get their defaults.
     ///
     /// # Errors
-    /// [`RecordError::OtherType`] where the record is another message.
+    /// [`RecordError::OtherType`] if the record has a different type.
     pub fn read<T: Message>(&self) -> Result<T, RecordError> {
         if self.header.message_type != T::TYPE {
             return Err(RecordError::OtherType {
@@ -344,11 +351,11 @@ impl<'a> Record<'a> {
         Ok(message)
     }
 
-    /// The `N` variable parts, in the order of the catalogue. Parts that a newer sender appended
-    /// are passed over; parts that an older one did not know are empty.
+    /// Returns the `N` variable parts in catalogue order. Parts that a newer sender appended are
+    /// ignored, and parts that an older sender did not know are empty.
     ///
     /// # Errors
-    /// [`RecordError::Part`] where a length reaches past the record.
+    /// [`RecordError::Part`] if a part extends past the end of the record.
     pub fn parts<const N: usize>(&self) -> Result<[&'a [u8]; N], RecordError> {
         debug_assert_eq!(N, self.layout.parts.len(), "{} parts", self.layout.name);
         let mut parts = [&[][..]; N];
@@ -367,7 +374,7 @@ impl<'a> Record<'a> {
         Ok(parts)
     }
 
-    /// Fixed part and variable parts together.
+    /// Returns the fixed part and the variable parts.
     ///
     /// # Errors
     /// As [`Record::read`] and [`Record::parts`].
@@ -376,7 +383,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Bytes of one variable part by its length field; 0 where the fixed part ends before the field.
+/// Returns the size in bytes of a variable part, or 0 if the fixed part ends before its length
+/// field.
 fn part_length(layout: &Layout, part: &Part, fixed: &[u8]) -> Result<usize, RecordError> {
     let wrong = RecordError::Part { message_type: layout.message_type, part: part.name };
     let Some(bytes) = fixed.get(part.length_offset..part.length_offset + 8) else {
@@ -390,15 +398,15 @@ fn part_length(layout: &Layout, part: &Part, fixed: &[u8]) -> Result<usize, Reco
     usize::try_from(length).map_err(|_| wrong)
 }
 
-/// Reads the records of a frame one after the other. An error that tells no way on ends it; after
-/// an unknown type with an envelope the next record follows.
+/// An iterator over the records of a frame. It ends after an error, except that it continues past a
+/// record of an unknown type that has an envelope.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Records<'a> {
-    /// The records of one frame.
+    /// Returns an iterator over the records of `frame`.
     #[must_use]
     pub fn of(frame: &'a [u8]) -> Records<'a> {
         Records { rest: frame }
@@ -461,19 +469,22 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// Encodes one record: fills in type, `header_length`, `body_length` and the length fields of the
-/// variable parts. `parts` are the parts in the order of the catalogue, as bytes. Node UUID,
-/// generation and sequence are stamped where it is sent; see [`stamp`].
+/// Encodes one record, filling in the type, `header_length`, `body_length` and the length fields of
+/// the variable parts.
+///
+/// `parts` holds the bytes of the variable parts in catalogue order. The node UUID, generation and
+/// sequence are set when the record is sent; see [`stamp`].
 ///
 /// # Panics
-/// If the number of parts, or the length of one, does not fit the catalogue: a bug of ours.
+/// If the number of parts, or the length of a part, does not match the catalogue.
 #[must_use]
 pub fn encode<T: Message>(message: &T, parts: &[&[u8]]) -> Vec<u8> {
     encode_parts(message, size_of::<T>(), parts)
 }
 
-/// A record that lacks nothing but its variable parts, with room for them: who appends as many bytes
-/// as were told has the record that [`encode`] makes, without having held the parts elsewhere.
+/// Encodes only the fixed part of a record and reserves space for its variable parts. After the
+/// caller appends parts of the stated lengths, the result equals that of [`encode`]. This avoids a
+/// separate buffer for the parts.
 ///
 /// # Panics
 /// As [`encode`].
@@ -482,10 +493,11 @@ pub fn encode_head<T: Message>(message: &T, part_lengths: &[usize]) -> Vec<u8> {
     encode_fixed(message, size_of::<T>(), part_lengths.iter().copied())
 }
 
-/// As [`encode`], in the given form without any appended field, for a peer that asked in it.
+/// Encodes a record in the given form, without appended fields, for a peer that sent its request in
+/// that form.
 ///
 /// # Panics
-/// As [`encode`], and for a message that has no given form.
+/// As [`encode`], and if the message has no given form.
 #[must_use]
 pub fn encode_given<T: Message>(message: &T, parts: &[&[u8]]) -> Vec<u8> {
     assert!(T::GIVEN_LENGTH != 0, "{} has no given form", T::NAME);
@@ -522,8 +534,8 @@ fn encode_fixed<T: Message>(
     if T::ENVELOPE_OFFSET < fixed_length {
         put_u64(&mut bytes, T::ENVELOPE_OFFSET, body_length as u64);
     }
-    // Later fields that are zero stay out. A record that uses none of them keeps its bytes, and with
-    // them its digest.
+    // Omit trailing `later` fields that are zero. A record that uses none of them then has the same
+    // bytes, and the same digest, in every version.
     for field in T::FIELDS.iter().rev().take_while(|field| field.offset >= T::FIRST_LENGTH) {
         if bytes.iter().skip(field.offset).all(|&byte| byte == 0) {
             bytes.truncate(field.offset);
@@ -538,8 +550,8 @@ fn put_u64(bytes: &mut [u8], offset: usize, value: u64) {
     bytes[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
 }
 
-/// Stamps an encoded record at the moment of sending: who sends it, on which connection, as which
-/// record of it. A record in the given form has no place for the last two.
+/// Sets the sender, generation and sequence of an encoded record when it is sent. A record in the
+/// given form has no generation or sequence.
 pub fn stamp(record: &mut [u8], node: crate::ids::NodeId, generation: u64, sequence: u64) {
     record[1..17].copy_from_slice(bytemuck::bytes_of(&node.to_wire()));
     if let Some(offset) = envelope_offset(record) {
@@ -555,7 +567,8 @@ pub fn set_request_id(record: &mut [u8], request_id: crate::ids::RequestId) {
     }
 }
 
-/// Sets the `u64` field of this name in an encoded record, where it has one that is not `later`.
+/// Sets the `u64` field `name` in an encoded record. Does nothing if the field does not exist or is
+/// a `later` field.
 pub fn set_number(record: &mut [u8], name: &str, value: u64) {
     let Some(layout) = record.first().and_then(|&number| catalogue::layout(number)) else { return };
     if let Some(place) = layout.place_of(name).filter(|place| place.end <= layout.first_length) {

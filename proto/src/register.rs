@@ -1,39 +1,42 @@
-//! Registers: their tags, the parts that they are divided into, and which nodes keep a part.
+//! Register tags, register shards and the placement of shards on storage nodes.
 //!
-//! Pure, and the same in client, worker, storage and masters. The protocol is Attiya, Bar-Noy and
-//! Dolev's ("Sharing memory robustly in message-passing systems", 1995) with several writers.
+//! The functions are pure, so that clients, workers, storage nodes and masters agree. The protocol
+//! is the multi-writer form of that of Attiya, Bar-Noy and Dolev ("Sharing memory robustly in
+//! message-passing systems", 1995).
 
 use crate::ids::NodeId;
 use crate::limits;
 use crate::ring::{Partition, Ring};
 
-/// Replicas of a register; all storage nodes where there are fewer. Odd, because a majority of four
-/// bears no more than one of three.
+/// The number of replicas of a register, unless there are fewer storage nodes. It is odd because
+/// four replicas tolerate no more failures than three.
 pub const REGISTER_REPLICAS: usize = 3;
 
-/// What orders the writes of a register. The default is the tag of one that was never written.
+/// The value that orders the writes of a register. The default is the tag of a register that was
+/// never written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag {
-    /// One more than the highest that the writer saw.
+    /// One more than the highest sequence that the writer saw.
     pub sequence: u64,
-    /// The writer: new at each of its starts.
+    /// The writer's UUID, which is new at each start.
     pub writer: u128,
     /// Number of the write at this writer.
     pub operation: u64,
 }
 
-/// One of the parts of the registers, which moves as a whole when the ring changes.
+/// A register shard: a set of registers that moves as a whole when the ring changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Part(pub u32);
 
-/// Number of parts: [`limits::REGISTER_PARTITIONS`], or the ring's partitions where those are fewer.
+/// Returns the number of shards: [`limits::REGISTER_PARTITIONS`], or the number of ring partitions
+/// if that is lower.
 #[must_use]
 pub fn part_count(ring: &Ring) -> u32 {
     u32::try_from(ring.partition_count()).unwrap_or(u32::MAX).min(limits::REGISTER_PARTITIONS)
 }
 
-/// The part of a register, the same on every ring with this number of parts. Addresses that follow
-/// each other lie in different parts (the finalizer of SplitMix64 spreads them).
+/// Returns the shard of a register, which depends only on the address and the number of shards. The
+/// SplitMix64 finalizer spreads consecutive addresses over the shards.
 #[must_use]
 pub fn part_of(address: u64, part_count: u32) -> Part {
     let mut mixed = address;
@@ -44,7 +47,7 @@ pub fn part_of(address: u64, part_count: u32) -> Part {
     Part(part as u32)
 }
 
-/// The nodes that keep a part under a version of the ring, in order.
+/// Returns the nodes that store a shard in this ring version, in order.
 #[must_use]
 pub fn replicas(ring: &Ring, part: Part) -> Vec<NodeId> {
     let step = ring.partition_count() / u64::from(part_count(ring));
@@ -52,7 +55,7 @@ pub fn replicas(ring: &Ring, part: Part) -> Vec<NodeId> {
     ring.nodes(Partition(u32::try_from(first).unwrap_or(u32::MAX)), REGISTER_REPLICAS)
 }
 
-/// How many of these replicas are a majority.
+/// Returns the size of a majority of `replica_count` replicas.
 #[must_use]
 pub fn majority(replica_count: usize) -> usize {
     replica_count / 2 + 1
@@ -72,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_has_registers_and_replicas() {
+    fn every_shard_has_registers_and_replicas() {
         let ring = ring(1 << 16, 5);
         let count = part_count(&ring);
         let mut registers = vec![0u32; count as usize];

@@ -1,10 +1,12 @@
-//! The ring: which storage nodes keep which block.
+//! The ring: the placement of blocks on storage nodes.
 //!
-//! A fixed number of partitions by the first bits of a block's UUID, each with an ordered list of
-//! nodes by weighted rendezvous hashing (Ceph's straw2: each member draws `-log2(u) / weight`, the
-//! lowest draw wins), distinct zones first. A pure function in integers, so that client, worker
-//! and storage agree on every platform; changing any of it moves every block. How the ring changes
-//! while it serves is the masters' and the storage nodes' matter.
+//! The first bits of a block's UUID select one of a fixed number of partitions. Weighted rendezvous
+//! hashing gives each partition an ordered list of nodes, preferring distinct zones. As in Ceph's
+//! straw2, each member draws `-log2(u) / weight` and the lowest draw wins.
+//!
+//! Placement is a pure function in integer arithmetic, so that clients, workers and storage nodes
+//! agree on every platform. Any change to it moves every block. See the `master` and `storage`
+//! crates for how a live ring changes.
 
 mod draw;
 #[cfg(test)]
@@ -15,13 +17,14 @@ use std::fmt;
 use crate::ids::{BlockId, NodeId, RingVersion, StoreId};
 use crate::limits;
 
-/// Number of partitions unless told otherwise at `cluster init`.
+/// The default number of partitions at `cluster init`.
 pub const PARTITION_COUNT: u64 = 1 << 16;
 
-/// Most partitions: 2^20 balance some thousand nodes, the rest is room.
+/// The maximum number of partitions. 2^20 are enough to balance a few thousand nodes; the rest is
+/// headroom.
 pub const PARTITION_COUNT_MAX: u64 = 1 << 24;
 
-/// Nodes behind the owners that take a dead owner's place.
+/// The number of nodes after the owners that can take a hand-off for a dead owner.
 pub const CANDIDATE_COUNT: usize = 2;
 
 /// The first byte of an encoded ring.
@@ -32,9 +35,9 @@ const MEMBER_BYTES: usize = 16 + 16 + 4 + 4;
 /// A storage node of the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The node; placement goes by it.
+    /// The node's UUID, which determines placement.
     pub node: NodeId,
-    /// Its data folder; does not influence placement.
+    /// The UUID of its data folder, which does not affect placement.
     pub store: StoreId,
     /// Its share relative to the others; 0 for a member that owns nothing.
     pub weight: u32,
@@ -53,17 +56,17 @@ impl From<&crate::messages::node::RingMember> for Member {
     }
 }
 
-/// One of the ring's parts: blocks whose UUIDs begin with the same bits.
+/// A partition: all blocks whose UUIDs begin with the same bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Partition(pub u32);
 
 /// The nodes of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// As many as there are replicas, or all members where there are fewer; the first is asked
+    /// One node per replica, or all members if there are fewer. Requests go to the first owner
     /// first.
     pub owners: Vec<NodeId>,
-    /// The next two: each takes the place of a dead owner.
+    /// The next two nodes, which take hand-offs for dead owners.
     pub candidates: Vec<NodeId>,
 }
 
@@ -73,29 +76,29 @@ pub struct Ring {
     version: RingVersion,
     partition_bits: u32,
     members: Vec<Member>,
-    /// For each member, what its draws are made from.
+    /// The hash seed of each member.
     seeds: Vec<u64>,
 }
 
-/// Why something is not a ring.
+/// An error in creating or decoding a ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RingError {
-    /// The number of partitions is no power of two, or above [`PARTITION_COUNT_MAX`].
+    /// The number of partitions is not a power of two, or exceeds [`PARTITION_COUNT_MAX`].
     PartitionCount {
-        /// What it says.
+        /// The number of partitions.
         count: u64,
     },
-    /// More than [`limits::RING_MEMBERS`].
+    /// The ring has more than [`limits::RING_MEMBERS`] members.
     TooManyMembers {
-        /// How many.
+        /// The number of members.
         count: usize,
     },
-    /// A node that is a member twice, or in an encoding not behind the one before it.
+    /// A node is listed twice, or is out of order in an encoded ring.
     Order {
         /// The node.
         node: NodeId,
     },
-    /// Bytes of another version, or of another length than the members take.
+    /// The encoding has an unknown version, or its length does not match the number of members.
     Encoding,
 }
 
@@ -121,10 +124,10 @@ impl fmt::Display for RingError {
 impl std::error::Error for RingError {}
 
 impl Ring {
-    /// A ring of members in any order.
+    /// Creates a ring from members in any order.
     ///
     /// # Errors
-    /// All of [`RingError`] but [`RingError::Encoding`].
+    /// Any [`RingError`] except [`RingError::Encoding`].
     pub fn new(
         version: RingVersion,
         partition_count: u64,
@@ -156,34 +159,36 @@ impl Ring {
         Ok(Ring { version, partition_bits: partition_count.ilog2(), members, seeds })
     }
 
-    /// Its version. It labels the ring and does not influence placement.
+    /// Returns the ring version, which does not affect placement.
     #[must_use]
     pub fn version(&self) -> RingVersion {
         self.version
     }
 
-    /// Number of partitions.
+    /// Returns the number of partitions.
     #[must_use]
     pub fn partition_count(&self) -> u64 {
         1 << self.partition_bits
     }
 
-    /// The members in the order of their node UUIDs.
+    /// Returns the members, ordered by node UUID.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// The partition of a block: the first bits of its UUID.
+    /// Returns the partition of a block, which is given by the first bits of its UUID.
     #[must_use]
     pub fn partition_of(&self, block: BlockId) -> Partition {
         let first_bits = (block.0 >> 96) as u32;
         Partition(first_bits.checked_shr(32 - self.partition_bits).unwrap_or(0))
     }
 
-    /// The first `count` nodes of a partition: each is the member with the lowest draw among those
-    /// of the zones that were taken least often so far. Fewer where the ring has fewer members of
-    /// a weight above 0. Takes about 10 ns for each member, so whoever asks often keeps the answer.
+    /// Returns the first `count` nodes of a partition, or fewer if the ring has fewer members with
+    /// a non-zero weight.
+    ///
+    /// Each node is the member with the lowest draw in the zones that were chosen least often so
+    /// far. This takes about 10 ns per member, so frequent callers should cache the result.
     #[must_use]
     pub fn nodes(&self, partition: Partition, count: usize) -> Vec<NodeId> {
         let salt = draw::salt(partition);
@@ -205,7 +210,7 @@ impl Ring {
         chosen.iter().map(|member| member.node).collect()
     }
 
-    /// Owners and candidates of a partition.
+    /// Returns the owners and hand-off candidates of a partition.
     #[must_use]
     pub fn placement(&self, partition: Partition, replica_count: usize) -> Placement {
         let mut owners = self.nodes(partition, replica_count.saturating_add(CANDIDATE_COUNT));
@@ -213,14 +218,15 @@ impl Ring {
         Placement { owners, candidates }
     }
 
-    /// Owners of a block, in order.
+    /// Returns the owners of a block, in order.
     #[must_use]
     pub fn owners(&self, block: BlockId, replica_count: usize) -> Vec<NodeId> {
         self.nodes(self.partition_of(block), replica_count)
     }
 
-    /// Whether a block that lay by this ring may be on nodes alone that are no members of `newer`: as
-    /// many of its owners and candidates are none as it has replicas.
+    /// Returns true if all replicas of a block placed by this ring may be on nodes that are not
+    /// members of `newer`. That is the case if at least as many of its owners and candidates have
+    /// left as it has replicas.
     #[must_use]
     pub fn may_be_away(&self, newer: &Ring, block: BlockId, replica_count: usize) -> bool {
         let nodes = self.owners(block, replica_count.saturating_add(CANDIDATE_COUNT));
@@ -228,15 +234,17 @@ impl Ring {
         nodes.iter().filter(is_gone).count() >= replica_count.min(nodes.len())
     }
 
-    /// True for a node that is a member, also for one of weight 0.
+    /// Returns true if the node is a member, even with weight 0.
     #[must_use]
     pub fn has_member(&self, node: NodeId) -> bool {
         self.members.binary_search_by_key(&node, |member| member.node).is_ok()
     }
 
-    /// The ring as bytes; equal rings have equal bytes. Little-endian: version of the encoding
-    /// (u8), version of the ring (u64), log2 of the number of partitions (u8), number of members
-    /// (u32), then for each node and store UUID, weight and zone (u32).
+    /// Encodes the ring. Equal rings have equal bytes.
+    ///
+    /// The layout is little-endian: the encoding version (u8), the ring version (u64), log2 of the
+    /// number of partitions (u8) and the number of members (u32). Each member follows with its node
+    /// UUID, store UUID, weight (u32) and zone (u32).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + self.members.len() * MEMBER_BYTES);
@@ -253,10 +261,10 @@ impl Ring {
         bytes
     }
 
-    /// Reads what [`Ring::encode`] wrote.
+    /// Decodes a ring.
     ///
     /// # Errors
-    /// [`RingError`]; nothing else than that is accepted.
+    /// [`RingError`] for any bytes that [`Ring::encode`] does not produce.
     pub fn decode(bytes: &[u8]) -> Result<Ring, RingError> {
         let (head, members) = bytes.split_first_chunk().ok_or(RingError::Encoding)?;
         let [encoding, v0, v1, v2, v3, v4, v5, v6, v7, bits, c0, c1, c2, c3]: [u8; HEAD_BYTES] =

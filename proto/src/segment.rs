@@ -1,12 +1,13 @@
-//! Segments: files in which a worker packs what it has to say of many tasks.
+//! Segments: files in which a worker packs the outputs and accounting of many tasks.
 //!
-//! A segment is [`MAGIC`], one section for each job, the index, and a [`SegmentTail`]. A section is
-//! the job's [`AccountingEntry`]s, packed, in the order of their tasks, its [`OutputEntry`]s
-//! likewise, and the names and small contents that these point to; large outputs are files of their
-//! own. Who wants one job's range reads the tail, then the index, then that section and nothing
-//! else; of a large segment, into which others were folded, a job has many sections, each of tasks
-//! behind those of the one before. Written once and named by its content, so it carries no checksum
-//! of its own. Deliberately not here: storing it, and which of its entries the masters accepted.
+//! A segment consists of [`MAGIC`], one section per job, the index and a [`SegmentTail`]. A section
+//! holds the job's [`AccountingEntry`]s in task order, its [`OutputEntry`]s in task order, and the
+//! names and small contents that these point to. Large outputs are separate files. In a merged
+//! segment a job has many sections, in ascending task order.
+//!
+//! To get a range of one job's tasks, a reader needs only the tail, the index and one section. A
+//! segment is immutable and its UUID is derived from its content, so it has no checksum. It does
+//! not record which of its entries the masters accepted.
 
 mod read;
 #[cfg(test)]
@@ -21,80 +22,80 @@ use crate::wire::{WireUuid, bytes_of};
 
 pub use read::{OutputRef, Section, Segment, read_index, read_tail};
 
-/// The first bytes of a segment; the last of them is the version.
+/// The first bytes of a segment. The last byte is the format version.
 pub const MAGIC: [u8; 8] = *b"RmdSegm\x01";
 
 /// The name of an output of the kind *folder* whose content is a tree file. The tree holds the outputs of
 /// a task that has too many to list. No other output is below `stdout`.
 pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 
-/// Bytes of an entry.
+/// The size of an [`AccountingEntry`] in bytes.
 pub const ENTRY_BYTES: usize = size_of::<AccountingEntry>();
 const _: () = assert!(ENTRY_BYTES == 64);
 
-/// Bytes at the end of a segment from which everything else is found.
+/// The size of the tail in bytes. A reader locates the rest of the segment from the tail.
 pub const TAIL_BYTES: usize = size_of::<SegmentTail>();
 
 item! {
-    /// What one attempt of a task used.
+    /// The resource usage of one attempt of a task.
     "accounting_entry" AccountingEntry {
         /// The task.
         task_index: u64,
         /// The attempt whose outcome was recorded.
         attempt: u64,
-        /// When it began by the worker's clock, microseconds since 1970.
+        /// The start time by the worker's clock, in microseconds since 1970.
         start_unix_us: u64,
-        /// How long it took, in microseconds.
+        /// The run time in microseconds.
         wall_us: u64,
-        /// CPU time that it used, in microseconds.
+        /// The CPU time in microseconds.
         cpu_us: u64,
-        /// Largest resident memory that it had, in bytes.
+        /// The peak resident memory in bytes.
         peak_memory_bytes: u64,
-        /// The worker that executed it.
+        /// The worker that ran the attempt.
         node_uuid: WireUuid,
     }
 }
 
 item! {
-    /// Something that a task wrote.
+    /// One output of a task.
     "output_entry" OutputEntry {
         /// The task.
         task_index: u64,
-        /// The attempt that wrote it.
+        /// The attempt that wrote the output.
         attempt: u64,
         /// See the list of output kinds.
         kind: u8,
         /// Permission bits of a file or folder; 0 for others.
         mode: u16,
-        /// 1 where the task wrote more than is kept.
+        /// 1 if the output was truncated.
         is_cut: u8,
-        /// Bytes of its path below `$REMUDA_OUTPUTS`; 0 for standard output and standard error.
+        /// Length of the output's path below `$REMUDA_OUTPUTS`; 0 for standard output and standard
+        /// error.
         name_length: u16,
-        /// Where its path begins, in bytes from the start of the segment.
+        /// Offset of the path from the start of the segment.
         name_offset: u64,
-        /// Its bytes; of a symbolic link, of what it points to.
+        /// Length of the content in bytes; for a symbolic link, the length of its target.
         content_length: u64,
-        /// Where its bytes begin, in bytes from the start of the segment; 0 where `file_uuid` has
-        /// them.
+        /// Offset of the content from the start of the segment; 0 if the content is in `file_uuid`.
         content_offset: u64,
-        /// The file on storage that it is; zero where its bytes are in the segment.
+        /// The file in storage that holds the content; zero if the content is in the segment.
         file_uuid: WireUuid,
     }
 }
 
 item! {
-    /// Where in a segment what it has of a job stands: its entries, then its outputs, then the
-    /// bytes that these point to.
+    /// The location of a job's section in a segment. A section holds the accounting entries, then
+    /// the output entries, then the bytes that these point to.
     "segment_section" SegmentSection {
         /// The job.
         job_uuid: WireUuid,
-        /// Where its first entry begins, in bytes from the start of the segment.
+        /// Offset of the first entry from the start of the segment.
         offset: u64,
-        /// Number of its entries.
+        /// Number of accounting entries.
         entry_count: u64,
-        /// Number of its outputs.
+        /// Number of output entries.
         output_count: u64,
-        /// Length of the names and contents of its outputs.
+        /// Total length of the names and contents of the outputs.
         byte_count: u64,
         /// Lowest task of the section.
         first_task: u64,
@@ -106,45 +107,45 @@ item! {
 item! {
     /// The end of a segment.
     "segment_tail" SegmentTail {
-        /// Where the index begins, in bytes from the start of the segment; it ends here.
+        /// Offset of the index from the start of the segment. The index ends at the tail.
         index_offset: u64,
         /// The same bytes with which the segment begins.
         magic: u64,
     }
 }
 
-/// Something that a task wrote, on its way into a segment.
+/// An output of a task, to be packed into a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
-    /// What it is.
+    /// The kind of output.
     pub kind: OutputKind,
     /// Path below `$REMUDA_OUTPUTS`, with `/` between names; empty for standard output and standard
     /// error.
     pub name: Vec<u8>,
     /// Permission bits of a file or folder; 0 for others.
     pub mode: u16,
-    /// Whether the task wrote more than is kept.
+    /// True if the output was truncated.
     pub is_cut: bool,
-    /// What is in it.
+    /// The content of the output.
     pub content: OutputContent,
 }
 
-/// What is in an output.
+/// The content of an output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutputContent {
-    /// These bytes, which are packed in the segment; of a symbolic link, what it points to.
+    /// Bytes that are packed into the segment; for a symbolic link, its target.
     Packed(Vec<u8>),
-    /// A file on storage.
+    /// A file in storage.
     File {
-        /// Which.
+        /// The UUID of the file.
         file: FileId,
-        /// Its bytes.
+        /// The length of the file in bytes.
         length: u64,
     },
 }
 
 impl Output {
-    /// Bytes that it takes in a segment.
+    /// Returns the number of bytes that the output takes in a segment.
     #[must_use]
     pub fn packed_bytes(&self) -> usize {
         let content = match &self.content {
@@ -155,39 +156,39 @@ impl Output {
     }
 }
 
-/// What one attempt of a task wrote.
+/// The outputs of one attempt of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskOutputs {
     /// The task.
     pub task_index: u64,
     /// The attempt.
     pub attempt: u64,
-    /// What it wrote.
+    /// The outputs.
     pub outputs: Vec<Output>,
 }
 
-/// What a segment gets of one job.
+/// The accounting and outputs of one job, to be written as a section.
 #[derive(Clone, Copy, Debug)]
 pub struct NewSection<'a> {
     /// The job.
     pub job: JobId,
-    /// What its tasks used, in the order of the tasks; at least one.
+    /// The accounting entries in task order; at least one.
     pub entries: &'a [AccountingEntry],
-    /// What tasks among these wrote, in the order of the tasks.
+    /// The outputs of tasks in `entries`, in task order.
     pub outputs: &'a [TaskOutputs],
 }
 
-/// Bytes that are not a segment.
+/// An error in reading a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentError {
-    /// They do not begin and end as a segment of a version that is known.
+    /// The magic bytes at the start or the end are missing or have an unknown version.
     NotASegment,
-    /// The index lies outside, or is not made of whole items.
+    /// The index is out of bounds, or is not a whole number of items.
     Index,
-    /// A section lies outside, does not begin where the one before ends, or its entries are not in
-    /// order.
+    /// A section is out of bounds, does not start at the end of the previous section, or has
+    /// unordered entries.
     Section {
-        /// Which of the index.
+        /// The position of the section in the index.
         position: usize,
     },
 }
@@ -221,26 +222,28 @@ pub fn encode(sections: &[NewSection<'_>]) -> Vec<u8> {
     bytes
 }
 
-/// Packs a segment section by section, for one that does not fit into memory. What it makes follows
-/// [`MAGIC`], piece by piece. A job may have several sections then.
+/// A streaming writer for a segment that does not fit in memory.
+///
+/// The caller writes [`MAGIC`] first, followed by the bytes that the writer produces. A job may
+/// have several sections.
 #[derive(Clone, Debug, Default)]
 pub struct SegmentWriter {
     index: Vec<SegmentSection>,
 }
 
 impl SegmentWriter {
-    /// Bytes of what was made so far, [`MAGIC`] included.
+    /// Returns the number of bytes produced so far, including [`MAGIC`].
     #[must_use]
     pub fn length(&self) -> u64 {
         let end = self.index.last().and_then(SegmentSection::bytes).map(|bytes| bytes.end);
         end.unwrap_or(MAGIC.len() as u64)
     }
 
-    /// Appends a section to `bytes`, and says where in the segment it stands.
+    /// Appends a section to `bytes` and returns its location in the segment.
     ///
     /// # Panics
-    /// If the section is empty or out of order, or an output's task has no entry in it: a bug of
-    /// ours.
+    /// If the section is empty or out of order, or if an output's task is outside the range of its
+    /// entries.
     pub fn section(&mut self, section: &NewSection<'_>, bytes: &mut Vec<u8>) -> SegmentSection {
         let NewSection { job, entries, outputs } = section;
         assert!(are_in_order(entries), "the entries of {job} are out of order");
@@ -286,7 +289,8 @@ impl SegmentWriter {
     }
 }
 
-/// Adds an output's name and bytes to `contents`, which stand at `offset` of the segment.
+/// Appends an output's name and packed bytes to `contents`, which starts at `offset` in the
+/// segment, and returns the output's entry.
 fn place(task: &TaskOutputs, output: &Output, offset: u64, contents: &mut Vec<u8>) -> OutputEntry {
     let name_offset = offset + contents.len() as u64;
     contents.extend_from_slice(&output.name);

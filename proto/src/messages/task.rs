@@ -1,5 +1,5 @@
-//! Dealing tasks, between balancer and worker, and reporting what became of them, between worker
-//! and masters.
+//! Messages with which balancers dispatch tasks to workers, and workers report outcomes to the
+//! masters.
 
 use crate::macros::{item, message};
 use crate::wire::WireUuid;
@@ -13,15 +13,16 @@ item! {
         first_task: u64,
         /// Number of tasks.
         task_count: u64,
-        /// The attempt under which they were dealt.
+        /// The attempt under which the tasks were dispatched.
         attempt: u64,
-        /// What is said of them; each message names the list that it is from.
+        /// A state, verdict or order for the tasks. Each message specifies which list the value
+        /// comes from.
         state: u8,
     }
 }
 
 message! {
-    /// Deals a run of consecutive tasks of one job to a worker.
+    /// Dispatches a run of consecutive tasks of one job to a worker.
     WorkerRequest {
         given {
             /// The job.
@@ -37,29 +38,30 @@ message! {
         task_count: u64,
         /// Number of tasks of the whole job.
         job_task_count: u64,
-        /// The attempt that this deal is, for every task of the run.
+        /// The attempt number of every task in this dispatch.
         attempt: u64,
-        /// Epoch of the dealing balancer's lease; 0 gets a typed refusal where a higher one is
-        /// known.
+        /// Epoch of the dispatching balancer's lease. A request with 0 gets an explicit error if
+        /// the worker knows a higher epoch.
         epoch: u64,
-        /// Number of this deal within the connection, from 1.
+        /// Number of this dispatch within the connection, from 1.
         deal: u64,
-        /// The worker's incarnation that is meant.
+        /// The incarnation of the worker to which the dispatch is addressed.
         worker_incarnation: u64,
-        /// Number of the log entry that gave the worker to the group.
+        /// Index of the log entry that assigned the worker to the group.
         assignment: u64,
-        /// The group that deals.
+        /// The dispatching balancer group.
         group: u64,
-        /// What `program` is; see the list of program kinds.
+        /// The content of `program`; see the list of program kinds.
         program_kind: u8,
         /// Bytes of `description`.
         description_length: u64,
     }
     parts {
-        /// A script that begins with `#!`, or an executable; empty where `program_kind` says that
-        /// the description names it.
+        /// A script that begins with `#!`, or an executable; empty if `program_kind` indicates that
+        /// the description names the program.
         program: [u8; "bytes"] by program_length,
-        /// Input files, seen by the task under their index where the description names none.
+        /// Input files. If the description gives them no names, the task sees them under their
+        /// indices.
         input_files: [WireUuid; "uuid"] by num_input_files,
         /// The job's description.
         description: [u8; "description"] by description_length,
@@ -71,14 +73,14 @@ message! {
 }
 
 message! {
-    /// Reports the outcome of a run of tasks. Reports are numbered in *status frames*: the worker
-    /// sends one, waits for `worker_status_reply`, and sends the same records again to whichever
-    /// master leads until it comes.
+    /// Reports the outcome of a run of tasks. Reports are sent in numbered *status frames*. The
+    /// worker sends one frame at a time, and resends the same records to the current leader until
+    /// it receives `worker_status_reply`.
     WorkerStatus {
         given {
             /// The job.
             job_uuid: WireUuid,
-            /// What became of the tasks; see the list of task states.
+            /// The outcome of the tasks; see the list of task states.
             state: u8,
         }
         /// Index of the first task of the run.
@@ -87,9 +89,10 @@ message! {
         task_count: u64,
         /// The attempt that ran.
         attempt: u64,
-        /// Exit code of each task of the run, minus the signal's number where one ended it.
+        /// The exit code of each task of the run, or the negated signal number if a signal ended
+        /// it.
         exit_code: i32,
-        /// Why, where the state alone does not say it; see the list of causes.
+        /// The reason, if the state alone does not explain the outcome; see the list of causes.
         cause: u8,
         /// The reporting worker's incarnation.
         worker_incarnation: u64,
@@ -99,10 +102,12 @@ message! {
         frame_position: u32,
         /// Number of records of the status frame.
         frame_count: u32,
-        /// Segment that holds outputs and accounting of these tasks; zero where there is none yet.
+        /// The segment that holds the outputs and accounting of these tasks; zero if there is none
+        /// yet.
         segment_uuid: WireUuid,
-        /// Lowest sweep round that the segment, and what it names, is stamped with, see
-        /// `job_submit`. Where some of it may have been deleted since, the tasks are attempted again.
+        /// The lowest garbage collection round with which the segment and the files that it refers
+        /// to are stamped; see `job_submit`. If any of them may have been deleted since, the tasks
+        /// are attempted again.
         stored_round: u64,
     }
     absent {
@@ -112,8 +117,9 @@ message! {
 }
 
 message! {
-    /// Names a durable segment that holds accounting (and outputs) of tasks of one job whose
-    /// outcome was reported before. Rides in a status frame beside `worker_status` records.
+    /// Reports a durable segment that holds the accounting, and any outputs, of tasks of one job
+    /// whose outcomes were reported earlier. Sent in a status frame together with `worker_status`
+    /// records.
     WorkerSegment {
         /// The reporting worker's incarnation.
         worker_incarnation: u64,
@@ -123,11 +129,11 @@ message! {
         frame_position: u32,
         /// Number of records of the status frame.
         frame_count: u32,
-        /// The segment, a file on storage.
+        /// The segment, a file in storage.
         segment_uuid: WireUuid,
         /// Number of `runs`.
         run_count: u64,
-        /// Lowest sweep round that the segment is stamped with, see `job_submit`.
+        /// The lowest garbage collection round with which the segment is stamped; see `job_submit`.
         stored_round: u64,
     }
     parts {
@@ -137,14 +143,14 @@ message! {
 }
 
 message! {
-    /// The status frame is committed. Runs that are not listed are final: recorded, or finished
-    /// otherwise before.
+    /// Confirms that the status frame is committed. Runs that are not listed are final: they were
+    /// recorded, or had already finished in another way.
     WorkerStatusReply {
         /// The worker's incarnation.
         worker_incarnation: u64,
         /// Number of the status frame.
         frame: u64,
-        /// Log index of its entry.
+        /// Log index of the frame's entry.
         index: u64,
         /// Number of `runs`.
         run_count: u64,
@@ -156,18 +162,19 @@ message! {
 }
 
 message! {
-    /// Says every 0.5 s, and when something of it changed, that a worker lives and what it holds.
-    /// Sent to the primary and the auxiliary of its group.
+    /// Reports that a worker is alive and which tasks it holds. Sent to the primary and the
+    /// auxiliary of its group every 0.5 s, and when its content changes.
     WorkerHeartbeat {
         /// The worker's incarnation.
         worker_incarnation: u64,
-        /// Number of the log entry that gave the worker to the group.
+        /// Index of the log entry that assigned the worker to the group.
         assignment: u64,
         /// Highest epoch that the worker has seen under this assignment.
         epoch: u64,
-        /// `last_deal` of the newest heartbeat reply; every deal up to it is listed or was lost.
+        /// `last_deal` of the newest heartbeat reply. Every dispatch up to this number is listed or
+        /// was lost.
         deal_echo: u64,
-        /// Slots in all.
+        /// Total number of slots.
         slot_count: u32,
         /// Slots without a task.
         free_slot_count: u32,
@@ -175,34 +182,35 @@ message! {
         cpu_milli: u64,
         /// Bytes of memory that tasks may use.
         memory_bytes: u64,
-        /// 0: takes tasks. 1: its unacknowledged results reached their bound. 2: shutting down. 3: it
-        /// belongs to another group, and takes no more tasks from this one's balancers.
+        /// 0: the worker accepts tasks. 1: its unacknowledged results have reached their limit. 2:
+        /// it is shutting down. 3: it belongs to another group and accepts no more tasks from this
+        /// group's balancers.
         refusing: u8,
         /// Number of `runs`.
         run_count: u64,
-        /// The group that `assignment` gave the worker to.
+        /// The group to which `assignment` assigned the worker.
         group: u64,
-        /// The last so many of `runs` were dealt under another assignment.
+        /// Number of runs at the end of `runs` that were dispatched under another assignment.
         foreign_count: u64,
-        /// How long the answer to a heartbeat takes on this link in the mean, in microseconds; 0 where
-        /// it was not measured.
+        /// Mean round-trip time of a heartbeat on this link in microseconds; 0 if it was not
+        /// measured.
         round_trip_us: u64,
-        /// The machine that the worker is on; zero where that is not known.
+        /// The worker's machine; zero if unknown.
         machine_uuid: WireUuid,
         later {
             /// Running tasks that wait for other tasks, and lend their slots meanwhile.
             lent_count: u32,
-            /// The sum of `cpu_milli` in their descriptions.
+            /// The sum of `cpu_milli` in the descriptions of the lending tasks.
             lent_cpu_milli: u64,
-            /// The sum of `memory_bytes` in their descriptions.
+            /// The sum of `memory_bytes` in the descriptions of the lending tasks.
             lent_memory_bytes: u64,
-            /// Microseconds until the worker leaves; 0 if it stays.
+            /// Microseconds until the worker leaves the cluster; 0 if it has no time limit.
             left_us: u64,
         }
     }
     parts {
-        /// What it holds: queued, running, or ended and not settled; `state` is from the list of
-        /// task states.
+        /// The runs that the worker holds: queued, running, or ended but not settled. `state` is
+        /// from the list of task states.
         runs: [TaskRun; "task_run"] by run_count,
     }
 }
@@ -227,13 +235,13 @@ impl ResourceAmount {
 }
 
 message! {
-    /// Lists the named resources of a worker that has some. Follows each `worker_heartbeat`.
+    /// Lists a worker's named resources. Follows each `worker_heartbeat` of a worker that has any.
     WorkerResources {
         /// Number of `resources`.
         resource_count: u64,
     }
     parts {
-        /// At most 16.
+        /// The resources, at most 16.
         resources: [ResourceAmount; "resource_amount"] by resource_count,
     }
 }
@@ -243,25 +251,27 @@ message! {
     WorkerHeartbeatReply {
         /// Epoch of the answering balancer's lease; 0 from an auxiliary.
         epoch: u64,
-        /// Number of the last deal sent on this connection.
+        /// Number of the last dispatch sent on this connection.
         last_deal: u64,
         /// Number of `runs`.
         run_count: u64,
-        /// The assignment that this is about; epochs of others, and what they order, say nothing.
+        /// The assignment to which this reply refers. Its epoch and orders have no meaning under
+        /// another assignment.
         assignment: u64,
     }
     parts {
-        /// What the worker must do with runs that it holds; `state` is from the list of orders.
+        /// Orders for runs that the worker holds; `state` is from the list of orders.
         runs: [TaskRun; "task_run"] by run_count,
     }
 }
 
 message! {
-    /// The tasks ended and their slots are free; their outcome is on its way to the masters.
+    /// Reports that tasks have ended and their slots are free. Their outcomes are being sent to the
+    /// masters.
     TaskFree {
         /// The worker's incarnation.
         worker_incarnation: u64,
-        /// Microseconds that the slots were busy with these tasks, added up.
+        /// Total microseconds for which these tasks occupied slots.
         busy_us: u64,
         /// Number of `runs`.
         run_count: u64,
@@ -273,7 +283,7 @@ message! {
 }
 
 message! {
-    /// The masters acknowledged the outcome of these tasks.
+    /// Reports that the masters have acknowledged the outcomes of these tasks.
     TaskSettled {
         /// The worker's incarnation.
         worker_incarnation: u64,
@@ -287,7 +297,7 @@ message! {
 }
 
 message! {
-    /// Asks a worker to give back what it has not begun of these runs.
+    /// Asks a worker to return the tasks of these runs that it has not started.
     TaskRecall {
         /// Epoch of the balancer's lease.
         epoch: u64,
@@ -301,8 +311,8 @@ message! {
 }
 
 message! {
-    /// These tasks were not begun and will not be: answer to `task_recall`, or a worker that shuts
-    /// down or refuses a deal.
+    /// Returns tasks that the worker has not started and will not start. Sent in reply to
+    /// `task_recall`, and by a worker that shuts down or refuses a dispatch.
     TaskReturned {
         /// The worker's incarnation.
         worker_incarnation: u64,
@@ -316,8 +326,8 @@ message! {
 }
 
 message! {
-    /// Asks a worker on which machines the inputs of tasks lie. Answered by `locality_reply`, or not
-    /// at all by one that is asked too much.
+    /// Asks a worker which machines store the inputs of tasks. Answered by `locality_reply`. A
+    /// worker that receives too many queries does not reply.
     LocalityQuery {
         /// The job.
         job_uuid: WireUuid,
@@ -349,26 +359,27 @@ item! {
 }
 
 message! {
-    /// On which machines most of the inputs of tasks lie.
+    /// Reports the machines that store most of the inputs of tasks.
     LocalityReply {
         /// The job.
         job_uuid: WireUuid,
-        /// Index of the first task that is spoken of.
+        /// Index of the first task that the reply covers.
         first_task: u64,
-        /// Number of tasks that are spoken of: more than were asked about where all see the same.
+        /// Number of tasks that the reply covers. It exceeds the queried number if all tasks have
+        /// the same inputs.
         task_count: u64,
         /// Number of `runs`.
         run_count: u64,
     }
     parts {
-        /// The tasks by machine. One may stand under several machines that are as good; for one that
-        /// stands under none, all are.
+        /// The tasks, by machine. A task may be listed under several equally good machines. If a
+        /// task is not listed, all machines are equally good for it.
         runs: [NearRun; "near_run"] by run_count,
     }
 }
 
 message! {
-    /// Asks a worker what it executes. Answered by `activity_list`.
+    /// Asks a worker which tasks it is running. Answered by `activity_list`.
     ActivityQuery {
         /// Only tasks of this job; zero for those of all jobs.
         job_uuid: WireUuid,
@@ -376,7 +387,7 @@ message! {
 }
 
 item! {
-    /// A task that is being executed.
+    /// A running task.
     "task_activity" TaskActivity {
         /// Its job.
         job_uuid: WireUuid,
@@ -384,17 +395,18 @@ item! {
         task_index: u64,
         /// The attempt.
         attempt: u64,
-        /// When it began by the worker's clock, microseconds since 1970.
+        /// The start time by the worker's clock, in microseconds since 1970.
         start_unix_us: u64,
-        /// Thousandths of it that are done, as it says itself; 65535 where it said nothing.
+        /// The progress that the task reported, in thousandths; 65535 if it reported none.
         progress: u16,
-        /// Bytes of what it says beside, in `texts`, behind those of the activities before.
+        /// Length of the task's progress text in `texts`. It follows the texts of the preceding
+        /// activities.
         text_length: u16,
     }
 }
 
 message! {
-    /// What a worker executes at present.
+    /// The tasks that a worker is running.
     ActivityList {
         /// Number of `activities`.
         activity_count: u64,
@@ -404,44 +416,44 @@ message! {
     parts {
         /// The tasks, at most one for each slot.
         activities: [TaskActivity; "task_activity"] by activity_count,
-        /// What they say of their progress, one text behind the other.
+        /// The progress texts of the tasks, concatenated.
         texts: [u8; "UTF-8"] by texts_length,
     }
 }
 
 message! {
-    /// Asks a worker for what a running task printed. Answered by `output_chunk`, or by an error
-    /// where the worker does not execute it.
+    /// Requests the printed output of a running task from its worker. Answered by `output_chunk`,
+    /// or by an error if the worker is not running the task.
     OutputPull {
-        /// Its job.
+        /// The job.
         job_uuid: WireUuid,
         /// The task.
         task_index: u64,
         /// Standard output or standard error; see the list of output kinds.
         kind: u8,
-        /// From which byte on.
+        /// Offset of the first requested byte.
         offset: u64,
     }
 }
 
 message! {
-    /// What a running task printed, from the byte that was asked for on.
+    /// The printed output of a running task, starting at the requested offset.
     OutputChunk {
-        /// Its job.
+        /// The job.
         job_uuid: WireUuid,
         /// The task.
         task_index: u64,
-        /// The attempt that printed it.
+        /// The attempt that printed the output.
         attempt: u64,
         /// See the list of output kinds.
         kind: u8,
-        /// Where the content begins.
+        /// Offset of `content` in the output.
         offset: u64,
-        /// Bytes of `content`, at most 65536; 0 where it printed no more yet.
+        /// Bytes of `content`, at most 65536; 0 if the task has printed nothing more yet.
         content_length: u64,
     }
     parts {
-        /// What it printed.
+        /// The output.
         content: [u8; "bytes"] by content_length,
     }
 }

@@ -1,32 +1,32 @@
-//! What nodes say about themselves over PUB/SUB. The topic is the `message_type` byte.
+//! The status and alerts that nodes publish over PUB/SUB. The topic is the `message_type` byte.
 
 use crate::macros::message;
 
 message! {
-    /// A node's state, published when it changes and at least every two seconds. `sequence` of the
-    /// envelope numbers all publications of one incarnation, so that a subscriber sees a gap.
+    /// A node's state, published when it changes and at least every two seconds. `sequence` in the
+    /// envelope numbers all publications of one incarnation, so that a subscriber can detect gaps.
     TelemetryStatus {
         /// The node's tier.
         role: u8,
-        /// How often its data folder was started.
+        /// The node's incarnation.
         incarnation: u64,
         /// Bytes of `status`.
         status_length: u64,
     }
     parts {
-        /// What the node says of itself, as a JSON object.
+        /// The node's status as a JSON object.
         status: [u8; "UTF-8 JSON"] by status_length,
     }
 }
 
 message! {
-    /// Something that a person should know.
+    /// An event that an operator should know about.
     TelemetryAlert {
         /// The node's tier.
         role: u8,
-        /// How often its data folder was started.
+        /// The node's incarnation.
         incarnation: u64,
-        /// 1 a change of state, 2 unexpected but handled, 3 a person must act.
+        /// 1: a change of state. 2: unexpected but handled. 3: an operator must act.
         level: u8,
         /// Bytes of `text`.
         text_length: u64,
@@ -38,17 +38,17 @@ message! {
 }
 
 message! {
-    /// Asks a node (on its ordinary port) for what a subscriber missed.
+    /// Asks a node, on its ordinary port, for the publications that a subscriber missed.
     TelemetrySnapshotRequest {}
 }
 
 message! {
-    /// The publisher's present state: the newest status, then the alerts still kept, as complete
-    /// records. Publications up to `last_sequence` are contained in it.
+    /// The publisher's current state as complete records: the newest status, then the alerts that
+    /// it still keeps. It covers all publications up to `last_sequence`.
     TelemetrySnapshot {
-        /// How often the publisher's data folder was started.
+        /// The publisher's incarnation.
         incarnation: u64,
-        /// Sequence of the newest publication that is contained.
+        /// Sequence number of the newest publication that the snapshot covers.
         last_sequence: u64,
         /// Bytes of `records`.
         records_length: u64,

@@ -1,9 +1,10 @@
-//! The draws of rendezvous hashing in integers: a hash for each (member, partition), its negative
-//! logarithm from a table, divided by the weight.
+//! The draws of rendezvous hashing, in integer arithmetic.
 //!
-//! The logarithm has 44 bits of fraction. Between two of the table's 1,025 points it is a straight
-//! line, at most 2^-20 / 8 / ln 2 = 1.8e-7 off; it is the same error for every member, so it
-//! shifts no member's share, and it never decreases, so it reorders no two draws of equal weight.
+//! A draw is the negative logarithm of a hash of (member, partition), divided by the member's
+//! weight. The logarithm has 44 fractional bits and is interpolated linearly between the 1,025
+//! points of a table, with an error of at most 2^-20 / 8 / ln 2 = 1.8e-7. The error is the same for
+//! every member, so it does not shift any member's share. The approximation is monotonic, so it
+//! does not reorder draws of equal weight.
 
 use crate::ids::NodeId;
 use crate::ring::Partition;
@@ -23,8 +24,9 @@ static LOG2: [u64; POINTS] = {
     table
 };
 
-/// Binary digits of a logarithm by repeated squaring; each squaring of a number in [1, 2) with 63
-/// bits of fraction yields the next digit. Rounding down costs less than one unit of the last one.
+/// Computes one table entry by repeated squaring. Each squaring of a number in [1, 2) with 63
+/// fractional bits yields the next binary digit. Rounding down costs less than one unit in the last
+/// place.
 const fn log2_of_point(at: usize) -> u64 {
     if at == POINTS - 1 {
         return 1 << FRACTION_BITS;
@@ -44,12 +46,13 @@ const fn log2_of_point(at: usize) -> u64 {
     digits
 }
 
-/// `-log2(u / 2^64)` in units of 2^-44: next to 0 for the highest `u`, 64 for 1 (and for 0).
+/// Returns `-log2(u / 2^64)` in units of 2^-44: almost 0 for the highest `u`, and 64 for 1 and for
+/// 0.
 fn negative_log2(u: u64) -> u64 {
     let u = u.max(1);
     let zeros = u.leading_zeros();
-    // The mantissa without its leading one: 10 bits choose the point, 29 more the place between
-    // two points, so that the product below fits: a step of the table is below 2^35.
+    // Drop the leading one of the mantissa. The next 10 bits select a table point, and 29 more
+    // interpolate. A table step is below 2^35, so the product below fits in 64 bits.
     let mantissa = (u << zeros) << 1;
     let point = (mantissa >> (64 - TABLE_BITS)) as usize;
     let between = (mantissa << TABLE_BITS) >> 35;
@@ -58,27 +61,28 @@ fn negative_log2(u: u64) -> u64 {
     ((u64::from(zeros) + 1) << FRACTION_BITS) - log
 }
 
-/// SplitMix64's finaliser: every bit of the result depends on every bit of `x`.
+/// Applies the SplitMix64 finalizer: every bit of the result depends on every bit of `x`.
 const fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
 }
 
-/// What a member's draws are made from.
+/// Returns a member's contribution to the hash of its draws.
 pub(super) fn seed(node: NodeId) -> u64 {
     let (upper, lower) = ((node.0 >> 64) as u64, node.0 as u64);
     mix(mix(upper.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ lower)
 }
 
-/// What a partition's draws are made from.
+/// Returns a partition's contribution to the hash of its draws.
 pub(super) fn salt(partition: Partition) -> u64 {
     mix((u64::from(partition.0) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// The draw of `seed ^ salt`; the lowest wins. `None` for weight 0. The logarithm is below 2^51
-/// and so takes 13 more bits before the division; a quotient loses less than one part in 2^25 for
-/// the largest weights, and ties go by the node's UUID.
+/// Returns the draw for `seed ^ salt`, or `None` for weight 0. The lowest draw wins.
+///
+/// The logarithm is below 2^51, so it can be shifted left by 13 bits before the division. The
+/// quotient loses less than one part in 2^25 for the largest weights. Ties are broken by node UUID.
 pub(super) fn weighted(seed_and_salt: u64, weight: u32) -> Option<u64> {
     let log = negative_log2(mix(seed_and_salt));
     (log << 13).checked_div(u64::from(weight))
@@ -89,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_logarithm_is_as_good_as_promised() {
+    fn the_logarithm_stays_within_its_error_bound() {
         let mut worst = 0f64;
         let mut x = 1;
         for step in 0..200_000u64 {

@@ -1,4 +1,4 @@
-//! Placement: balance, movement, zones, weights, and values that never change.
+//! Tests of placement: balance, data movement, zones, weights and golden values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::*;
 
 mod large;
 
-/// A UUID that looks random, so that no test leans on neighbouring numbers.
+/// Returns a random-looking UUID, so that no test depends on consecutive numbers.
 fn node(number: u64) -> NodeId {
     let digest =
         crate::digest::Digest::of(crate::status::BlockKind::Content, &number.to_le_bytes());
@@ -19,7 +19,7 @@ fn member(number: u64, weight: u32, zone: u32) -> Member {
     Member { node: node(number), store: StoreId(number.into()), weight, zone }
 }
 
-/// As many members of weight 1,000 as told, spread over so many zones.
+/// Returns a ring with `members` members of weight 1,000, spread over `zones` zones.
 fn ring(members: u64, zones: u64, partitions: u64) -> Ring {
     let members = (0..members).map(|n| member(n, 1000, (n % zones) as u32)).collect();
     Ring::new(RingVersion(1), partitions, members).unwrap()
@@ -53,7 +53,7 @@ fn a_hundred_nodes_are_in_balance() {
 }
 
 #[test]
-fn joining_and_leaving_move_what_they_must() {
+fn joining_and_leaving_move_the_minimum() {
     let partitions = 1 << 14;
     for (zones, replicas) in [(1, 2), (3, 2), (3, 3), (50, 3)] {
         let small = all(&ring(49, zones, partitions), replicas);
@@ -62,7 +62,7 @@ fn joining_and_leaving_move_what_they_must() {
         let left = moved(&large, &small);
         let share = shares(&large)[&node(49)];
         println!("{zones} zones, {replicas} replicas: joining moves {joined}, leaving {left}");
-        // Nothing moves but what the new member owns: no less would do.
+        // Only the replicas that the new member owns move, which is the minimum.
         assert_eq!((joined, left), (share, share));
         let ideal = partitions as f64 * replicas as f64 / 50.0;
         assert!((joined as f64) < ideal * 1.1, "{joined} moved where {ideal} are the minimum");
@@ -70,7 +70,7 @@ fn joining_and_leaving_move_what_they_must() {
 }
 
 #[test]
-fn zones_are_distinct_as_long_as_there_are_any() {
+fn replicas_use_distinct_zones_while_unused_zones_remain() {
     for (zones, replicas) in [(2, 3), (3, 3), (5, 3), (4, 6)] {
         let ring = ring(20, zones, 1 << 10);
         let zone_of: BTreeMap<NodeId, u32> =
@@ -86,7 +86,7 @@ fn zones_are_distinct_as_long_as_there_are_any() {
 }
 
 #[test]
-fn shares_go_by_weight() {
+fn shares_are_proportional_to_weight() {
     let weights = [1, 2, 4, 8, 0];
     let members = weights.iter().zip(0..).map(|(weight, n)| member(n, *weight, 0)).collect();
     let ring = Ring::new(RingVersion(1), 1 << 15, members).unwrap();
@@ -127,7 +127,7 @@ fn a_blocks_first_bits_are_its_partition() {
 }
 
 #[test]
-fn candidates_stand_behind_the_owners() {
+fn candidates_follow_the_owners() {
     let large = ring(6, 6, 16);
     let placement = large.placement(Partition(5), 3);
     assert_eq!([placement.owners, placement.candidates].concat(), large.nodes(Partition(5), 5));
@@ -140,7 +140,7 @@ fn candidates_stand_behind_the_owners() {
 }
 
 #[test]
-fn what_is_no_ring_is_refused() {
+fn invalid_rings_are_refused() {
     let twice = vec![member(1, 1, 1), member(1, 2, 2)];
     let refused = Ring::new(RingVersion(1), 16, twice);
     assert_eq!(refused, Err(RingError::Order { node: node(1) }));
@@ -156,7 +156,7 @@ fn what_is_no_ring_is_refused() {
 
 proptest! {
     #[test]
-    fn rings_are_read_as_they_were_written(
+    fn rings_round_trip(
         version: u64,
         bits in 0..=24u32,
         members in prop::collection::btree_map(any::<u128>(), any::<(u128, u32, u32)>(), 0..20),
@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_accepted_has_one_encoding(
+    fn an_accepted_ring_has_one_encoding(
         members in 0..5u64,
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..3),
         cut in any::<prop::sample::Index>(),

@@ -1,4 +1,4 @@
-//! Reading a segment in place: nothing in it is trusted before it was checked.
+//! Reads a segment in place, validating every part before it is used.
 
 use std::ops::Range;
 
@@ -10,10 +10,11 @@ use crate::ids::{FileId, JobId, TaskIndex};
 use crate::status::OutputKind;
 use crate::wire::items_of;
 
-/// Where the index of a segment of `length` bytes lies, by its last [`TAIL_BYTES`].
+/// Returns the byte range of the index, given the last [`TAIL_BYTES`] of a segment and its
+/// `length`.
 ///
 /// # Errors
-/// [`SegmentError`] where they are no tail, or do not fit the length.
+/// [`SegmentError`] if `tail` is not a valid tail or does not match `length`.
 pub fn read_tail(tail: &[u8], length: u64) -> Result<Range<u64>, SegmentError> {
     let Some([tail]) = items_of::<SegmentTail>(tail) else {
         return Err(SegmentError::NotASegment);
@@ -28,10 +29,11 @@ pub fn read_tail(tail: &[u8], length: u64) -> Result<Range<u64>, SegmentError> {
     if is_whole { Ok(index) } else { Err(SegmentError::Index) }
 }
 
-/// The sections that an index names, checked against where the index begins.
+/// Parses the index that starts at `index_offset` and returns its sections.
 ///
 /// # Errors
-/// [`SegmentError`] where sections do not fill what is before the index one after the other.
+/// [`SegmentError`] if the sections do not exactly and consecutively fill the space before the
+/// index.
 pub fn read_index(index: &[u8], index_offset: u64) -> Result<&[SegmentSection], SegmentError> {
     let sections = items_of::<SegmentSection>(index).ok_or(SegmentError::Index)?;
     let mut free_from = MAGIC.len() as u64;
@@ -51,7 +53,7 @@ pub fn read_index(index: &[u8], index_offset: u64) -> Result<&[SegmentSection], 
 }
 
 impl SegmentSection {
-    /// Where it lies in the segment; `None` where that is beyond any file.
+    /// Returns the byte range of the section in the segment, or `None` on overflow.
     #[must_use]
     pub fn bytes(&self) -> Option<Range<u64>> {
         let entries = self.entry_count.checked_mul(ENTRY_BYTES as u64)?;
@@ -60,10 +62,10 @@ impl SegmentSection {
         Some(self.offset..self.offset.checked_add(length)?)
     }
 
-    /// The section, from its bytes.
+    /// Parses the section from its bytes.
     ///
     /// # Errors
-    /// [`SegmentError::Section`], always with position 0, where they are not what the index says.
+    /// [`SegmentError::Section`], always with position 0, if the bytes do not match the index.
     pub fn read<'a>(&self, bytes: &'a [u8]) -> Result<Section<'a>, SegmentError> {
         let wrong = SegmentError::Section { position: 0 };
         let range = self.bytes().ok_or(wrong)?;
@@ -93,48 +95,48 @@ impl SegmentSection {
     }
 }
 
-/// What a segment has of one job.
+/// A parsed section: the accounting and outputs of one job.
 #[derive(Clone, Copy, Debug)]
 pub struct Section<'a> {
     /// The job.
     pub job: JobId,
-    /// What its tasks used, in the order of the tasks.
+    /// The accounting entries in task order.
     pub entries: &'a [AccountingEntry],
     outputs: &'a [OutputEntry],
     contents: &'a [u8],
-    /// Where `contents` begin in the segment.
+    /// The offset of `contents` in the segment.
     contents_offset: u64,
 }
 
-/// Something that a task wrote, in a segment.
+/// An output of a task, borrowed from a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputRef<'a> {
     /// The task.
     pub task: TaskIndex,
-    /// The attempt that wrote it.
+    /// The attempt that wrote the output.
     pub attempt: u64,
-    /// What it is.
+    /// The kind of output.
     pub kind: OutputKind,
     /// Path below `$REMUDA_OUTPUTS`; empty for standard output and standard error.
     pub name: &'a [u8],
     /// Permission bits of a file or folder; 0 for others.
     pub mode: u16,
-    /// Whether the task wrote more than is kept.
+    /// True if the output was truncated.
     pub is_cut: bool,
-    /// Its bytes; of a symbolic link, of what it points to.
+    /// The length of the content in bytes; for a symbolic link, the length of its target.
     pub length: u64,
-    /// Its bytes, or the file on storage that has them.
+    /// The packed content (`Ok`), or the file in storage that holds it (`Err`).
     pub content: Result<&'a [u8], FileId>,
 }
 
 impl<'a> Section<'a> {
-    /// What its tasks wrote, in the order of the tasks.
+    /// Returns all outputs in task order.
     pub fn outputs(&self) -> impl Iterator<Item = OutputRef<'a>> + use<'a> {
         let section = *self;
         section.outputs.iter().filter_map(move |entry| section.resolve(entry))
     }
 
-    /// What one task wrote.
+    /// Returns the outputs of one task.
     pub fn outputs_of(&self, task: TaskIndex) -> impl Iterator<Item = OutputRef<'a>> + use<'a> {
         let section = *self;
         let from = section.outputs.partition_point(|entry| entry.task_index < task.0);
@@ -176,7 +178,7 @@ impl<'a> Section<'a> {
     }
 }
 
-/// True where a path leads from a folder to something below it and nowhere else.
+/// Returns true if `name` is a relative path that cannot escape its base folder.
 fn is_path(name: &[u8]) -> bool {
     !name.contains(&0)
         && name.split(|&byte| byte == b'/').all(|part| !matches!(part, b"" | b"." | b".."))
@@ -189,7 +191,7 @@ pub struct Segment<'a> {
 }
 
 impl<'a> Segment<'a> {
-    /// Reads and checks all of it.
+    /// Parses and validates a whole segment.
     ///
     /// # Errors
     /// [`SegmentError`].
@@ -211,7 +213,7 @@ impl<'a> Segment<'a> {
         Ok(Segment { sections })
     }
 
-    /// The sections.
+    /// Returns the sections.
     #[must_use]
     pub fn sections(&self) -> &[Section<'a>] {
         &self.sections

@@ -1,11 +1,11 @@
-//! Placement at size: 100 and 1,000 nodes of equal weight in one zone, with 10^8 blocks by
-//! sampling. The figures of `docs/performance.md` are what these print.
+//! Tests of placement at scale: 100 and 1,000 nodes of equal weight in one zone, with 10^8 sampled
+//! blocks. They print the figures in `docs/performance.md`.
 
 use super::*;
 
 const BLOCKS: f64 = 1e8;
 
-/// Even numbers between 0 and 1, the same in each run (splitmix64).
+/// A deterministic generator of uniform numbers between 0 and 1 (SplitMix64).
 struct Even(u64);
 
 impl Even {
@@ -17,8 +17,8 @@ impl Even {
         ((word ^ (word >> 31)) >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// How many of the blocks a partition gets: the sum of twelve even numbers stands for the
-    /// normal law that a binomial one with so many trials is.
+    /// Samples the number of blocks in one partition. With this many trials the binomial
+    /// distribution is close to normal, and the sum of twelve uniform numbers approximates that.
     fn blocks_of(&mut self, partitions: u64) -> f64 {
         let mean = BLOCKS / partitions as f64;
         let normal: f64 = (0..12).map(|_| self.next()).sum::<f64>() - 6.0;
@@ -26,7 +26,7 @@ impl Even {
     }
 }
 
-/// Blocks of the fullest and of the emptiest node, in parts of the mean.
+/// Returns the block counts of the fullest and the emptiest node, relative to the mean.
 fn spread(placements: &[Vec<NodeId>], members: u64) -> (f64, f64) {
     let mut even = Even(1);
     let mut blocks: BTreeMap<NodeId, f64> = BTreeMap::new();
@@ -55,15 +55,15 @@ fn print_spread(members: u64, partitions: u64, spread: (f64, f64)) {
     );
 }
 
-/// What moves, as a part of what must at least.
+/// Returns the replicas moved by a join and by a departure, relative to the minimum.
 fn moved_of_minimum(few: &[Vec<NodeId>], many: &[Vec<NodeId>], joined: NodeId) -> (f64, f64) {
     let held = many.iter().filter(|nodes| nodes.contains(&joined)).count();
-    // What a join must move is the share of the new one; a death what the dead one held.
+    // The minimum is the share of the node that joins or leaves.
     (moved(few, many) as f64 / held as f64, moved(many, few) as f64 / held as f64)
 }
 
 #[test]
-fn a_hundred_nodes_share_many_blocks_evenly_and_move_what_they_must() {
+fn a_hundred_nodes_share_blocks_evenly_and_move_the_minimum() {
     let before = all(&ring(100, 1, PARTITION_COUNT), 2);
     let spread = spread(&before, 100);
     print_spread(100, PARTITION_COUNT, spread);
@@ -78,11 +78,11 @@ fn a_hundred_nodes_share_many_blocks_evenly_and_move_what_they_must() {
 }
 
 #[test]
-fn a_thousand_nodes_share_many_blocks_and_move_what_they_must() {
+fn a_thousand_nodes_share_blocks_and_move_the_minimum() {
     let before = all(&ring(1000, 1, PARTITION_COUNT), 2);
     let spread = spread(&before, 1000);
     print_spread(1000, PARTITION_COUNT, spread);
-    // With 131 places on average the fullest of 1,000 nodes has a third more.
+    // With 131 partition replicas per node on average, the fullest of 1,000 nodes has a third more.
     assert!(spread.0 <= 1.4, "max/mean {}", spread.0);
     let after = all(&ring(1001, 1, PARTITION_COUNT), 2);
     let (join, death) = moved_of_minimum(&before, &after, node(1000));
@@ -98,7 +98,7 @@ fn a_thousand_nodes_share_many_blocks_and_move_what_they_must() {
     );
 }
 
-/// Takes a minute. Its time by 2^20 is what one lookup without a table costs.
+/// Takes a minute. The run time divided by 2^20 is the cost of one uncached lookup.
 #[test]
 #[ignore = "a billion draws; run it for the figures of docs/performance.md"]
 fn a_thousand_nodes_with_a_million_partitions() {
