@@ -1,6 +1,7 @@
-//! What enumerations on the wire mean: roles, error codes, states, causes, program kinds.
+//! The enumerations of the protocol: roles, error codes, states, causes and kinds.
 //!
-//! On the wire they are integers; an unknown value is refused at the door, never a panic.
+//! On the wire they are integers. An unknown value is refused when it is decoded and never causes a
+//! panic.
 
 /// Declares an enumeration whose integer values are part of the protocol.
 macro_rules! wire_enum {
@@ -23,13 +24,13 @@ macro_rules! wire_enum {
             pub const ALL: &'static [($name, &'static str, &'static str)] =
                 &[$(($name::$variant, $text, concat!($($meaning),+)),)+];
 
-            /// The value as it travels.
+            /// Returns the wire value.
             #[must_use]
             pub const fn to_wire(self) -> $repr {
                 self as $repr
             }
 
-            /// The value of an integer from outside; `None` where there is none.
+            /// Converts a wire value. Returns `None` if the value is unknown.
             #[must_use]
             pub const fn from_wire(value: $repr) -> Option<$name> {
                 match value {
@@ -38,7 +39,7 @@ macro_rules! wire_enum {
                 }
             }
 
-            /// Its name in messages, logs and listings.
+            /// Returns the name used in messages, logs and listings.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -56,77 +57,79 @@ macro_rules! wire_enum {
 }
 
 wire_enum! {
-    /// What kind of process a node is.
+    /// The kind of process that a node is.
     Role: u8 {
         /// Submits jobs, stores and reads files.
         Client = 0 "client",
         /// Owns jobs, results, names, membership, leases.
         Master = 1 "master",
-        /// Deals tasks to workers.
+        /// Dispatches tasks to workers.
         Balancer = 2 "balancer",
         /// Executes tasks.
         Worker = 3 "worker",
-        /// Keeps blocks.
+        /// Stores blocks.
         Storage = 4 "storage",
-        /// HTTP front; a client of the cluster.
+        /// An HTTP front end that is a client of the cluster.
         Gateway = 5 "gateway",
     }
 }
 
 wire_enum! {
-    /// Why a request was refused or failed. From 1 to 99, the same request may succeed later or
-    /// elsewhere; from 100, it never will.
+    /// The reason why a request was refused or failed. With codes 1 to 99, the same request may
+    /// succeed later or on another node. With codes from 100, it never will.
     ErrorCode: u16 {
-        /// Too much is in flight or queued; wait as long as the reply says.
+        /// Too many requests are in flight or queued; wait for the time given in the reply.
         Busy = 1 "busy",
-        /// The masters have no leader at present, or this one does not know it.
+        /// The masters currently have no leader, or this master does not know the leader.
         NoLeader = 2 "no_leader",
-        /// The request may or may not have had its effect; repeat it under the same request id.
+        /// The request may or may not have taken effect; repeat it under the same request id.
         OutcomeUnknown = 3 "outcome_unknown",
-        /// The node cannot serve at present (not all candidates answered, lease lapsed, starting).
+        /// The node cannot serve the request now: some candidates did not reply, its lease expired,
+        /// or it is starting.
         Unavailable = 4 "unavailable",
-        /// The request goes by an older ring version; fetch the ring again.
+        /// The request uses an outdated ring version; fetch the ring again.
         StaleRing = 5 "stale_ring",
-        /// The disk has no room for it.
+        /// The disk does not have enough free space.
         DiskFull = 6 "disk_full",
-        /// This node has no session with the sender, or lost it in a restart: say `hello` again.
+        /// This node has no session with the sender, or lost it in a restart; send `hello` again.
         HelloFirst = 8 "hello_first",
-        /// This master does not lead; ask the one that the reply names.
+        /// This master is not the leader; ask the master that the reply names.
         NotLeader = 9 "not_leader",
-        /// The record is not one that this node can read.
+        /// The node cannot decode the record.
         Malformed = 100 "malformed",
-        /// The node does not know this type of message, or it does not belong to its tier.
+        /// The node does not know this message type, or its tier does not handle it.
         UnknownType = 101 "unknown_type",
         /// The peer speaks another version of the protocol.
         OtherVersion = 102 "other_version",
         /// The peer belongs to another cluster.
         OtherCluster = 103 "other_cluster",
-        /// A length, count or size is beyond its limit.
+        /// A length, count or size exceeds its limit.
         TooLarge = 104 "too_large",
-        /// What is asked for does not exist.
+        /// The requested object does not exist.
         NotFound = 105 "not_found",
-        /// The job's UUID belongs to a job with another content.
+        /// The job's UUID belongs to a job with different content.
         JobDiffers = 106 "job_differs",
         /// The job was forgotten after its retention time.
         Forgotten = 107 "forgotten",
         /// The request carries an epoch older than the newest one seen.
         OldEpoch = 108 "old_epoch",
-        /// The request is older than what the masters remember of this client; look before
-        /// repeating it.
+        /// The request is older than the replies that the masters remember for this client; check
+        /// the state before repeating it.
         TooOld = 109 "too_old",
-        /// A value of the request makes no sense.
+        /// A value in the request is invalid.
         Invalid = 110 "invalid",
-        /// Bytes do not have the digest that they should have.
+        /// The bytes do not match their digest.
         WrongDigest = 111 "wrong_digest",
-        /// The sender may not ask for this.
+        /// The sender may not make this request.
         NotAllowed = 112 "not_allowed",
-        /// What the request names may have been deleted since it was stored: store it again.
+        /// A file that the request refers to may have been deleted since it was stored; store it
+        /// again.
         Lapsed = 113 "lapsed",
     }
 }
 
 impl ErrorCode {
-    /// True where the same request may succeed later or elsewhere.
+    /// Returns true if the same request may succeed later or on another node.
     #[must_use]
     pub const fn is_retryable(self) -> bool {
         self.to_wire() < 100
@@ -138,17 +141,17 @@ wire_enum! {
     TaskState: u8 {
         /// Waits for a slot.
         Queued = 0 "queued",
-        /// A worker executes it.
+        /// A worker is executing the task.
         Running = 1 "running",
         /// Ended with exit code 0; final.
         Done = 2 "done",
-        /// Ended otherwise; counts against `--retries`.
+        /// Ended unsuccessfully; counts against `--retries`.
         Failed = 3 "failed",
-        /// Its worker died with it; counts against `--max-crashes`.
+        /// The worker died while running the task; counts against `--max-crashes`.
         Crashed = 4 "crashed",
-        /// Cut off or shut down while it ran; not the task's fault.
+        /// The worker was cut off or shut down while the task ran; not the task's fault.
         Lost = 5 "lost",
-        /// Given back before it started; counts nothing.
+        /// Returned before it started; does not count against any limit.
         Returned = 6 "returned",
         /// Its job was cancelled before it ended.
         Cancelled = 7 "cancelled",
@@ -160,7 +163,7 @@ wire_enum! {
     JobState: u8 {
         /// No task has an outcome or is known to have started.
         Queued = 0 "queued",
-        /// At least one task was dealt.
+        /// At least one task was dispatched.
         Running = 1 "running",
         /// Every task is done.
         Done = 2 "done",
@@ -172,7 +175,7 @@ wire_enum! {
 }
 
 impl JobState {
-    /// True for a state that is never left.
+    /// Returns true if a job never leaves this state.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, JobState::Done | JobState::Failed | JobState::Cancelled)
@@ -180,15 +183,15 @@ impl JobState {
 }
 
 wire_enum! {
-    /// Why a task ended as it did, where its state alone does not say it.
+    /// The reason why a task ended, if its state alone does not explain it.
     Cause: u8 {
         /// The program ended by itself.
         None = 0 "none",
-        /// The time limit was reached and its process group killed.
+        /// The task reached its time limit, and its process group was killed.
         TimeLimit = 1 "time_limit",
-        /// The memory limit was reached and its process group killed.
+        /// The task reached its memory limit, and its process group was killed.
         MemoryLimit = 2 "memory_limit",
-        /// It was cancelled.
+        /// The task was cancelled.
         Cancelled = 3 "cancelled",
         /// The program could not be started.
         NotStarted = 4 "not_started",
@@ -196,149 +199,154 @@ wire_enum! {
         InputFailed = 5 "input_failed",
         /// The worker was shut down.
         Shutdown = 6 "shutdown",
-        /// The worker was not heard of for too long.
+        /// The worker was unresponsive for too long.
         CutOff = 7 "cut_off",
         /// The outputs could not be collected.
         OutputFailed = 8 "output_failed",
-        /// A signal that Remuda did not send ended it.
+        /// The task was ended by a signal that Remuda did not send.
         Signal = 9 "signal",
-        /// The limit of processes was reached and all of them killed.
+        /// The task reached its process limit, and all its processes were killed.
         ProcessLimit = 10 "process_limit",
-        /// It failed, or was not begun, when its worker's disk was full.
+        /// The task failed, or was not started, while its worker's disk was full.
         DiskFull = 11 "disk_full",
     }
 }
 
 wire_enum! {
-    /// What the `program` bytes of a job are.
+    /// The content of the `program` bytes of a job.
     ProgramKind: u8 {
-        /// As given: a script with a shebang line, or an executable.
+        /// A script with a shebang line, or an executable, as in the given form.
         Inline = 0 "inline",
-        /// None: the description names the program.
+        /// Empty: the description names the program.
         Described = 1 "described",
     }
 }
 
 wire_enum! {
-    /// What something that a task wrote is.
+    /// The kind of a task's output.
     OutputKind: u8 {
         /// Standard output.
         Stdout = 1 "stdout",
         /// Standard error.
         Stderr = 2 "stderr",
-        /// A file in its folder of outputs.
+        /// A file in the task's output folder.
         File = 3 "file",
-        /// A symbolic link there.
+        /// A symbolic link in the output folder.
         Link = 4 "link",
-        /// An empty folder there.
+        /// An empty folder in the output folder.
         Folder = 5 "folder",
     }
 }
 
 wire_enum! {
-    /// What the masters decided about a reported or asked run.
+    /// The masters' decision about a reported or queried run.
     Verdict: u8 {
-        /// Recorded, or finished otherwise before: nothing more is to be done with it.
+        /// The run was recorded, or had already finished in another way; no further action is
+        /// needed.
         Final = 0 "final",
-        /// Unfinished: it goes back to the queue as a new attempt.
+        /// The run is unfinished and returns to the queue for a new attempt.
         Again = 1 "again",
     }
 }
 
 wire_enum! {
-    /// What a worker must do with a run that it holds.
+    /// A balancer's instruction for a run that a worker holds.
     Order: u8 {
-        /// Keep it and go on.
+        /// Keep the run and continue.
         Keep = 0 "keep",
-        /// Kill what runs of it and forget it: cancelled, finished elsewhere, or superseded.
+        /// Kill the run's tasks and discard it: it was cancelled, finished elsewhere or superseded.
         Kill = 1 "kill",
     }
 }
 
 wire_enum! {
-    /// What an item of a balancer group's feed is.
+    /// The kind of an item in a balancer group's feed.
     FeedKind: u8 {
         /// A range of a job's tasks is granted to the group.
         Grant = 0 "grant",
-        /// A job is in a final state: its tasks are neither dealt nor kept.
+        /// A job reached a final state; its tasks are neither dispatched nor kept.
         JobEnded = 1 "job_ended",
-        /// A job has another priority, or is held, or no longer.
+        /// A job's priority changed, or the job was held or released.
         JobChanged = 2 "job_changed",
     }
 }
 
 wire_enum! {
-    /// What is changed of a job.
+    /// A change to a job.
     JobChangeKind: u8 {
-        /// None of its tasks is dealt any more; those that run go on.
+        /// Stop dispatching the job's tasks. Running tasks continue.
         Hold = 0 "hold",
-        /// Its tasks are dealt again.
+        /// Resume dispatching the job's tasks.
         Release = 1 "release",
-        /// Its priority.
+        /// Set the job's priority.
         Priority = 2 "priority",
-        /// A job in a final state is no longer listed, and what it wrote no longer kept.
+        /// Stop listing a job in a final state, and stop keeping its outputs.
         Forget = 3 "forget",
     }
 }
 
 wire_enum! {
-    /// How a group's auxiliary stands.
+    /// The state of a group's auxiliary.
     AuxiliaryState: u8 {
-        /// Nothing is known of it, or there is none.
+        /// The state is unknown, or the group has no auxiliary.
         Unknown = 0 "unknown",
-        /// It knows how far the primary may have dealt.
+        /// The auxiliary is in sync: it knows every dispatch limit of the primary.
         InStep = 1 "in_step",
-        /// It does not answer; the primary deals without it.
+        /// The auxiliary is unresponsive; the primary dispatches without it.
         Absent = 2 "absent",
     }
 }
 
 wire_enum! {
-    /// Why tasks are where they are, and what the number beside it counts.
+    /// The reason for the state of tasks. Each reason defines the meaning of the number that
+    /// accompanies it.
     Reason: u8 {
-        /// They have their outcome.
+        /// The tasks have an outcome.
         Finished = 0 "finished",
         /// The job was cancelled.
         Cancelled = 1 "cancelled",
         /// The job is held until it is released.
         Held = 2 "held",
-        /// They are executed; the number is the attempt.
+        /// The tasks are running; the number is the attempt.
         Running = 3 "running",
-        /// They ended, and their outcome is on its way to the masters; the number is the attempt.
+        /// The tasks ended, and their outcome is being sent to the masters; the number is the
+        /// attempt.
         Reporting = 4 "reporting",
-        /// They wait at a worker; the number counts those before them there.
+        /// The tasks are queued on a worker; the number counts the tasks ahead of them there.
         AtWorker = 5 "at_worker",
-        /// They wait for inputs to arrive at a worker.
+        /// The tasks wait for their inputs to arrive at a worker.
         Inputs = 6 "inputs",
-        /// Nobody deals for their group at present; the number is the group.
+        /// No balancer is currently dispatching for the tasks' group; the number is the group.
         NoBalancer = 7 "no_balancer",
-        /// They are granted later, when earlier tasks of the job have their outcome; the number is
+        /// The tasks will be granted when earlier tasks of the job have an outcome; the number is
         /// the first such task.
         NotGranted = 8 "not_granted",
-        /// A new primary waits for what the workers hold; the number is the milliseconds left.
+        /// A new primary is waiting for the workers to report their tasks; the number is the
+        /// milliseconds left.
         TakingOver = 9 "taking_over",
-        /// The masters are asked what became of them.
+        /// The balancer is waiting for the masters to report the tasks' outcome.
         Asked = 10 "asked",
-        /// No worker is known to the balancer.
+        /// The balancer knows no worker.
         NoWorker = 11 "no_worker",
-        /// No worker is large enough; the number is the largest one's thousandths of a CPU.
+        /// No worker is large enough; the number is the capacity of the largest worker in
+        /// thousandths of a CPU.
         TooLarge = 12 "too_large",
-        /// All slots are busy; the number counts the tasks that are dealt.
+        /// All slots are busy; the number counts the dispatched tasks.
         SlotsBusy = 13 "slots_busy",
-        /// Jobs that come first have tasks waiting; the number counts these tasks.
+        /// Jobs that are ahead in the queue have waiting tasks; the number counts these tasks.
         Behind = 14 "behind",
-        /// Workers take no tasks, because their results are not stored or acknowledged yet; the
+        /// Workers refuse tasks because their results are not yet stored or acknowledged; the
         /// number counts these workers.
         WorkersFull = 15 "workers_full",
         /// Earlier attempts ended without an outcome; the number counts them.
         Retried = 16 "retried",
-        /// They wait, and nothing holds them up: they are dealt next.
+        /// Nothing blocks the tasks; they are dispatched next.
         Next = 17 "next",
-        /// No majority of the masters is there.
+        /// No majority of the masters is available.
         NoLeader = 18 "no_leader",
-        /// Their worker is on the machine that has most of the bytes of their inputs.
+        /// The tasks' worker is on the machine that stores most of their input bytes.
         NearInputs = 19 "near_inputs",
-        /// Most of the bytes of their inputs are on machines that had no free slot.
+        /// Most of the tasks' input bytes are on machines that had no free slot.
         FarFromInputs = 20 "far_from_inputs",
         /// The job waits for the job whose UUID is the text; the number is the state of that job.
         After = 21 "after",
@@ -352,7 +360,7 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// What a block holds, and so under which context its digest is made.
+    /// The content of a block, which determines its digest context.
     BlockKind: u8 {
         /// A piece of a file's content, or the whole of a small file.
         Content = 0 "content",
@@ -362,77 +370,78 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// What is changed of the ring.
+    /// An operation on the ring.
     RingAction: u8 {
-        /// A node becomes a member, or gets another weight or zone.
+        /// Add a node as a member, or change its weight or zone.
         Add = 0 "add",
-        /// A node hands over what it has and owns nothing any more.
+        /// Move a node's data to other nodes; the node no longer owns any partition.
         Drain = 1 "drain",
-        /// A node that is gone is no longer waited for; what it had is copied from the others.
+        /// Stop waiting for a lost node, and restore its data from the other replicas.
         Remove = 2 "remove",
-        /// Every node looks at once whether all that it has lies where it belongs.
+        /// Make every node check now that all its blocks are on their owners.
         Rebalance = 3 "rebalance",
-        /// Every node checks the digests of all that it has at once.
+        /// Make every node verify the digests of all its blocks now.
         Scrub = 4 "scrub",
-        /// What nobody refers to any more is deleted now.
+        /// Delete unused blocks now.
         Sweep = 5 "sweep",
     }
 }
 
 wire_enum! {
-    /// What a file that the masters refer to refers to itself.
+    /// The kind of a root, which determines the other data that it refers to.
     RootKind: u8 {
-        /// Nothing but its own blocks.
+        /// A plain file, which refers only to its own blocks.
         File = 0 "file",
-        /// The files and folders of a tree.
+        /// A tree, which refers to its files and folders.
         Tree = 1 "tree",
-        /// The files that tasks wrote.
+        /// A segment, which refers to the files that tasks wrote.
         Segment = 2 "segment",
-        /// What a job's description names.
+        /// A job description, which refers to the job's files.
         Description = 3 "description",
     }
 }
 
 wire_enum! {
-    /// How a storage node stands on the ring.
+    /// The state of a storage node in the ring.
     RingState: u8 {
-        /// Registered, and no member.
+        /// Registered, but not a member.
         Spare = 0 "spare",
         /// A member.
         Member = 1 "member",
-        /// It hands over what it has.
+        /// The node is moving its data to other nodes.
         Draining = 2 "draining",
-        /// It has handed over all that it had, and may be stopped.
+        /// The node has moved all its data and may be stopped.
         Drained = 3 "drained",
-        /// It was removed; what it still has does not count.
+        /// The node was removed; its remaining data does not count.
         Removed = 4 "removed",
     }
 }
 
 wire_enum! {
-    /// What goes by a version of the ring before the newest one.
+    /// The data that still uses an earlier version of the ring.
     RingUse: u8 {
-        /// Registers.
+        /// Registers use this version.
         Registers = 0 "registers",
-        /// Blocks may lie where only this version says.
+        /// Some blocks may exist only on the nodes of this version's placement.
         Blocks = 1 "blocks",
-        /// What still lies by it is on nodes that were removed because they are silent: a block that
-        /// as many of them as it has replicas may have is away, and not lost.
+        /// The blocks still placed by this version are on nodes that were removed for being
+        /// unresponsive. A block whose replicas may all be on such nodes is unavailable rather than
+        /// lost.
         Absent = 2 "absent",
     }
 }
 
 wire_enum! {
-    /// What a node answers to the offer of a block.
+    /// A node's reply to the offer of a block.
     OfferState: u8 {
-        /// It would delete the block in this round, so it does not take it.
+        /// The node refuses the block, because it would delete it in this round.
         Refused = 0 "refused",
-        /// It has the block durably, with a stamp and a number of replicas that are not lower than
-        /// the offered ones.
+        /// The node has the block durably, with a stamp and a replica count at least as high as the
+        /// offered ones.
         Durable = 1 "durable",
-        /// It lacks the block and expects it now.
+        /// The node lacks the block and expects the sender to send it now.
         Wanted = 2 "wanted",
-        /// It lacks the block and expects it from another node; ask again later.
+        /// The node lacks the block and expects it from another node; offer it again later.
         Expected = 3 "expected",
     }
 }

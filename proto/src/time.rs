@@ -1,14 +1,14 @@
-//! The only time type inside `logic/`: microseconds as plain numbers.
+//! Instants and durations as plain microsecond counts: the only time types in `logic/` modules.
 //!
-//! Logic never reads a clock. The service hands it `now`; the simulator hands it virtual time.
-//! Nothing here says where the origin lies, so instants of two processes are never compared.
+//! Logic never reads a clock. The service passes in `now`, and the simulator passes in virtual
+//! time. The origin is unspecified, so instants of different processes must never be compared.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// A point on one process's monotonic clock, in microseconds since an origin of its own.
+/// A point on one process's monotonic clock, in microseconds since an arbitrary origin.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -21,7 +21,7 @@ pub struct Instant(pub u64);
 pub struct Duration(pub u64);
 
 impl Instant {
-    /// The span since `earlier`; zero where `earlier` is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Instant) -> Duration {
         Duration(self.0.saturating_sub(earlier.0))
@@ -29,52 +29,52 @@ impl Instant {
 }
 
 impl Duration {
-    /// No time at all.
+    /// The zero duration.
     pub const ZERO: Duration = Duration(0);
 
-    /// A span of `n` microseconds.
+    /// Creates a duration of `n` microseconds.
     #[must_use]
     pub const fn from_micros(n: u64) -> Duration {
         Duration(n)
     }
 
-    /// A span of `n` milliseconds.
+    /// Creates a duration of `n` milliseconds.
     #[must_use]
     pub const fn from_millis(n: u64) -> Duration {
         Duration(n * 1_000)
     }
 
-    /// A span of `n` seconds.
+    /// Creates a duration of `n` seconds.
     #[must_use]
     pub const fn from_secs(n: u64) -> Duration {
         Duration(n * 1_000_000)
     }
 
-    /// Whole microseconds.
+    /// Returns the number of microseconds.
     #[must_use]
     pub const fn as_micros(self) -> u64 {
         self.0
     }
 
-    /// Whole milliseconds, rounded down.
+    /// Returns the number of whole milliseconds, rounded down.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0 / 1_000
     }
 
-    /// Seconds with fraction, for people and figures, never for decisions.
+    /// Returns fractional seconds. Use them for display and statistics, never for decisions.
     #[must_use]
     pub fn as_secs_f64(self) -> f64 {
         self.0 as f64 / 1e6
     }
 
-    /// `n` times this span; the longest representable one where that overflows.
+    /// Multiplies the duration by `n`, saturating on overflow.
     #[must_use]
     pub const fn times(self, n: u64) -> Duration {
         Duration(self.0.saturating_mul(n))
     }
 
-    /// The standard library's type, for waiting and sleeping at the edges.
+    /// Converts to the standard library's type, for waiting and sleeping in I/O code.
     #[must_use]
     pub const fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_micros(self.0)

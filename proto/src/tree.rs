@@ -1,9 +1,11 @@
-//! Trees: immutable folders, as a file that lists names and file UUIDs.
+//! Trees: immutable folders, each stored as a file that lists names and file UUIDs.
 //!
-//! Equal folders have one encoding and so one UUID: entries in one order, every value written in
-//! one way, everything else refused. Sub-folders stand inside their parent's encoding as long as
-//! they are small (`docs/decisions/trees.md`). Links are kept as data; who follows them is to stay
-//! in the tree. Fetching, storing and showing trees is the client's and the mount's matter.
+//! The encoding is canonical, so equal folders have the same UUID: entries are sorted, each value
+//! has one form, and decoding refuses any other form. Small subfolders are inlined in their
+//! parent's encoding (see `docs/decisions/trees.md`). Symbolic links are stored as data; code that
+//! follows them must stay inside the tree.
+//!
+//! See the `client` and `mount` crates for fetching, storing and mounting trees.
 
 mod decode;
 mod encode;
@@ -17,101 +19,102 @@ use crate::limits;
 
 pub use encode::{EncodedTree, TreeFile};
 
-/// The first eight bytes of a tree file: a name and a version.
+/// The first eight bytes of a tree file: a format name and a version.
 pub const MAGIC: [u8; 8] = *b"RmdTree\x01";
 
-/// A sub-folder with a shorter encoding stands in its parent.
+/// The smallest tree file of a subfolder. A subfolder with a shorter encoding is inlined in its
+/// parent.
 const TREE_FILE_BYTES_MIN: u64 = (MAGIC.len() + limits::INLINE_FOLDER_BYTES + 1) as u64;
 
-/// A folder: its entries in bytewise order of their names, each name once.
+/// A folder. Its entries have unique names and are sorted bytewise by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folder {
     entries: Vec<Entry>,
     depth: usize,
 }
 
-/// One name in a folder.
+/// An entry of a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Raw bytes: 1 to 255, neither `/` nor NUL, not `.` nor `..`.
+    /// The name: 1 to 255 raw bytes without `/` or NUL, and neither `.` nor `..`.
     pub name: Vec<u8>,
-    /// Permission bits, at most `0o777`; the three executable bits make a program. Owners, setuid
-    /// and the like are not kept.
+    /// Permission bits, at most `0o777`. The three executable bits mark a program. Owners, setuid
+    /// and similar attributes are not stored.
     pub mode: u16,
-    /// When it was last changed, where that is kept.
+    /// The modification time, if it is stored.
     pub modified: Option<ModificationTime>,
-    /// What it is.
+    /// The file, folder or link.
     pub node: Node,
 }
 
-/// A time of last change.
+/// A modification time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModificationTime {
-    /// Seconds since 1970; negative before.
+    /// Seconds since 1970; negative for earlier times.
     pub seconds: i64,
     /// Nanoseconds, below 1,000,000,000.
     pub nanoseconds: u32,
 }
 
-/// What stands under a name.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Node {
     /// A file.
     File {
-        /// Its content.
+        /// The UUID of the file.
         file: FileId,
-        /// Its bytes.
+        /// The length of the file in bytes.
         length: u64,
     },
-    /// A folder that stands inside its parent's encoding, or that is not encoded yet.
+    /// A folder that is inlined in its parent's encoding, or that is not encoded yet.
     Folder(Folder),
-    /// A folder that is a tree file of its own and must be fetched to be seen.
+    /// A folder in a separate tree file, which must be fetched to list the folder.
     Tree {
         /// The tree file.
         tree: FileId,
-        /// Its bytes.
+        /// The length of the tree file in bytes.
         length: u64,
     },
-    /// A symbolic link: its target as it stands, 1 to 4,095 bytes without NUL. It may be absolute
-    /// or contain `..`: then it leads nowhere, since links are not followed out of the tree.
+    /// A symbolic link. Its target is stored verbatim: 1 to 4,095 bytes without NUL. The target may
+    /// be absolute or contain `..`, but links are never followed out of the tree.
     Link {
         /// The target.
         target: Vec<u8>,
     },
 }
 
-/// Why something is not a tree.
+/// An error in creating, encoding or decoding a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TreeError {
-    /// The bytes do not begin as a tree of this version.
+    /// The bytes do not begin with this version's [`MAGIC`].
     Magic,
-    /// The bytes end too early, or go on behind the tree, or a length inside does not fit.
+    /// The encoding is truncated, has trailing bytes or contains an inconsistent length.
     Length {
-        /// Where, in bytes from the start.
+        /// The offset of the error in bytes.
         offset: usize,
     },
-    /// A name that no entry may have.
+    /// An entry has an invalid name.
     Name {
         /// The name, made printable.
         name: String,
     },
-    /// A name that does not stand behind the one before it: unsorted, or there twice.
+    /// A name is out of order or duplicated.
     Order {
         /// The name, made printable.
         name: String,
     },
-    /// An entry with a value that does not exist, or that must be written otherwise.
+    /// An entry has an invalid or non-canonical value.
     Entry {
         /// Its name, made printable.
         name: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: &'static str,
     },
-    /// Folders inside each other beyond [`limits::TREE_DEPTH`].
+    /// Folders are nested deeper than [`limits::TREE_DEPTH`].
     Depth,
-    /// A tree file above [`limits::TREE_BYTES`].
+    /// A tree file exceeds [`limits::TREE_BYTES`].
     TooLarge {
-        /// Its bytes.
+        /// The length of the tree file in bytes.
         length: usize,
     },
 }
@@ -152,11 +155,11 @@ impl Default for Folder {
 }
 
 impl Folder {
-    /// A folder of entries in any order.
+    /// Creates a folder from entries in any order.
     ///
     /// # Errors
-    /// [`TreeError`] for a name or value that may not be, a name that is there twice, and folders
-    /// too deep inside each other.
+    /// [`TreeError`] if a name or value is invalid, a name is duplicated, or folders are nested too
+    /// deeply.
     pub fn new(mut entries: Vec<Entry>) -> Result<Folder, TreeError> {
         entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         Folder::from_sorted(entries)
@@ -181,28 +184,28 @@ impl Folder {
         Ok(Folder { entries, depth })
     }
 
-    /// The entries in order.
+    /// Returns the entries, sorted by name.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// Folders inside each other, this one included; tree files of their own count nothing.
+    /// Returns the nesting depth, including this folder. Folders in separate tree files do not
+    /// count.
     #[must_use]
     pub fn depth(&self) -> usize {
         self.depth
     }
 
-    /// The entry of a name.
+    /// Returns the entry with this name.
     #[must_use]
     pub fn entry(&self, name: &[u8]) -> Option<&Entry> {
         let found = self.entries.binary_search_by(|entry| entry.name.as_slice().cmp(name));
         found.ok().and_then(|at| self.entries.get(at))
     }
 
-    /// The files and the tree files that this folder and the folders inside it name, with their
-    /// lengths, in the order of the encoding; what is named twice comes twice. What those tree
-    /// files name is not among them.
+    /// Returns the files and tree files that this folder and its inline subfolders refer to, in
+    /// encoding order and including duplicates. Does not descend into tree files.
     #[must_use]
     pub fn references(&self) -> Vec<Reference> {
         let mut found = Vec::new();
@@ -226,18 +229,18 @@ impl Folder {
     }
 }
 
-/// A file that a tree names.
+/// A file that a tree refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference {
     /// The file.
     pub file: FileId,
-    /// Its bytes.
+    /// The length of the file in bytes.
     pub length: u64,
-    /// True for a tree file, which names others.
+    /// True for a tree file, which refers to further files.
     pub is_tree: bool,
 }
 
-/// What holds for one entry whatever stands beside it.
+/// Checks the rules that apply to a single entry, independently of its siblings.
 fn check_entry(entry: &Entry) -> Result<(), TreeError> {
     let name = &entry.name;
     let is_name = (1..=limits::NAME_BYTES).contains(&name.len())
@@ -271,13 +274,13 @@ fn check_entry(entry: &Entry) -> Result<(), TreeError> {
     Err(TreeError::Entry { name: printable(name), problem })
 }
 
-/// A name for an error message: what is not UTF-8 replaced, not longer than a name.
+/// Formats a name for an error message: truncates it to the maximum name length and replaces
+/// invalid UTF-8.
 fn printable(name: &[u8]) -> String {
     String::from_utf8_lossy(name.get(..limits::NAME_BYTES).unwrap_or(name)).into_owned()
 }
 
-/// Numbers of kinds as they stand in the encoding; the highest bit says that a modification time
-/// follows.
+/// The encoded kinds of entries. If the highest bit is set, a modification time follows.
 mod kind {
     pub(super) const FILE: u8 = 1;
     pub(super) const FOLDER: u8 = 2;

@@ -18,13 +18,13 @@ pub struct WireUuid {
 }
 
 impl WireUuid {
-    /// Splits a UUID.
+    /// Splits a UUID into its halves.
     #[must_use]
     pub const fn new(value: u128) -> WireUuid {
         WireUuid { upper: (value >> 64) as u64, lower: value as u64 }
     }
 
-    /// Puts the halves together.
+    /// Returns the UUID as one number.
     #[must_use]
     pub const fn value(self) -> u128 {
         ((self.upper as u128) << 64) | self.lower as u128
@@ -58,7 +58,7 @@ pub enum FieldKind {
 
 /// A type that may be a field of a wire struct.
 pub trait FieldType: Pod {
-    /// What it is called in the C header.
+    /// The kind of the type, which determines its name in the C header.
     const KIND: FieldKind;
 }
 
@@ -95,35 +95,35 @@ pub struct Field {
     pub offset: usize,
     /// Its size in bytes.
     pub size: usize,
-    /// What it means.
+    /// Its doc comment.
     pub meaning: &'static str,
 }
 
-/// One variable part behind the fixed part of a record.
+/// A variable part, which follows the fixed part of a record.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
     /// Its name.
     pub name: &'static str,
     /// Bytes of one element; the length field counts elements.
     pub element_size: usize,
-    /// Name of the element's struct, or of how the bytes are encoded.
+    /// The name of the element's struct, or of the encoding of the bytes.
     pub element: &'static str,
-    /// The element's struct, where it is one.
+    /// The layout of the element, if it is a struct.
     pub item: Option<&'static ItemLayout>,
-    /// Where in the fixed part its `u64` length field lies.
+    /// The offset of the part's `u64` length field in the fixed part.
     pub length_offset: usize,
-    /// Name of that field.
+    /// The name of the length field.
     pub length_field: &'static str,
-    /// What it holds.
+    /// The doc comment of the part.
     pub meaning: &'static str,
 }
 
-/// What is known of a packed struct that occurs many times in a variable part.
+/// The layout of an item: a packed struct that is repeated in a variable part.
 #[derive(Clone, Copy, Debug)]
 pub struct ItemLayout {
     /// Its name in C.
     pub name: &'static str,
-    /// What it means.
+    /// Its doc comment.
     pub meaning: &'static str,
     /// Its size in bytes.
     pub size: usize,
@@ -131,9 +131,9 @@ pub struct ItemLayout {
     pub fields: &'static [Field],
 }
 
-/// A type of which a variable part holds many.
+/// An element type of a variable part.
 pub trait Element: Pod {
-    /// Its struct; `None` for bytes, numbers and UUIDs.
+    /// The layout of the struct; `None` for bytes, numbers and UUIDs.
     const ITEM: Option<&'static ItemLayout>;
 }
 
@@ -147,13 +147,14 @@ impl Element for [u8; 32] {
     const ITEM: Option<&'static ItemLayout> = None;
 }
 
-/// The bytes of a slice of items.
+/// Casts a slice of items to bytes.
 #[must_use]
 pub fn bytes_of<T: Pod>(items: &[T]) -> &[u8] {
     bytemuck::cast_slice(items)
 }
 
-/// The items in a variable part; `None` where the length does not fit.
+/// Casts a variable part to its items. Returns `None` if the length is not a multiple of the item
+/// size.
 #[must_use]
 pub fn items_of<T: Pod>(bytes: &[u8]) -> Option<&[T]> {
     const { assert!(align_of::<T>() == 1) };

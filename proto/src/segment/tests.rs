@@ -1,4 +1,4 @@
-//! What a segment must be, and that damaged bytes are refused.
+//! Tests of segments: round trips, partial reads and damaged input.
 
 use proptest::prelude::*;
 
@@ -54,7 +54,7 @@ fn encoded(sections: &[Owned]) -> Vec<u8> {
     encode(&sections)
 }
 
-/// What was written, from what is read.
+/// Converts a parsed section back into the values that it was written from.
 fn owned(section: &Section<'_>) -> Owned {
     let mut outputs: Vec<TaskOutputs> = Vec::new();
     for output in section.outputs() {
@@ -103,7 +103,7 @@ fn one_jobs_section_is_read_without_the_rest() {
 }
 
 #[test]
-fn another_version_is_no_segment() {
+fn a_segment_of_another_version_is_refused() {
     let mut bytes = encoded(&sections());
     bytes[7] = 2;
     assert_eq!(Segment::open(&bytes).unwrap_err(), SegmentError::NotASegment);
@@ -112,7 +112,7 @@ fn another_version_is_no_segment() {
 }
 
 #[test]
-fn a_name_that_leads_elsewhere_is_refused() {
+fn an_output_name_that_escapes_its_folder_is_refused() {
     for name in ["..", "a/../b", "/etc/passwd", "a//b", "", ".", "a/", "a\0b"] {
         let outputs =
             vec![TaskOutputs { task_index: 3, attempt: 9, outputs: vec![stored(name, FileId(1))] }];
@@ -127,7 +127,7 @@ fn a_name_that_leads_elsewhere_is_refused() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(
+    fn segments_round_trip(
         counts in prop::collection::vec(
             (any::<u128>(), prop::collection::btree_map(
                 any::<u64>(), prop::option::of(prop::collection::vec(any::<u8>(), 0..20)), 1..40,
@@ -152,7 +152,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_never_panic_and_cut_ones_are_refused(
+    fn damaged_segments_never_panic_and_truncated_ones_are_refused(
         at in any::<prop::sample::Index>(),
         flip in 1u8..,
         cut in any::<prop::sample::Index>(),

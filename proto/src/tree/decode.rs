@@ -1,21 +1,25 @@
-//! Bytes to trees. Bytes come from outside: every length is checked before it is used, and what
-//! the encoder would have written otherwise is refused, so that equal folders have one UUID.
+//! Decodes trees from untrusted bytes.
+//!
+//! Every length is checked before it is used. Non-canonical encodings are refused, so that equal
+//! folders have the same UUID.
 
 use crate::ids::FileId;
 use crate::limits::{INLINE_FOLDER_BYTES, TREE_BYTES, TREE_DEPTH};
 use crate::tree::{Entry, Folder, MAGIC, ModificationTime, Node, TreeError, kind, printable};
 use crate::wire::WireUuid;
 
-/// The smallest entry: kind, mode, length of the name, a name of one byte, a link's length and
-/// target.
+/// The size of the smallest entry: kind, mode, name length, a one-byte name, link length and a
+/// one-byte target.
 const ENTRY_BYTES_MIN: usize = 1 + 2 + 1 + 1 + 2 + 1;
 
 impl Folder {
-    /// Reads one tree file. Whoever follows [`Node::Tree`] entries counts the depth himself: a
-    /// tree cannot contain itself (its UUID is a digest of what it contains), but it can be deep.
+    /// Decodes one tree file.
+    ///
+    /// A caller that follows [`Node::Tree`] entries must limit the depth itself. A tree cannot
+    /// contain itself, because its UUID is a digest of its content, but it can be very deep.
     ///
     /// # Errors
-    /// [`TreeError`] for everything that [`Folder::encode`] does not write.
+    /// [`TreeError`] for any bytes that [`Folder::encode`] does not produce.
     pub fn decode(bytes: &[u8]) -> Result<Folder, TreeError> {
         if bytes.len() > TREE_BYTES {
             return Err(TreeError::TooLarge { length: bytes.len() });

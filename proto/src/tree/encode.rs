@@ -1,4 +1,4 @@
-//! Trees to bytes: one canonical encoding, and which folders become tree files of their own.
+//! Encodes trees canonically, and splits large subfolders into separate tree files.
 
 use crate::ids::FileId;
 use crate::limits::{INLINE_FOLDER_BYTES, TREE_BYTES};
@@ -8,27 +8,29 @@ use crate::tree::{Entry, Folder, MAGIC, Node, TreeError, kind};
 /// One file of an encoded tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TreeFile {
-    /// Its UUID.
+    /// The UUID of the file.
     pub file: FileId,
-    /// Its bytes.
+    /// The content of the file.
     pub bytes: Vec<u8>,
 }
 
-/// A tree as the files that are to be stored.
+/// The files that make up an encoded tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedTree {
-    /// The file that names everything else: its UUID is the tree's.
+    /// The root tree file. Its UUID is the UUID of the tree.
     pub root: TreeFile,
-    /// Folders that are files of their own, inner ones before those that name them.
+    /// The subfolders that are separate files, each before the folder that refers to it.
     pub folders: Vec<TreeFile>,
 }
 
 impl Folder {
-    /// The files of this tree. A sub-folder longer than [`INLINE_FOLDER_BYTES`] becomes a file of
-    /// its own, smaller ones stand in their parent, so that equal folders are always cut alike.
+    /// Encodes the folder into tree files.
+    ///
+    /// A subfolder longer than [`INLINE_FOLDER_BYTES`] becomes a separate file, and smaller ones
+    /// are inlined in their parent. Equal folders are therefore always split in the same way.
     ///
     /// # Errors
-    /// [`TreeError::TooLarge`] for a folder that does not fit [`TREE_BYTES`].
+    /// [`TreeError::TooLarge`] if a folder's encoding exceeds [`TREE_BYTES`].
     pub fn encode(&self) -> Result<EncodedTree, TreeError> {
         let mut folders = Vec::new();
         let root = tree_file(&self.encode_entries(&mut folders)?)?;
@@ -37,7 +39,7 @@ impl Folder {
 
     fn encode_entries(&self, folders: &mut Vec<TreeFile>) -> Result<Vec<u8>, TreeError> {
         let mut bytes = Vec::with_capacity(4 + self.entries.len() * 48);
-        // A folder has fewer entries than bytes, and those are limited far below 2^32.
+        // A folder has fewer entries than bytes, and the byte limit is far below 2^32.
         let too_large = |_| TreeError::TooLarge { length: self.entries.len() };
         let count = u32::try_from(self.entries.len()).map_err(too_large)?;
         bytes.extend_from_slice(&count.to_le_bytes());

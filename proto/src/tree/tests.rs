@@ -1,4 +1,4 @@
-//! Trees: round trips, one encoding for equal folders, refusal of everything else.
+//! Tests of trees: round trips, canonical encoding and invalid input.
 
 use proptest::prelude::*;
 
@@ -70,14 +70,14 @@ fn build(entries: Vec<(Vec<u8>, u16, Option<ModificationTime>, Node)>) -> Folder
 
 proptest! {
     #[test]
-    fn trees_are_read_as_they_were_written(folder in folders()) {
+    fn trees_round_trip(folder in folders()) {
         let encoded = folder.encode().unwrap();
         prop_assert_eq!(&encoded.folders, &vec![]);
         prop_assert_eq!(Folder::decode(&encoded.root.bytes).unwrap(), folder);
     }
 
     #[test]
-    fn what_is_accepted_has_one_encoding(
+    fn an_accepted_tree_has_one_encoding(
         folder in folders(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_no_tree(noise in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_are_refused_unless_canonical(noise in prop::collection::vec(any::<u8>(), 0..200)) {
         let bytes = [&MAGIC[..], &noise].concat();
         if let Ok(read) = Folder::decode(&bytes) {
             prop_assert_eq!(read.encode().unwrap().root.bytes, bytes);
@@ -119,7 +119,7 @@ fn equal_folders_have_one_uuid() {
 }
 
 #[test]
-fn names_and_values_that_may_not_be_are_refused() {
+fn invalid_names_and_values_are_refused() {
     let long = "n".repeat(256);
     for name in ["", ".", "..", "a/b", "a\0b", &long] {
         let refused = Folder::new(vec![file(name, 1)]).unwrap_err();
@@ -140,7 +140,7 @@ fn names_and_values_that_may_not_be_are_refused() {
     }
 }
 
-/// Entries one after the other as the encoder writes them, without its order and its checks.
+/// Encodes entries without sorting or validating them.
 fn written(entries: &[Entry]) -> Vec<u8> {
     let folder = Folder { entries: entries.to_vec(), depth: 1 };
     folder.encode().unwrap().root.bytes
@@ -189,13 +189,14 @@ fn folders_are_bounded_in_depth() {
 }
 
 #[test]
-fn a_large_folder_is_a_file_of_its_own() {
+fn a_large_folder_becomes_a_separate_tree_file() {
     let files: Vec<Entry> = (0..40_000).map(|n| file(&format!("{n:08}"), n)).collect();
     let small = folder("small", files[..20_000].to_vec());
     let large = folder("large", vec![folder("inner", files), small.clone()]);
     let tree = Folder::new(vec![large.clone(), small]).unwrap();
     let encoded = tree.encode().unwrap();
-    // `inner` (1.4 MB) is one file; `large`, which names it, fits into the root with both `small`.
+    // `inner` (1.4 MB) becomes a separate file. `large` only refers to it, so `large` and both
+    // `small` folders fit in the root.
     assert_eq!(encoded.folders.len(), 1);
     let read = Folder::decode(&encoded.root.bytes).unwrap();
     assert_eq!(read.encode().unwrap().root, encoded.root);

@@ -1,4 +1,4 @@
-//! The C header: every struct, number and limit, from the catalogue.
+//! Generates the C header, with every struct, number and limit, from the catalogue.
 
 use std::fmt::Write;
 
@@ -10,12 +10,12 @@ use proto::wire::{Field, FieldKind};
 use crate::enums::enumerations;
 use crate::layout::items;
 
-/// A doc comment as one line.
+/// Joins a doc comment into one line.
 pub(crate) fn one_line(meaning: &str) -> String {
     meaning.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A C comment, broken into lines of at most 100 columns.
+/// Formats a C comment, wrapped at 100 columns.
 fn comment(meaning: &str, indent: &str) -> String {
     let mut lines = vec![format!("{indent}/*")];
     for word in meaning.split_whitespace() {
@@ -69,7 +69,7 @@ struct uuid {
 };
 ";
 
-/// The whole header.
+/// Returns the text of the header.
 pub(crate) fn c_header() -> String {
     let mut text = HEAD.replace("VERSION", &PROTOCOL_VERSION.to_string());
     for item in items().values() {
@@ -103,7 +103,7 @@ pub(crate) fn c_header() -> String {
     text
 }
 
-/// The limits that a foreign program must keep, with their names in C.
+/// The limits that a third-party program must respect, with their names in C.
 pub(crate) const LIMITS: &[(&str, u64, &str)] = &[
     ("BLOCK_BYTES", limits::BLOCK_BYTES as u64, "bytes of a file's blocks but the last"),
     ("FRAME_BYTES", limits::FRAME_BYTES as u64, "largest frame"),

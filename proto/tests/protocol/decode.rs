@@ -1,5 +1,7 @@
-//! Decoding of anything: nothing panics, what is refused is refused with a reason, what is longer
-//! than this version is read, and one record does not spoil the next.
+//! Tests of decoding arbitrary bytes.
+//!
+//! Decoding never panics, and every error has a message. Longer records of newer versions are
+//! accepted, and a bad part does not affect the next record.
 
 use std::cell::Cell;
 
@@ -16,8 +18,8 @@ use proto::record::{
     Records, encode, encode_given, set_request_id,
 };
 
-/// A valid record of any message, its fields and parts filled from `filling`; `extra` bytes are
-/// appended to the fixed part, as a newer version would.
+/// Builds a valid record of any type, with its fields and parts filled with `filling`. Appends
+/// `extra` bytes to the fixed part, as a newer version would.
 fn valid(layout: &Layout, counts: &[u8], filling: u8, extra: usize) -> Vec<u8> {
     let mut fixed = vec![filling; layout.length + extra];
     let mut body = Vec::new();
@@ -36,7 +38,7 @@ fn put(bytes: &mut [u8], offset: usize, value: u64) {
     bytes[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
 }
 
-/// Reads a frame to its end as a receiver would; how many records were accepted and refused.
+/// Reads a whole frame as a receiver would. Returns the numbers of accepted and refused records.
 fn drain(frame: &[u8]) -> (u64, u64) {
     let (mut accepted, mut refused) = (0, 0);
     for record in Records::of(frame) {
@@ -103,7 +105,7 @@ fn noise_and_mutations_never_panic() {
         })
         .unwrap();
     let frames = prop::collection::vec(any_valid(), 1..6);
-    // Bytes, and whole 64-bit numbers with the values at which lengths overflow.
+    // Mutate single bytes, and also whole 64-bit numbers with values that overflow lengths.
     let number = prop_oneof![
         Just(u64::MAX),
         Just(1 << 63),
@@ -152,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn a_frame_may_lie_anywhere_in_memory(record in any_valid(), shift in 0..16usize) {
+    fn a_frame_needs_no_alignment(record in any_valid(), shift in 0..16usize) {
         let shifted = [&vec![0; shift][..], &record].concat();
         prop_assert_eq!(drain(&shifted[shift..]), (1, 0));
     }
@@ -178,13 +180,13 @@ proptest! {
     }
 }
 
-/// The bytes of a type that is not in the catalogue.
+/// Returns a message number that is not in the catalogue.
 fn unknown_type() -> u8 {
     (1..=u8::MAX).find(|number| MESSAGES.iter().all(|it| it.message_type != *number)).unwrap()
 }
 
 #[test]
-fn an_unknown_type_is_skipped_where_that_is_possible() {
+fn an_unknown_type_is_skipped_if_it_has_an_envelope() {
     let message_type = unknown_type();
     let unknown = |header_length: u64| {
         let header = GenericMessage { message_type, header_length, ..Default::default() };
@@ -200,13 +202,13 @@ fn an_unknown_type_is_skipped_where_that_is_possible() {
     assert_eq!(drain(&frame), (2, 2));
     let refusal = Records::of(&frame).next().unwrap().map(drop);
     assert_eq!(refusal, Err(RecordError::UnknownType { message_type }));
-    // Without an envelope nobody knows where the next record begins.
+    // Without an envelope, the start of the next record is unknown.
     let frame = [&unknown(GENERIC_LENGTH as u64)[..], &ping, &ping].concat();
     assert_eq!(drain(&frame), (0, 1));
 }
 
 #[test]
-fn longer_fixed_parts_and_further_parts_are_passed_over() {
+fn appended_fields_and_parts_are_skipped() {
     let (first, second) = (valid(MESSAGES.first().unwrap(), &[2, 2, 2], 1, 24), [7; 11]);
     let mut record = [&first[..], &second].concat();
     let envelope = MESSAGES[0].envelope_offset;
@@ -243,7 +245,7 @@ fn given_lengths_are_accepted_with_defaults() {
 }
 
 #[test]
-fn a_part_beyond_its_record_does_not_spoil_the_next() {
+fn an_overlong_part_does_not_affect_the_next_record() {
     let layout = MESSAGES.iter().find(|it| it.name == "worker_heartbeat").unwrap();
     let mut record = valid(layout, &[2], 0, 0);
     let part = &layout.parts[0];
@@ -256,7 +258,7 @@ fn a_part_beyond_its_record_does_not_spoil_the_next() {
 }
 
 #[test]
-fn a_request_id_is_set_where_there_is_an_envelope() {
+fn a_request_id_is_set_only_if_there_is_an_envelope() {
     let mut ping = encode(&Ping::default(), &[]);
     set_request_id(&mut ping, RequestId(77));
     assert_eq!(Records::of(&ping).next().unwrap().unwrap().request_id(), RequestId(77));

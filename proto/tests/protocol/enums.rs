@@ -10,7 +10,7 @@ use proto::status::{
 pub(crate) struct Enumeration {
     /// Its name in C.
     pub(crate) name: &'static str,
-    /// What the protocol's fields call it: "the list of …".
+    /// The name by which field comments refer to it: "the list of …".
     pub(crate) list: &'static str,
     /// Number, name and meaning of each value.
     pub(crate) values: Vec<(u16, &'static str, &'static str)>,
@@ -18,7 +18,7 @@ pub(crate) struct Enumeration {
 
 macro_rules! enumerations {
     ($($type:ident $name:literal $list:literal;)*) => {
-        /// Every enumeration of `status.rs`.
+        /// Returns every enumeration of `status.rs`.
         pub(crate) fn enumerations() -> Vec<Enumeration> {
             vec![$(Enumeration {
                 name: $name,

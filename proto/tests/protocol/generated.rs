@@ -1,16 +1,16 @@
-//! Files that are made from the catalogue and must not be stale.
+//! Checks that the files generated from the catalogue are up to date.
 
 use std::path::{Path, PathBuf};
 
 use crate::{c_header, markdown};
 
-/// A path of the repository.
+/// Resolves a path relative to the root of the repository.
 pub(crate) fn repository(path: &str) -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.parent().expect("the package lies in the repository").join(path)
 }
 
-/// Compares a file of the repository with what it should hold, or writes it for `UPDATE=1`.
+/// Asserts that a file in the repository holds `content`. With `UPDATE=1`, writes the file instead.
 pub(crate) fn check(path: &str, content: &str) {
     let file = repository(path);
     if std::env::var_os("UPDATE").is_some() {
@@ -28,11 +28,11 @@ pub(crate) fn check(path: &str, content: &str) {
 }
 
 #[test]
-fn the_c_header_is_fresh() {
+fn the_c_header_is_up_to_date() {
     check("proto/include/remuda.h", &c_header::c_header());
 }
 
 #[test]
-fn the_protocol_description_is_fresh() {
+fn the_protocol_description_is_up_to_date() {
     check("docs/protocol.md", &markdown::protocol());
 }

@@ -1,5 +1,7 @@
-//! Golden bytes of the five given structs: written by hand of another language, never changed. The
-//! same file is read by a C program and by a Python script (see `conformance.rs` in `tests/`).
+//! Checks the five given structs against golden bytes, which were produced independently of the
+//! Rust code and never change.
+//!
+//! A C program and a Python script read the same file; see `conformance.rs` in `tests/`.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,8 @@ impl Golden {
         WireUuid::new(half("upper") << 64 | half("lower"))
     }
 
-    /// Encodes as given, decodes again, and compares both with the golden bytes.
+    /// Checks that `message` encodes to the golden bytes in the given form, and that those bytes
+    /// decode to `message`.
     fn check<T: Message + PartialEq + std::fmt::Debug>(&self, message: T, parts: &[&[u8]]) {
         let mut encoded = encode_given(&message, parts);
         stamp(&mut encoded, NodeId(self.uuid("node_uuid").value()), 7, 8);
@@ -47,7 +50,7 @@ impl Golden {
     }
 }
 
-/// Given fields of a message as C counts them: a UUID is two.
+/// Counts the given fields of a message as C does: a UUID is two fields.
 fn c_fields<T: Message>() -> usize {
     let given = T::FIELDS.iter().filter(|field| field.offset < T::GIVEN_LENGTH);
     given.map(|field| field.size.div_ceil(8)).sum()
@@ -84,7 +87,7 @@ fn golden() -> Vec<Golden> {
 }
 
 #[test]
-fn golden_bytes_are_kept() {
+fn the_given_structs_match_the_golden_bytes() {
     let mut names = Vec::new();
     for golden in golden() {
         match golden.name.as_str() {

@@ -1,4 +1,5 @@
-//! Size and offset of every struct, held by a text file: no change of the wire goes unseen.
+//! Compares the sizes and offsets of all wire structs with a text file, so that no layout change
+//! goes unnoticed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,7 +10,7 @@ use proto::wire::{Field, FieldKind, ItemLayout};
 
 use crate::generated::check;
 
-/// Every struct that stands in a variable part, by name.
+/// Returns every item struct, by name.
 pub(crate) fn items() -> BTreeMap<&'static str, &'static ItemLayout> {
     let parts = MESSAGES.iter().flat_map(|message| message.parts);
     parts.filter_map(|part| part.item).map(|item| (item.name, item)).collect()
@@ -38,7 +39,7 @@ fn write_message(text: &mut String, message: &Layout) {
 }
 
 #[test]
-fn no_struct_changes_unseen() {
+fn layouts_match_the_recorded_file() {
     let mut text = String::from("Offset, size, type and name of every field on the wire.\n");
     MESSAGES.iter().for_each(|message| write_message(&mut text, message));
     for item in items().values() {
@@ -49,7 +50,7 @@ fn no_struct_changes_unseen() {
 }
 
 #[test]
-fn the_given_lengths_are_kept() {
+fn the_given_lengths_never_change() {
     assert_eq!(GENERIC_LENGTH, 25);
     let given = |name| MESSAGES.iter().find(|it| it.name == name).unwrap().given_length;
     assert_eq!(given("worker_request"), 57);
@@ -59,7 +60,7 @@ fn the_given_lengths_are_kept() {
 }
 
 #[test]
-fn the_table_fits_together() {
+fn the_catalogue_is_consistent() {
     for message in MESSAGES {
         let name = message.name;
         assert_eq!(layout(message.message_type).map(|it| it.name), Some(name));

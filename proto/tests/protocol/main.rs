@@ -1,7 +1,7 @@
-//! What the protocol promises, checked from outside: layouts, golden bytes, decoding of anything,
-//! and the files that are made from the catalogue.
+//! Tests of the protocol through the public API: layouts, golden bytes, decoding of arbitrary
+//! input, and the files generated from the catalogue.
 //!
-//! `UPDATE=1 cargo test -p proto` writes those files anew; their differences are reviewed.
+//! `UPDATE=1 cargo test -p proto` regenerates those files. Review the differences afterwards.
 
 #![expect(clippy::unwrap_used, reason = "in a test, the panic is the report")]
 

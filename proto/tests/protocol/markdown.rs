@@ -1,4 +1,5 @@
-//! `docs/protocol.md`: a text with places, and tables from the catalogue in them.
+//! Generates `docs/protocol.md` by filling the placeholders of a template with tables from the
+//! catalogue.
 
 use std::fmt::Write;
 
@@ -10,7 +11,7 @@ use crate::c_header::{LIMITS, one_line};
 use crate::enums::enumerations;
 use crate::layout::items;
 
-/// The whole page.
+/// Returns the text of the page.
 pub(crate) fn protocol() -> String {
     let mut text =
         include_str!("protocol.md.in").replace("{version}", &PROTOCOL_VERSION.to_string());

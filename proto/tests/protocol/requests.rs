@@ -1,4 +1,4 @@
-//! The names that masters and clients rely on in requests, and records that grow.
+//! Tests of the field names that masters and clients rely on, and of records that gain fields.
 
 use proto::catalogue::{self, MESSAGES};
 use proto::ids::{NodeId, RequestId};
@@ -11,7 +11,7 @@ fn has(layout: &Layout, name: &str) -> bool {
 }
 
 #[test]
-fn a_change_names_its_session_and_its_reply_names_the_index() {
+fn a_change_has_a_session_index_and_its_reply_has_an_index() {
     for layout in MESSAGES {
         let Some((rule, reply)) = layout.answer else { continue };
         assert_eq!(has(layout, "session_index"), rule.is_change(), "{}", layout.name);
@@ -23,7 +23,7 @@ fn a_change_names_its_session_and_its_reply_names_the_index() {
 }
 
 #[test]
-fn a_later_field_takes_room_only_when_it_is_set() {
+fn a_later_field_is_encoded_only_when_it_is_set() {
     for (format, length) in [(0, MemberJoin::FIRST_LENGTH), (2, size_of::<MemberJoin>())] {
         let bytes = encode(&MemberJoin { format, ..MemberJoin::default() }, &[b"here"]);
         assert_eq!(bytes.len(), length + 4);
@@ -33,7 +33,7 @@ fn a_later_field_takes_room_only_when_it_is_set() {
 }
 
 #[test]
-fn the_log_keeps_neither_stamps_nor_the_fields_and_parts_of_a_later_version() {
+fn the_log_form_drops_sender_fields_and_unknown_fields_and_parts() {
     let plain = encode(&JobsRead::default(), &[b"anna"]);
     let (fixed, body) = plain.split_at(size_of::<JobsRead>());
     let mut sent = [fixed, b"field", body, b"part"].concat();
