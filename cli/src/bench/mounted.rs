@@ -1,7 +1,7 @@
 //! Measures cold and cached reads of mounted task inputs, compared with the local file system.
 //!
-//! A helper task reports the path of its inputs and keeps them mounted during the measurement.
-//! Plain reads are measured through `remuda mount`, which has no other read path.
+//! A helper task reports the path of its inputs and keeps them mounted during the measurement. The
+//! `plain` kind of mount is measured separately, through `remuda mount`.
 
 use std::path::{Path, PathBuf};
 
