@@ -1,8 +1,8 @@
-//! How a command fails: exit code, one sentence, and what to do about it.
+//! The failure of a command: an exit code, a one-sentence message and an optional hint.
 //!
-//! Exit codes are 0 for success, 1 where the job or the command itself failed, 2 for wrong usage,
-//! 3 where the cluster cannot be reached, 130 where the user interrupted a wait. A reader that went
-//! away (a broken pipe) is no failure.
+//! The exit code is 0 for success, 1 if the job or the command failed, 2 for wrong usage, 3 if the
+//! cluster is unreachable, and 130 if the user interrupted a wait. A broken pipe on standard output
+//! counts as success.
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -12,18 +12,18 @@ use node::stop::Stop;
 
 use crate::output::style::{self, Stream};
 
-/// What the caller's shell is told.
+/// The exit code of a command that ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Whoever read the output has enough of it.
+    /// The reader of standard output closed the pipe.
     ReaderGone = 0,
-    /// The job failed, or the command could not do what it was asked.
+    /// The job or the command failed.
     Failed = 1,
     /// The command line or a configuration is wrong.
     Usage = 2,
-    /// No master answers.
+    /// No master responds.
     Unreachable = 3,
-    /// Ctrl-C while something was waited for, as shells tell it.
+    /// The user interrupted a wait. Shells use this code for Ctrl-C.
     Interrupted = 130,
 }
 
@@ -33,32 +33,33 @@ pub(crate) struct Failure {
     exit: Exit,
     text: String,
     hint: Option<String>,
-    /// The signal that interrupted the command, and that ends the process.
+    /// The signal that interrupted the command. The process terminates with the same signal.
     signal: Option<i32>,
 }
 
 impl Failure {
-    /// The job failed, or the command could not do what it was asked.
+    /// Creates a failure of the job or the command.
     pub(crate) fn failed(text: impl Into<String>) -> Failure {
         Failure { exit: Exit::Failed, text: text.into(), hint: None, signal: None }
     }
 
-    /// The command line or a configuration is wrong.
+    /// Creates a failure for a wrong command line or configuration.
     pub(crate) fn usage(text: impl Into<String>) -> Failure {
         Failure { exit: Exit::Usage, ..Failure::failed(text) }
     }
 
-    /// No master answers.
+    /// Creates a failure for a cluster in which no master responds.
     pub(crate) fn unreachable(text: impl Into<String>) -> Failure {
         Failure { exit: Exit::Unreachable, ..Failure::failed(text) }
     }
 
-    /// The user did not want to wait any longer, and was told how to go on.
+    /// Creates a failure without a message for an interrupted wait. The caller explains how to
+    /// continue.
     pub(crate) fn interrupted(stop: &Stop) -> Failure {
         Failure { exit: Exit::Interrupted, signal: stop.signal(), ..Failure::failed("") }
     }
 
-    /// Standard output could not be written.
+    /// Creates a failure for an error in writing to standard output.
     pub(crate) fn output(error: &io::Error) -> Failure {
         let exit = match error.kind() {
             io::ErrorKind::BrokenPipe => Exit::ReaderGone,
@@ -67,7 +68,8 @@ impl Failure {
         Failure { exit, ..Failure::failed(format!("write the output: {error}")) }
     }
 
-    /// Another process of ours failed with this exit code and has said why.
+    /// Creates a failure without a message, for an error that was already reported, for example by
+    /// a child process.
     pub(crate) fn said(code: Option<i32>) -> Failure {
         let exit = match code {
             Some(2) => Exit::Usage,
@@ -77,23 +79,23 @@ impl Failure {
         Failure { exit, ..Failure::failed("") }
     }
 
-    /// Adds what to do about it.
+    /// Adds a hint on how to fix the problem.
     pub(crate) fn hint(self, hint: impl Into<String>) -> Failure {
         Failure { hint: Some(hint.into()), ..self }
     }
 
-    /// Puts the place of the fault before the text.
+    /// Prefixes the message with the location of the error.
     pub(crate) fn within(self, place: &str) -> Failure {
         Failure { text: format!("{place}: {}", self.text), ..self }
     }
 
-    /// Says it on standard error; the exit code for the shell.
+    /// Prints the failure on standard error and returns its exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if self.exit != Exit::ReaderGone && !self.text.is_empty() {
             crate::output::end_line();
             let mut stderr = io::stderr().lock();
             let label = Stream::Error.paint(style::error(), "error:");
-            // Nobody who reads it changes nothing about the exit code.
+            // A failed write must not change the exit code.
             let _ = writeln!(stderr, "{label} {}", self.text);
             if let Some(hint) = &self.hint {
                 let label = Stream::Error.paint(style::hint(), "hint:");
@@ -107,9 +109,9 @@ impl Failure {
     }
 }
 
-/// Says what was tried where an error passes.
+/// An extension trait that adds the attempted action to an error.
 pub(crate) trait During<T> {
-    /// Turns an error into a failure that begins with what was tried.
+    /// Converts an error to a failure whose message begins with "cannot" and the action.
     fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
 }
 
@@ -126,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_tells_what_was_tried_and_everything_behind() {
+    fn a_failure_names_the_action_and_all_causes() {
         let inner = io::Error::new(io::ErrorKind::NotFound, "not there");
         let outer = node::log::LogError::Open { path: "x".into(), source: inner };
         let failure = Err::<(), _>(outer).during(|| "start".into()).unwrap_err();
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_failure() {
+    fn a_broken_pipe_counts_as_success() {
         let gone = Failure::output(&io::Error::from(io::ErrorKind::BrokenPipe));
         assert_eq!(gone.exit, Exit::ReaderGone);
         let full = Failure::output(&io::Error::from(io::ErrorKind::StorageFull));

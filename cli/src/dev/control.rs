@@ -1,8 +1,8 @@
-//! What other commands ask of the supervisor of a folder: names of processes to start, one a line,
-//! in a FIFO.
+//! Lets other commands ask a folder's supervisor to start processes, by writing one name per line
+//! to a FIFO.
 //!
-//! A FIFO because its path may be as long as any, and because it can be written to only while
-//! somebody reads. It carries nothing back: what came of it stands in `record`.
+//! A FIFO allows a path of any length, and accepts writes only while it has a reader. There is no
+//! reply; see `record` for the result.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -20,20 +20,21 @@ use crate::failure::{During, Failure};
 
 const FILE: &str = "control";
 
-/// How long the supervisor may take to start a process.
+/// The timeout for the supervisor to start a process.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The supervisor's end.
+/// The supervisor's end of the FIFO.
 #[derive(Debug)]
 pub(crate) struct Requests {
     lines: BufReader<File>,
 }
 
 impl Requests {
-    /// Begins to accept requests; what a predecessor left unread is gone.
+    /// Creates the FIFO and starts to accept requests. Discards requests that a previous supervisor
+    /// left unread.
     pub(crate) fn open(folder: &Path) -> Result<Requests, Failure> {
         let path = folder.join(FILE);
         let failed = || format!("make {}", path.display());
@@ -43,12 +44,12 @@ impl Requests {
         }
         let mode = Mode::RUSR | Mode::WUSR;
         rustix::fs::mknodat(CWD, &path, FileType::Fifo, mode, 0).during(failed)?;
-        // Its own writer keeps it open between two others.
+        // Open it for writing too, so that it does not reach end of file between clients.
         let file = OpenOptions::new().read(true).write(true).open(&path).during(failed)?;
         Ok(Requests { lines: BufReader::new(file) })
     }
 
-    /// The name of the next process that is to be started; waits for it.
+    /// Waits for the next request and returns the name of the process to start.
     pub(crate) fn next(&mut self) -> io::Result<String> {
         let mut line = String::new();
         self.lines.read_line(&mut line)?;
@@ -56,7 +57,7 @@ impl Requests {
     }
 }
 
-/// `remuda dev start`: starts a process of a running cluster that is dead.
+/// Runs `remuda dev start`, which restarts a dead process of a running cluster.
 pub(crate) fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
     let plan = super::plan_of(folder)?;
     if !plan.processes.iter().any(|planned| planned.name() == name) {
@@ -94,9 +95,9 @@ pub(crate) fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
 
 fn ask(folder: &Path, name: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
-    // Where nobody reads, opening it fails instead of waiting.
+    // Without a reader, opening then fails and does not block.
     options.write(true).custom_flags(OFlags::NONBLOCK.bits() as i32);
-    // Shorter than what a pipe takes as a whole, so two requests never mix.
+    // A pipe write this short is atomic, so requests never interleave.
     options.open(folder.join(FILE))?.write_all(format!("{name}\n").as_bytes())
 }
 
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_come_in_their_order_and_none_where_nobody_reads() {
+    fn requests_arrive_in_order_and_fail_without_a_reader() {
         let folder = tempfile::tempdir().unwrap();
         assert!(ask(folder.path(), "worker-1").is_err());
         let mut requests = Requests::open(folder.path()).unwrap();

@@ -1,4 +1,5 @@
-//! `remuda dev --detach`: starts the process that stays, and returns when its cluster answers.
+//! `remuda dev --detach`: starts the supervisor in the background and returns when its cluster is
+//! ready.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -12,8 +13,8 @@ use crate::output;
 
 const LOG: &str = "dev.log";
 
-/// Starts the supervisor in a session of its own, waits until it says where its cluster is, and
-/// says that too. What goes wrong until then it says itself, on the same standard error.
+/// Starts the supervisor in its own session, waits for the cluster's addresses and prints them.
+/// Until then, the supervisor reports its errors on the same standard error.
 pub(crate) fn detach(flags: &DevStart) -> Result<(), Failure> {
     let executable = std::env::current_exe().during(|| "find this program".into())?;
     let mut child = Command::new(executable)
@@ -58,14 +59,14 @@ fn arguments(flags: &DevStart) -> Vec<OsString> {
     arguments
 }
 
-/// Leaves the caller's session, so that its end and its terminal's do not concern this process.
+/// Leaves the caller's session, so that this process outlives the caller and its terminal.
 pub(crate) fn leave_session() -> Result<(), Failure> {
     rustix::process::setsid().during(|| "leave the terminal's session".into())?;
     Ok(())
 }
 
-/// Tells the waiting caller the addresses and lets go of its standard streams; from here on,
-/// what would be said on standard error goes to a file in the folder.
+/// Sends the addresses to the waiting caller and releases its standard streams. All later output
+/// goes to a log file in the folder.
 pub(crate) fn let_go(folder: &Path, addresses: &str) -> Result<(), Failure> {
     let path = folder.join(LOG);
     let failed = || format!("open {}", path.display());
@@ -87,7 +88,7 @@ mod tests {
     use crate::flags::{Command, Flags};
 
     #[test]
-    fn the_supervisor_gets_what_the_caller_asked_for() {
+    fn the_supervisor_gets_the_flags_of_the_caller() {
         let line = "remuda dev --detach --masters 1 --storage 2 --slots 4 --inputs mount \
                     --no-restart --dir a/b";
         let parse = |arguments: Vec<OsString>| {

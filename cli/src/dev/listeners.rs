@@ -1,8 +1,9 @@
-//! Where the processes of a local cluster listen: Unix sockets that only their owner reaches, or
-//! loopback ports where `--tcp` asks for them.
+//! Assigns the listen addresses of a local cluster: Unix sockets that only their owner can reach,
+//! or loopback ports with `--tcp`.
 //!
-//! The sockets lie in `/tmp`. A socket's path has at most 107 bytes, shared folders of WSL and Docker
-//! cannot hold one, and `$XDG_RUNTIME_DIR` goes at logout while a detached cluster lives on.
+//! The sockets are in `/tmp` for three reasons. A socket path is limited to 107 bytes, shared
+//! folders of WSL and Docker cannot hold sockets, and `$XDG_RUNTIME_DIR` is removed at logout while
+//! a detached cluster keeps running.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,15 +15,15 @@ use rustix::net::{self, AddressFamily, Ipv4Addr, SocketAddrV4, SocketType};
 use super::make_private;
 use crate::failure::{During, Failure};
 
-/// A folder of sockets is this and 16 hexadecimal digits.
+/// The prefix of a socket folder's path. 16 hexadecimal digits follow it.
 const PREFIX: &str = "/tmp/remuda-";
 
-/// Gives out the addresses of one start of a cluster.
+/// An allocator of addresses for one start of a cluster.
 #[derive(Debug)]
 pub(crate) enum Listeners {
     /// Sockets in this folder.
     Sockets(SocketFolder),
-    /// Ports from this one on.
+    /// Consecutive ports, starting at this one.
     Ports(u32),
 }
 
@@ -30,13 +31,14 @@ pub(crate) enum Listeners {
 #[derive(Debug)]
 pub(crate) struct SocketFolder {
     path: PathBuf,
-    /// Binding replaces a socket, so a copy of the cluster's folder must not get the same ones.
+    /// An exclusive lock. Binding replaces an existing socket, so a copy of the cluster's folder
+    /// must not get the same sockets.
     _lock: File,
 }
 
 impl Listeners {
-    /// Ports from `tcp` on. Without it, the folder of an address of the last start where that can be
-    /// had, else a new one.
+    /// Uses ports starting at `tcp`, if given. Otherwise reuses the socket folder of `before`, an
+    /// address from the last start, or creates a new folder if that one is unavailable.
     pub(crate) fn open(tcp: Option<u16>, before: Option<&str>) -> Result<Listeners, Failure> {
         if let Some(port) = tcp {
             return Ok(Listeners::Ports(port.into()));
@@ -47,7 +49,7 @@ impl Listeners {
         Ok(Listeners::Sockets(folder.during(|| "make a folder for sockets in /tmp".into())?))
     }
 
-    /// The next address; `name` is that of its socket.
+    /// Returns the next address. `name` is the name of its socket.
     pub(crate) fn address(&mut self, name: &str) -> Result<String, Failure> {
         let next = match self {
             Listeners::Sockets(folder) => {
@@ -65,7 +67,7 @@ impl Listeners {
 }
 
 impl SocketFolder {
-    /// The folder of an address, unless another user or a running cluster has it.
+    /// Takes the folder of an address, unless it belongs to another user or a running cluster.
     pub(crate) fn of(address: &str) -> Option<SocketFolder> {
         let path = Path::new(address.strip_prefix("ipc://")?).parent()?;
         let digits = path.to_str()?.strip_prefix(PREFIX)?;
@@ -83,7 +85,7 @@ impl SocketFolder {
 
 impl Drop for SocketFolder {
     fn drop(&mut self) {
-        // Sockets that stay are replaced at the next start.
+        // Leftover sockets are replaced at the next start.
         let _ = fs::remove_dir_all(&self.path);
     }
 }

@@ -1,4 +1,5 @@
-//! The lock of a local cluster's folder: held while its supervisor lives, and says who that is.
+//! The lock file of a local cluster's folder. The supervisor holds the lock while it runs, and
+//! writes its PID into the file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -13,22 +14,22 @@ use crate::failure::{During, Failure};
 
 const FILE: &str = "lock";
 
-/// The lock of a folder, held by this process until it ends.
+/// The lock of a folder, held by this process until it exits.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,
 }
 
-/// Who holds a folder's lock.
+/// The process that holds a folder's lock.
 #[derive(Debug)]
 pub(crate) struct Holder {
-    /// Its process.
+    /// The process ID.
     pub(crate) pid: u32,
     process: OwnedFd,
 }
 
 impl Lock {
-    /// Takes the lock of a folder; `None` where another process has it.
+    /// Takes the lock of a folder. Returns `None` if another process holds it.
     pub(crate) fn take(folder: &Path) -> Result<Option<Lock>, Failure> {
         let path = folder.join(FILE);
         let failed = || format!("lock {}", path.display());
@@ -46,34 +47,34 @@ impl Lock {
     }
 }
 
-/// True where a process holds the lock of a folder, of whichever kind the folder is.
+/// Returns true if a process holds the lock of a cluster folder or a node's data folder.
 pub(crate) fn is_held(folder: &Path) -> bool {
     let Ok(file) = File::open(folder.join(FILE)) else {
         return false;
     };
-    // Taken only to see; given back at the end of this function.
+    // This lock is only a probe. It is released when the function returns.
     let taken = rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared);
     taken == Err(rustix::io::Errno::WOULDBLOCK)
 }
 
 impl Holder {
-    /// The process that holds a folder's lock, if one does.
+    /// Finds the process that holds a folder's lock, if any.
     pub(crate) fn find(folder: &Path) -> Option<Holder> {
         let pid = read_pid(folder)?;
         let raw = Pid::from_raw(i32::try_from(pid).ok()?)?;
         let process = pidfd_open(raw, PidfdFlags::empty()).ok()?;
-        // The number was its own when the descriptor was made if it is there still now: a holder
-        // that ended in between gave the lock back, and a new one wrote another number.
+        // Check again to rule out PID reuse before the descriptor was opened. A holder that exited
+        // in between released the lock, and a new holder wrote a different PID.
         (is_held(folder) && read_pid(folder) == Some(pid)).then_some(Holder { pid, process })
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM to the process.
     pub(crate) fn ask_to_end(&self) -> Result<(), Failure> {
         pidfd_send_signal(&self.process, Signal::TERM)
             .during(|| format!("ask process {} to end", self.pid))
     }
 
-    /// Waits until it ended, at most so many seconds; true where it did.
+    /// Waits up to `seconds` for the process to exit. Returns true if it did.
     pub(crate) fn wait(&self, seconds: u32) -> bool {
         let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
         let mut ended = [PollFd::new(&self.process, PollFlags::IN)];

@@ -1,16 +1,14 @@
-//! `remuda dev`: a whole cluster on this machine, as child processes of one supervisor.
+//! `remuda dev`: runs a whole cluster on this machine, as child processes of one supervisor.
 //!
-//! Every process is this same binary under `serve`, with a configuration file and a data folder of
-//! its own in the cluster's folder: nothing here is a stand-in for a tier.
+//! Each process is a real node: this binary running `serve`, with its own configuration file and
+//! data folder inside the cluster's folder.
 //!
-//! - `plan`: which processes there are and where they listen, kept in `dev.toml`.
-//! - `listeners`: their Unix sockets, or their ports.
-//! - `lock`, `registry`: that it runs, and how others find it.
-//! - `supervisor`: keeps processes running.
-//! - `control`: what other commands ask of it.
-//! - `start`, `detach`, `stop`, `status`: the commands.
-//! - `roster`: what a starting cluster still lacks.
-//! - `record`: what the supervisor tells others of its processes.
+//! - `start`, `detach`, `stop` and `status` implement the commands.
+//! - `plan` lists the processes in `dev.toml`, with addresses from `listeners`.
+//! - `supervisor` keeps them running, takes requests through `control` and publishes their state
+//!   through `record`.
+//! - `roster` checks that a starting cluster is ready.
+//! - `lock` shows that the cluster runs, and `registry` lets clients find it.
 
 mod control;
 mod detach;
@@ -42,7 +40,7 @@ use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 use plan::{Plan, Planned};
 
-/// Replaces a file in one step, so that nobody reads half of it.
+/// Replaces a file atomically, so that readers never see a partial file.
 fn replace(path: &Path, text: &str) -> Result<(), Failure> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)
@@ -50,8 +48,8 @@ fn replace(path: &Path, text: &str) -> Result<(), Failure> {
         .during(|| format!("write {}", path.display()))
 }
 
-/// Makes a folder for this user alone where it is missing. Refuses a link, another user's folder, and
-/// one whose mode has any of the `forbidden` bits.
+/// Creates a folder that only this user can access, if it is missing. Refuses a link, another
+/// user's folder, and a folder whose mode has any of the `forbidden` bits.
 fn make_private(folder: &Path, forbidden: u32) -> io::Result<()> {
     match std::fs::DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -65,13 +63,13 @@ fn make_private(folder: &Path, forbidden: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// What the cluster of a folder lacks of its processes and leaders; empty where nothing is missing.
+/// Returns the processes and leaders that a folder's cluster is missing.
 pub(crate) fn lacks(folder: &Path, client: &Client) -> Result<Vec<String>, Failure> {
     let nodes = client.nodes().asked()?;
     Ok(roster::lacks(&plan_of(folder)?, folder, &nodes))
 }
 
-/// The plan of a folder that must have one.
+/// Reads the plan of a folder, and fails if there is none.
 fn plan_of(folder: &Path) -> Result<Plan, Failure> {
     Plan::read(folder)?.ok_or_else(|| {
         Failure::usage(format!("{} holds no local cluster", folder.display()))
@@ -79,7 +77,8 @@ fn plan_of(folder: &Path) -> Result<Plan, Failure> {
     })
 }
 
-/// A client of the masters of a plan that gives up after `patience`; it begins with one that runs.
+/// Creates a client of the plan's masters with the timeout `patience`. It tries running masters
+/// first.
 fn client_of(plan: &Plan, folder: &Path, patience: Duration) -> Result<Client, Failure> {
     let mut masters: Vec<&Planned> = plan.of(Role::Master).collect();
     masters.sort_by_key(|planned| !is_running(folder, &planned.name()));

@@ -1,7 +1,7 @@
-//! Which processes a local cluster has and where they listen, kept in its folder.
+//! The plan of a local cluster: its processes and their addresses, stored in its folder.
 //!
-//! Workers, slots and addresses may change from one start to the next. The tiers that hold state keep
-//! their size.
+//! Workers, slots and addresses may change from one start to the next. The tiers that hold state
+//! keep their size.
 
 use std::path::{Path, PathBuf};
 
@@ -18,12 +18,12 @@ const FILE: &str = "dev.toml";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
-    /// Slots of each worker.
+    /// The number of slots per worker.
     pub(crate) slots: u32,
-    /// How workers show inputs, where that was asked for.
+    /// The value of `--inputs`, if given: how workers provide inputs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<String>,
-    /// Which nodes are as if on the same machine, where that was asked for.
+    /// The value of `--machines`, if given: which nodes pretend to share a machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machines: Option<String>,
     /// The processes.
@@ -35,25 +35,25 @@ pub(crate) struct Plan {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Planned {
-    /// Its tier.
+    /// The process's tier.
     pub(crate) tier: Role,
-    /// Which of its tier, from 1.
+    /// The process's number within its tier, starting at 1.
     pub(crate) number: u32,
-    /// Where it listens.
+    /// The listen address.
     pub(crate) listen: String,
-    /// Where it publishes.
+    /// The telemetry address.
     pub(crate) telemetry: String,
 }
 
 impl Planned {
-    /// `worker-2`: its name, and that of its folder.
+    /// Returns the name of the process and of its folder, such as `worker-2`.
     pub(crate) fn name(&self) -> String {
         format!("{}-{}", self.tier, self.number)
     }
 }
 
 impl Plan {
-    /// The plan of a folder, where it has one.
+    /// Reads the plan of a folder, if it has one.
     pub(crate) fn read(folder: &Path) -> Result<Option<Plan>, Failure> {
         client::find::refuse_foreign(folder).map_err(|error| Failure::usage(error.to_string()))?;
         let path = folder.join(FILE);
@@ -73,8 +73,8 @@ impl Plan {
         super::replace(&folder.join(FILE), &format!("{head}{text}"))
     }
 
-    /// The plan that holds from now on: what the folder has, with what the flags ask for. Its sockets
-    /// are its own for as long as the second value lives.
+    /// Combines the folder's previous plan with the flags. The new plan's sockets stay reserved
+    /// while the returned `Listeners` lives.
     pub(crate) fn settle(
         before: Option<&Plan>,
         flags: &DevStart,
@@ -107,17 +107,17 @@ impl Plan {
         Ok((Plan { slots, inputs, machines, processes }, listeners))
     }
 
-    /// Where its first process listens.
+    /// Returns the listen address of the first process.
     pub(crate) fn first_address(&self) -> Option<&str> {
         self.processes.first().map(|planned| planned.listen.as_str())
     }
 
-    /// The processes of a tier.
+    /// Returns the processes of a tier.
     pub(crate) fn of(&self, tier: Role) -> impl Iterator<Item = &Planned> {
         self.processes.iter().filter(move |planned| planned.tier == tier)
     }
 
-    /// Addresses of the masters.
+    /// Returns the addresses of the masters.
     pub(crate) fn masters(&self) -> Vec<String> {
         self.of(Role::Master).map(|planned| planned.listen.clone()).collect()
     }
@@ -145,7 +145,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The folder of a process.
+    /// Returns the folder of a process.
     pub(crate) fn folder_of(folder: &Path, planned: &Planned) -> PathBuf {
         folder.join(planned.name())
     }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn tiers_that_hold_state_stay_as_they_are() {
+    fn tiers_that_hold_state_keep_their_size() {
         let (plan, _) = Plan::settle(None, &small()).unwrap();
         let other = DevStart { masters: Some(3), ..DevStart::default() };
         let refused = Plan::settle(Some(&plan), &other).unwrap_err();

@@ -1,5 +1,5 @@
-//! What the supervisor tells other commands of its processes: a file that is replaced whenever one
-//! starts or ends.
+//! Publishes the state of the supervised processes in a file, which is replaced whenever one starts
+//! or exits.
 
 use std::path::{Path, PathBuf};
 
@@ -10,20 +10,20 @@ use crate::failure::{During, Failure};
 
 const FILE: &str = "processes.json";
 
-/// The newest of one process.
+/// The latest state of one process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Process {
-    /// Its name.
+    /// The name of the process.
     pub(crate) name: String,
-    /// Its number; `None` where it does not run.
+    /// The process ID, or `None` if it is not running.
     pub(crate) pid: Option<u32>,
-    /// How often it was started since the supervisor was.
+    /// The number of times that this supervisor has started it.
     pub(crate) starts: u64,
-    /// How it ended last.
+    /// A description of its last exit.
     pub(crate) ended: Option<String>,
 }
 
-/// The file and what stands in it.
+/// The file's path and content.
 #[derive(Debug)]
 pub(crate) struct Record {
     path: PathBuf,
@@ -31,13 +31,13 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// A record of processes that were not started yet.
+    /// Creates a record of processes that have not been started yet.
     pub(crate) fn new(folder: &Path, names: impl Iterator<Item = String>) -> Record {
         let process = |name| Process { name, pid: None, starts: 0, ended: None };
         Record { path: folder.join(FILE), processes: names.map(process).collect() }
     }
 
-    /// Writes down what happened.
+    /// Applies a change and rewrites the file.
     pub(crate) fn change(&mut self, position: usize, change: &Change) -> Result<(), Failure> {
         if let Some(process) = self.processes.get_mut(position) {
             match change {
@@ -56,10 +56,10 @@ impl Record {
     }
 }
 
-/// What stands in a folder's record; nothing where no supervisor wrote one.
+/// Reads a folder's record. Returns an empty list if no supervisor has written one.
 pub(crate) fn read(folder: &Path) -> Vec<Process> {
     let text = std::fs::read_to_string(folder.join(FILE)).unwrap_or_default();
-    // The file is replaced as a whole; one that cannot be read says as little as none.
+    // The file is replaced atomically, so treat an unreadable file as missing.
     serde_json::from_str(&text).unwrap_or_default()
 }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_read_what_happened() {
+    fn changes_can_be_read_from_the_file() {
         let folder = tempfile::tempdir().unwrap();
         assert!(read(folder.path()).is_empty());
         let names = ["master-1", "worker-1"].map(str::to_owned);

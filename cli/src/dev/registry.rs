@@ -1,8 +1,7 @@
-//! Which local clusters this user runs: one link for each, named by its cluster's UUID, that leads
-//! to its folder.
+//! Lists this user's local clusters as symbolic links from a cluster's UUID to its folder.
 //!
-//! A link says only where to look: the cluster runs if the lock of its folder is held. Links whose
-//! cluster does not run are removed by whoever comes by.
+//! A link is only a hint: the cluster runs if the lock of its folder is held. Adding a link removes
+//! the links of clusters that do not run.
 
 use std::io;
 use std::os::unix::fs::symlink;
@@ -13,20 +12,20 @@ use proto::ids::ClusterId;
 
 use crate::failure::{During, Failure};
 
-/// The folder of links, where clients look too.
+/// Returns the folder of the links, which clients also search.
 pub(crate) fn folder() -> PathBuf {
     Surroundings::of_process(None).registry
 }
 
-/// Also lists a cluster where processes without `XDG_RUNTIME_DIR` look. Another user may have taken that
-/// folder's name; the cluster then runs without this entry.
+/// Also lists a cluster in the registry for processes without `XDG_RUNTIME_DIR`. Another user may
+/// have taken that folder's name; the cluster then runs without this entry.
 pub(crate) fn add_common(cluster: ClusterId, folder: &Path) -> Option<Entry> {
     let name =
         format!("{cluster}@{}@{}", Surroundings::of_process(None).session(), std::process::id());
     Entry::named(&common_registry(), &name, folder).ok()
 }
 
-/// The entry and the supervisor of a cluster that had this folder, which is an absolute path.
+/// Finds the entry and the supervisor's PID of a cluster that used `folder`, an absolute path.
 pub(crate) fn find_common(folder: &Path) -> Option<(Entry, u32)> {
     let links = std::fs::read_dir(common_registry()).ok()?.flatten().map(|entry| entry.path());
     let mut own = links.filter(|link| std::fs::read_link(link).is_ok_and(|it| it == folder));
@@ -37,13 +36,13 @@ fn supervisor_of(link: &Path) -> Option<u32> {
     link.file_name()?.to_str()?.split('@').nth(2)?.parse().ok()
 }
 
-/// True while this process is a `remuda dev`.
+/// Returns true if the process `pid` is a running `remuda dev`.
 pub(crate) fn is_supervisor(pid: u32) -> bool {
     let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     words.split(|it| *it == 0).nth(1) == Some(b"dev")
 }
 
-/// A cluster's entry; removed when this is dropped.
+/// A cluster's entry, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Entry {
     link: PathBuf,
@@ -74,7 +73,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        // A link that stays is found to lead to no running cluster.
+        // A leftover link is harmless, because readers see that its cluster does not run.
         let _ = std::fs::remove_file(&self.link);
     }
 }
@@ -109,7 +108,7 @@ mod tests {
         let (runs, ended) = (folder("runs"), folder("ended"));
         let _lock = Lock::take(&runs).unwrap().unwrap();
         let first = Entry::add(&registry, ClusterId(1), &runs).unwrap();
-        // Its process was killed: nobody took its link away.
+        // Simulate a killed supervisor that left its link behind.
         std::mem::forget(Entry::add(&registry, ClusterId(2), &ended).unwrap());
         let third = Entry::add(&registry, ClusterId(3), &ended).unwrap();
         let listed = || {

@@ -1,4 +1,4 @@
-//! What a starting cluster still lacks, by what its masters say and its folders are.
+//! Checks that a starting cluster is ready, by comparing the masters' roster with the data folders.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use proto::status::Role;
 use super::plan::Plan;
 use crate::identity::identity_of;
 
-/// What the cluster still lacks before it answers: every node of the plan registered since its last
-/// start, a leading master and a primary balancer. Empty where nothing does.
+/// Returns the missing parts of a cluster, or an empty list if it is ready. It needs a leading
+/// master and a primary balancer, and every planned node must have registered since its last start.
 pub(crate) fn lacks(plan: &Plan, folder: &Path, nodes: &[NodeSummary]) -> Vec<String> {
     let mut lacks = Vec::new();
     for planned in &plan.processes {
@@ -39,7 +39,7 @@ mod tests {
     use crate::flags::DevStart;
 
     #[test]
-    fn a_cluster_answers_when_all_are_there_since_their_last_start_and_both_lead() {
+    fn a_cluster_is_ready_with_all_current_nodes_a_leader_and_a_primary() {
         let outer = tempfile::tempdir().unwrap();
         let flags = DevStart {
             masters: Some(1),

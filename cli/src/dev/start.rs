@@ -1,7 +1,6 @@
-//! `remuda dev`: starts a local cluster, or goes on with the one of the folder, and stays until it
-//! is asked to end.
+//! `remuda dev`: starts a new or existing local cluster and supervises it until stopped.
 //!
-//! The thread that calls this supervises; another one asks the masters until the cluster answers.
+//! The calling thread supervises. A second thread polls the masters until the cluster is ready.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -30,22 +29,22 @@ use crate::flags::DevStart;
 use crate::identity::identity_of;
 use crate::output;
 
-/// How long a process that was asked to end may take before it is killed.
+/// How long a process may take to exit after SIGTERM before it is killed.
 const PATIENCE: Duration = Duration::from_secs(17);
 
-/// How long the processes of a supervisor that was killed may take to end after it.
+/// How long the processes of a killed supervisor may take to exit.
 const LEFTOVER_PATIENCE: Duration = Duration::from_secs(20);
 
-/// How long a starting cluster may take until it answers: recovery of large logs included.
+/// The timeout for a cluster to become ready, including the recovery of large logs.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long one question to the masters of a starting cluster may take.
+/// The timeout for one request to the masters of a starting cluster.
 const QUESTION_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Between two questions.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Starts the cluster that the flags ask for.
+/// Starts the cluster that the flags describe.
 pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     if flags.detach {
         return detach::detach(flags);
@@ -86,15 +85,15 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     clean_mounts(&made);
     drop(entry);
     if !made.folder.join("lock").exists() {
-        // `remuda dev stop` finds by this link that the folder had a cluster.
+        // Keep the link, so that `remuda dev stop` can tell that the removed folder had a cluster.
         std::mem::forget(common);
     }
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
 }
 
-/// Starts what other commands ask for, on a thread of its own. What belongs into a process's folder
-/// is put there again: it may have been taken away since.
+/// Handles start requests from other commands on a new thread. Recreates the process's folder and
+/// configuration first, because they may have been removed.
 fn obey(made: Made, mut requests: Requests, starter: Starter) {
     std::thread::spawn(move || {
         while let Ok(name) = requests.next() {
@@ -114,7 +113,7 @@ fn obey(made: Made, mut requests: Requests, starter: Starter) {
     });
 }
 
-/// Takes away the mounts of workers that were killed, so that the folder can be removed.
+/// Removes the mounts of killed workers, so that the folder can be deleted.
 fn clean_mounts(made: &Made) {
     for planned in made.plan.of(Role::Worker) {
         for error in worker::inputs::clean(&Plan::folder_of(&made.folder, planned)) {
@@ -123,7 +122,7 @@ fn clean_mounts(made: &Made) {
     }
 }
 
-/// A local cluster whose folder is ready to be started.
+/// A local cluster whose folder is prepared for starting.
 #[derive(Clone, Debug)]
 struct Made {
     folder: PathBuf,
@@ -132,11 +131,11 @@ struct Made {
     _lock: Arc<Lock>,
 }
 
-/// Locks the folder and puts into it what the processes need.
+/// Locks the folder and writes the plan, folders and configurations of the processes.
 fn prepare(flags: &DevStart) -> Result<(Made, Listeners), Failure> {
     let named = &flags.folder.dir;
     std::fs::create_dir_all(named).during(|| format!("make {}", named.display()))?;
-    // Absolute, because daemons and other commands have other working folders.
+    // Use an absolute path, because daemons and other commands have different working folders.
     let folder = named.canonicalize().during(|| format!("find {}", named.display()))?;
     refuse_foreign(&folder)?;
     let closed = std::fs::set_permissions(&folder, Permissions::from_mode(0o700));
@@ -167,7 +166,7 @@ fn prepare(flags: &DevStart) -> Result<(Made, Listeners), Failure> {
     Ok((Made { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
 }
 
-/// A mistyped `--dir` must not fill somebody's folder.
+/// Refuses a folder with unrelated content, so that a mistyped `--dir` does not fill it.
 fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
     if Plan::read(folder)?.is_some() {
         return Ok(());
@@ -185,7 +184,7 @@ fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Waits for a process that outlived its supervisor, which ends by itself.
+/// Waits for a process that outlived its supervisor. Such a process exits by itself.
 fn wait_until_free(data: &Path) -> Result<(), Failure> {
     let clock = Clock::start();
     while lock::is_held(data) {
@@ -198,13 +197,13 @@ fn wait_until_free(data: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The cluster's UUID; makes the cluster where its first master has none yet.
+/// Returns the cluster's UUID, and creates the cluster if it does not exist yet.
 fn founded(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
     let Some((first, others)) = plan.processes.split_first() else {
         return Err(Failure::failed(format!("{} has no master", folder.display())));
     };
-    // Whoever else knows a cluster joined it: a first master whose folder is lost must not make
-    // another one beside it.
+    // If another node already belongs to a cluster, use that one. A first master that lost its
+    // folder must not create a second cluster.
     let cluster_of = |it| identity_of(&Plan::folder_of(folder, it)).and_then(|it| it.cluster);
     if let Some(cluster) = others.iter().find_map(cluster_of) {
         return Ok(cluster);
@@ -223,7 +222,7 @@ fn log_of(folder: &Path, planned: &Planned) -> PathBuf {
     Plan::folder_of(folder, planned).join(format!("{}.log", planned.tier))
 }
 
-/// Writes the configuration of a process; the path of the file.
+/// Writes the configuration of a process and returns the file's path.
 fn write_config(
     folder: &Path,
     plan: &Plan,
@@ -239,7 +238,7 @@ fn write_config(
     node.insert("data".into(), data.into());
     node.insert("listen".into(), planned.listen.clone().into());
     node.insert("telemetry".into(), planned.telemetry.clone().into());
-    // Until there is a cluster, its first master joins nobody.
+    // Until the cluster exists, its first master has no masters to join.
     let joins = cluster.is_some() || planned.tier != Role::Master || planned.number > 1;
     let masters = if joins { plan.masters() } else { Vec::new() };
     let others = masters.into_iter().filter(|address| *address != planned.listen);
@@ -259,7 +258,7 @@ fn write_config(
     if planned.tier == Role::Worker {
         let mut worker = toml::Table::new();
         worker.insert("slots".into(), i64::from(plan.slots).into());
-        // Whoever starts a local cluster runs tasks in it, also where that is root.
+        // Tasks run as the user who starts the local cluster, even if that is root.
         let user = rustix::process::geteuid().as_raw();
         worker.insert("user".into(), user.to_string().into());
         if let Some(inputs) = &plan.inputs {
@@ -279,7 +278,7 @@ fn write_config(
     Ok(path)
 }
 
-/// Masters end last, because all others tell them what they did.
+/// Returns a tier's shutdown stage. Masters stop last, because all other nodes report to them.
 fn stage(tier: Role) -> usize {
     match tier {
         Role::Master => 0,
@@ -308,7 +307,7 @@ fn programs(made: &Made) -> Result<Vec<Program>, Failure> {
     Ok(made.plan.processes.iter().map(program).collect())
 }
 
-/// Writes down what happens to the processes, and says what nobody asked for.
+/// Returns a callback that records process changes and prints unexpected exits.
 fn report(made: &Made, programs: &[Program], restart: Restart) -> Report {
     let names: Vec<String> = programs.iter().map(|program| program.name.clone()).collect();
     let logs: Vec<PathBuf> = programs.iter().map(|program| program.log.clone()).collect();
@@ -331,7 +330,7 @@ fn report(made: &Made, programs: &[Program], restart: Restart) -> Report {
     })
 }
 
-/// Bytes at the end of a log in which its last line is looked for.
+/// The number of bytes at the end of a log that are searched for its last line.
 const LOG_TAIL: u64 = 4_096;
 
 fn last_line(log: &Path) -> Option<String> {
@@ -344,18 +343,18 @@ fn last_line(log: &Path) -> Option<String> {
     text.lines().rev().find(|line| !line.trim().is_empty()).map(str::to_owned)
 }
 
-/// Who is told that the cluster answers.
+/// The recipient of the announcement that the cluster is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Told {
-    /// Whoever looks at the terminal.
+    /// A user at the terminal.
     Person,
     /// A program that reads standard output.
     Program,
-    /// The process that waits for this one to detach itself.
+    /// The `--detach` command that started this process.
     WhoWaits,
 }
 
-/// Waits until the cluster answers and says where it is.
+/// Waits until the cluster is ready and prints its addresses.
 fn announce(made: &Made, told: Told, stop: &Stop) -> Result<(), Failure> {
     let Some(()) = wait_until_it_answers(made, stop)? else {
         return Ok(());
@@ -371,7 +370,7 @@ fn announce(made: &Made, told: Told, stop: &Stop) -> Result<(), Failure> {
     output::print(&addresses)
 }
 
-/// Nothing where the end was asked for meanwhile.
+/// Waits until the cluster is ready. Returns `None` if a stop is requested first.
 fn wait_until_it_answers(made: &Made, stop: &Stop) -> Result<Option<()>, Failure> {
     let clock = Clock::start();
     let client = super::client_of(&made.plan, &made.folder, QUESTION_PATIENCE)?;
@@ -404,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_with_something_else_in_it_is_refused() {
+    fn a_folder_with_unrelated_content_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         refuse_foreign(folder.path()).unwrap();
         std::fs::write(folder.path().join("thesis.tex"), "").unwrap();
@@ -413,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_master_whose_folder_is_lost_makes_no_other_cluster() {
+    fn a_first_master_that_lost_its_folder_creates_no_second_cluster() {
         let outer = tempfile::tempdir().unwrap();
         let flags = DevStart { masters: Some(3), ..DevStart::default() };
         let (plan, _) = Plan::settle(None, &flags).unwrap();

@@ -1,4 +1,4 @@
-//! `remuda dev status`: every process of a local cluster, and who leads.
+//! `remuda dev status`: lists the processes of a local cluster and shows which of them lead.
 
 use std::path::Path;
 
@@ -15,21 +15,21 @@ use crate::identity::identity_of;
 use crate::output;
 use crate::output::human::Table;
 
-/// How long a cluster that is electing a leader is waited for.
+/// How long to wait for a cluster that is electing a leader.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// One process as it is shown.
+/// One process, as it is printed.
 #[derive(Debug, Serialize)]
 struct Shown {
     name: String,
     tier: &'static str,
-    /// Its node UUID; `None` before its first start.
+    /// The node UUID, or `None` before the first start.
     node: Option<String>,
-    /// `None` where it does not run.
+    /// The process ID, or `None` if it is not running.
     pid: Option<u32>,
     address: String,
     telemetry: String,
-    /// `None` where no master could be asked.
+    /// True if the process leads its tier, or `None` if no master responded.
     leads: Option<bool>,
     starts: u64,
     ended: Option<String>,
@@ -72,7 +72,7 @@ pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
     output::print(&table(&shown))
 }
 
-/// The leading master and the primary balancers; `None` where no master answers.
+/// Returns the leading master and the primary balancers, or `None` if no master responds.
 fn leaders(plan: &Plan, folder: &Path) -> Result<Option<Vec<NodeId>>, Failure> {
     match super::client_of(plan, folder, PATIENCE)?.nodes() {
         Ok(nodes) => Ok(Some(nodes.iter().filter(|it| it.leads).map(|it| it.node).collect())),
@@ -83,12 +83,12 @@ fn leaders(plan: &Plan, folder: &Path) -> Result<Option<Vec<NodeId>>, Failure> {
     }
 }
 
-/// The process of the leading master of a folder's cluster.
+/// Returns the PID of the cluster's leading master.
 pub(crate) fn leader_pid(folder: &Path) -> Result<u32, Failure> {
     Ok(leading(folder, Role::Master)?.1)
 }
 
-/// Name and process of who leads a tier of a folder's cluster.
+/// Returns the name and PID of the process that leads a tier.
 pub(crate) fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failure> {
     let leaders = leaders(&super::plan_of(folder)?, folder)?.unwrap_or_default();
     for (name, pid) in running(folder, tier)? {
@@ -99,7 +99,7 @@ pub(crate) fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failur
     Err(Failure::failed(format!("no {tier} leads at present")))
 }
 
-/// Names and processes of a tier of a folder's cluster, as far as they run.
+/// Returns the names and PIDs of a tier's running processes.
 pub(crate) fn running(folder: &Path, tier: Role) -> Result<Vec<(String, u32)>, Failure> {
     let plan = super::plan_of(folder)?;
     let names: Vec<String> = plan.of(tier).map(Planned::name).collect();
@@ -108,12 +108,12 @@ pub(crate) fn running(folder: &Path, tier: Role) -> Result<Vec<(String, u32)>, F
     Ok(processes.filter(is_one).filter_map(|it| Some((it.name, it.pid?))).collect())
 }
 
-/// Whether a process of a folder's cluster runs, as far as its parent noticed.
+/// Returns true if a process is running, according to the supervisor's record.
 pub(crate) fn is_running(folder: &Path, name: &str) -> bool {
     record::read(folder).iter().any(|it| it.name == name && it.pid.is_some())
 }
 
-/// The node of a process of a folder's cluster.
+/// Returns the node UUID of a process.
 pub(crate) fn node(folder: &Path, name: &str) -> Result<NodeId, Failure> {
     let identity = identity_of(&folder.join(name));
     let unknown = || Failure::failed(format!("{name} has no data folder"));

@@ -1,4 +1,4 @@
-//! `remuda dev stop`: ends a local cluster and waits until it is gone.
+//! `remuda dev stop`: stops a local cluster and waits until it has exited.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use super::lock::Holder;
 use super::registry;
 use crate::failure::Failure;
 
-/// More than the supervisor gives its processes altogether.
+/// The timeout for the supervisor to exit, meant to cover the shutdown of all its processes.
 const PATIENCE_SECONDS: u32 = 60;
 
-/// Ends the cluster of a folder. One that does not run is left as it is.
+/// Stops the cluster of a folder. Succeeds if the cluster is not running.
 pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
     if !folder.join("lock").exists()
         && let Some((_entry, pid)) = resolved(folder).and_then(|it| registry::find_common(&it))
@@ -19,7 +19,7 @@ pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
     }
     let plan = super::plan_of(folder)?;
     let Some(holder) = Holder::find(folder) else {
-        // Removes the sockets that a killed supervisor left.
+        // Remove the sockets that a killed supervisor left behind.
         drop(plan.first_address().and_then(SocketFolder::of));
         eprintln!("the cluster in {} does not run", folder.display());
         return Ok(());
@@ -33,7 +33,7 @@ pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
         .hint(format!("kill it: kill -9 {}; its processes follow", holder.pid)))
 }
 
-/// The absolute path that a removed folder had.
+/// Returns the absolute path that a removed folder had.
 fn resolved(folder: &Path) -> Option<PathBuf> {
     let folder = std::path::absolute(folder).ok()?;
     folder
@@ -41,7 +41,7 @@ fn resolved(folder: &Path) -> Option<PathBuf> {
         .find_map(|above| Some(above.canonicalize().ok()?.join(folder.strip_prefix(above).ok()?)))
 }
 
-/// Waits for a cluster whose folder was removed. It ends by itself.
+/// Waits for a cluster whose folder was removed. Such a cluster stops by itself.
 fn await_orphan(pid: u32) -> Result<(), Failure> {
     for _ in 0..PATIENCE_SECONDS * 20 {
         if !registry::is_supervisor(pid) {

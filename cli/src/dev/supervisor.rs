@@ -1,8 +1,8 @@
-//! Keeps processes running: starts them, starts again what dies, ends them tier by tier.
+//! Supervises processes: starts them, restarts those that die, and stops them stage by stage.
 //!
-//! It knows programs, not tiers. A process is signalled through a descriptor that was opened before
-//! anybody could reap it, so a signal never reaches another process that got its number. That the
-//! processes end with this one is their own doing (`serve --parent`).
+//! The supervisor knows nothing about tiers. It sends signals through a pidfd that it opens before
+//! the process can be reaped, so a signal never reaches a process that reused the PID. The children
+//! themselves arrange to exit with the supervisor (`serve --parent`).
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -18,52 +18,52 @@ use node::stop::Stop;
 use proto::time::{Duration, Instant};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-/// How long a process stays dead before it is started again; as systemd would with
-/// `RestartSec=1`.
+/// The delay before a dead process is restarted, like `RestartSec=1` in systemd.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// A program that is to run.
+/// A program to supervise.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
-    /// What it is called in reports.
+    /// The name used in reports.
     pub(crate) name: String,
     /// The executable.
     pub(crate) executable: PathBuf,
-    /// Its arguments.
+    /// The arguments.
     pub(crate) arguments: Vec<OsString>,
-    /// Where its output is appended.
+    /// The file to which its output is appended.
     pub(crate) log: PathBuf,
-    /// Programs of the highest stage are ended first, those of the next when these are gone.
+    /// The shutdown stage. The highest stage stops first, and each stage waits for the one before
+    /// it.
     pub(crate) stage: usize,
 }
 
-/// What becomes of a process that dies.
+/// The restart policy for a process that dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Restart {
-    /// It is started again after a second.
+    /// Restart it after a second.
     AfterASecond,
-    /// It stays dead.
+    /// Do not restart it.
     Never,
 }
 
-/// What happened to a process.
+/// A change in the state of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It runs.
+    /// The process started.
     Started {
-        /// Its number.
+        /// The process ID.
         pid: u32,
     },
-    /// It does not run any more, or could not be started.
+    /// The process exited, or could not be started.
     Ended {
-        /// How it ended.
+        /// A description of the exit.
         how: String,
-        /// True where it was asked to.
+        /// True if the supervisor requested the exit.
         wanted: bool,
     },
 }
 
-/// Who is told of changes: the position of the program and what happened.
+/// A callback that receives a program's index and its change.
 pub(crate) type Report = Box<dyn FnMut(usize, &Change)>;
 
 struct Running {
@@ -74,7 +74,7 @@ struct Running {
 #[derive(Default)]
 struct State {
     running: Option<Running>,
-    /// When it is started again.
+    /// The time of the pending restart.
     due: Option<Instant>,
 }
 
@@ -84,26 +84,26 @@ enum Happened {
     Stop,
 }
 
-/// Asks a supervisor to start what does not run.
+/// A handle for asking a supervisor to start a stopped program.
 #[derive(Clone)]
 pub(crate) struct Starter {
     sender: Sender<Happened>,
 }
 
 impl Starter {
-    /// Starts a program now, unless it runs.
+    /// Starts a program now, unless it is running.
     pub(crate) fn start(&self, position: usize) {
-        // Nobody receives it where the supervisor is gone.
+        // Sending fails only if the supervisor is gone.
         let _ = self.sender.send(Happened::Start { position });
     }
 }
 
-/// Starts programs and watches over them.
+/// A supervisor that starts and monitors programs.
 pub(crate) struct Supervisor {
     programs: Vec<Program>,
     states: Vec<State>,
     restart: Restart,
-    /// How long a process that was asked to end may take.
+    /// How long a process may take to exit after SIGTERM.
     patience: Duration,
     report: Report,
     clock: Clock,
@@ -113,7 +113,7 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor of programs that do not run yet.
+    /// Creates a supervisor without starting the programs.
     pub(crate) fn new(
         programs: Vec<Program>,
         restart: Restart,
@@ -126,16 +126,18 @@ impl Supervisor {
         Supervisor { programs, states, restart, patience, report, clock, starts, sender, happened }
     }
 
-    /// What asks this one to start a program again.
+    /// Returns a handle for restarting programs.
     pub(crate) fn starter(&self) -> Starter {
         Starter { sender: self.sender.clone() }
     }
 
-    /// Runs all programs until the end is asked for, then ends them. Must be called on a thread
-    /// that lives as long as the process: the kernel tells the children when it ends.
+    /// Runs all programs until a stop is requested, then stops them.
+    ///
+    /// Must be called on a thread that lives as long as the process, because the kernel signals the
+    /// children when that thread exits.
     pub(crate) fn run(&mut self, stop: &Stop) {
         let sender = self.sender.clone();
-        // Nobody receives it where this returned already.
+        // Sending fails only if the supervisor is gone.
         stop.on_request(move || drop(sender.send(Happened::Stop)));
         for position in 0..self.programs.len() {
             self.start(position);
@@ -158,7 +160,7 @@ impl Supervisor {
         self.end_all();
     }
 
-    /// What happens next; starts what is due meanwhile.
+    /// Waits for the next event, and performs the restarts that become due meanwhile.
     fn next(&mut self) -> Option<Happened> {
         loop {
             let due = self.states.iter().filter_map(|state| state.due).min();
@@ -193,7 +195,7 @@ impl Supervisor {
                 let sender = self.sender.clone();
                 std::thread::spawn(move || {
                     let status = child.wait();
-                    // Nobody receives it where the supervisor is gone.
+                    // Sending fails only if the supervisor is gone.
                     let _ = sender.send(Happened::Exited { position, start, status });
                 });
                 (self.report)(position, &Change::Started { pid });
@@ -223,7 +225,7 @@ impl Supervisor {
         (self.report)(position, &Change::Ended { how, wanted });
     }
 
-    /// Ends everything, the highest stage first.
+    /// Stops all programs, the highest stage first.
     fn end_all(&mut self) {
         for state in &mut self.states {
             state.due = None;
@@ -245,13 +247,13 @@ impl Supervisor {
             if let Some(running) = &state.running
                 && program.stage == stage
             {
-                // One that has just ended needs none.
+                // This fails harmlessly if the process has just exited.
                 let _ = pidfd_send_signal(&running.process, signal);
             }
         }
     }
 
-    /// Waits until all of a stage ended; false where they did not until the deadline.
+    /// Waits until all programs of a stage have exited. Returns false if the deadline passes first.
     fn wait_for(&mut self, stage: usize, deadline: Option<Instant>) -> bool {
         loop {
             let mut of_stage = self.programs.iter().zip(&self.states);
@@ -284,9 +286,9 @@ fn spawn(program: &Program) -> io::Result<(Child, OwnedFd)> {
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
-        // A Ctrl-C at the terminal is this process's matter, which ends them in order.
+        // Only the supervisor should receive Ctrl-C. It then stops the children in order.
         .process_group(0);
-    // A variable that was meant for one daemon would change the settings of all of them.
+    // A variable meant for one daemon would change the settings of all of them.
     for (variable, _) in node::config::environment() {
         if variable != node::log::VARIABLE {
             command.env_remove(variable);
@@ -321,7 +323,7 @@ mod tests {
 
     use super::*;
 
-    /// A supervisor of shell scripts on a thread of its own; ends with the test.
+    /// A supervisor of shell scripts on its own thread. It stops on drop.
     struct Supervised {
         stop: Stop,
         changes: Receiver<(usize, Change)>,
@@ -359,7 +361,7 @@ mod tests {
             self.changes.recv_timeout(std::time::Duration::from_secs(20)).unwrap()
         }
 
-        /// Asks for the end; what happened from then on.
+        /// Stops the supervisor and returns the remaining changes.
         fn end(mut self) -> Vec<(usize, Change)> {
             self.stop.request();
             self.thread.take().unwrap().join().unwrap();
@@ -381,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_dies_is_started_again_and_its_output_is_kept() {
+    fn a_dead_process_is_restarted_and_its_output_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let script = "echo one more; kill -9 $$";
         let supervised = Supervised::scripts(folder.path(), Restart::AfterASecond, &[script]);
@@ -395,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn without_restart_the_dead_stay_dead_and_the_others_run() {
+    fn without_restart_dead_processes_stay_dead_and_others_run() {
         let folder = tempfile::tempdir().unwrap();
         let scripts = ["exit 7", "sleep 1.5; exit 8", "exec sleep 60"];
         let supervised = Supervised::scripts(folder.path(), Restart::Never, &scripts);
@@ -413,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dead_is_started_when_asked_for_and_what_runs_is_left_alone() {
+    fn a_start_request_starts_a_dead_process_and_ignores_a_running_one() {
         let folder = tempfile::tempdir().unwrap();
         let scripts = ["exit 7", "exec sleep 60"];
         let supervised = Supervised::scripts(folder.path(), Restart::Never, &scripts);
@@ -435,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_goes_stage_by_stage_and_takes_the_stubborn_along() {
+    fn shutdown_goes_by_stage_and_kills_processes_that_ignore_sigterm() {
         let folder = tempfile::tempdir().unwrap();
         let stubborn = "trap '' TERM; echo deaf; while :; do sleep 1; done";
         let polite = "trap 'exit 3' TERM; echo ready; while :; do sleep 0.05; done";
@@ -444,7 +446,7 @@ mod tests {
         for _ in 0..3 {
             supervised.next();
         }
-        // Until the traps are set; the scripts say so.
+        // Wait until the scripts report that their traps are set.
         for position in 0..3 {
             let log = folder.path().join(format!("{position}.log"));
             while std::fs::read_to_string(&log).unwrap_or_default().is_empty() {
@@ -463,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_not_there_is_reported() {
+    fn a_missing_executable_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let (sender, changes) = channel();
         let report: Report = Box::new(move |_, change| drop(sender.send(change.clone())));
