@@ -1,6 +1,6 @@
-//! The command line: every command and flag, with its help.
+//! Defines every command and flag, with its help text.
 //!
-//! Syntax only. What a value means, and whether it goes with the others, is the command's matter.
+//! This module covers only the syntax. The commands interpret and validate the values.
 
 mod change;
 mod live;
@@ -37,7 +37,7 @@ pub(crate) struct Flags {
     pub(crate) command: Command,
 }
 
-/// What is asked for.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Submit a job and print its UUID
@@ -206,7 +206,7 @@ pub(crate) struct Nodes {
     pub(crate) listing: Listing,
 }
 
-/// What is done with nodes of the roster.
+/// The subcommands of `remuda nodes`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodesCommand {
     /// Remove nodes that are gone for good from the listing and the slot count
@@ -250,7 +250,7 @@ pub(crate) struct Put {
 /// `remuda get`.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// What to fetch: name:NAME[/PATH], file:UUID[/PATH], job:JOB (outputs of all tasks, one folder
+    /// Data to fetch: name:NAME[/PATH], file:UUID[/PATH], job:JOB (outputs of all tasks, one folder
     /// per task) or job:JOB/TASK[/PATH] (tasks count from 0)
     pub(crate) source: OsString,
     /// Destination: a new file or folder, or an existing folder [default: current folder]
@@ -309,7 +309,7 @@ pub(crate) struct Mount {
     pub(crate) place: Where,
 }
 
-/// What can be measured.
+/// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
     /// All of them but python and script, one after the other
@@ -347,7 +347,7 @@ pub(crate) enum Figure {
 /// `remuda bench`.
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
-    /// What is measured
+    /// Benchmark to run
     #[arg(value_enum, default_value_t = Figure::All)]
     pub(crate) figure: Figure,
     /// Print one JSON object per line
@@ -385,7 +385,7 @@ pub(crate) struct Bench {
 pub(crate) enum Tier {
     /// Owns jobs, results, names and membership
     Master,
-    /// Deals tasks to workers
+    /// Dispatches tasks to workers
     Balancer,
     /// Executes tasks
     Worker,
@@ -394,7 +394,7 @@ pub(crate) enum Tier {
 }
 
 impl Tier {
-    /// The role that its nodes have.
+    /// Returns the role of the tier's nodes.
     pub(crate) fn role(self) -> Role {
         match self {
             Tier::Master => Role::Master,
@@ -489,7 +489,7 @@ pub(crate) enum ConfigKind {
 }
 
 impl ConfigKind {
-    /// What only a file of this kind has: a table, or a key outside of tables.
+    /// The table or top-level key that identifies each kind of file.
     pub(crate) const TABLES: [(&str, ConfigKind); 5] = [
         ("master", ConfigKind::Master),
         ("balancer", ConfigKind::Balancer),
@@ -498,7 +498,7 @@ impl ConfigKind {
         ("addresses", ConfigKind::Client),
     ];
 
-    /// What it is called.
+    /// Returns the name used in messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             ConfigKind::Master => "master",
@@ -601,7 +601,7 @@ impl Default for DevFolder {
     }
 }
 
-/// What is done with a local cluster that runs.
+/// The subcommands for a running local cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DevCommand {
     /// Stop the cluster; jobs and files are kept
@@ -646,7 +646,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_is_read_as_what_its_flag_holds() {
+    fn every_numeric_flag_parses_into_the_type_of_its_field() {
         for line in [
             "jobs --limit 5",
             "priority last -5",
@@ -665,7 +665,7 @@ mod tests {
     }
 
     #[test]
-    fn masters_are_an_odd_few() {
+    fn the_number_of_masters_is_1_3_or_5() {
         let parse = |count| Flags::try_parse_from(["remuda", "dev", "--masters", count]);
         assert!(parse("3").is_ok());
         let error = parse("2").unwrap_err();

@@ -1,23 +1,24 @@
-//! Who a data folder says it is, read beside the daemon that has it open.
+//! Reads the identity of a data folder, which a running daemon may have open.
 //!
-//! Only `node::data_folder` writes it; what cannot be read here is as if it were not there.
+//! Only `node::data_folder` writes the identity. An unreadable file counts as missing.
 
 use std::path::Path;
 
 use proto::ids::{ClusterId, Incarnation, NodeId};
 
-/// Who a data folder says it is.
+/// The identity stored in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FolderIdentity {
-    /// Its node.
+    /// The node's UUID.
     pub(crate) node: NodeId,
-    /// Its cluster; `None` before it joined one.
+    /// The node's cluster, or `None` before it has joined one.
     pub(crate) cluster: Option<ClusterId>,
-    /// How often it was started.
+    /// The number of times that the node was started.
     pub(crate) incarnation: Incarnation,
 }
 
-/// Reads who a data folder is; `None` where it was not made yet, or is being made.
+/// Reads the identity of a data folder. Returns `None` if the folder is missing or still being
+/// created.
 pub(crate) fn identity_of(folder: &Path) -> Option<FolderIdentity> {
     let text = std::fs::read_to_string(folder.join("identity")).ok()?;
     let table: toml::Table = text.parse().ok()?;
@@ -37,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_says_who_it_is() {
+    fn the_identity_of_an_open_folder_can_be_read() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(identity_of(folder.path()), None);
         let open = DataFolder::open(folder.path(), Role::Worker, Some(ClusterId(7))).unwrap();

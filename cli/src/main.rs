@@ -1,7 +1,7 @@
-//! The program `remuda`: every tier as a daemon, local clusters, and the commands of a client.
+//! The `remuda` program: the daemons of all tiers, local clusters, and the client commands.
 //!
-//! Responsible for nothing but the way from arguments to exit code. What flags there are stands in
-//! `flags`, what each command does in `commands`.
+//! This file only turns arguments into an exit code. See `flags` for the command line and
+//! `commands` for the implementations.
 
 mod bench;
 mod commands;

@@ -1,7 +1,6 @@
-//! Quantities as users write them: whole numbers, CPUs, bytes, durations.
+//! Parses and formats quantities: whole numbers, CPUs, bytes and durations.
 //!
-//! Each is read by a function that clap calls; what it cannot read it answers with a sentence that
-//! says what can be given.
+//! Clap calls the parsers. Their error messages describe the accepted values.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -11,8 +10,8 @@ use node::units::scaled;
 pub(crate) use node::units::{bytes, duration};
 use proto::time::Duration;
 
-/// Whole numbers of a range. `note` is what else is good to know, such as what holds without it; or
-/// nothing.
+/// Returns a parser for whole numbers in `range`. A nonempty `note`, such as the default, is
+/// appended to its error message.
 pub(crate) fn number<T>(
     range: RangeInclusive<T>,
     note: &'static str,
@@ -30,16 +29,16 @@ where
     }
 }
 
-/// The address of a register: `7`, `0x1f`.
+/// Parses the address of a register, such as `7` or `0x1f`.
 pub(crate) fn register(text: &str) -> Result<u64, String> {
     let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
-    // The standard library takes a sign as well.
+    // The standard library would also accept a sign.
     let is_number = digits.bytes().all(|it| it.is_ascii_hexdigit());
     let address = is_number.then(|| u64::from_str_radix(digits, radix).ok()).flatten();
     address.ok_or_else(|| "a number from 0 to 2^64-1 is wanted, decimal or 0x1f".to_owned())
 }
 
-/// A named resource with its amount: `gpu=2`, or `a100` for an amount of 1.
+/// Parses a named resource with its amount: `gpu=2`, or `a100` for an amount of 1.
 pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
     let (name, amount) = text.split_once('=').unwrap_or((text, "1"));
     let amount = amount.parse::<u32>().ok().filter(|amount| *amount > 0);
@@ -47,7 +46,7 @@ pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
     Ok((name.to_owned(), amount.into()))
 }
 
-/// A limit of running tasks with its name: `matlab=5`, or `5` for the job itself.
+/// Parses a limit on running tasks: `matlab=5` for a named limit, or `5` for the job itself.
 pub(crate) fn limit(text: &str) -> Result<(String, u64), String> {
     let (name, most) = text.split_once('=').unwrap_or(("", text));
     let most = most
@@ -58,12 +57,12 @@ pub(crate) fn limit(text: &str) -> Result<(String, u64), String> {
     Ok((name.to_owned(), most))
 }
 
-/// A duration that may be 0.
+/// Parses a duration that may be 0.
 pub(crate) fn duration_or_zero(text: &str) -> Result<Duration, String> {
     if ["0", "0s", "0ms"].contains(&text) { Ok(Duration::ZERO) } else { duration(text) }
 }
 
-/// CPUs in thousandths: `2`, `0.5`, `all`.
+/// Parses a number of CPUs, such as `2`, `0.5` or `all`, into thousandths.
 pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
     if text == "all" {
         return Ok(proto::description::ALL_CPUS);
@@ -77,7 +76,7 @@ pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Bytes as people read them: `17 B`, `1.5 MiB`.
+/// Formats a size, such as `17 B` or `1.5 MiB`.
 pub(crate) fn shown_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {
@@ -86,7 +85,7 @@ pub(crate) fn shown_bytes(bytes: u64) -> String {
     let mut value = bytes as f64 / 1024.0;
     let mut units = UNITS.iter();
     let mut unit = units.next();
-    // What would be rounded up to 1024.0 is one of the next unit.
+    // A value that would round to 1024.0 belongs to the next unit.
     while value >= 1023.95
         && let Some(next) = units.next()
     {
@@ -96,7 +95,8 @@ pub(crate) fn shown_bytes(bytes: u64) -> String {
     format!("{value:.1} {}", unit.unwrap_or(&""))
 }
 
-/// A measured time for people: `12 µs`, `3.4 ms`, `5.6 s`, and from a minute on a [`span`].
+/// Formats a measured time, such as `12 µs`, `3.4 ms` or `5.6 s`. Uses [`span`] for a minute or
+/// more.
 pub(crate) fn shown_time(time: Duration) -> String {
     match time.as_micros() {
         us @ 0..1_000 => format!("{us} µs"),
@@ -106,13 +106,13 @@ pub(crate) fn shown_time(time: Duration) -> String {
     }
 }
 
-/// A time since 1970 for people: `2027-01-01 09:30 UTC`.
+/// Formats a time since the Unix epoch, such as `2027-01-01 09:30 UTC`.
 pub(crate) fn date(time: Duration) -> String {
     let text = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + time.to_std()).to_string();
     format!("{:.16} UTC", text.replace('T', " "))
 }
 
-/// A duration for people, in its two largest units: `3d 4h`, `2h 5m`, `1m 30s`, `7s`.
+/// Formats a duration in its two largest units, such as `3d 4h`, `2h 5m`, `1m 30s` or `7s`.
 pub(crate) fn span(duration: Duration) -> String {
     let seconds = duration.as_micros() / 1_000_000;
     let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);

@@ -1,10 +1,9 @@
-//! The command line without a cluster: exit codes, what goes to which stream, and how errors are
-//! said.
+//! Tests the command line without a cluster: exit codes, output streams and error messages.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// The program in a folder, where it finds no cluster by itself.
+/// Runs the program in a folder from which it finds no cluster.
 fn remuda(folder: &Path, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_remuda"))
         .args(arguments)
@@ -17,14 +16,15 @@ fn remuda(folder: &Path, arguments: &[&str]) -> Output {
         .expect("run the program")
 }
 
-/// Runs a command that must fail with this exit code and say nothing as data; what it complains.
+/// Runs a command that must fail with this exit code and print nothing on standard output. Returns
+/// its standard error.
 #[track_caller]
 fn fails(folder: &Path, arguments: &[&str], exit: i32) -> String {
     let output = remuda(folder, arguments);
     let said = String::from_utf8(output.stderr).expect("it says UTF-8");
     assert_eq!(output.status.code(), Some(exit), "{arguments:?}: {said}");
     assert!(output.stdout.is_empty(), "{arguments:?}");
-    // A daemon's log lines come before it.
+    // A daemon's log lines may precede the error.
     assert!(said.lines().any(|line| line.starts_with("error: ")), "{arguments:?}: {said}");
     assert!(!said.contains('\u{1b}'), "{arguments:?}: {said}");
     said
@@ -37,7 +37,7 @@ fn config(folder: &Path, name: &str, text: &str) -> String {
 }
 
 #[test]
-fn help_and_version_are_data() {
+fn help_and_version_go_to_standard_output() {
     let folder = tempfile::tempdir().unwrap();
     for (arguments, word) in [
         (&["--help"][..], "Exit codes: 0 success, 1 the job or the command failed"),
@@ -54,7 +54,7 @@ fn help_and_version_are_data() {
 }
 
 #[test]
-fn wrong_usage_is_2() {
+fn wrong_usage_exits_with_2() {
     let folder = tempfile::tempdir().unwrap();
     for (arguments, word) in [
         (&["frobnicate"][..], "unrecognized subcommand"),
@@ -91,14 +91,14 @@ fn wrong_usage_is_2() {
 }
 
 #[test]
-fn no_cluster_is_3_and_says_how_to_get_one() {
+fn a_missing_cluster_exits_with_3_and_gives_a_hint() {
     let folder = tempfile::tempdir().unwrap();
     let said = fails(folder.path(), &["jobs"], 3);
     assert!(said.contains("\n\nhint: start a cluster: remuda dev --detach"), "{said}");
 }
 
 #[test]
-fn a_folder_of_somebody_else_is_not_filled() {
+fn a_folder_with_unrelated_files_is_left_untouched() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("thesis.tex"), "").unwrap();
     let said = fails(folder.path(), &["dev", "--dir", "."], 2);
@@ -138,7 +138,7 @@ fn a_wrong_configuration_names_file_line_and_key() {
 }
 
 #[test]
-fn a_cluster_is_made_once_in_a_folder() {
+fn a_cluster_is_created_only_once_in_a_folder() {
     let folder = tempfile::tempdir().unwrap();
     let text = "[node]\ndata = \"master\"\nlisten = \"tcp://127.0.0.1:7000\"\n";
     let path = config(folder.path(), "master.toml", text);
@@ -150,7 +150,7 @@ fn a_cluster_is_made_once_in_a_folder() {
         said.contains(&format!("already belongs to a master of cluster {}", cluster.trim())),
         "{said}"
     );
-    // The folder is a master's of that cluster from now on.
+    // The folder now belongs to a master of that cluster.
     let other = text.replace("[node]", "[node]\ncluster = '00000000-0000-0000-0000-000000000001'");
     let path = config(folder.path(), "other.toml", &other);
     let said = fails(folder.path(), &["serve", "master", "--config", &path], 1);
@@ -162,7 +162,7 @@ fn a_cluster_is_made_once_in_a_folder() {
 }
 
 #[test]
-fn an_address_of_other_machines_is_not_bound_without_keys() {
+fn a_public_address_is_not_bound_without_keys() {
     let folder = tempfile::tempdir().unwrap();
     let text = "[node]\ndata = \"s\"\nlisten = \"tcp://0.0.0.0:0\"\n\
                 masters = [\"tcp://127.0.0.1:7000\"]\n";

@@ -1,4 +1,4 @@
-//! The flags of what is done to jobs after their submission.
+//! The flags of the commands that change a submitted job.
 
 use clap::Args;
 

@@ -1,7 +1,7 @@
-//! The command line as a whole: its commands in groups that a newcomer understands, its version,
-//! its colours.
+//! Builds the top-level command line: the grouped list of commands, the version and the colours.
 //!
-//! What a command does and takes stands at the command; here is only where it is listed.
+//! Each command's help and flags are defined with the command. This module only decides where it is
+//! listed.
 
 use std::fmt::Write;
 
@@ -11,11 +11,11 @@ use clap::{Command, CommandFactory, Error, FromArgMatches};
 use super::Flags;
 use crate::output::style;
 
-/// The version, and what it was built from.
+/// The version and the commit that it was built from.
 pub(crate) const VERSION: &str =
     concat!(env!("CARGO_PKG_VERSION"), " (", env!("REMUDA_BUILT_FROM"), ")");
 
-/// Every command that is shown, by what one wants to do.
+/// All visible commands, grouped by purpose.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Try it", &["dev", "bench"]),
     ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
@@ -27,16 +27,16 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("This program", &["completion", "man", "help"]),
 ];
 
-/// The command line, as it is parsed, completed and described.
+/// Returns the command-line definition for parsing, completion and help.
 pub(crate) fn command() -> Command {
     let styles = style::help();
     let head = *styles.get_header();
     let command = Flags::command().styles(styles);
     let mut built = command.clone();
-    // Adds the command `help`.
+    // Building adds the `help` command.
     built.build();
     let groups = groups(&built);
-    // What stands before the help in other programs stands in place of the list of commands here.
+    // Use the `before-help` slot of the template for the grouped list of commands.
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{{before-help}}\
          {head}Options:{head:#}\n{{options}}{{after-help}}"
@@ -44,16 +44,15 @@ pub(crate) fn command() -> Command {
     command.bin_name("remuda").help_template(template).before_help(groups)
 }
 
-/// Reads the arguments of this process; says what is wrong with them, or the help that they ask
-/// for, and exits.
+/// Parses the arguments of this process. Prints an error or the requested help and exits if needed.
 pub(crate) fn parse() -> Flags {
     let matches = command().try_get_matches();
     let mut matches = matches.unwrap_or_else(|error| explained(error).exit());
     Flags::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
 }
 
-/// Adds what is meant where a program stands after `submit` without `--` before it, as with programs
-/// that have no flags of their own behind.
+/// Improves clap's errors for a value that is not UTF-8, and for a program after `submit` without a
+/// preceding `--`.
 fn explained(mut error: Error) -> Error {
     if error.kind() == ErrorKind::InvalidUtf8 {
         return not_utf8().unwrap_or(error);
@@ -70,10 +69,11 @@ fn explained(mut error: Error) -> Error {
     error
 }
 
-/// Names the flag whose value is not UTF-8. Paths and the arguments of programs may be any bytes.
+/// Returns an error that names the flag whose value is not UTF-8. Paths and program arguments may
+/// be any bytes.
 fn not_utf8() -> Option<Error> {
     let words: Vec<_> = std::env::args_os().collect();
-    // The first such word that is refused by itself.
+    // Find the first such word that clap refuses on its own.
     let lossy = |word: &std::ffi::OsString| word.to_string_lossy().into_owned();
     let at = (0..words.len()).filter(|at| words[*at].to_str().is_none()).find(|at| {
         let others = words
@@ -89,7 +89,7 @@ fn not_utf8() -> Option<Error> {
     Some(Error::raw(ErrorKind::InvalidUtf8, format!("{subject} must be UTF-8: {:?}\n", words[at])))
 }
 
-/// The commands with what each is for, group by group.
+/// Formats the grouped list of commands with their descriptions.
 fn groups(command: &Command) -> String {
     let style = style::help();
     let (head, name_style) = (style.get_header(), style.get_literal());
@@ -97,7 +97,7 @@ fn groups(command: &Command) -> String {
     let width = shown.iter().map(|it| it.get_name().len()).max().unwrap_or(0);
     let mut text = String::new();
     for (title, names) in GROUPS {
-        // Writing into a text never fails.
+        // Writing to a `String` never fails.
         let _ = writeln!(text, "{head}{title}:{head:#}");
         for name in *names {
             let Some(command) = shown.iter().find(|it| it.get_name() == *name) else { continue };
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_stands_in_one_group_and_no_group_names_another() {
+    fn every_visible_command_is_in_exactly_one_group() {
         let mut built = command();
         built.build();
         let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
@@ -126,9 +126,9 @@ mod tests {
     }
 
     #[test]
-    fn every_command_says_what_it_is_for_in_a_line() {
+    fn every_command_description_fits_on_one_line() {
         for line in groups(&command()).lines() {
-            // Behind each escape stands a style, up to an `m`.
+            // Each escape character starts a style sequence that ends with `m`.
             let mut parts = line.split('\u{1b}');
             let first = parts.next().unwrap_or_default();
             let rest = parts.filter_map(|part| Some(part.split_once('m')?.1));

@@ -9,7 +9,7 @@ use proto::time::Duration;
 use super::Listing;
 use crate::quantity::{duration, register};
 
-/// What is done with a register.
+/// The subcommands of `remuda register`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Register {
     /// Print the value of a register; exit code 1 if it was never written

@@ -46,7 +46,7 @@ pub(crate) enum Ring {
     Sweep(Round),
 }
 
-/// Whether something that goes on by itself is waited for.
+/// The flags for waiting on a background operation.
 #[derive(Debug, Args)]
 pub(crate) struct Waiting {
     /// Wait until it is finished; on a terminal, show a progress bar

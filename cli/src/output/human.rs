@@ -1,19 +1,19 @@
-//! Tables for people: columns as wide as their longest cell, two blanks apart; on a terminal, states
-//! have colours.
+//! Formats text tables. Columns are as wide as their longest cell and two spaces apart. On a
+//! terminal, states are coloured.
 
 use super::style::{self, Stream};
 
-/// The column whose words have colours.
+/// The header of the coloured column.
 const STATE: &str = "STATE";
 
-/// A table with a head.
+/// A table with a header row.
 #[derive(Debug)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// An empty table with these columns.
+    /// Creates an empty table with these columns.
     pub(crate) fn new(head: &[&str]) -> Table {
         Table { rows: vec![head.iter().map(|cell| cell.to_uppercase()).collect()] }
     }
@@ -23,7 +23,7 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// The table as lines.
+    /// Formats the table as lines of text.
     pub(crate) fn render(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
@@ -39,7 +39,7 @@ impl Table {
             let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
                 let cell = if cell.is_empty() { "-" } else { cell };
                 let blanks = width.saturating_sub(cell.chars().count());
-                // The blanks stay outside of the colour: it must not make a cell wider.
+                // Pad outside the colour codes, which must not count towards the width.
                 let cell = match is_state(column) {
                     true => Stream::Output.paint(style::state(cell), cell),
                     false => cell.to_owned(),
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_under_each_other() {
+    fn columns_are_aligned() {
         let mut table = Table::new(&["tier", "pid"]);
         table.row(vec!["master".into(), "12".into()]);
         table.row(vec!["worker".into(), String::new()]);

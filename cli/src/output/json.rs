@@ -1,4 +1,4 @@
-//! JSON for programs: one value in one line.
+//! Prints JSON output, one value per line.
 
 use serde::Serialize;
 

@@ -1,8 +1,8 @@
-//! What commands print: data on standard output, for people or as JSON, and all else on standard
-//! error.
+//! Prints the output of commands: data on standard output, and everything else on standard error.
 //!
-//! Everything can be read without colour; where there is a terminal, `style` adds some. Writing never
-//! panics: a reader that goes away ends the command quietly.
+//! Data is formatted by `human` or `json`. On a terminal, `progress` draws bars and `style` adds
+//! colour, but all output is readable without colour. Writing never panics; a closed pipe ends the
+//! command quietly.
 
 pub(crate) mod human;
 pub(crate) mod json;
@@ -17,12 +17,12 @@ use crate::failure::Failure;
 
 static IS_LINE_OPEN: AtomicBool = AtomicBool::new(false);
 
-/// Writes data to standard output at once.
+/// Writes text to standard output and flushes it.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     print_bytes(text.as_bytes())
 }
 
-/// Writes data that need not be text to standard output at once.
+/// Writes bytes to standard output and flushes them.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     stdout
@@ -33,7 +33,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Remembers whether these bytes leave a line open at the place where notes go.
+/// Records if these bytes leave an unfinished line on the stream that receives notes.
 pub(crate) fn wrote(stream: style::Stream, bytes: &[u8]) {
     static IS_ONE_PLACE: LazyLock<bool> = LazyLock::new(|| {
         let place = |stream| rustix::fs::fstat(stream).map(|it| (it.st_dev, it.st_ino));
@@ -46,18 +46,18 @@ pub(crate) fn wrote(stream: style::Stream, bytes: &[u8]) {
     }
 }
 
-/// Ends a line that a task's output left open, so that Remuda's words begin a line of their own.
+/// Terminates an unfinished line of task output, so that Remuda's messages start on a new line.
 pub(crate) fn end_line() {
     if IS_LINE_OPEN.swap(false, Ordering::Relaxed) {
-        // A missing reader is no reason to stop.
+        // Ignore a closed standard error.
         let _ = writeln!(std::io::stderr());
     }
 }
 
-/// Says something on standard error that is no failure.
+/// Prints a note on standard error.
 pub(crate) fn note(text: &str) {
     end_line();
-    // Nobody who reads it is no reason to stop.
+    // Ignore a closed standard error.
     let label = style::Stream::Error.paint(style::note(), "note:");
     let _ = writeln!(std::io::stderr(), "{label} {text}");
 }

@@ -1,12 +1,12 @@
-//! Colours: on a terminal whose user did not ask for none (`NO_COLOR`), and never alone: what they
-//! tell is there as a word as well.
+//! Colours output on a terminal, unless `NO_COLOR` is set. A colour only repeats information that
+//! the text already has.
 
 use std::ffi::OsStr;
 use std::io::{IsTerminal, stderr, stdout};
 
 use clap::builder::styling::{AnsiColor, Style, Styles};
 
-/// Something that colours are written to.
+/// An output stream that may support colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stream {
     /// Standard output.
@@ -25,7 +25,7 @@ impl Stream {
         wants_colour(is_terminal, variable("NO_COLOR").as_deref(), variable("TERM").as_deref())
     }
 
-    /// The text in this style where the stream has colours, else as it is.
+    /// Applies a style to the text if the stream supports colours.
     pub(crate) fn paint(self, style: Style, text: &str) -> String {
         if self.has_colour() { format!("{style}{text}{style:#}") } else { text.to_owned() }
     }
@@ -36,7 +36,7 @@ fn wants_colour(is_terminal: bool, no_color: Option<&OsStr>, term: Option<&OsStr
     is_terminal && !is_refused && term.is_none_or(|it| it != "dumb")
 }
 
-/// The colours of help and of wrong usage.
+/// Returns the styles for help and usage errors.
 pub(crate) fn help() -> Styles {
     Styles::styled()
         .header(AnsiColor::Green.on_default().bold())
@@ -48,22 +48,22 @@ pub(crate) fn help() -> Styles {
         .invalid(AnsiColor::Yellow.on_default())
 }
 
-/// The word before an error.
+/// Returns the style of the `error:` label.
 pub(crate) fn error() -> Style {
     AnsiColor::Red.on_default().bold()
 }
 
-/// The word before what to do about it.
+/// Returns the style of the `hint:` label.
 pub(crate) fn hint() -> Style {
     AnsiColor::Cyan.on_default().bold()
 }
 
-/// The word before something that is no failure.
+/// Returns the style of the `note:` label.
 pub(crate) fn note() -> Style {
     AnsiColor::Yellow.on_default().bold()
 }
 
-/// The style of a state of a job, task or tier; no style for a word that is none.
+/// Returns the style for the state of a job, task or tier. Other words get no style.
 pub(crate) fn state(word: &str) -> Style {
     match word {
         "done" | "ok" => AnsiColor::Green.on_default(),
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colours_are_for_terminals_whose_users_want_them() {
+    fn colours_are_used_on_terminals_unless_disabled() {
         let text = |it: &'static str| Some(OsStr::new(it));
         assert!(wants_colour(true, None, text("xterm")));
         assert!(wants_colour(true, text(""), None), "an empty NO_COLOR asks for nothing");
