@@ -1,6 +1,6 @@
-//! Names of files and trees: setting, following, listing and removing them.
+//! Sets, resolves, lists and removes the names of files and trees.
 //!
-//! What a name and its value look like is [`proto::name`]'s matter.
+//! See [`proto::name`] for the format of a name and its value.
 
 use proto::ids::LogIndex;
 use proto::name::{self, Pointer};
@@ -10,24 +10,25 @@ use crate::error::ClientError;
 use crate::logic::answers::KeyValue;
 use crate::logic::jobs::{Compare, Write};
 
-/// A name and what it points to.
+/// A name and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     /// The name.
     pub name: String,
-    /// What it points to.
+    /// The target.
     pub pointer: Pointer,
     /// Log index of its last change.
     pub version: LogIndex,
 }
 
 impl Client {
-    /// Points a name to a file or tree, whatever it pointed to before. `stored_round` is the
-    /// [`stamp`](crate::logic::transfer::PutReport::stamp) of its put; 0 for what something else
-    /// refers to as well.
+    /// Points a name at a file or tree, replacing any previous target.
+    ///
+    /// `stored_round` is the [`stamp`](crate::logic::transfer::PutReport::stamp) of the target's
+    /// put, or 0 if something else already refers to the target.
     ///
     /// # Errors
-    /// [`ClientError::Name`] for what may be no name, and those of [`Client::transact`].
+    /// [`ClientError::Name`] for an invalid name, and the errors of [`Client::transact`].
     pub fn set_name(
         &self,
         name: &str,
@@ -37,10 +38,11 @@ impl Client {
         self.set_name_as(name, pointer, 0o644, stored_round)
     }
 
-    /// As [`Client::set_name`]. The name remembers the permissions of a program or a private file.
+    /// Works like [`Client::set_name`], and also stores the permissions of an executable or private
+    /// file.
     ///
     /// # Errors
-    /// As [`Client::set_name`].
+    /// See [`Client::set_name`].
     pub fn set_name_as(
         &self,
         name: &str,
@@ -63,13 +65,13 @@ impl Client {
         }
     }
 
-    /// What a name points to.
+    /// Looks up the target of a name.
     ///
     /// # Errors
-    /// [`ClientError::NoName`] where there is none; [`ClientError`].
+    /// [`ClientError::NoName`] if the name does not exist, or another [`ClientError`].
     pub fn name(&self, name: &str) -> Result<Named, ClientError> {
         let key = name::key(name)?;
-        // Among the keys that begin so, the key itself is the first.
+        // A key sorts first among all keys that start with it.
         let first = self.keys(&key, &[], 1)?.items.into_iter().next();
         match first.filter(|it| it.key == key) {
             Some(found) => named(&found),
@@ -77,7 +79,7 @@ impl Client {
         }
     }
 
-    /// The permissions that a name remembers of its file.
+    /// Returns the file permissions that are stored with a name, if any.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -92,7 +94,8 @@ impl Client {
         Ok(found.and_then(mode).map(u16::from_le_bytes))
     }
 
-    /// Names that begin so, in order of their bytes, behind another one (empty for the first).
+    /// Lists the names that start with `prefix` and sort after `after`, in byte order. An empty
+    /// `after` starts at the first name.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -110,11 +113,11 @@ impl Client {
         Ok(Page { items, next })
     }
 
-    /// Removes a name; what it points to stays.
+    /// Removes a name but not its target.
     ///
     /// # Errors
-    /// [`ClientError::NoName`] where there is none, [`ClientError::NameChanged`] where somebody
-    /// else set it meanwhile.
+    /// [`ClientError::NoName`] if the name does not exist, or [`ClientError::NameChanged`] if
+    /// another client set it meanwhile.
     pub fn remove_name(&self, name: &str) -> Result<(), ClientError> {
         let found = self.name(name)?;
         let key = name::key(name)?;
@@ -129,7 +132,8 @@ impl Client {
     }
 }
 
-/// The key of a name's permissions. Its value is the name's value, then the mode (16 bits, little-endian).
+/// Returns the key of a name's permissions. The value under that key is the name's value followed
+/// by the mode (16 bits, little-endian).
 fn mode_key(name: &str) -> Vec<u8> {
     format!("mode/{name}").into_bytes()
 }
@@ -147,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_with_its_value_is_a_name_or_an_error() {
+    fn a_key_and_value_decode_to_a_name_or_an_error() {
         let pointer = Pointer { is_tree: false, file: FileId(3), length: 4 };
         let key = name::key("data").unwrap();
         let good = KeyValue { key, value: pointer.encode(), version: LogIndex(9) };

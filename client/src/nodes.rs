@@ -1,8 +1,8 @@
-//! Asking every node of a cluster how it is.
+//! Queries every node of a cluster for its status.
 //!
-//! The masters say which nodes there are and none of them whether it lives: that only the node
-//! itself can tell. So it also works while the masters have no leader, with a roster that may be a
-//! little old then. What the answers mean for the cluster is whoever's who asks.
+//! The masters list the nodes, but only a node itself can show that it is alive. The survey
+//! therefore also works while the masters have no leader, with a roster that may be slightly stale.
+//! The caller interprets the answers.
 
 use proto::ids::{Incarnation, LogIndex, NodeId};
 use proto::messages::file::{StorageCounters, StorageQuery, StorageSpace};
@@ -20,45 +20,45 @@ use crate::logic::answers::{Answer, AnswerReader, NodeSummary};
 use crate::logic::jobs::Request;
 use crate::logic::session::CallFailure;
 
-/// A roster as new as the first entry of a log: any master answers with the one that it has, also
+/// The lowest log index. With it as `seen_index`, any master replies with its own roster, even
 /// without a leader.
 const ANY_STATE: u64 = 1;
 
-/// A node of the roster and what it says of itself.
+/// A node of the roster and the status that it reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
     /// The node.
     pub node: NodeSummary,
-    /// What it published last, a JSON object; empty where it published nothing yet. `None` where
-    /// the node does not answer.
+    /// The last status that the node published, as a JSON object. Empty if it has published none,
+    /// and `None` if it does not reply.
     pub status: Option<String>,
-    /// What a storage node that answers has; `None` of others.
+    /// The disk usage of a storage node that replies, and `None` for all other nodes.
     pub storage: Option<StorageState>,
 }
 
-/// What a storage node has.
+/// The disk usage and counters of a storage node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageState {
-    /// Bytes of the file system that holds its data folder.
+    /// The size in bytes of the file system that holds the data folder.
     pub total_bytes: u64,
-    /// Bytes that are free there.
+    /// The free bytes on that file system.
     pub free_bytes: u64,
-    /// What it holds, and what it did since its start.
+    /// The counters for the node's content and for its activity since it started.
     pub counters: StorageCounters,
 }
 
-/// Asks every node of the cluster how it is, that has nodes, of any tier, at these addresses.
-/// Takes a few seconds where nodes do not answer.
+/// Queries every node of a cluster for its status. `addresses` may be nodes of any tier. Takes a
+/// few seconds if some nodes do not reply.
 ///
 /// # Errors
-/// [`ClientError::Call`] where no master answers; [`ClientError::Network`] and
-/// [`ClientError::Start`] where the process gets no socket or no randomness.
+/// [`ClientError::Call`] if no master answers. [`ClientError::Network`] or [`ClientError::Start`]
+/// if the process cannot get a socket or random numbers.
 pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
     let mut direct = Direct::new()?;
     let began = direct.now();
     let mut roster = read_roster(&mut direct, addresses);
     if roster.is_none() {
-        // Nodes of other tiers name the masters.
+        // Nodes of other tiers report the addresses of the masters.
         let named = direct.masters().to_vec();
         let new: Vec<String> = named.into_iter().filter(|it| !addresses.contains(it)).collect();
         roster = read_roster(&mut direct, &new);
@@ -91,33 +91,34 @@ fn ask_storage(direct: &mut Direct, nodes: &[NodeSummary]) -> Vec<Option<Storage
 }
 
 impl Client {
-    /// Which of these nodes answer at present.
+    /// Pings the nodes and returns, for each, whether it replied.
     ///
     /// # Errors
-    /// [`ClientError::Network`] and [`ClientError::Start`] where the process gets no socket or no
-    /// randomness.
+    /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket or
+    /// random numbers.
     pub fn answering(&self, nodes: &[NodeSummary]) -> Result<Vec<bool>, ClientError> {
         let request = encode(&Ping::default(), &[]);
         let answers = ask_each(&mut Direct::new()?, nodes, &request, |_| Ok(()));
         Ok(answers.iter().map(Option::is_some).collect())
     }
 
-    /// What these nodes published of themselves last, a JSON object each, which is empty where that
-    /// is nothing yet; `None` for one that does not answer.
+    /// Returns the last status that each node published, as a JSON object. The string is empty if
+    /// the node has published none, and `None` if it does not reply.
     ///
     /// # Errors
-    /// As [`Client::answering`].
+    /// See [`Client::answering`].
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
         Ok(ask_statuses(&mut Direct::new()?, nodes))
     }
 
-    /// Takes a worker, balancer or storage node that left for good out of the roster, in the
-    /// incarnation that is gone. Whether it still answers is the caller's to ask before, by
-    /// [`Client::answering`]: one that is alive registers again within seconds. Returns the log
-    /// index of the change.
+    /// Removes one incarnation of a permanently lost worker, balancer or storage node from the
+    /// roster. Returns the log index of the change.
+    ///
+    /// Check with [`Client::answering`] first: a live node registers again within seconds.
     ///
     /// # Errors
-    /// [`ClientError`]; among them that it has a seat, was started again, or is not in the roster.
+    /// [`ClientError`], for example if the node has a role in a balancer group, has restarted, or
+    /// is not in the roster.
     pub fn forget_node(
         &self,
         node: NodeId,
@@ -129,10 +130,10 @@ impl Client {
         }
     }
 
-    /// The storage nodes with what they have; `None` for one that does not answer.
+    /// Returns the storage nodes with their disk usage, or `None` for a node that does not reply.
     ///
     /// # Errors
-    /// [`ClientError`] where the masters do not say which nodes there are.
+    /// [`ClientError`] if the masters do not provide the list of nodes.
     pub fn storage(&self) -> Result<Vec<(NodeSummary, Option<StorageState>)>, ClientError> {
         let mut nodes = self.nodes()?;
         nodes.retain(|node| node.role == Role::Storage);
@@ -141,14 +142,15 @@ impl Client {
     }
 }
 
-/// True where the node itself answered, and not one that has its address by now. A master that was
-/// replaced has its successor's address: that one speaks for it.
+/// Returns true if the reply is from the node itself, not from another node that now has its
+/// address. Any master is accepted, because a replaced master is listed with its successor's
+/// address.
 fn is_of(record: &Record<'_>, node: &NodeSummary) -> bool {
     record.node() == node.node || node.role == Role::Master
 }
 
-/// What each of these nodes answers to the same question; `None` of one that does not, or not so that it
-/// can be read.
+/// Sends the same request to all nodes and returns their replies. A missing or unreadable reply is
+/// `None`.
 pub(crate) fn ask_each<T>(
     direct: &mut Direct,
     nodes: &[NodeSummary],
@@ -168,7 +170,7 @@ pub(crate) fn ask_each<T>(
     answers
 }
 
-/// The newest roster of the masters among the nodes at these addresses.
+/// Returns the newest roster that any master at these addresses has.
 fn read_roster(direct: &mut Direct, addresses: &[String]) -> Option<Vec<NodeSummary>> {
     let request = encode(&NodeList { seen_index: ANY_STATE, ..NodeList::default() }, &[]);
     let mut readers = vec![AnswerReader::of(&Request::Nodes); addresses.len()];
@@ -187,14 +189,14 @@ fn read_roster(direct: &mut Direct, addresses: &[String]) -> Option<Vec<NodeSumm
                 }
                 Took::All
             }
-            // What cannot be read is as good as silence.
+            // Treat an unreadable reply as a missing reply.
             Ok(Some(_)) | Err(_) => Took::All,
         }
     });
     newest.map(|(_, nodes)| nodes)
 }
 
-/// The newest status of a snapshot; empty where there is none.
+/// Returns the newest status in a snapshot, or an empty string if there is none.
 fn read_status(record: &Record<'_>) -> Result<String, RecordError> {
     let (_, [records]) = record.open::<TelemetrySnapshot, 1>()?;
     let mut newest = String::new();

@@ -1,7 +1,7 @@
-//! What tasks wrote, read from storage.
+//! Reads the outputs of tasks from storage.
 //!
-//! Which segments hold it, and how they are read, is `sections.rs`. Writing outputs into a folder is
-//! `outputs/get.rs`; what a running task prints is not on storage yet.
+//! See `sections.rs` for finding and reading the segments, and `outputs/get.rs` for writing outputs
+//! to a folder. The output of a running task is not on storage yet.
 
 mod get;
 mod lineage;
@@ -22,23 +22,23 @@ use crate::logic::jobs::JobSelector;
 use crate::sections::Sections;
 
 impl Client {
-    /// What tasks of a job wrote, task by task, as their results were recorded. Tasks that wrote
-    /// nothing are left out, and so are those without an outcome.
+    /// Returns a reader of the recorded outputs of a job's tasks, one task at a time. It skips
+    /// tasks without outputs or without an outcome.
     #[must_use]
     pub fn outputs(&self, job: JobId, tasks: Range<u64>) -> Outputs<'_> {
         Outputs { client: self, sections: self.sections(job, tasks), ready: VecDeque::new() }
     }
 
-    /// What one task wrote; nothing where it wrote nothing.
+    /// Returns the outputs of one task, which may be empty.
     ///
     /// # Errors
-    /// [`ClientError::NoTask`], [`ClientError::NotEnded`] where it has no outcome yet, and
-    /// [`ClientError`].
+    /// [`ClientError::NoTask`], [`ClientError::NotEnded`] if the task has no outcome yet, or
+    /// another [`ClientError`].
     pub fn task_outputs(&self, job: JobId, task: TaskIndex) -> Result<Vec<Output>, ClientError> {
         if task.0 >= self.status(JobSelector::Id(job))?.task_count {
             return Err(ClientError::NoTask { job, task });
         }
-        // Asked first: an outcome never comes before what it names.
+        // Query the outcome first: it is never recorded before its outputs.
         let outcome = self.outcomes(job, task.0, 1)?.items.into_iter().next();
         let state = outcome.map_or(TaskState::Queued, |run| run.state);
         if !matches!(state, TaskState::Done | TaskState::Failed) {
@@ -48,11 +48,11 @@ impl Client {
         Ok(found.map(|found| found.outputs).unwrap_or_default())
     }
 
-    /// What one task wrote at a path. Its streams stand at `stdout` and `stderr` and are there also
-    /// where it printed nothing.
+    /// Returns the output of one task at a path. The streams have the paths `stdout` and `stderr`,
+    /// and exist even if they are empty.
     ///
     /// # Errors
-    /// As [`Client::task_outputs`], and [`ClientError::NoOutput`].
+    /// [`ClientError::NoOutput`], and the errors of [`Client::task_outputs`].
     pub fn output_at(
         &self,
         job: JobId,
@@ -66,7 +66,7 @@ impl Client {
         })
     }
 
-    /// The bytes of an output that fit into memory; of a link, what it points to.
+    /// Reads an output into memory. For a link, returns its target.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -78,7 +78,7 @@ impl Client {
     }
 }
 
-/// Where an output stands among what its task wrote: its name, or that of its stream.
+/// Returns the path of an output within its task: the file name, or the name of the stream.
 #[must_use]
 pub fn output_path(output: &Output) -> &[u8] {
     match output.kind {
@@ -88,7 +88,7 @@ pub fn output_path(output: &Output) -> &[u8] {
     }
 }
 
-/// Bytes of an output.
+/// Returns the length of an output in bytes.
 #[must_use]
 pub fn output_length(output: &Output) -> u64 {
     match &output.content {
@@ -97,12 +97,12 @@ pub fn output_length(output: &Output) -> u64 {
     }
 }
 
-/// What stands at a path among what a task wrote.
+/// The output of a task at one path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutputAt {
     /// A file, a stream or a link.
     One(Output),
-    /// A folder, with names from there on.
+    /// The content of a folder, with names relative to that folder.
     Folder(Vec<Output>),
 }
 
@@ -137,7 +137,7 @@ fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
     Some(OutputAt::One(Output { kind, name: Vec::new(), mode: 0, is_cut: false, content }))
 }
 
-/// What tasks wrote, task by task.
+/// A reader of outputs, one task at a time.
 pub struct Outputs<'a> {
     client: &'a Client,
     sections: Sections<'a>,
@@ -145,7 +145,7 @@ pub struct Outputs<'a> {
 }
 
 impl Outputs<'_> {
-    /// The next task that wrote something; `None` where there are no more at present.
+    /// Returns the next task that has outputs, or `None` if no more are available now.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -163,7 +163,8 @@ impl Outputs<'_> {
     }
 }
 
-/// What counts of a section: of each task that does the outputs of its last attempt.
+/// Returns the outputs of the last attempt of each task in a section for which `counts` returns
+/// true.
 pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> Vec<TaskOutputs> {
     let mut found: Vec<TaskOutputs> = Vec::new();
     for output in section.outputs() {
@@ -171,7 +172,7 @@ pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> V
         if !counts(task) {
             continue;
         }
-        // Each attempt with an outcome has an entry, also one that wrote nothing.
+        // Every attempt with an outcome has an entry, even if it wrote nothing.
         let behind = section.entries.partition_point(|entry| entry.task_index <= task);
         let entry = behind.checked_sub(1).and_then(|at| section.entries.get(at));
         if entry.is_none_or(|it| (it.task_index, it.attempt) != (task, output.attempt)) {
@@ -189,7 +190,7 @@ pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> V
     found
 }
 
-/// An output of a segment as a value of its own.
+/// Copies an output out of its segment.
 #[must_use]
 pub fn owned_output(output: &OutputRef<'_>) -> Output {
     let content = match output.content {

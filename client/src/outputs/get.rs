@@ -1,8 +1,8 @@
-//! What tasks wrote to a local folder.
+//! Writes the outputs of tasks to a local folder.
 //!
-//! As with trees, everything is made inside one new folder that gets its name when it is complete.
-//! The names come from whoever made the segment, so they are checked once more as a whole: nothing
-//! may lie inside what is no folder, else a link could lead a file out of its task's folder.
+//! As with trees, everything is created in a new folder that is renamed when it is complete. The
+//! names in a segment are not trusted, so they are checked again as a set. No output may be inside
+//! a non-folder; otherwise a link could place a file outside its task's folder.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -22,18 +22,18 @@ use crate::partial::Partial;
 use crate::tree::TreeProgress;
 use crate::tree::get::{Fetching, Finish, fill_new_folder};
 
-/// The mode of a folder that only lies on the way to an output.
+/// The mode of an implicit parent folder of an output.
 const FOLDER_MODE: u16 = 0o777;
 /// The mode of a stream.
 const STREAM_MODE: u16 = 0o666;
 
 impl Client {
-    /// Writes what all tasks of a job wrote into the folder `to`, which is absent or an empty
-    /// folder: a folder for each task that wrote something, named by its index. Where the job is
-    /// not final, what is there so far.
+    /// Writes the outputs of all tasks of a job into the folder `to`, which must be absent or
+    /// empty. Each task with outputs gets a subfolder named by its index. If the job is not final,
+    /// writes the outputs recorded so far.
     ///
     /// # Errors
-    /// [`ClientError`]; nothing of it is left then.
+    /// [`ClientError`]. A failed download leaves nothing behind.
     pub fn get_job_outputs(
         &self,
         job: JobId,
@@ -53,10 +53,10 @@ impl Client {
         })
     }
 
-    /// Writes one file or stream of a task to a path, which is made or replaced in one step.
+    /// Writes one file or stream of a task to a path, which is created or replaced atomically.
     ///
     /// # Errors
-    /// [`ClientError`]; nothing of it is left then.
+    /// [`ClientError`]. A failed download leaves nothing behind.
     pub fn get_output(
         &self,
         output: &Output,
@@ -78,10 +78,10 @@ impl Client {
         }
     }
 
-    /// Writes outputs of one task into the folder `to`, which is absent or an empty folder.
+    /// Writes outputs of one task into the folder `to`, which must be absent or empty.
     ///
     /// # Errors
-    /// [`ClientError`]; nothing of it is left then.
+    /// [`ClientError`]. A failed download leaves nothing behind.
     pub fn get_outputs(
         &self,
         outputs: &[Output],
@@ -139,14 +139,14 @@ pub(super) fn write(
     Ok(())
 }
 
-/// What is made under a name.
+/// An entry to create at a path.
 enum Planned<'a> {
     Folder(u16),
     OnTheWay,
     Output(&'a Output),
 }
 
-/// What is made, folders before what lies inside.
+/// Returns the entries to create, with each folder before its content.
 fn plan(outputs: &[Output]) -> Result<BTreeMap<&[u8], Planned<'_>>, ClientError> {
     let wrong =
         |name: &[u8]| ClientError::OutputNames { name: String::from_utf8_lossy(name).into_owned() };
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_come_before_what_lies_inside() {
+    fn folders_come_before_their_content() {
         let outputs = [
             output(OutputKind::File, "a/b/c"),
             output(OutputKind::Folder, "a/b-c"),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_lies_inside_a_link_a_file_or_a_stream() {
+    fn no_output_may_be_inside_a_link_a_file_or_a_stream() {
         for (kind, outer) in
             [(OutputKind::Link, "a"), (OutputKind::File, "a"), (OutputKind::Stdout, "")]
         {

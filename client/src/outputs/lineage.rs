@@ -1,4 +1,5 @@
-//! The results of a job together with its retries: every task that is done, under its first index.
+//! Combines the results of a job and its retries: every task that is done, under its index in the
+//! original job.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -26,20 +27,20 @@ use crate::tree::get::{Fetching, Finish, Modes, fill_new_folder};
 pub struct Lineage {
     original: JobId,
     task_count: u64,
-    /// The numbers of the original, if they were chosen.
+    /// The task numbers of the original job, if it has only a selection of an array.
     chosen: Option<Retry>,
-    /// Each retry and its tasks, the oldest first.
+    /// Each retry and its tasks, oldest first.
     retries: Vec<(JobId, Retry)>,
 }
 
 impl Lineage {
-    /// The index in the original of a task of a retry.
+    /// Maps a task of a retry to its index in the original job.
     fn first_index(&self, retry: &Retry, task: u64) -> Option<u64> {
         let origin = retry.origin(TaskIndex(task))?;
         Some(self.chosen.as_ref().map_or(Some(origin), |it| it.position(origin))?.0)
     }
 
-    /// Each job that has a task of the original, with the task's index there.
+    /// Returns each job that contains a task of the original, with the task's index in that job.
     fn holders(&self, task: TaskIndex) -> impl Iterator<Item = (JobId, TaskIndex)> {
         let origin = self.chosen.as_ref().map_or(Some(task), |it| it.origin(task));
         let retries = self
@@ -51,7 +52,7 @@ impl Lineage {
 }
 
 impl Client {
-    /// Finds the original of a job, and all retries of that.
+    /// Finds the original of a job and all retries of that original.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -78,7 +79,8 @@ impl Client {
         })
     }
 
-    /// The numbers of a job that has only some of an array's, as with `--array 1,3,7`.
+    /// Returns the task numbers of a job that has only a selection of an array, as with `--array
+    /// 1,3,7`.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -86,8 +88,8 @@ impl Client {
         Ok(self.retried_tasks(job)?.filter(|it| it.job.is_nil()))
     }
 
-    /// Fetches `TASK[/PATH]`, or all tasks if the path is empty, into the new folder `to`. Everybody may
-    /// read the files, and nobody may write them. Returns the path of the result, and its size.
+    /// Fetches `TASK[/PATH]`, or all tasks if the path is empty, into the new folder `to`. The
+    /// files are world-readable and read-only. Returns the path and the size of the result.
     ///
     /// # Errors
     /// [`ClientError::NotEnded`] for a task that is not done, and [`ClientError`].
@@ -141,11 +143,11 @@ impl Client {
         Ok((result, size))
     }
 
-    /// Stores `TASK[/PATH]`, or all tasks if the path is empty, as a file or tree that a name can keep.
-    /// Returns it with the sweep round for [`Client::set_name`].
+    /// Stores `TASK[/PATH]`, or all tasks if the path is empty, as a file or tree that a name can
+    /// point to. Returns its pointer and the `stored_round` for [`Client::set_name`].
     ///
     /// # Errors
-    /// As [`Client::get_results`].
+    /// See [`Client::get_results`].
     pub fn put_results(
         &self,
         lineage: &Lineage,
@@ -217,7 +219,7 @@ impl Client {
         Err(ClientError::NotEnded { task: task.0, state })
     }
 
-    /// Visits each task that is done and wrote something, once.
+    /// Calls `visit` once for each task that is done and has outputs.
     fn each_result(
         &self,
         lineage: &Lineage,

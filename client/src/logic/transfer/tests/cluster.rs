@@ -1,5 +1,5 @@
-//! Storage nodes as the tests need them: they keep blocks in a map, answer what they are told to,
-//! and are reached after a tenth of a millisecond.
+//! Fake storage nodes for the transfer tests. They keep blocks in a map, misbehave on command, and
+//! have a latency of 0.1 ms.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,19 +22,19 @@ use super::super::{GetId, Output, PutId, PutReport, PutTerms, Transfer, Transfer
 use crate::logic::files::{BlockSource, FilePlan, FilePlanner};
 use crate::logic::rings::{OlderVersion, RingAnswer};
 
-/// One way.
+/// The one-way latency.
 const LATENCY: Duration = Duration::from_micros(100);
 
-/// What a node does with requests.
+/// How a node handles requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Mood {
-    /// Answers.
+    /// Replies normally.
     Well,
-    /// Hears and says nothing.
+    /// Never replies.
     Silent,
-    /// Refuses everything that stores.
+    /// Refuses all puts and queries.
     Refuses(ErrorCode),
-    /// Says `busy` to so many requests, then it is well.
+    /// Replies `busy` to this many requests, then replies normally.
     Busy(u32),
     /// Sends wrong bytes.
     Damaged,
@@ -48,12 +48,12 @@ pub(super) struct FakeNode {
     pub(super) queries: u32,
     pub(super) puts: u32,
     pub(super) gets: u32,
-    /// How often it took on a block.
+    /// How often the node stored each block.
     pub(super) taken: BTreeMap<BlockId, u32>,
-    /// Replicas that it was told a block is to have.
+    /// The requested replica count of each block.
     pub(super) wanted: BTreeMap<BlockId, u8>,
     pub(super) ring_version: u64,
-    /// How often it got a new address.
+    /// How often the node changed its address.
     pub(super) moves: u32,
 }
 
@@ -65,16 +65,16 @@ enum Delivery {
     Ring,
 }
 
-/// A transfer, its nodes, and the time in which they live.
+/// A transfer, its nodes, and a simulated clock.
 pub(super) struct Cluster {
     pub(super) transfer: Transfer,
     pub(super) now: Instant,
     pub(super) nodes: BTreeMap<NodeId, FakeNode>,
     pub(super) version: u64,
     pub(super) replicas: usize,
-    /// Members that the masters tell of.
+    /// The members of the newest ring.
     pub(super) members: Vec<NodeId>,
-    /// Versions before it, the newest first, with their members and what goes by them.
+    /// The older versions, newest first, with their members and their use.
     pub(super) older: Vec<(u64, Vec<NodeId>, RingUse)>,
     pub(super) ring_fetches: u32,
     pub(super) stored: BTreeMap<PutId, Result<PutReport, TransferError>>,
@@ -83,9 +83,10 @@ pub(super) struct Cluster {
     pub(super) uses_up: bool,
     pub(super) masters_are_silent: bool,
     pub(super) reads: u32,
-    /// The machines of the nodes that say where they are.
+    /// The machine of each node that reports one.
     pub(super) machines: BTreeMap<NodeId, MachineId>,
-    /// Whether files of nodes on this machine can be opened, and how often that was tried.
+    /// True if the files of nodes on this machine can be opened, and the number of attempts to open
+    /// one.
     pub(super) files: (bool, u32),
     steps: usize,
     sources: BTreeMap<PutId, (FilePlan, Vec<u8>)>,
@@ -171,7 +172,7 @@ impl Cluster {
         format!("tcp://{}:{}", self.nodes[&node].moves, node.0)
     }
 
-    /// The nodes adopt the masters' ring of the next version.
+    /// Creates the next ring version, which all nodes adopt at once.
     pub(super) fn next_ring(&mut self, members: Vec<NodeId>) {
         self.version += 1;
         self.members = members;
@@ -206,7 +207,7 @@ impl Cluster {
         get
     }
 
-    /// The bytes of a get that has ended well.
+    /// Returns the bytes of a successful get.
     pub(super) fn content(&self, get: GetId) -> Vec<u8> {
         let length = self.fetched[&get].clone().unwrap();
         let mut pieces = self.pieces.get(&get).cloned().unwrap_or_default();
@@ -221,12 +222,12 @@ impl Cluster {
         content
     }
 
-    /// How many nodes have a block.
+    /// Returns the number of nodes that have a block.
     pub(super) fn replicas_of(&self, block: BlockId) -> usize {
         self.nodes.values().filter(|node| node.blocks.contains_key(&block)).count()
     }
 
-    /// Lets time pass until nothing is under way; returns how long that was.
+    /// Runs until the transfer is idle and returns the elapsed time.
     pub(super) fn run(&mut self) -> Duration {
         let began = self.now;
         for _ in 0..10_000_000 {
@@ -238,7 +239,7 @@ impl Cluster {
         panic!("it never ends");
     }
 
-    /// Goes to the next deadline of a transfer that has nothing under way; false where it has none.
+    /// Advances an idle transfer to its next deadline. Returns false if it has none.
     pub(super) fn rest(&mut self) -> bool {
         let Some(due) = self.transfer.next_deadline(self.now) else { return false };
         let mut effects = Vec::new();
@@ -248,10 +249,10 @@ impl Cluster {
         true
     }
 
-    /// The next thing that happens; false where nothing will.
+    /// Processes the next event. Returns false if there is none.
     pub(super) fn step(&mut self) -> bool {
         self.take_outputs();
-        // Looking at everything costs more, the more there is.
+        // The check gets slower with more puts, so run it less often.
         self.steps += 1;
         let often = 1 + self.sources.len() * self.sources.len() / 1000;
         if self.steps.is_multiple_of(often) {
@@ -334,7 +335,7 @@ impl Cluster {
                 NetworkEffect::Open { link, address } => {
                     let number = address.rsplit_once(':').unwrap().1.parse().unwrap();
                     let node = id(number);
-                    // Nobody is where the node was before it moved.
+                    // No node listens at an old address.
                     if address == self.address(node) {
                         self.links.insert(link, node);
                         self.wire.push_back((due, Delivery::Connected(link, node, false)));
@@ -393,13 +394,13 @@ impl Cluster {
         }
     }
 
-    /// A node is reached elsewhere from now on.
+    /// Gives a node a new address.
     pub(super) fn move_node(&mut self, number: u128) {
         self.node(number).moves += 1;
         self.links.retain(|_, at| *at != id(number));
     }
 
-    /// A node is restarted: what is on its way to it or from it is lost, what it stored is not.
+    /// Restarts a node. Messages in flight to or from it are lost; its blocks remain.
     pub(super) fn restart(&mut self, number: u128) {
         let node = id(number);
         self.wire.retain(|(_, delivery)| match delivery {
@@ -419,7 +420,7 @@ fn sender(link: Link, node: NodeId) -> Sender {
 }
 
 impl FakeNode {
-    /// What it has of a block.
+    /// Returns the bytes of a block, corrupted if the node is damaged.
     fn content(&self, block: BlockId) -> Option<Vec<u8>> {
         let mut content = self.blocks.get(&block)?.1.clone();
         if self.mood == Mood::Damaged {

@@ -1,4 +1,7 @@
-//! Transfers against storage nodes that die, refuse, lie, fill up and learn new rings.
+//! Tests of transfers against storage nodes that die, refuse, send wrong bytes, fill up and change
+//! rings.
+//!
+//! `cluster.rs` has the fake nodes, and `rings.rs` has the tests of ring changes.
 
 mod cluster;
 mod rings;
@@ -20,7 +23,7 @@ fn block_of(content: &[u8]) -> BlockId {
     Digest::of(BlockKind::Content, content).block_id()
 }
 
-/// Owners of a file of one block, in order, then the candidates.
+/// Returns the owners of a single-block file in order, followed by the candidates.
 fn places(cluster: &Cluster, content: &[u8]) -> Vec<u128> {
     let ring = cluster.ring();
     let partition = ring.ring.partition_of(block_of(content));
@@ -51,7 +54,7 @@ fn a_file_is_stored_on_its_owners_and_read_back() {
         let get = cluster.get(file, 0..u64::MAX);
         cluster.run();
         assert_eq!(cluster.content(get), content, "{length} bytes");
-        // A second time nothing is sent.
+        // A second put sends nothing.
         let (_, again) = cluster.put(&content);
         cluster.run();
         let report = cluster.stored[&again].clone().unwrap();
@@ -96,7 +99,7 @@ fn equal_blocks_of_a_file_are_sent_once() {
     let (file, put) = cluster.put(&content);
     cluster.run();
     let report = cluster.stored[&put].clone().unwrap();
-    // Zeros, the one that is not, and the manifest.
+    // Three blocks are sent: the zeros, the nonzero block, and the manifest.
     assert_eq!((report.block_count, report.present_count), (7, 4));
     let manifest = (24 + 6 * 32) as u64;
     assert_eq!(report.sent_bytes, 2 * (2 * BLOCK_BYTES as u64 + manifest));
@@ -124,7 +127,7 @@ fn many_small_files_share_their_round_trips() {
 }
 
 #[test]
-fn a_dead_owners_place_is_taken_by_the_next() {
+fn a_block_of_a_dead_owner_is_handed_off_to_the_next_node() {
     let mut cluster = Cluster::new(5, 2);
     let content = bytes(1000, 3);
     let places = places(&cluster, &content);
@@ -136,7 +139,7 @@ fn a_dead_owners_place_is_taken_by_the_next() {
     let block = block_of(&content);
     assert_eq!(cluster.node(places[2]).hand_offs.get(&block), Some(&id(places[1])));
     assert_eq!(cluster.replicas_of(block), 2);
-    // It is known to be dead: what follows does not wait for it.
+    // The node is known to be dead, so later puts do not wait for it.
     let other = bytes(1000, 4);
     let (_, put) = cluster.put(&other);
     let time = cluster.run();
@@ -151,7 +154,7 @@ fn a_dead_owners_place_is_taken_by_the_next() {
 }
 
 #[test]
-fn many_files_go_past_a_frozen_node() {
+fn many_files_are_transferred_despite_a_frozen_node() {
     let mut cluster = Cluster::new(3, 2);
     cluster.node(2).mood = Mood::Silent;
     let puts: Vec<_> = (0..2_000u32).map(|at| cluster.put(&at.to_le_bytes())).collect();
@@ -165,11 +168,11 @@ fn many_files_go_past_a_frozen_node() {
 }
 
 #[test]
-fn a_node_that_dies_while_blocks_are_on_their_way_is_replaced() {
+fn a_node_that_dies_with_blocks_in_flight_is_replaced() {
     let mut cluster = Cluster::new(4, 2);
     let content = bytes(3 * BLOCK_BYTES, 5);
     let (file, put) = cluster.put(&content);
-    // The questions are answered; then one node falls silent.
+    // Wait until the queries are answered, then make one node unresponsive.
     while cluster.nodes.values().all(|node| node.puts == 0) {
         assert!(cluster.step());
     }
@@ -182,7 +185,7 @@ fn a_node_that_dies_while_blocks_are_on_their_way_is_replaced() {
 }
 
 #[test]
-fn a_restarted_node_is_asked_again_at_once() {
+fn a_restarted_node_gets_its_requests_again_at_once() {
     let mut cluster = Cluster::new(2, 2);
     let content = bytes(2 * BLOCK_BYTES, 6);
     let (file, put) = cluster.put(&content);
@@ -214,7 +217,7 @@ fn too_few_nodes_are_an_error_and_never_a_success() {
     let time = cluster.run();
     assert!(matches!(cluster.stored[&put], Err(TransferError::Unavailable { .. })));
     assert!(time >= super::GIVE_UP_AFTER && time < Duration::from_secs(45), "{time}");
-    // They come back: it goes on by itself.
+    // When the nodes come back, the put continues automatically.
     let (_, put) = cluster.put(b"patient");
     for _ in 0..50 {
         cluster.step();
@@ -237,7 +240,7 @@ fn a_ring_with_fewer_nodes_than_replicas_stores_nothing() {
 }
 
 #[test]
-fn full_disks_are_passed_over_and_in_the_end_told() {
+fn full_disks_are_skipped_and_reported_if_all_are_full() {
     let mut cluster = Cluster::new(5, 2);
     let content = bytes(5000, 7);
     let places = places(&cluster, &content);
@@ -256,7 +259,7 @@ fn full_disks_are_passed_over_and_in_the_end_told() {
 }
 
 #[test]
-fn busy_nodes_are_waited_for() {
+fn busy_nodes_are_retried_after_their_pause() {
     let mut cluster = Cluster::new(2, 2);
     for node in [1, 2] {
         cluster.node(node).mood = Mood::Busy(3);
@@ -274,7 +277,7 @@ fn busy_nodes_are_waited_for() {
 }
 
 #[test]
-fn a_time_of_patience_that_was_slept_through_is_over() {
+fn a_pause_that_expired_unnoticed_is_due_at_once() {
     let mut cluster = Cluster::new(2, 2);
     for node in [1, 2] {
         cluster.node(node).mood = Mood::Busy(1);
@@ -284,7 +287,7 @@ fn a_time_of_patience_that_was_slept_through_is_over() {
         assert!(cluster.step());
     }
     assert!(cluster.step() && cluster.step());
-    // The loop was kept from running: what is due is due now, not never.
+    // The event loop was stalled. The missed deadline must be due now, not never.
     cluster.now += Duration::from_secs(1);
     assert_eq!(cluster.transfer.next_deadline(cluster.now), Some(cluster.now));
     cluster.run();
@@ -292,7 +295,7 @@ fn a_time_of_patience_that_was_slept_through_is_over() {
 }
 
 #[test]
-fn nodes_that_stay_busy_and_masters_that_stay_silent_are_given_up() {
+fn transfers_time_out_on_busy_nodes_and_unresponsive_masters() {
     let mut cluster = Cluster::new(2, 2);
     let (file, put) = cluster.put(b"x");
     cluster.run();
@@ -317,7 +320,7 @@ fn nodes_that_stay_busy_and_masters_that_stay_silent_are_given_up() {
 }
 
 #[test]
-fn what_is_only_looked_for_is_never_sent_and_one_node_that_has_it_is_enough() {
+fn a_search_sends_no_blocks_and_one_replica_is_enough() {
     let mut cluster = Cluster::new(4, 2);
     let content = bytes(5_000, 1);
     let find = |cluster: &mut Cluster| {
@@ -341,7 +344,7 @@ fn what_is_only_looked_for_is_never_sent_and_one_node_that_has_it_is_enough() {
 }
 
 #[test]
-fn final_refusals_end_a_put_with_their_code() {
+fn permanent_refusals_end_a_put_with_their_code() {
     for (code, is_expected) in [
         (
             ErrorCode::WrongDigest,
@@ -361,7 +364,7 @@ fn final_refusals_end_a_put_with_their_code() {
 }
 
 #[test]
-fn a_newer_ring_is_fetched_and_gone_by() {
+fn a_newer_ring_is_fetched_and_used() {
     let mut cluster = Cluster::new(6, 2);
     cluster.members.truncate(3);
     let old: Vec<Vec<u8>> = (0..40).map(|at| bytes(200, at)).collect();
@@ -381,7 +384,7 @@ fn a_newer_ring_is_fetched_and_gone_by() {
             assert!(cluster.node(*owner).blocks.contains_key(&block_of(content)));
         }
     }
-    // Reading what is refused under the old ring leads to the new one, too.
+    // A read that is refused under the old ring also triggers a fetch of the new one.
     cluster.next_ring((1..=5).map(id).collect());
     let (file, _) = puts[0];
     let get = cluster.get(file, 0..u64::MAX);
@@ -391,7 +394,7 @@ fn a_newer_ring_is_fetched_and_gone_by() {
 }
 
 #[test]
-fn reads_pass_over_silent_damaged_and_empty_nodes() {
+fn reads_skip_unresponsive_damaged_and_empty_nodes() {
     let mut cluster = Cluster::new(5, 3);
     let content = bytes(BLOCK_BYTES, 9);
     let (file, _) = cluster.put(&content);
@@ -436,10 +439,11 @@ fn blocks_of_this_machine_are_read_from_their_files() {
     // The manifest may be here, too.
     let opened = read(&mut cluster);
     assert!((here..=here + 1).contains(&opened), "{opened} files for {here} blocks");
-    // Wrong bytes in a file count as those of its node.
+    // Wrong bytes in a file count as wrong bytes from its node.
     cluster.node(1).mood = Mood::Damaged;
     assert!(read(&mut cluster) > 0);
-    // What cannot be opened is sent instead, and the node's other files are not tried any more.
+    // If a file cannot be opened, the node sends the block, and its other files are no longer
+    // tried.
     cluster.files.0 = false;
     assert!(read(&mut cluster) > 0);
     assert_eq!(read(&mut cluster), 0);
@@ -464,7 +468,7 @@ fn not_found_needs_the_answers_of_all_candidates() {
 }
 
 #[test]
-fn wrong_bytes_everywhere_are_never_handed_over() {
+fn wrong_bytes_from_all_nodes_are_never_delivered() {
     let mut cluster = Cluster::new(2, 2);
     let content = bytes(2 * BLOCK_BYTES, 10);
     let (file, _) = cluster.put(&content);
@@ -504,7 +508,7 @@ fn a_slow_reader_slows_the_network_down() {
 }
 
 #[test]
-fn nothing_to_store_is_stored_at_once() {
+fn an_empty_put_succeeds_at_once() {
     let mut cluster = Cluster::new(1, 1);
     let mut effects: Vec<node::logic::network::NetworkEffect> = Vec::new();
     let terms = super::PutTerms::default();
@@ -529,7 +533,7 @@ fn cancelled_transfers_leave_nothing_behind() {
 }
 
 #[test]
-fn under_all_kinds_of_trouble_what_is_stored_is_stored() {
+fn acknowledged_puts_survive_random_faults() {
     let (mut stored, mut failed) = (0, 0);
     for seed in 0..60 {
         let mut random = fastrand::Rng::with_seed(seed);
@@ -569,7 +573,7 @@ fn under_all_kinds_of_trouble_what_is_stored_is_stored() {
                 Err(_) => failed += 1,
             }
         }
-        // All are well again: whatever was acknowledged can be read.
+        // With all nodes healthy again, every acknowledged file is readable.
         for node in 1..=nodes {
             cluster.node(node).mood = Mood::Well;
         }

@@ -1,5 +1,5 @@
-//! Transfers while the ring changes: older versions that are not drained, blocks that move, nodes
-//! that lag behind or are reached elsewhere.
+//! Tests of transfers during ring changes: undrained older versions, moving blocks, and nodes that
+//! lag or change their address.
 
 use proto::ids::NodeId;
 use proto::limits::BLOCK_BYTES;
@@ -14,7 +14,7 @@ fn ids(numbers: &[u128]) -> Vec<NodeId> {
     numbers.iter().copied().map(id).collect()
 }
 
-/// Lays a block down on one node, as whoever stored it long ago.
+/// Puts a block directly on one node, as if it had been stored long ago.
 fn lay(cluster: &mut Cluster, number: u128, content: &[u8]) -> proto::ids::FileId {
     let block = block_of(content);
     cluster.node(number).blocks.insert(block, (BlockKind::Content, content.to_vec()));
@@ -22,13 +22,13 @@ fn lay(cluster: &mut Cluster, number: u128, content: &[u8]) -> proto::ids::FileI
 }
 
 #[test]
-fn a_block_that_moves_between_the_looks_is_found() {
+fn a_block_that_moves_between_two_queries_is_found() {
     let mut cluster = Cluster::new(4, 2);
     let content = bytes(500, 1);
     let places = places(&cluster, &content);
     let file = lay(&mut cluster, places[3], &content);
     let get = cluster.get(file, 0..u64::MAX);
-    // Its owners have said that they do not have it; then the last candidate hands it back.
+    // After the owners have denied having the block, the last candidate returns it to an owner.
     while places[..2].iter().any(|owner| cluster.nodes[&id(*owner)].gets == 0) {
         assert!(cluster.step());
     }
@@ -40,7 +40,7 @@ fn a_block_that_moves_between_the_looks_is_found() {
 }
 
 #[test]
-fn a_second_look_without_an_answer_is_no_certainty() {
+fn an_unanswered_second_query_does_not_prove_a_block_missing() {
     let mut cluster = Cluster::new(4, 2);
     let content = bytes(500, 2);
     let places = places(&cluster, &content);
@@ -66,7 +66,7 @@ fn blocks_are_read_while_two_older_versions_are_not_drained() {
     }
     cluster.older =
         vec![(2, ids(&[4, 5, 6]), RingUse::Blocks), (1, ids(&[1, 2, 3]), RingUse::Blocks)];
-    // Whichever node of whichever version has it: an owner, or who stood in for it.
+    // The block is found on any node of any version, whether owner or substitute.
     for number in 1..=9 {
         let content = bytes(300, number as u8);
         let file = lay(&mut cluster, number, &content);
@@ -74,7 +74,8 @@ fn blocks_are_read_while_two_older_versions_are_not_drained() {
         cluster.run();
         assert_eq!(cluster.content(get), content, "on node {number}");
     }
-    // Only registers go by the oldest one now: nobody looks there, and nobody waits for it.
+    // Only registers use the oldest version now, so reads neither query its nodes nor wait for
+    // them.
     cluster.transfer = Transfer::new(1000..2000);
     cluster.fetched.clear();
     cluster.older[1].2 = RingUse::Registers;
@@ -88,7 +89,7 @@ fn blocks_are_read_while_two_older_versions_are_not_drained() {
 }
 
 #[test]
-fn an_older_version_that_does_not_answer_leaves_it_open_whether_a_block_is_there() {
+fn an_unresponsive_node_of_an_older_version_makes_a_block_unavailable() {
     let mut cluster = Cluster::new(4, 1);
     cluster.members = ids(&[3, 4]);
     cluster.older = vec![(0, ids(&[1, 2]), RingUse::Blocks)];
@@ -101,7 +102,7 @@ fn an_older_version_that_does_not_answer_leaves_it_open_whether_a_block_is_there
 }
 
 #[test]
-fn what_only_silent_nodes_may_have_is_unavailable_and_not_nowhere() {
+fn a_block_that_only_removed_nodes_may_have_is_unavailable_not_missing() {
     let mut cluster = Cluster::new(8, 2);
     cluster.version = 3;
     cluster.members = ids(&[1, 2, 3, 4, 5, 6]);
@@ -126,7 +127,7 @@ fn what_only_silent_nodes_may_have_is_unavailable_and_not_nowhere() {
     }
     assert!(away > 3 && nowhere > 3, "{away} away, {nowhere} nowhere");
     assert_eq!(cluster.nodes[&id(7)].gets, 0, "nobody waits for who is silent");
-    // One is back: what it has is found although it is no owner of it any more.
+    // One node is back. Its block is found although the node no longer owns it.
     let lay_there = |cluster: &Cluster, seed| {
         let before = cluster.ring().older[0].ring.owners(block_of(&bytes(300, seed)), 4);
         before.contains(&id(7))
@@ -143,7 +144,7 @@ fn what_only_silent_nodes_may_have_is_unavailable_and_not_nowhere() {
 }
 
 #[test]
-fn the_fifth_replica_is_read_where_the_others_do_not_answer() {
+fn the_fifth_replica_is_read_if_the_others_do_not_answer() {
     let mut cluster = Cluster::new(7, 2);
     let content = bytes(400, 9);
     let order = cluster.ring().ring.owners(block_of(&content), 7);
@@ -154,7 +155,7 @@ fn the_fifth_replica_is_read_where_the_others_do_not_answer() {
     let time = cluster.run();
     assert_eq!(cluster.content(get), content);
     assert!(time < Duration::from_secs(2), "{time}");
-    // While the others say that it is nowhere, nobody else has to be asked.
+    // If the first four nodes deny having the block, the fifth is not queried.
     (0..4).for_each(|at| cluster.node(number(at)).mood = Mood::Well);
     cluster.transfer = Transfer::new(1000..2000);
     cluster.fetched.clear();
@@ -166,7 +167,7 @@ fn the_fifth_replica_is_read_where_the_others_do_not_answer() {
 }
 
 #[test]
-fn a_ring_that_changes_in_the_middle_of_a_put_loses_nothing_and_sends_nothing_twice() {
+fn a_ring_change_during_a_put_loses_nothing_and_sends_nothing_twice() {
     let mut cluster = Cluster::new(5, 2);
     cluster.members.truncate(3);
     let content: Vec<u8> = (0..40 * BLOCK_BYTES).map(|at| (at / BLOCK_BYTES) as u8).collect();
@@ -185,7 +186,7 @@ fn a_ring_that_changes_in_the_middle_of_a_put_loses_nothing_and_sends_nothing_tw
     for node in cluster.nodes.values() {
         assert!(node.taken.values().all(|times| *times == 1), "{:?}", node.taken);
     }
-    // What was stored before the change lies where it belonged then, all else where it belongs now.
+    // Blocks stored before the change are on their old owners, and all others on their new owners.
     let after = cluster.ring().ring;
     let plan = crate::logic::files::FilePlanner::plan(&content).unwrap();
     let (mut early, mut late) = (0, 0);
@@ -203,7 +204,7 @@ fn a_ring_that_changes_in_the_middle_of_a_put_loses_nothing_and_sends_nothing_tw
 }
 
 #[test]
-fn a_node_that_does_not_know_the_newest_ring_yet_is_waited_for() {
+fn a_put_waits_for_a_node_that_does_not_know_the_newest_ring_yet() {
     let mut cluster = Cluster::new(4, 2);
     cluster.version = 2;
     for number in 1..=3 {
@@ -234,7 +235,7 @@ fn a_node_that_is_cut_off_from_the_masters_is_replaced() {
     assert!(time > Duration::from_millis(900) && time < Duration::from_secs(2), "{time}");
     let hand_off = cluster.node(places[2]).hand_offs.get(&block_of(&content)).copied();
     assert_eq!(hand_off, Some(id(places[0])));
-    // It is known by now: what follows does not wait for it, and reads have not waited at all.
+    // The node is now known to be cut off, so later puts do not wait for it. Reads never waited.
     let (_, put) = cluster.put(&bytes(700, 4));
     let get = cluster.get(file, 0..u64::MAX);
     let time = cluster.run();
@@ -259,7 +260,7 @@ fn nodes_are_followed_to_other_addresses_without_a_newer_ring() {
     assert!(cluster.stored[&put].is_ok());
     assert_eq!(cluster.transfer.ring().version().0, 1);
     assert!(time < Duration::from_secs(8), "{time}");
-    // One that counts as dead is reached as soon as it is known where it is.
+    // A node that counts as dead is contacted as soon as its new address is known.
     cluster.node(1).mood = Mood::Silent;
     let (_, put) = cluster.put(&bytes(300, 7));
     let began = cluster.now;
@@ -274,7 +275,7 @@ fn nodes_are_followed_to_other_addresses_without_a_newer_ring() {
 }
 
 #[test]
-fn a_file_gets_as_many_replicas_as_it_asks_for_or_as_there_are_nodes() {
+fn a_file_gets_the_requested_replicas_up_to_the_number_of_nodes() {
     let mut cluster = Cluster::new(4, 2);
     for (asked, stored) in [(0, 2), (1, 1), (3, 3), (4, 4), (5, 4)] {
         let content = bytes(900, 10 + asked);
@@ -288,7 +289,7 @@ fn a_file_gets_as_many_replicas_as_it_asks_for_or_as_there_are_nodes() {
         let told: Vec<u8> = cluster.nodes.values().filter_map(told).collect();
         assert!(told.len() == stored && told.iter().all(|it| *it == asked), "{told:?}");
     }
-    // What is there already is asked for more.
+    // Request more replicas for a block that is already stored.
     let terms = PutTerms { replica_count: 3, ..PutTerms::default() };
     let (_, put) = cluster.put_with(&bytes(900, 10), terms);
     cluster.run();
