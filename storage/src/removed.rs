@@ -1,7 +1,7 @@
-//! Which volumes were removed, so that one that is missing is known to be missing.
+//! Tracks removed volumes, so that recovery can distinguish them from lost ones.
 //!
-//! A removed volume leaves an empty file, which needs no room. Once there are many of them, one
-//! file with the numbers of all takes their place.
+//! A removed volume leaves an empty marker file, which needs no disk space. Once there are many
+//! markers, a single list of their numbers replaces them.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -10,7 +10,7 @@ use node::files::{read_all, replace};
 
 use crate::reader::Shared;
 
-/// Empty files that are kept at most (eyeballed).
+/// The number of marker files at which the list replaces them (an estimate).
 const MARKERS: usize = 64;
 
 const MAGIC: [u8; 8] = *b"RmdGone\x01";
@@ -18,19 +18,19 @@ const MAGIC: [u8; 8] = *b"RmdGone\x01";
 /// The numbers of removed volumes.
 #[derive(Debug, Default)]
 pub(crate) struct Removed {
-    /// First and last of each run that the file names.
+    /// The first and last number of each range in the list file.
     runs: BTreeMap<u32, u32>,
-    /// Those with an empty file of their own.
+    /// The volumes that have a marker file.
     markers: Vec<u32>,
-    /// The file was not readable: nobody knows what is missing.
+    /// True if the list file is damaged, so that lost volumes cannot be detected.
     is_damaged: bool,
 }
 
 impl Removed {
-    /// Reads the file.
+    /// Reads the list file.
     ///
     /// # Errors
-    /// As the operating system says; that there is none is no error.
+    /// Fails on an I/O error. A missing file is not an error.
     pub(crate) fn read(shared: &Shared) -> io::Result<Removed> {
         match read_all(&*shared.files, &shared.removed_path()) {
             Ok(bytes) => Ok(match decode(&bytes) {
@@ -42,12 +42,12 @@ impl Removed {
         }
     }
 
-    /// Whether the file is there and cannot be read.
+    /// Returns true if the list file is damaged.
     pub(crate) fn is_damaged(&self) -> bool {
         self.is_damaged
     }
 
-    /// The first number from `from` to before `to` that was not removed.
+    /// Returns the first number in `from..to` that is not listed as removed.
     pub(crate) fn first_missing(&self, from: u32, to: u32) -> Option<u32> {
         let mut at = from;
         while at < to && !self.is_damaged {
@@ -59,14 +59,14 @@ impl Removed {
         None
     }
 
-    /// A volume is an empty file now.
+    /// Records that a volume has become an empty marker file.
     pub(crate) fn mark(&mut self, volume: u32) {
         self.markers.push(volume);
     }
 
-    /// Where there are many empty files, puts the file with their numbers in their place.
+    /// Replaces the marker files with the list, if there are many.
     pub(crate) fn tidy(&mut self, shared: &Shared) {
-        // What a damaged file named is not known, so that it cannot be replaced.
+        // A damaged list cannot be replaced, because its content is unknown.
         if self.markers.len() < MARKERS || self.is_damaged {
             return;
         }
@@ -80,7 +80,7 @@ impl Removed {
         }
         self.runs = runs;
         for volume in self.markers.drain(..) {
-            // One that stays says the same once more.
+            // A leftover marker only duplicates the list.
             let _ = shared.files.remove(&shared.volume_path(volume));
         }
     }
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_kept_as_runs_and_what_is_missing_is_known() {
+    fn numbers_are_merged_into_ranges_and_gaps_are_found() {
         let mut runs = BTreeMap::new();
         for volume in [3, 1, 2, 9, 7, 8, 2, u32::MAX] {
             add(&mut runs, volume);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_list_is_no_list() {
+    fn a_damaged_list_is_rejected() {
         let bytes = encode(&[(1, 3), (7, 9)].into());
         for at in 0..bytes.len() {
             let mut bytes = bytes.clone();

@@ -1,8 +1,8 @@
-//! Room that is kept for forgetting and compacting, so that a full disk is not full for ever.
+//! Reserves disk space for deletes and compaction, so that a node can recover from a full disk.
 //!
-//! A file of zeros. Deletes that find no room may use half of it, so that there is always enough for
-//! a step of compaction. Nothing is stored until it is whole again: puts cannot eat what deleting
-//! gave back.
+//! The reserve is a file of zeros. Deletes may use half of it, which always leaves enough for one
+//! compaction step. Puts are refused until the reserve is full again, so they cannot consume the
+//! space that deletes freed.
 
 use std::io;
 use std::path::Path;
@@ -11,10 +11,10 @@ use node::files::{File, Files, Open};
 
 use crate::append::Purpose;
 
-/// Zeros that are written at once.
+/// The number of zero bytes written at once.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The file and how much of it there is.
+/// The reserve file, with its current and target sizes.
 pub(crate) struct Reserve {
     file: Box<dyn File>,
     bytes: u64,
@@ -22,10 +22,10 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// Opens it, and fills it as far as there is room.
+    /// Opens the reserve and fills it as far as space allows.
     ///
     /// # Errors
-    /// As the operating system says; a full disk is none, unless there is no room for a name.
+    /// Fails on an I/O error. A full disk is an error only if the file cannot be created.
     pub(crate) fn open(files: &dyn Files, path: &Path, wanted: u64) -> io::Result<Reserve> {
         let file = files.open(path, Open::Either)?;
         let bytes = file.len()?;
@@ -40,10 +40,10 @@ impl Reserve {
         self.bytes >= self.wanted
     }
 
-    /// Makes it whole again.
+    /// Grows the reserve to its full size.
     ///
     /// # Errors
-    /// Where there is no room; what it has it keeps.
+    /// Fails if the disk is full. The reserve keeps the space that it already has.
     pub(crate) fn fill(&mut self) -> io::Result<()> {
         if self.is_whole() {
             return Ok(());
@@ -51,15 +51,15 @@ impl Reserve {
         while self.bytes < self.wanted {
             let step = (self.wanted - self.bytes).min(STEP_BYTES);
             let written = self.file.write_all_at(&vec![0; step as usize], self.bytes);
-            // A part may have been written.
+            // The write may have been partial.
             self.bytes = self.file.len()?.min(self.bytes + step);
             written?;
         }
-        // Some file systems look for the room no earlier.
+        // Some file systems allocate space only during the sync.
         self.file.sync_data()
     }
 
-    /// Gives as much of its room back as this may use; true where it had some.
+    /// Releases as much space as `purpose` may use. Returns true if any was released.
     pub(crate) fn give_up(&mut self, purpose: Purpose) -> bool {
         let kept = match purpose {
             Purpose::Put => self.wanted,

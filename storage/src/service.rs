@@ -1,7 +1,8 @@
-//! The one event loop of a storage node: network, disk thread and pool in, logic, effects out.
+//! The event loop of a storage node: passes network, disk and pool events to the logic, and
+//! performs its effects.
 //!
-//! Nothing here decides anything, and nothing here waits for a disk: storing is the disk thread's,
-//! reading and hashing the pool's.
+//! The loop makes no decisions and never waits for the disk. The disk thread writes blocks, and the
+//! pool reads and hashes them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -26,27 +27,28 @@ use crate::logic::{Effect, Event, Registration, Storage, StorageLimits};
 use crate::registers::store::{Store, StoreError, StoreLimits};
 use crate::registers::thread::RegisterThread;
 
-/// Work that the pool holds; what exceeds it waits in the loop. The logic's admission bounds both.
+/// The capacity of the pool's queue. Further work waits in the loop. Admission control in the logic
+/// bounds both.
 const POOL_CAPACITY: usize = 512;
 
-/// How often the state is published.
+/// The interval at which the status is published.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a storage node cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// What every daemon needs cannot be had.
+    /// The setup that all daemons share failed.
     #[error(transparent)]
     Daemon(#[from] DaemonError),
-    /// What the data folder holds cannot be recovered.
+    /// The blocks in the data folder cannot be recovered.
     #[error("recover the blocks")]
     Disk(#[source] DiskError),
-    /// Nor can its registers.
+    /// The registers in the data folder cannot be recovered.
     #[error("recover the registers")]
     Registers(#[source] StoreError),
 }
 
-/// Bytes of the file system that holds `path`, in all and free.
+/// Returns the total and free bytes of the file system that holds `path`.
 fn room(path: &Path) -> io::Result<(u64, u64)> {
     let told = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(told.f_frsize);
@@ -56,8 +58,8 @@ fn room(path: &Path) -> io::Result<(u64, u64)> {
 /// Runs a storage node until `stop` is requested.
 ///
 /// # Errors
-/// [`StorageError`], at the start; or when the first master that it meets belongs to another
-/// cluster than its folder.
+/// Fails if startup fails, or if the first master that the node reaches belongs to a different
+/// cluster than the data folder.
 pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
     let Config { node: settings, storage } = config;
     let folder = daemon::open_folder_below_masters(&settings, Role::Storage)?;
@@ -145,9 +147,9 @@ struct Service {
     reader: Reader,
     performer: Performer,
     kept: Kept,
-    /// Work that the pool had no room for.
+    /// Work that did not fit into the pool's queue.
     waiting: VecDeque<Work>,
-    // Last: the folder stays locked until the threads that write in it have ended.
+    // Dropped last, so that the folder stays locked until the threads that write to it have ended.
     daemon: Daemon,
 }
 
@@ -176,7 +178,7 @@ impl Service {
         Ok(())
     }
 
-    /// Says once a second what this node holds and has done.
+    /// Publishes the node's status and any alert, once a second.
     fn publish(&mut self) {
         let now = self.daemon.clock.now();
         if now < self.status_due {
@@ -187,7 +189,7 @@ impl Service {
             tracing::warn!("{text}");
             self.daemon.publisher.alert(AlertLevel::Unexpected, &text);
         }
-        // Whoever asks here for the cluster is led to the masters.
+        // Direct clients that connect to this node to the masters.
         self.daemon.network.set_greeting(Greeting {
             window: limits::CLIENT_WINDOW,
             masters: self.logic.masters().join(","),
@@ -208,7 +210,7 @@ impl Service {
         self.daemon.publisher.status(status.as_bytes());
     }
 
-    /// Hands what the threads have done to the logic.
+    /// Passes the results of the threads to the logic.
     fn take_done(&mut self, effects: &mut Vec<Effect>) -> Result<(), StorageError> {
         while let Some(done) = self.disk.take() {
             self.logic.handle(self.daemon.clock.now(), disk_event(done), effects);

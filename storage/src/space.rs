@@ -1,9 +1,11 @@
-//! How much of each volume is still needed: what compaction goes by.
+//! Tracks the live bytes of each volume, and chooses volumes to compact.
 //!
-//! A record is *live* while the disk would say something else without it: that of a block as long
-//! as the block lies there, the touch that last raised a block until its record says the same, a
-//! delete as long as the volume with the record that it is about is there. Pure: `Index::apply`
-//! keeps it true, `compaction.rs` asks.
+//! A record is *live* if removing it would change the recovered state:
+//! - a block's record, while the index points to it;
+//! - a block's latest touch, until the block's own record has the same values;
+//! - a delete, while the volume with the deleted record exists.
+//!
+//! This module does no I/O. `Index::apply` updates it, and `compaction.rs` queries it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use crate::volume::HEAD_BYTES;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Volume {
-    /// Length of its file; 0 for the one that is being written.
+    /// The length of the file; 0 for the volume that is being written.
     bytes: u64,
     live: u64,
     is_sealed: bool,
@@ -25,27 +27,28 @@ impl Volume {
     }
 }
 
-/// The volumes that are there, and what is live in them.
+/// The existing volumes and their live bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Space {
     volumes: BTreeMap<u32, Volume>,
     /// Sealed volumes of which less than half is live.
     worth_it: BTreeSet<u32>,
-    /// Live deletes by the volume that they are about and the one in which they are.
+    /// The number of live deletes, keyed by the volume of the deleted record and the volume of the
+    /// delete.
     deletes: BTreeMap<(u32, u32), u64>,
-    /// Records of blocks that lie in a later volume now and that no delete is about: a crash came
-    /// between moving and cutting. Their volume goes first, since a delete of the block as it lies
-    /// now would not be about them.
+    /// Block records that have a copy in a later volume and no delete, because a crash came between
+    /// moving and truncating. Their volumes are compacted first, since a delete of the newer record
+    /// would not cancel them.
     superseded: BTreeSet<(u32, BlockId)>,
 }
 
 impl Space {
-    /// There is a further volume.
+    /// Adds a new volume.
     pub(crate) fn begin(&mut self, volume: u32) {
         self.volumes.insert(volume, Volume::default());
     }
 
-    /// A volume has this length and is not written any more.
+    /// Marks a volume as sealed at this length.
     pub(crate) fn seal(&mut self, volume: u32, bytes: u64) {
         if let Some(it) = self.volumes.get_mut(&volume) {
             (it.bytes, it.is_sealed) = (bytes, true);
@@ -53,12 +56,12 @@ impl Space {
         }
     }
 
-    /// A volume was cut to this length, at the offset of one of its records.
+    /// Records that a volume was truncated to this length, which is a record boundary.
     pub(crate) fn cut(&mut self, volume: u32, bytes: u64) {
         self.seal(volume, bytes);
     }
 
-    /// A volume is gone: no delete about it is needed any more.
+    /// Removes a volume. Deletes that refer to it become dead.
     pub(crate) fn remove(&mut self, volume: u32) {
         self.volumes.remove(&volume);
         self.worth_it.remove(&volume);
@@ -71,12 +74,12 @@ impl Space {
         }
     }
 
-    /// Whether a volume is there.
+    /// Returns true if the volume exists.
     pub(crate) fn has(&self, volume: u32) -> bool {
         self.volumes.contains_key(&volume)
     }
 
-    /// Bytes more of a volume are live.
+    /// Adds to a volume's live bytes.
     pub(crate) fn live(&mut self, volume: u32, bytes: u64) {
         if let Some(it) = self.volumes.get_mut(&volume) {
             it.live += bytes;
@@ -84,7 +87,7 @@ impl Space {
         }
     }
 
-    /// Bytes less of a volume are live.
+    /// Subtracts from a volume's live bytes.
     pub(crate) fn dead(&mut self, volume: u32, bytes: u64) {
         if let Some(it) = self.volumes.get_mut(&volume) {
             it.live = it.live.saturating_sub(bytes);
@@ -100,17 +103,17 @@ impl Space {
         }
     }
 
-    /// A block's record in `old` was replaced by one in a later volume.
+    /// Records that a later volume has replaced the block's record in `old`.
     pub(crate) fn superseded(&mut self, old: u32, block: BlockId) {
         self.superseded.insert((old, block));
     }
 
-    /// That record is gone.
+    /// Records that the block's record in `volume` was truncated.
     pub(crate) fn is_cut(&mut self, volume: u32, block: BlockId) {
         self.superseded.remove(&(volume, block));
     }
 
-    /// There is a delete in `volume` of the block's record in `about`.
+    /// Records a delete in `volume` that cancels the block's record in `about`.
     pub(crate) fn deleted(&mut self, volume: u32, block: BlockId, about: u32) {
         self.superseded.remove(&(about, block));
         if about != volume && self.has(about) {
@@ -119,7 +122,7 @@ impl Space {
         }
     }
 
-    /// A delete in `volume` of a record in `about` was moved elsewhere.
+    /// Records that a delete which refers to `about` was moved out of `volume`.
     pub(crate) fn delete_moved(&mut self, volume: u32, about: u32) {
         if about == volume {
             return;
@@ -133,18 +136,18 @@ impl Space {
         }
     }
 
-    /// Bytes of a volume that are live.
+    /// Returns a volume's live bytes.
     pub(crate) fn live_bytes(&self, volume: u32) -> u64 {
         self.volumes.get(&volume).map_or(0, |it| it.live)
     }
 
-    /// Whether a step of compaction would find a volume.
+    /// Returns true if there is a volume to compact.
     pub(crate) fn has_victim(&self) -> bool {
         !self.superseded.is_empty() || !self.worth_it.is_empty()
     }
 
-    /// The volume that is to be compacted next: the one with the fewest live bytes of those of
-    /// which less than half is live.
+    /// Returns the next volume to compact: one with superseded records, or else the one with the
+    /// fewest live bytes among those that are less than half live.
     pub(crate) fn victim(&self) -> Option<u32> {
         if let Some(&(volume, _)) = self.superseded.first() {
             return Some(volume);
@@ -152,8 +155,8 @@ impl Space {
         self.worth_it.iter().copied().min_by_key(|&volume| self.live_bytes(volume))
     }
 
-    /// The sealed volume with the most bytes that are not live, where these are at least one in
-    /// `part` of it: what a full disk goes by.
+    /// Returns the volume to compact on a full disk: the sealed volume with the most dead bytes,
+    /// among those that are at least 1/`part` dead.
     pub(crate) fn fullest_of_dead(&self, part: u64) -> Option<u32> {
         if !self.superseded.is_empty() {
             return self.victim();
@@ -165,7 +168,7 @@ impl Space {
         sealed.max_by_key(|(_, it)| dead(it)).map(|(&volume, _)| volume)
     }
 
-    /// A volume cannot be read: it is left as it is.
+    /// Stops considering an unreadable volume as worth compacting.
     pub(crate) fn give_up(&mut self, volume: u32) {
         self.worth_it.remove(&volume);
         if let Some(it) = self.volumes.get_mut(&volume) {

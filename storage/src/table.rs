@@ -1,8 +1,8 @@
-//! The table of a sealed volume: its records without the blocks' bytes.
+//! The table of a sealed volume: a list of its records without the blocks' content.
 //!
-//! Written once, when the volume is sealed, and only a short cut: without it, or where its checksum
-//! or the volume's length does not fit, the volume itself is read. Deliberately without any file
-//! access; see `recovery.rs`.
+//! The table is written once, when the volume is sealed, and only speeds up recovery. If it is
+//! missing, or its checksum or the volume's length does not match, the volume itself is scanned.
+//! This module does no I/O; see `recovery.rs` for that.
 
 use bytemuck::{Pod, Zeroable};
 use proto::ids::BlockId;
@@ -12,17 +12,18 @@ use crate::volume::{ALIGNMENT, Fields, Record, form};
 
 const MAGIC: [u8; 8] = *b"RmdTabl\x02";
 
-/// Tables of volumes that have blocks only, without the offsets of those with a file of their own.
+/// The magic of format version 1, which has only block records, and no offsets for blocks with
+/// their own file.
 const OLD_MAGIC: [u8; 8] = *b"RmdTabl\x01";
 
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C, packed)]
 struct TableHead {
     magic: [u8; 8],
-    /// CRC-32C of everything behind it.
+    /// The CRC-32C of all following bytes.
     checksum: u32,
     volume: u32,
-    /// Length of the sealed volume; another one means that the table is not of this volume.
+    /// The length of the sealed volume. The table is invalid if this does not match.
     volume_bytes: u64,
 }
 
@@ -32,7 +33,7 @@ struct TableItem {
     block: WireUuid,
     stamp: u64,
     length: u32,
-    /// In units of [`ALIGNMENT`].
+    /// The record's offset, in units of [`ALIGNMENT`].
     offset: u32,
     other_volume: u32,
     kind: u8,
@@ -53,19 +54,19 @@ struct OldItem {
     reserved: u16,
 }
 
-/// Bytes in front of what the checksum covers.
+/// The number of leading bytes that the checksum does not cover.
 const UNCHECKED: usize = 12;
 
-/// What a table says.
+/// A decoded table.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Table {
-    /// The records in their order.
+    /// The volume's records, in order.
     pub(crate) records: Vec<Record>,
-    /// Whether their offsets are right.
+    /// True if the records' offsets are valid.
     pub(crate) has_offsets: bool,
 }
 
-/// The table of a sealed volume.
+/// Encodes the table of a sealed volume.
 pub(crate) fn encode_table(volume: u32, volume_bytes: u64, records: &[Record]) -> Vec<u8> {
     let head = TableHead { magic: MAGIC, checksum: 0, volume, volume_bytes };
     let mut bytes = bytemuck::bytes_of(&head).to_vec();
@@ -76,7 +77,7 @@ pub(crate) fn encode_table(volume: u32, volume_bytes: u64, records: &[Record]) -
             block: record.block.to_wire(),
             stamp: fields.stamp,
             length: fields.length,
-            // `open` refuses volumes that could grow beyond what fits.
+            // `Disk::open` limits the volume size, so the offset fits.
             offset: (record.offset / ALIGNMENT) as u32,
             other_volume: fields.other_volume,
             kind: fields.kind,
@@ -91,7 +92,8 @@ pub(crate) fn encode_table(volume: u32, volume_bytes: u64, records: &[Record]) -
     bytes
 }
 
-/// The records of a table; `None` where it is not the table of this volume as it is now.
+/// Decodes a table. Returns `None` if it is damaged or does not match the volume's number and
+/// length.
 pub(crate) fn decode_table(bytes: &[u8], volume: u32, volume_bytes: u64) -> Option<Table> {
     let head: TableHead = bytemuck::pod_read_unaligned(bytes.get(..size_of::<TableHead>())?);
     let (own_volume, own_bytes, checksum) = (head.volume, head.volume_bytes, head.checksum);
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_says_what_the_records_say() {
+    fn a_table_round_trips_and_rejects_any_mismatch() {
         let whats = [
             block(Place::Inline { offset: 0 }, 3),
             block(Place::OwnFile { folder: 7 }, 0),
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_the_first_form_is_read_without_numbers_of_replicas() {
+    fn a_version_1_table_is_read_without_replica_counts() {
         let item = |block: u128, is_inline| OldItem {
             block: BlockId(block).to_wire(),
             stamp: 11,

@@ -1,10 +1,11 @@
-//! The records of a volume: how a block lies on disk, and how a volume is read back after a crash.
+//! The record format of volumes, and the scan that reads a volume after a crash.
 //!
-//! A volume is an append-only file of records. Each begins with a head of 64 bytes with a checksum
-//! of its own. That of a block is followed by the block's bytes, or by nothing where the block has a
-//! file of its own: then the record is what makes that file count. Others raise a block's stamp or
-//! delete it. This file encodes heads and decides which records of a file are good. Deliberately not here: when to write, sync and roll (`disk.rs`), and
-//! where a block is found (`index.rs`).
+//! A volume is an append-only file of records. Each record starts with a checksummed 64-byte
+//! header. A small block's content follows its header. A large block has its own file, which is
+//! valid only if its record exists. Other records raise a block's stamp or delete a block.
+//!
+//! See `disk.rs` for when volumes are written, synced and sealed, and `index.rs` for how blocks are
+//! looked up.
 
 use std::io;
 
@@ -17,32 +18,32 @@ use proto::wire::WireUuid;
 
 use crate::index::{Entry, NO_TOUCH, Place};
 
-/// Heads lie at multiples of this, so that the search behind a bad record knows where to look.
+/// The alignment of headers, which lets the scan find the next header after a bad record.
 pub(crate) const ALIGNMENT: u64 = 64;
 
-/// Bytes of a head.
+/// The size of a record header.
 pub(crate) const HEAD_BYTES: u64 = size_of::<Head>() as u64;
 const _: () = assert!(HEAD_BYTES == ALIGNMENT);
 
-/// The first four bytes of every head.
+/// The first four bytes of every header.
 const MAGIC: u32 = u32::from_le_bytes(*b"RBLK");
 
-/// What a record is, on the disk.
+/// The record types, as stored on disk.
 pub(crate) mod form {
-    /// A block, behind the head.
+    /// A block whose content follows the header.
     pub(crate) const INLINE: u8 = 0;
     /// A block with a file in the folder of the record's volume.
     pub(crate) const OWN_FILE: u8 = 1;
-    /// A block is raised.
+    /// A touch, which raises a block's stamp and replica count.
     pub(crate) const TOUCH: u8 = 2;
-    /// A block is forgotten.
+    /// The deletion of a block.
     pub(crate) const DELETE: u8 = 3;
     /// A block with a file in the folder of another volume.
     pub(crate) const FILE_ELSEWHERE: u8 = 4;
 }
 
-/// The head of a record. It names its volume and its place, so that bytes which a block brought
-/// along, or which an earlier file left on the disk, are not taken for one.
+/// A record header. It includes its volume and offset, so that bytes inside a block, or leftovers
+/// of an earlier file, are never mistaken for a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C, packed)]
 struct Head {
@@ -52,37 +53,37 @@ struct Head {
     replica_count: u8,
     reserved: u8,
     volume: u32,
-    /// Bytes of the block.
+    /// The block's length.
     length: u32,
     block: WireUuid,
     stamp: u64,
-    /// Where in the volume this head lies.
+    /// The offset of this header in the volume.
     offset: u64,
-    /// Where the write began that this record is part of. Everything before was synced by then.
+    /// The offset at which this record's write began. All earlier bytes were synced by then.
     write_offset: u64,
-    /// Of a delete the volume of the record that it is about, of a block with a file elsewhere the
-    /// volume in whose folder that is.
+    /// For a delete, the volume of the deleted record. For `FILE_ELSEWHERE`, the volume whose
+    /// folder holds the file.
     other_volume: u32,
-    /// CRC-32C of all bytes before it.
+    /// The CRC-32C of the preceding fields.
     checksum: u32,
 }
 
-/// What a record says.
+/// The content of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum What {
-    /// A block is here.
+    /// Stores a block.
     Block(Entry),
-    /// A block that an earlier record put here is raised.
+    /// Raises the values of a block that an earlier record stored.
     Touch {
-        /// Its round, not below the one that it had.
+        /// The new stamp, which is never lower than the old one.
         stamp: u64,
-        /// Its replicas, not below what they were.
+        /// The new replica count, which is never lower than the old one.
         replica_count: u8,
     },
-    /// A block that lies in that volume is forgotten. It says nothing of the same block in another
-    /// volume, so that it may be moved behind a later record of it.
+    /// Deletes a block's record in one volume. Records of the same block in other volumes are
+    /// unaffected, so compaction may move the delete after a later put.
     Delete {
-        /// The volume.
+        /// The volume of the deleted record.
         about: u32,
     },
 }
@@ -91,13 +92,13 @@ pub(crate) enum What {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) block: BlockId,
-    /// Where its head lies in the volume.
+    /// The offset of the record's header in the volume.
     pub(crate) offset: u64,
     pub(crate) what: What,
 }
 
 impl Record {
-    /// Bytes in the volume, padding included.
+    /// Returns the record's size, including padding.
     fn bytes(&self) -> u64 {
         match &self.what {
             What::Block(entry) => entry.record_bytes(),
@@ -106,7 +107,7 @@ impl Record {
     }
 }
 
-/// Bytes of a block behind its head, padding included.
+/// Returns the size of the content after a block's header, including padding.
 pub(crate) fn content_bytes(entry: &Entry) -> u64 {
     match entry.place {
         Place::Inline { .. } => u64::from(entry.length).next_multiple_of(ALIGNMENT),
@@ -114,40 +115,40 @@ pub(crate) fn content_bytes(entry: &Entry) -> u64 {
     }
 }
 
-/// Records that are written to a volume with one write.
+/// Records that are appended to a volume in one write.
 #[derive(Debug)]
 pub(crate) struct Batch {
     volume: u32,
     write_offset: u64,
     pub(crate) bytes: Vec<u8>,
     pub(crate) records: Vec<Record>,
-    /// Damaged blocks that it forgets, as the index had them.
+    /// The damaged blocks that this batch deletes, with their former index entries.
     pub(crate) forgotten: Vec<(BlockId, Entry)>,
 }
 
-/// A block whose record is to be made.
+/// The data for a new block record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Draft<'a> {
     pub(crate) block: BlockId,
     pub(crate) kind: BlockKind,
-    /// Bytes of the block.
+    /// The block's length.
     pub(crate) length: u32,
     pub(crate) stamp: u64,
     pub(crate) replica_count: u8,
     pub(crate) bytes: Bytes<'a>,
 }
 
-/// Where the bytes of a [`Draft`] are.
+/// The location of a [`Draft`]'s content.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Bytes<'a> {
-    /// They go behind the head.
+    /// The content follows the header.
     Inline(&'a [u8]),
-    /// They are in a file in the folder of that volume.
+    /// The content is in a file in this volume's folder.
     OwnFile(u32),
 }
 
 impl Batch {
-    /// Goes to `volume` at `write_offset`; made in `buffer`, whose content does not matter.
+    /// Starts a batch for `volume` at `write_offset`. Clears and reuses `buffer`.
     pub(crate) fn new(volume: u32, write_offset: u64, mut buffer: Vec<u8>) -> Batch {
         buffer.clear();
         Batch { volume, write_offset, bytes: buffer, records: Vec::new(), forgotten: Vec::new() }
@@ -161,7 +162,7 @@ impl Batch {
     pub(crate) fn block(&mut self, draft: &Draft<'_>) {
         let Draft { block, kind, length, stamp, replica_count, bytes } = *draft;
         let (place, content) = match bytes {
-            // `open` refuses volumes that could grow beyond what fits.
+            // `Disk::open` limits the volume size, so the offset fits.
             Bytes::Inline(content) => {
                 (Place::Inline { offset: (self.offset() / ALIGNMENT) as u32 }, content)
             }
@@ -174,12 +175,12 @@ impl Batch {
         self.bytes.resize(self.bytes.len().next_multiple_of(ALIGNMENT as usize), 0);
     }
 
-    /// Adds what raises a block.
+    /// Adds a touch record.
     pub(crate) fn touch(&mut self, block: BlockId, stamp: u64, replica_count: u8) {
         self.record(block, What::Touch { stamp, replica_count });
     }
 
-    /// Adds what forgets the block that lies in volume `about`.
+    /// Adds a delete for the block's record in volume `about`.
     pub(crate) fn delete(&mut self, block: BlockId, about: u32) {
         self.record(block, What::Delete { about });
     }
@@ -213,7 +214,7 @@ fn checksum_of(head: &Head) -> u32 {
     crc32c::crc32c(&bytes[..bytes.len() - size_of::<u32>()])
 }
 
-/// A head that was read and is what it should be at that place.
+/// A parsed header that is valid at its offset.
 struct Found {
     record: Record,
     write_offset: u64,
@@ -242,7 +243,7 @@ fn head_at(bytes: &[u8], volume: u32, offset: u64) -> Option<Found> {
     Some(Found { record: Record { block: BlockId::from(head.block), offset, what }, write_offset })
 }
 
-/// What heads and the items of tables have in common.
+/// The fields that record headers and table items share.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) form: u8,
@@ -254,7 +255,7 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    /// What a record of `volume` at `offset` with these fields says.
+    /// Decodes the fields of a record at `offset` in `volume`.
     pub(crate) fn what(&self, volume: u32, offset: u64) -> Option<What> {
         let Fields { replica_count, stamp, other_volume, .. } = *self;
         let place = match self.form {
@@ -271,7 +272,7 @@ impl Fields {
         Some(What::Block(Entry { kind, replica_count, volume, place, length, stamp, touched }))
     }
 
-    /// The fields of a record of `volume`.
+    /// Returns the fields of a record in `volume`.
     pub(crate) fn of(volume: u32, what: &What) -> Fields {
         match *what {
             What::Block(Entry { kind, replica_count, place, length, stamp, .. }) => {
@@ -292,46 +293,46 @@ impl Fields {
     }
 }
 
-/// Whether a later volume exists, so that everything in this one was synced.
+/// The state of a volume that is being scanned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// It was cut to its end and synced: whatever is bad there is damage.
+    /// A later volume exists, so this one was truncated and synced. Every bad record is damage.
     Sealed,
-    /// The last write may be torn.
+    /// This is the last volume, and its last write may be torn.
     Tail,
 }
 
-/// What of a volume is checked.
+/// How thoroughly a scan checks a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// Its heads.
+    /// Only the record headers.
     Heads,
-    /// The digests of the blocks in it as well.
+    /// The headers and the digests of inline blocks.
     Contents,
 }
 
-/// What a volume holds.
+/// The result of scanning a volume.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// Records whose head is good and whose block, where it lies in the volume and is checked, too.
+    /// The records that passed the checks.
     pub(crate) good: Vec<Record>,
-    /// Where the next record goes. What lies behind was never acknowledged.
+    /// The offset of the next record. Later bytes were never acknowledged.
     pub(crate) end: u64,
-    /// Where the last write began. All before it was synced.
+    /// The offset at which the last write began. All earlier bytes were synced.
     pub(crate) last_write: u64,
-    /// Bad records in front of good ones of a later write: they had been synced.
+    /// The number of bad records that had been synced, which is known from a later write.
     pub(crate) damaged: u64,
 }
 
-/// Reads a volume from its beginning and checks every record in it.
+/// Reads a volume from its start and checks every record.
 ///
 /// # Errors
-/// Where it cannot be read.
+/// Fails if the volume cannot be read.
 pub(crate) fn scan(file: &dyn File, volume: u32, extent: Extent, check: Check) -> io::Result<Scan> {
     let length = file.len()?;
     let mut good: Vec<Record> = Vec::new();
     let mut bad: Vec<u64> = Vec::new();
-    // Everything in front of this offset was synced, and so acknowledged.
+    // All bytes before this offset were synced, and so acknowledged.
     let mut synced = match extent {
         Extent::Sealed => length,
         Extent::Tail => 0,
@@ -360,9 +361,9 @@ pub(crate) fn scan(file: &dyn File, volume: u32, extent: Extent, check: Check) -
         }
         at = next;
     }
-    // The first bad record of the last write ends the volume: what follows belongs to the same
-    // write, which nobody was told about. The record that tells where the last write began lies
-    // behind every damaged one, so that either it or this cut is the end.
+    // The volume ends at the first bad record of the last write: the rest belongs to the same
+    // write, which was never acknowledged. The record that shows where the last write began comes
+    // after every damaged record, so `end` is never before the damage.
     if let Some(&cut) = bad.iter().find(|&&offset| offset >= synced) {
         good.retain(|record| record.offset < cut);
         end = cut;
@@ -380,8 +381,8 @@ fn is_content_good(file: &dyn File, record: &Record, content: &mut Vec<u8>) -> i
     Ok(verify(entry.kind, record.block, content).is_ok())
 }
 
-/// Appends the bytes of a block whose head lies at `offset`; fewer than it should have where the
-/// volume ends before, or where no block is as long as its record says.
+/// Appends the content of the block whose header is at `offset`. The content is incomplete if the
+/// volume ends early, or if the recorded length is impossibly large.
 pub(crate) fn read_content(
     file: &dyn File,
     offset: u64,
@@ -395,7 +396,7 @@ pub(crate) fn read_content(
     file.append_at(content, length, offset + HEAD_BYTES)
 }
 
-/// Bytes that the search for the next head reads at once.
+/// The number of bytes read at once when searching for the next header.
 const WINDOW_BYTES: usize = 1 << 20;
 
 fn next_head(file: &dyn File, volume: u32, from: u64, length: u64) -> io::Result<Option<u64>> {

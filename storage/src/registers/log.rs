@@ -1,8 +1,8 @@
-//! The file of the log: appending to it, and what of it counts after a crash.
+//! Appends to the register log, and scans it after a crash.
 //!
-//! Every group of records is synced before the next is written. Hence a bad record in front of a
-//! good one of a later write had been synced: that is damage. Any other bad record belongs to the
-//! last write, of which nobody was told, and the log ends in front of it.
+//! Each group of records is synced before the next is written. A bad record that precedes a good
+//! record of a later write was therefore synced, and counts as damage. Any other bad record belongs
+//! to the last write, which was never acknowledged, and the log ends before it.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,18 +13,18 @@ use super::record::{
     ALIGNMENT, Batch, Entry, HEAD_BYTES, MAGIC, announced, record_at, record_bytes,
 };
 
-/// Bytes that recovery reads at once.
+/// The number of bytes that recovery reads at once.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// A write above this is not slowed down by allocating as it goes (as for volumes).
+/// The largest write that benefits from preallocated space, as for volumes.
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
-/// The name of a log.
+/// Returns the file name of a log.
 pub(super) fn name_of(number: u32) -> PathBuf {
     PathBuf::from(format!("{number:08x}.log"))
 }
 
-/// The number in the name of a log.
+/// Parses the number in a log's file name.
 pub(super) fn number_of(name: &std::path::Path) -> Option<u32> {
     let digits = name.to_str()?.strip_suffix(".log")?;
     u32::from_str_radix(digits, 16).ok()
@@ -33,18 +33,19 @@ pub(super) fn number_of(name: &std::path::Path) -> Option<u32> {
 /// An open log.
 pub(super) struct Log {
     pub(super) number: u32,
-    /// Where the next record goes.
+    /// The offset of the next record.
     pub(super) end: u64,
     file: Box<dyn File>,
-    /// Up to here the file is allocated.
+    /// The offset up to which the file is allocated.
     prepared: u64,
 }
 
-/// Why records are not in the log.
+/// Why an append failed.
 pub(super) enum AppendError {
-    /// They could not be written; nothing of them counts.
+    /// The write failed, and none of its records is in the log.
     Write(io::Error),
-    /// They may or may not be durable, and trying again proves nothing.
+    /// The sync failed. The records may or may not be durable, and a successful retry would prove
+    /// nothing.
     Sync(io::Error),
 }
 
@@ -53,12 +54,12 @@ impl Log {
         Log { number, end, file, prepared: end }
     }
 
-    /// Records that go to its end.
+    /// Starts a batch of records for the end of the log.
     pub(super) fn batch(&self) -> Batch {
         Batch::new(self.number, self.end)
     }
 
-    /// Writes records at the end, and syncs nothing.
+    /// Appends records without syncing them.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all_at(bytes, self.end)?;
         self.end += bytes.len() as u64;
@@ -66,13 +67,13 @@ impl Log {
         Ok(())
     }
 
-    /// Makes what was written durable.
+    /// Syncs the log.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
 
-    /// Writes records at the end and syncs them. Zeros are written `prepared_bytes` ahead of small
-    /// writes, so that their syncs need not allocate.
+    /// Appends records and syncs them. After a small write, preallocates `prepared_bytes` of zeros,
+    /// so that later syncs need not allocate space.
     pub(super) fn append(
         &mut self,
         bytes: &[u8],
@@ -80,7 +81,7 @@ impl Log {
     ) -> Result<(), AppendError> {
         let end = self.end + bytes.len() as u64;
         if let Err(error) = self.file.write_all_at(bytes, self.end) {
-            // What was written of it must not stay in front of what is written next.
+            // The remains of this write must not precede the next write.
             let cut = self.file.set_len(self.end).and_then(|()| self.file.sync_data());
             cut.map_err(AppendError::Sync)?;
             self.prepared = self.end;
@@ -88,7 +89,7 @@ impl Log {
         }
         if end > self.prepared {
             self.prepared = end;
-            // Where this fails, the next write finds out for itself.
+            // Ignore a failure here: the next write will run into it again.
             if bytes.len() <= SMALL_WRITE_BYTES
                 && self.file.write_all_at(&vec![0; prepared_bytes], end).is_ok()
             {
@@ -101,23 +102,24 @@ impl Log {
     }
 }
 
-/// What [`scan`] found beside the records.
+/// The findings of [`scan`], apart from the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Scan {
-    /// Where the next record goes; behind the end of the file where that lacks padding.
+    /// The offset of the next record. It is past the end of the file if the last padding is
+    /// missing.
     pub(super) end: u64,
-    /// Where the last write began. All before it was synced.
+    /// The offset at which the last write began. All earlier bytes were synced.
     pub(super) last_write: u64,
-    /// Bytes behind that which are not zero: what is cut.
+    /// The bytes to truncate after `end`, excluding trailing zeros.
     pub(super) cut_bytes: u64,
-    /// Records that had been synced are bad.
+    /// True if synced records are damaged.
     pub(super) is_damaged: bool,
 }
 
-/// Reads a log and hands over its good records in order.
+/// Reads a log and passes its good records to `each`, in order.
 ///
 /// # Errors
-/// Where it cannot be read.
+/// Fails if the file cannot be read.
 pub(super) fn scan(
     file: &dyn File,
     number: u32,
@@ -140,7 +142,8 @@ pub(super) fn scan(
     Ok(Scan { end, last_write, cut_bytes, is_damaged })
 }
 
-/// Whether a good record lies behind `from` that was written when `from` had been synced.
+/// Returns true if a good record after `from` belongs to a later write, which proves that `from`
+/// was synced.
 fn has_later(window: &mut Window<'_>, number: u32, from: u64) -> io::Result<bool> {
     let mut at = from + ALIGNMENT as u64;
     while at < window.length {
@@ -163,7 +166,8 @@ fn has_later(window: &mut Window<'_>, number: u32, from: u64) -> io::Result<bool
     Ok(false)
 }
 
-/// Bytes behind `from` up to the last one that is not zero: without what was written ahead.
+/// Returns the number of bytes from `from` to the last nonzero byte, which excludes preallocated
+/// space.
 fn written_behind(window: &mut Window<'_>, from: u64) -> io::Result<u64> {
     let (mut at, mut end) = (from, from);
     while at < window.length {
@@ -176,17 +180,17 @@ fn written_behind(window: &mut Window<'_>, from: u64) -> io::Result<u64> {
     Ok(end - from)
 }
 
-/// A piece of the file in memory.
+/// A buffered part of the file.
 struct Window<'a> {
     file: &'a dyn File,
-    /// Of the file.
+    /// The length of the file.
     length: u64,
     offset: u64,
     bytes: Vec<u8>,
 }
 
 impl Window<'_> {
-    /// The bytes from `offset` on; fewer than `length` only at the end of the file.
+    /// Returns `length` bytes at `offset`, or fewer at the end of the file.
     fn at(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let length = length.min(left);
@@ -201,8 +205,8 @@ impl Window<'_> {
         Ok(bytes.get(..length).unwrap_or(bytes))
     }
 
-    /// As many bytes from `offset` on as can be had without reading any twice; none only at the end of
-    /// the file.
+    /// Returns all buffered bytes from `offset` on, and reads more only if necessary. Empty only at
+    /// the end of the file.
     fn rest(&mut self, offset: u64) -> io::Result<&[u8]> {
         self.at(offset, ALIGNMENT)?;
         Ok(self.behind(offset))
@@ -222,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts the bytes that are read of it.
+    /// An in-memory file that counts the bytes read.
     struct Counted(Vec<u8>, AtomicU64);
 
     impl File for Counted {
@@ -252,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_write_of_many_records_is_cut_and_read_a_few_times_only() {
+    fn scanning_a_long_torn_write_reads_it_at_most_three_times() {
         let mut batch = Batch::new(0, 0);
         while batch.bytes.len() < 4 * WINDOW_BYTES {
             batch.push(&Entry::Seal { part: Part(1), version: RingVersion(1) });

@@ -1,12 +1,14 @@
-//! What is durable of the registers on this node: one log, group commit, and a rewriting of the
-//! log where most of it is superseded.
+//! Durable storage for this node's registers: one log with group commit, which is rewritten when
+//! most of it is obsolete.
 //!
-//! - `record.rs`: how a change lies in the log; `log.rs`: the file, its recovery after a crash
-//! - [`store`]: changes become durable together; [`thread`]: the thread that does it
+//! - `record.rs` defines the record format, and `log.rs` appends records and scans them after a
+//!   crash.
+//! - [`store`] commits changes in groups, and compacts the log with `rewrite.rs`.
+//! - [`thread`] runs the store on its own thread.
 //!
-//! Every access goes through [`node::files::Files`]. Who may change what is
-//! [`crate::logic`]'s matter, which keeps what is durable in memory and answers from there. The
-//! protocol, with reasons: `docs/decisions/registers.md`.
+//! All I/O goes through [`node::files::Files`]. [`crate::logic`] decides which changes are allowed,
+//! and answers reads from its own copy of the durable state. See `docs/decisions/registers.md` for
+//! the protocol.
 
 mod log;
 mod record;
@@ -21,71 +23,71 @@ use proto::register::{Part, Tag};
 
 use crate::logic::Ticket;
 
-/// A copy of a register.
+/// One replica's copy of a register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register {
-    /// Which.
+    /// The register's address.
     pub address: u64,
-    /// What orders it among the writes of this register.
+    /// The tag that orders this value among the register's writes.
     pub tag: Tag,
-    /// Its bytes; at most [`proto::limits::REGISTER_VALUE_BYTES`].
+    /// The value; at most [`proto::limits::REGISTER_VALUE_BYTES`] long.
     pub value: Arc<[u8]>,
 }
 
-/// A change that is to become durable. Each may be made again without further effect.
+/// A change to make durable. Every change is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// To keep copies, each where its tag is higher than the one that is there.
+    /// Stores each register whose tag is higher than the stored one.
     Keep(Vec<Register>),
-    /// Never again to serve a part under this version of the ring, nor under an older one.
+    /// Permanently stops serving a shard under a ring version and all older versions.
     Seal {
-        /// The part.
+        /// The shard to seal.
         part: Part,
-        /// The version.
+        /// The highest sealed version.
         version: RingVersion,
     },
-    /// [`Change::Seal`], and to forget copies: the part is elsewhere.
+    /// Like [`Change::Seal`], but also deletes registers, because the shard has moved away.
     Forget {
-        /// The part.
+        /// The shard to seal.
         part: Part,
-        /// The version.
+        /// The highest sealed version.
         version: RingVersion,
-        /// The registers.
+        /// The addresses of the registers to delete.
         addresses: Vec<u64>,
     },
 }
 
-/// A change with its name.
+/// A change and its ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// Returned with the outcome.
+    /// The ticket that identifies the result.
     pub ticket: Ticket,
-    /// What is to become durable.
+    /// The change to make durable.
     pub change: Change,
 }
 
-/// What became of a [`Job`].
+/// The result of a [`Job`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobDone {
-    /// Which.
+    /// The ticket of the job.
     pub ticket: Ticket,
-    /// `Ok` means durable.
+    /// `Ok` if the change is durable.
     pub result: Result<(), ChangeError>,
 }
 
 /// Why a change was not made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// As many registers, or bytes of them, as a node keeps.
+    /// The node has reached its limit on the number or total size of registers.
     #[error("this node keeps as many registers as it may; add storage nodes, or write fewer bytes")]
     Full,
-    /// No room.
+    /// The disk is full.
     #[error("the disk is full")]
     DiskFull,
-    /// The disk failed. After a failed sync nothing more is stored until the node starts again.
+    /// The disk failed. After a failed sync, the node stores nothing until it restarts.
     #[error("the disk failed; see the node's log")]
     Failed,
-    /// What was durable once is not there any more.
+    /// The log has lost data that was durable.
     #[error(
         "the log of the registers is damaged; remove this node from the ring and let it join \
          again with an empty folder"
@@ -93,15 +95,15 @@ pub enum ChangeError {
     Damaged,
 }
 
-/// What a start found.
+/// The state that recovery read from the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The copies, by address.
+    /// The registers, sorted by address.
     pub registers: Vec<Register>,
-    /// For each part that was ever sealed, the highest version under which it is not served.
+    /// The highest sealed version of each shard that was ever sealed.
     pub seals: Vec<(Part, RingVersion)>,
-    /// Bytes that were cut: a write that was never acknowledged.
+    /// The bytes of an unacknowledged write that were truncated.
     pub cut_bytes: u64,
-    /// Synced records are bad: the node must not take part in any majority.
+    /// True if synced records are damaged. The node must then not take part in any majority.
     pub is_damaged: bool,
 }

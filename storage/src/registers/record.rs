@@ -1,8 +1,8 @@
-//! How a change of a register lies in the log.
+//! The record format of the register log.
 //!
-//! A record is a head of 80 bytes with a checksum over itself and the value behind it, padded to a
-//! multiple of 8. It names its log and its place, so that bytes which an earlier file left on the
-//! disk, or which a value brought along, are not taken for one.
+//! A record is an 80-byte header followed by the value, padded to a multiple of 8 bytes. A checksum
+//! covers both. The header includes its log number and offset, so that leftovers of an earlier
+//! file, or bytes inside a value, are never mistaken for a record.
 
 use bytemuck::{Pod, Zeroable};
 use proto::ids::RingVersion;
@@ -10,63 +10,63 @@ use proto::limits;
 use proto::register::{Part, Tag};
 use proto::wire::WireUuid;
 
-/// Records begin at multiples of this.
+/// The alignment of records in the log.
 pub(super) const ALIGNMENT: usize = 8;
 
-/// Bytes of a head.
+/// The size of a record header.
 pub(super) const HEAD_BYTES: usize = size_of::<Head>();
 const _: () = assert!(HEAD_BYTES.is_multiple_of(ALIGNMENT));
 
-/// The first four bytes of every head.
+/// The first four bytes of every header.
 pub(super) const MAGIC: [u8; 4] = *b"RREG";
 
 const KEEP: u8 = 1;
 const SEAL: u8 = 2;
 const FORGET: u8 = 3;
 
-/// The head of a record.
+/// A record header.
 #[derive(Clone, Copy, Default, Pod, Zeroable)]
 #[repr(C, packed)]
 struct Head {
     magic: [u8; 4],
     kind: u8,
     reserved: [u8; 3],
-    /// Number of the log.
+    /// The number of the log.
     log: u32,
-    /// Bytes of the value.
+    /// The length of the value.
     length: u32,
-    /// Where in the log this head lies.
+    /// The offset of this header in the log.
     offset: u64,
-    /// Where the write began that this record is part of. Everything before was synced by then.
+    /// The offset at which this record's write began. All earlier bytes were synced by then.
     write_offset: u64,
-    /// The register; of a seal the part.
+    /// The register's address, or the shard for a seal.
     address: u64,
-    /// Sequence of the tag; of a seal the version.
+    /// The tag's sequence number, or the ring version for a seal.
     sequence: u64,
     writer: WireUuid,
     operation: u64,
     reserved_too: u32,
-    /// CRC-32C of all bytes before it and of the value.
+    /// The CRC-32C of the preceding fields and the value.
     checksum: u32,
 }
 
-/// What a record says.
+/// The content of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entry<'a> {
-    /// A copy.
+    /// A register's value.
     Keep { address: u64, tag: Tag, value: &'a [u8] },
-    /// A part is not served under this version, nor under an older one.
+    /// A shard is sealed for this version and all older ones.
     Seal { part: Part, version: RingVersion },
-    /// There is no copy any more.
+    /// A register is deleted.
     Forget { address: u64 },
 }
 
-/// Bytes that the record of a value of `length` takes.
+/// Returns the size of a record with a value of `length` bytes.
 pub(super) const fn record_bytes(length: usize) -> u64 {
     (HEAD_BYTES + length.next_multiple_of(ALIGNMENT)) as u64
 }
 
-/// Records that are written together, at one place of one log.
+/// Records that are appended to a log in one write.
 #[derive(Debug)]
 pub(super) struct Batch {
     log: u32,
@@ -79,7 +79,7 @@ impl Batch {
         Batch { log, write_offset, bytes: Vec::new() }
     }
 
-    /// Adds a record. Values are below 4 GiB by their limit.
+    /// Adds a record. The size limit on values ensures that their length fits in 32 bits.
     pub(super) fn push(&mut self, entry: &Entry<'_>) {
         let mut head = Head {
             magic: MAGIC,
@@ -115,7 +115,8 @@ fn checksum_of(head: &Head, content: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(covered), content)
 }
 
-/// Bytes of the value that a head at this place announces; `None` where there is no head.
+/// Returns the value length from the header in `bytes`, or `None` if there is no header for this
+/// log and offset.
 pub(super) fn announced(bytes: &[u8], log: u32, offset: u64) -> Option<usize> {
     let head: Head = bytemuck::try_pod_read_unaligned(bytes.get(..HEAD_BYTES)?).ok()?;
     let (own_log, own_offset, length) = (head.log, head.offset, head.length as usize);
@@ -123,8 +124,8 @@ pub(super) fn announced(bytes: &[u8], log: u32, offset: u64) -> Option<usize> {
     (is_here && length <= limits::REGISTER_VALUE_BYTES).then_some(length)
 }
 
-/// The record at this place and where the write began that it is part of; `None` where there is
-/// no good one.
+/// Parses a record, and returns it with the offset at which its write began. Returns `None` if the
+/// record is invalid.
 pub(super) fn record_at(bytes: &[u8], log: u32, offset: u64) -> Option<(Entry<'_>, u64)> {
     let length = announced(bytes, log, offset)?;
     let head: Head = bytemuck::try_pod_read_unaligned(bytes.get(..HEAD_BYTES)?).ok()?;
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_read_where_they_were_written_and_nowhere_else() {
+    fn a_record_parses_only_at_its_own_log_and_offset() {
         let tag = Tag { sequence: 7, writer: 1 << 100, operation: 3 };
         let entries = [
             Entry::Keep { address: u64::MAX, tag, value: b"seventeen letters" },
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_found() {
+    fn every_flipped_bit_is_detected() {
         let mut batch = Batch::new(0, 0);
         let tag = Tag { sequence: 1, writer: 2, operation: 3 };
         batch.push(&Entry::Keep { address: 1, tag, value: b"12345678" });

@@ -1,9 +1,8 @@
-//! A log that is being written anew with nothing but what counts, in small steps beside the
-//! changes that come in.
+//! Writes a new register log with only the live records, in small steps between incoming changes.
 //!
-//! It gets its name when it is complete and synced; until then the old log is the one that counts,
-//! and a crash leaves a file that the next start removes. Changes that are made meanwhile go into
-//! both, so that at the end it holds all of them, whatever was copied before or after.
+//! The new log gets its final name once it is complete and synced. Until then the old log is
+//! authoritative, and a crash leaves a temporary file that the next startup removes. Changes made
+//! during the rewrite go into both logs, so the new log ends up with all of them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,16 +12,16 @@ use node::files::{Files, Open};
 use super::log::{Log, name_of};
 use super::record::Batch;
 
-/// What has become of a log.
+/// A rewrite in progress.
 pub(super) struct Rewrite {
     log: Log,
     path: PathBuf,
-    /// The first address that is not copied yet.
+    /// The first address that has not been copied yet.
     pub(super) cursor: u64,
 }
 
 impl Rewrite {
-    /// Begins the log with this number.
+    /// Starts writing the log with this number.
     pub(super) fn begin(files: &dyn Files, folder: &Path, number: u32) -> io::Result<Rewrite> {
         let path = folder.join(name_of(number).with_extension("new"));
         let file = files.open(&path, Open::Either)?;
@@ -30,31 +29,31 @@ impl Rewrite {
         Ok(Rewrite { log: Log::new(number, file, 0), path, cursor: 0 })
     }
 
-    /// Records that go to its end.
+    /// Starts a batch of records for the end of the new log.
     pub(super) fn batch(&self) -> Batch {
         self.log.batch()
     }
 
-    /// Writes them, and syncs nothing.
+    /// Appends a batch without syncing it.
     pub(super) fn write(&mut self, batch: &Batch) -> io::Result<()> {
         self.log.write(&batch.bytes)
     }
 
-    /// Syncs what was written, in each step, so that the last sync has little to do.
+    /// Syncs the new log. Every step calls this, so that the final sync is short.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.log.sync()
     }
 
-    /// Gives it its name; from then on it is the log.
+    /// Renames the new log, which makes it the current one.
     pub(super) fn finish(self, files: &dyn Files, folder: &Path) -> io::Result<Log> {
         files.rename(&self.path, &folder.join(name_of(self.log.number)))?;
         files.sync_dir(folder)?;
         Ok(self.log)
     }
 
-    /// Gives it up.
+    /// Abandons the rewrite and removes its file.
     pub(super) fn abandon(self, files: &dyn Files) {
-        // What stays is removed by the next start, or overwritten by the next attempt.
+        // The next startup removes a leftover file, or the next attempt overwrites it.
         let _ = files.remove(&self.path);
     }
 }

@@ -1,7 +1,7 @@
-//! The log of the registers and what it says: changes become durable in groups with one sync each,
-//! and the log is rewritten in small steps where most of it is superseded.
+//! The register store: commits changes to the log in groups with one sync each, and rewrites the
+//! log in small steps when most of it is obsolete.
 //!
-//! Synchronous and without threads: the thread of [`super::thread`] and the simulator call the same.
+//! This code is synchronous. Both [`super::thread`] and the simulator call it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,21 +19,21 @@ use super::record::{Batch, Entry, record_bytes};
 use super::rewrite::Rewrite;
 use super::{Change, ChangeError, Job, JobDone, Recovered, Register};
 
-/// Bytes that are written with one sync at most: what a crash may leave to be cut.
+/// The maximum bytes written per sync, which limits the torn tail that a crash can leave.
 const GROUP_BYTES: usize = 8 << 20;
 
-/// What is kept, and when the log is rewritten.
+/// The limits on stored registers, and the settings for rewriting the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreLimits {
-    /// Registers.
+    /// The maximum number of registers.
     pub registers: usize,
-    /// Bytes of their values.
+    /// The maximum total size of their values.
     pub value_bytes: usize,
-    /// Zeros are written ahead of small writes by this much.
+    /// The number of zero bytes preallocated after a small write.
     pub prepared_bytes: usize,
-    /// A log is rewritten when it has this many bytes more than twice those that count.
+    /// The log is rewritten when it exceeds twice its live size plus this many bytes.
     pub slack_bytes: u64,
-    /// Bytes that one step of rewriting copies.
+    /// The bytes that one rewrite step copies.
     pub step_bytes: usize,
 }
 
@@ -42,17 +42,17 @@ impl Default for StoreLimits {
         StoreLimits {
             registers: limits::REGISTERS_PER_NODE,
             value_bytes: limits::REGISTER_BYTES_PER_NODE,
-            // As for volumes: a sync that has no room to allocate takes a third less.
+            // As for volumes: a sync that need not allocate space is a third faster.
             prepared_bytes: 1 << 20,
-            // Rewriting less often than it takes to fill this is not noticed (eyeballed).
+            // Large enough that rewrites are too rare to notice (an estimate).
             slack_bytes: 4 << 20,
-            // A step delays the writes that wait for it by one more sync of this much.
+            // A step delays waiting writes by one sync of this many bytes.
             step_bytes: 256 << 10,
         }
     }
 }
 
-/// Why the registers cannot be used at all.
+/// An error that makes the register store unusable.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation} in {}", folder.display())]
 pub struct StoreError {
@@ -61,7 +61,7 @@ pub struct StoreError {
     source: io::Error,
 }
 
-/// The registers of a data folder. There is one for each.
+/// The durable register store. Each data folder has exactly one.
 pub struct Store {
     files: Arc<dyn Files>,
     folder: PathBuf,
@@ -69,9 +69,9 @@ pub struct Store {
     live: Live,
     log: Log,
     rewrite: Option<Rewrite>,
-    /// The log is not rewritten before it is longer than this: the last attempt failed.
+    /// The log length above which a failed rewrite is tried again.
     rewrite_above: u64,
-    /// Why nothing more is stored.
+    /// The error that prevents all further changes, if any.
     trouble: Option<ChangeError>,
 }
 
@@ -87,12 +87,14 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens the folder `registers` of a data folder, which must exist, and recovers it: afterwards
-    /// every change that was ever acknowledged is there, and everything there is durable. Where
-    /// synced records are bad, [`Recovered::is_damaged`] is set and no change is made.
+    /// Opens and recovers the `registers` subfolder of an existing data folder.
+    ///
+    /// Afterwards, every acknowledged change is present, and every present change is durable. If
+    /// synced records are damaged, [`Recovered::is_damaged`] is set and the store refuses all
+    /// changes.
     ///
     /// # Errors
-    /// Where the folder cannot be read or written.
+    /// Fails if the folder cannot be read or written.
     pub fn open(
         files: Arc<dyn Files>,
         data_folder: &Path,
@@ -118,7 +120,7 @@ impl Store {
             tracing::error!(offset = found.end, "{}", ChangeError::Damaged);
             trouble = Some(ChangeError::Damaged);
         } else {
-            // A process that was killed leaves records that were written and never synced.
+            // A killed process may have left records written but unsynced.
             let cut = file.set_len(found.end);
             let cut = cut.and_then(|()| write_again(&*file, found.last_write..found.end));
             cut.map_err(failed("cut the log of registers"))?;
@@ -138,7 +140,7 @@ impl Store {
         Ok((store, recovered))
     }
 
-    /// Makes changes durable and says what became of each; those of 8 MiB share a sync.
+    /// Makes changes durable and returns their results. Up to 8 MiB of changes share one sync.
     pub fn store(&mut self, jobs: Vec<Job>) -> Vec<JobDone> {
         let mut done = Vec::with_capacity(jobs.len());
         let mut rest = jobs.into_iter().peekable();
@@ -173,8 +175,9 @@ impl Store {
         done.extend(group.iter().map(|job| JobDone { ticket: job.ticket, result }));
     }
 
-    /// Whether a change may be made. Counts what each copy adds to those from before the group, so that
-    /// it errs on the safe side within one; a register can always be overwritten by a value as long.
+    /// Checks a change against the limits. Growth is measured against the state before the group,
+    /// which can only overestimate it. Overwriting a register with a value of the same length is
+    /// always allowed.
     fn admit(&self, change: &Change, added: &mut Added) -> Result<(), ChangeError> {
         if let Some(trouble) = self.trouble {
             return Err(trouble);
@@ -217,7 +220,7 @@ impl Store {
         ChangeError::Failed
     }
 
-    /// Writes what became durable into the log that is being rewritten, too.
+    /// Copies durable changes into the new log, if a rewrite is in progress.
     fn mirror(&mut self, group: &[Job]) {
         let Some(rewrite) = &mut self.rewrite else { return };
         let mut batch = rewrite.batch();
@@ -235,8 +238,8 @@ impl Store {
         self.rewrite_above = self.log.end + self.limits.slack_bytes;
     }
 
-    /// One step of rewriting the log, where that is due: copies [`StoreLimits::step_bytes`] and
-    /// syncs them. True where there is more to do.
+    /// Does one step of rewriting the log, if that is due: copies and syncs
+    /// [`StoreLimits::step_bytes`]. Returns true if there is more to do.
     pub fn tidy(&mut self) -> bool {
         if self.trouble.is_some() {
             return false;
@@ -269,7 +272,7 @@ impl Store {
         self.rewrite.is_some()
     }
 
-    /// True where everything is copied.
+    /// Copies the next registers. Returns true if all have been copied.
     fn copy_step(&mut self) -> io::Result<bool> {
         let Some(rewrite) = &mut self.rewrite else { return Ok(false) };
         let mut batch = rewrite.batch();
@@ -307,11 +310,11 @@ impl Store {
                 self.rewrite_above = 0;
                 let removed = self.files.remove(&self.folder.join(name_of(old.number)));
                 if let Err(error) = removed.and_then(|()| self.files.sync_dir(&self.folder)) {
-                    // The next start removes it.
+                    // The next startup removes it.
                     tracing::warn!(%error, "the old log of registers cannot be removed");
                 }
             }
-            // Nobody knows which of the two a crash would leave.
+            // It is unknown which of the two logs would survive a crash.
             Err(error) => {
                 self.fail(&error);
             }
@@ -319,7 +322,7 @@ impl Store {
     }
 }
 
-/// The numbers of the logs in order. Removes what an interrupted rewriting left.
+/// Returns the log numbers in order. Also removes the leftovers of an interrupted rewrite.
 fn list(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
     let mut numbers = Vec::new();
     for name in files.list(folder)? {
@@ -333,20 +336,20 @@ fn list(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
     Ok(numbers)
 }
 
-/// What a group adds.
+/// The registers and bytes that a group of changes adds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Added {
     registers: usize,
     bytes: usize,
 }
 
-/// What the log says, without what is superseded.
+/// The current state of the log, without obsolete records.
 #[derive(Debug, Default)]
 struct Live {
     registers: BTreeMap<u64, Register>,
     seals: BTreeMap<Part, RingVersion>,
     value_bytes: usize,
-    /// Bytes that a log of this takes.
+    /// The size of a log that holds only this state.
     log_bytes: u64,
 }
 
@@ -363,7 +366,7 @@ impl Live {
         self.is_new(register.address, register.tag)
     }
 
-    /// Adds the records that make a change, none where it is made already.
+    /// Adds the records for a change to `batch`, skipping those that would change nothing.
     fn write(&self, change: &Change, batch: &mut Batch) {
         match change {
             Change::Keep(registers) => {
@@ -372,7 +375,8 @@ impl Live {
             }
             Change::Seal { part, version } => self.write_seal(*part, *version, batch),
             Change::Forget { part, version, addresses } => {
-                // The seal first: a torn write must not leave a copy with less and without it.
+                // The seal comes first: a torn write must not delete registers from a shard that is
+                // still served.
                 self.write_seal(*part, *version, batch);
                 for &address in addresses.iter().filter(|it| self.registers.contains_key(it)) {
                     batch.push(&Entry::Forget { address });

@@ -1,7 +1,7 @@
-//! The thread that makes changes of registers durable: takes all that wait, stores them together,
-//! tells the loop, and rewrites the log in steps between them.
+//! The thread that writes register changes: it stores all queued changes together, wakes the event
+//! loop, and rewrites the log between groups.
 //!
-//! A thread of its own, so that a register is not behind the megabytes of blocks.
+//! Registers have their own thread, so that they do not wait for megabytes of blocks.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -10,10 +10,10 @@ use std::thread::JoinHandle;
 use super::store::Store;
 use super::{Job, JobDone};
 
-/// Changes that are stored with one call at most; those behind wait for the next.
+/// The maximum number of changes in one group. The rest wait for the next group.
 const GROUP_COUNT: usize = 4096;
 
-/// A store and its thread, owned by the loop. Dropping it waits for what is being stored.
+/// The event loop's handle to the register thread. Dropping it waits for the writes in progress.
 #[derive(Debug)]
 pub struct RegisterThread {
     jobs: Option<Sender<Job>>,
@@ -22,11 +22,11 @@ pub struct RegisterThread {
 }
 
 impl RegisterThread {
-    /// Starts the thread. `wake` is called from it after each group: it gets the loop out of its
-    /// poll, and the loop then calls [`RegisterThread::take`].
+    /// Starts the thread. The thread calls `wake` after each group to interrupt the event loop's
+    /// poll; the loop then calls [`RegisterThread::take`].
     ///
     /// # Errors
-    /// Where the operating system refuses a thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(store: Store, wake: impl Fn() + Send + 'static) -> io::Result<RegisterThread> {
         let (jobs, waiting) = channel();
         let (report, done) = channel();
@@ -35,16 +35,16 @@ impl RegisterThread {
         Ok(RegisterThread { jobs: Some(jobs), done, thread: Some(thread) })
     }
 
-    /// Hands over a change. The logic's admission bounds how many wait.
+    /// Queues a change. Admission control in the logic bounds the queue.
     ///
     /// # Panics
-    /// Where the thread panicked: a bug there is as loud as one on the loop.
+    /// Panics if the register thread has panicked, so that a bug there does not go unnoticed.
     pub fn change(&self, job: Job) {
         let jobs = self.jobs.as_ref().expect("there until it is dropped");
         jobs.send(job).expect("the registers' thread runs until it is dropped");
     }
 
-    /// The next outcome.
+    /// Returns the next result, if one is ready.
     #[must_use]
     pub fn take(&self) -> Option<JobDone> {
         self.done.try_recv().ok()
@@ -55,7 +55,7 @@ impl Drop for RegisterThread {
     fn drop(&mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
-            // Where it panicked its message is printed.
+            // If the thread panicked, its message was already printed.
             let _ = thread.join();
         }
     }
@@ -70,7 +70,7 @@ fn run(mut store: Store, waiting: &Receiver<Job>, report: &Sender<JobDone>, wake
                 let mut jobs = vec![first];
                 jobs.extend(waiting.try_iter().take(GROUP_COUNT - 1));
                 for done in store.store(jobs) {
-                    // Nobody listens while the node stops.
+                    // The receiver may be gone during shutdown.
                     let _ = report.send(done);
                 }
                 wake();
