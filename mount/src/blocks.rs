@@ -1,8 +1,8 @@
-//! Blocks as readers get them: from memory, from this machine's disk, else from storage.
+//! Serves blocks to readers from memory, the local disk cache or the storage tier, in that order.
 //!
-//! However many want a block that is not here, it is fetched once. What was fetched is handed to
-//! them first and written to the disk then. A block from the disk whose digest was not checked since
-//! this process began is checked before anybody sees a byte of it.
+//! Concurrent readers of a missing block share one fetch. They get the block before it is written
+//! to disk. A cached block left by an earlier process is verified against its digest before any of
+//! it is served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -23,41 +23,43 @@ use crate::origin::{Origin, OriginError};
 use crate::refusal::Refusal;
 use crate::workers::{Begun, Workers};
 
-/// Bytes of blocks that are kept in memory: what readers are in the midst of, and what the disk
-/// could not take (eyeballed: 16 whole blocks).
+/// The size of the memory cache, which holds blocks being read and blocks that the disk could not
+/// take. 16 full blocks is an estimate.
 const RECENT_BYTES: u64 = 64 << 20;
 
-/// Readers that wait for blocks together. The kernel has at most one request for each thread that
-/// reads, and some more for what it reads ahead, so this bounds what a broken one could do.
+/// The maximum number of waiting readers. The kernel sends at most one request per reading thread,
+/// plus some for read-ahead, so this only guards against a faulty kernel.
 const WAITING: usize = 65_536;
 
-/// Blocks that one thread fetches at the same time: as many small files as lie in what the kernel reads
-/// ahead of an image at once.
+/// The number of blocks that one thread fetches at once. It matches the small files in one kernel
+/// read-ahead of an image.
 const TOGETHER: usize = 32;
 
-/// Blocks up to here share a file of the disk with others that were fetched with them, so that a tree of
-/// small files costs few. Not larger, as all blocks of a file go together: with [`TOGETHER`] of them it is
-/// half as large as the largest block.
+/// The largest block that shares a cache file with others from the same fetch, so that a tree of
+/// small files needs few cache files.
+///
+/// It is no higher because a file is evicted as a whole. [`TOGETHER`] such blocks are half the size
+/// of the largest block.
 const SHARED_BYTES: usize = 64 << 10;
 
 type Then = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
-/// How far the fetch of a block is.
+/// The progress of a block's fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// It may be left out, and stands behind what somebody waits for.
+    /// Queued as read-ahead, which has lower priority and may be dropped.
     #[default]
     Ahead,
-    /// A thread will get to it.
+    /// Queued for a reader.
     Queued,
-    /// A thread is at it.
+    /// Being fetched by a thread.
     Begun,
 }
 
-/// A block that is to be fetched.
+/// A pending fetch.
 #[derive(Default)]
 struct Wanted {
-    /// Who waits for it; nobody where it is fetched ahead.
+    /// The callbacks of the waiting readers; empty for read-ahead.
     then: Vec<Then>,
     stage: Stage,
 }
@@ -70,7 +72,7 @@ struct State {
 }
 
 impl State {
-    /// True where a block is here and can be read as it is.
+    /// Returns true if a block is cached and needs no verification.
     fn is_ready(&self, name: BlockName) -> bool {
         self.recent.contains(&name) || self.on_disk.peek(name).is_some_and(|it| it.is_verified)
     }
@@ -85,7 +87,7 @@ struct Counters {
     failed: AtomicU64,
 }
 
-/// All blocks that are here or can be fetched.
+/// The block cache and its fetch threads.
 pub(crate) struct Blocks {
     state: Mutex<State>,
     cache: Cache,
@@ -95,7 +97,7 @@ pub(crate) struct Blocks {
 }
 
 impl Blocks {
-    /// Blocks of which at most `limit` bytes are kept on the disk.
+    /// Creates a cache that keeps at most `limit` bytes on disk.
     pub(crate) fn new(
         cache: Cache,
         found: Vec<BlockFile>,
@@ -119,12 +121,15 @@ impl Blocks {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is whole before anything that could panic.
+        // No update can panic halfway, so ignore poisoning.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A part of a block of `length` bytes where it is here and trusted; nothing is waited for but
-    /// the disk. `None` also where the block has another length: whoever fetches it learns so.
+    /// Reads part of a block of `length` bytes if it is cached and verified. Waits only for the
+    /// disk.
+    ///
+    /// Also returns `None` if the block has another length; the caller detects that when it fetches
+    /// the block.
     pub(crate) fn try_read(
         &self,
         name: BlockName,
@@ -143,7 +148,7 @@ impl Blocks {
         self.read_cached(name, place, part.start as u64, part.len()).map(Bytes::from)
     }
 
-    /// A part of a block from the disk; one that cannot be read there is forgotten.
+    /// Reads part of a block from disk. An unreadable block is removed from the index.
     fn read_cached(
         &self,
         name: BlockName,
@@ -152,7 +157,7 @@ impl Blocks {
         length: usize,
     ) -> Option<Vec<u8>> {
         let read = self.cache.read(place, offset, length).inspect_err(|error| {
-            // It may have had to go just now; else something is wrong with it.
+            // A missing file may just have been evicted. Other errors are unexpected.
             if error.kind() != ErrorKind::NotFound {
                 tracing::warn!(block = %name.block, %error, "a cached block cannot be read");
             }
@@ -166,7 +171,7 @@ impl Blocks {
         useless.into_iter().for_each(|file| self.cache.remove(file));
     }
 
-    /// True where a block is here, or on its way.
+    /// Returns true if a block is cached or being fetched.
     pub(crate) fn is_at_hand(&self, name: BlockName) -> bool {
         let state = self.state();
         state.recent.contains(&name)
@@ -174,7 +179,8 @@ impl Blocks {
             || state.wanted.contains_key(&name)
     }
 
-    /// Gets a whole block and hands it on: at once, or on another thread when it is here.
+    /// Passes a whole block to `then`: at once if it is in memory, otherwise later on another
+    /// thread.
     pub(crate) fn fetch(
         self: &Arc<Blocks>,
         name: BlockName,
@@ -200,8 +206,7 @@ impl Blocks {
         }
     }
 
-    /// Has blocks fetched for whoever is about to ask for each of them: in as few requests as they go
-    /// into.
+    /// Starts fetching blocks that the caller is about to read, in as few requests as possible.
     pub(crate) fn fetch_together(self: &Arc<Blocks>, names: impl IntoIterator<Item = BlockName>) {
         let mut state = self.state();
         let mut lacking: Vec<BlockName> = Vec::new();
@@ -229,24 +234,23 @@ impl Blocks {
         }
     }
 
-    /// Gets a whole block and waits for it. Not for threads that fetch blocks themselves.
+    /// Fetches a whole block and waits for it. Do not call this on a fetch thread.
     pub(crate) fn fetch_and_wait(self: &Arc<Blocks>, name: BlockName) -> Result<Bytes, Refusal> {
         let (sender, content) = channel();
         self.fetch(name, move |fetched| {
-            // Who waited is gone only where the process ends.
+            // The receiver is gone only if the process is exiting.
             let _ = sender.send(fetched);
         });
         content.recv().unwrap_or(Err(Refusal::Unavailable))
     }
 
-    /// Fetches blocks that will probably be read, or checks them, where there is nothing better to
-    /// do.
+    /// Fetches or verifies, at low priority, blocks that will probably be read.
     pub(crate) fn fetch_ahead(self: &Arc<Blocks>, names: impl IntoIterator<Item = BlockName>) {
         let mut state = self.state();
         let mut lacking: Vec<BlockName> = Vec::new();
         for name in names {
             if !state.is_ready(name) && !state.wanted.contains_key(&name) {
-                // Whoever wants it meanwhile waits for this fetch.
+                // Readers that arrive meanwhile wait for this fetch.
                 state.wanted.insert(name, Wanted::default());
                 lacking.push(name);
             }
@@ -266,7 +270,7 @@ impl Blocks {
         }
     }
 
-    /// Hands a block, or why there is none, to all who wait for it.
+    /// Passes a block or an error to all its waiting readers.
     fn answer(&self, name: BlockName, fetched: &Result<Bytes, Refusal>) {
         let mut state = self.state();
         let waiting = state.wanted.remove(&name).unwrap_or_default().then;
@@ -281,7 +285,7 @@ impl Blocks {
         }
     }
 
-    /// Brings blocks here, whatever happens, and answers those who wait for them.
+    /// Fetches blocks and answers their waiting readers, even if the fetch panics.
     fn bring(&self, mut names: Vec<BlockName>, begun: Begun) {
         let mut state = self.state();
         names.retain(|name| match state.wanted.get_mut(name) {
@@ -289,7 +293,7 @@ impl Blocks {
                 wanted.stage = Stage::Begun;
                 true
             }
-            // Another thread is at it, or was.
+            // Another thread is fetching the block or already has.
             _ => false,
         });
         drop(state);
@@ -320,7 +324,8 @@ impl Blocks {
         large.chunks(1).for_each(|one| self.keep(one));
     }
 
-    /// Verified blocks, each handed on as it comes, and whether the disk does not have it yet.
+    /// Passes each verified block to `give` as it arrives. The flag is true if the block is not yet
+    /// on disk.
     fn obtain(
         &self,
         names: &[BlockName],
@@ -342,7 +347,8 @@ impl Blocks {
             }
             Err(error) => {
                 tracing::warn!(block = %name.block, %error, "a block cannot be read");
-                // What a tree names and nobody has is a fault, not a file that does not exist.
+                // A block that a tree references must exist; callers turn `NoEntry` into a failure
+                // then.
                 let is_absent = matches!(error, OriginError::Absent);
                 if !is_absent {
                     self.counters.failed.fetch_add(1, Ordering::Relaxed);
@@ -369,7 +375,7 @@ impl Blocks {
         Some(content)
     }
 
-    /// Writes blocks to the disk, into one file.
+    /// Writes blocks to one cache file.
     fn keep(&self, blocks: &[(BlockName, Bytes)]) {
         if blocks.is_empty() {
             return;
@@ -381,7 +387,7 @@ impl Blocks {
         let written = self.cache.write(&file, blocks);
         let mut state = self.state();
         if file.disk_bytes() > state.on_disk.limit() {
-            // The folder became another's meanwhile, who removes what it finds half written.
+            // The folder was handed over meanwhile. Its new owner removes partial files.
             return;
         }
         let gone = match written {
@@ -391,7 +397,7 @@ impl Blocks {
                 if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                     return;
                 }
-                // Others need the disk as well: half of what is kept makes room.
+                // The disk is full and shared with others, so evict half of the cache.
                 let half = state.on_disk.bytes() / 2;
                 state.on_disk.shrink_to(half)
             }
@@ -400,13 +406,13 @@ impl Blocks {
         gone.into_iter().for_each(|file| self.cache.remove(file));
     }
 
-    /// Ends the use of the disk: the folder is about to be another's. Readers that are left get their
-    /// blocks from storage.
+    /// Stops using the disk so that another mount can take over the folder. Remaining readers get
+    /// their blocks from storage.
     pub(crate) fn leave_disk(&self) {
         self.state().on_disk = DiskIndex::new(0);
     }
 
-    /// What was done since the start.
+    /// Returns the totals since the start.
     pub(crate) fn counters(&self) -> MountCounters {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         MountCounters {
@@ -420,7 +426,7 @@ impl Blocks {
     }
 }
 
-/// A part of a block, which it keeps in memory; `None` where the block ends before.
+/// Returns a slice that keeps the whole block in memory, or `None` if `part` is out of bounds.
 pub(crate) fn part_of(content: &Bytes, part: &Range<usize>) -> Option<Bytes> {
     (part.start <= part.end && part.end <= content.len()).then(|| content.slice(part.clone()))
 }

@@ -1,10 +1,9 @@
-//! Blocks on this machine's disk: numbered files in a folder that no other process uses, each with a
-//! large block or with several small ones.
+//! Stores cached blocks on the local disk, as numbered files in a folder that one process owns.
 //!
-//! At the end of a file stands what it holds; one without that was not written to its end. Nothing is
-//! synced: after a crash a file may hold anything, and so its blocks are told as unverified until their
-//! digests were checked again (`blocks.rs`).
-//! How many bytes are kept, and which go first, is decided there too.
+//! A file holds one large block or several small ones and ends with an index of them. A file
+//! without the index is incomplete. Nothing is synced, so after a crash a file may hold anything,
+//! and its blocks count as unverified. See `blocks.rs` for verification, the size limit and
+//! eviction.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, ErrorKind, IoSlice, Seek, SeekFrom, Write};
@@ -20,16 +19,16 @@ use rustix::io::ReadWriteFlags;
 
 use crate::logic::disk::{BlockFile, BlockName, Place};
 
-/// Version of the layout; a folder of another one is left alone.
+/// The subfolder for this layout version. Folders of other versions are left alone.
 const LAYOUT: &str = "blocks-2";
 
-/// The last bytes of a file that was written to its end.
+/// The last bytes of a complete file.
 const MAGIC: u32 = u32::from_le_bytes(*b"rmbk");
 
-/// Small blocks are written in pieces of that size: a few for what is fetched at once (eyeballed).
+/// The write buffer size for small blocks, estimated so that one fetch takes a few writes.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A block of a file, as told behind them all.
+/// The index entry of a block. The entries follow all blocks of the file.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C, packed)]
 struct Entry {
@@ -38,7 +37,7 @@ struct Entry {
     is_manifest: u8,
 }
 
-/// What a file ends with, behind its entries.
+/// The footer that follows a file's entries.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C, packed)]
 struct Tail {
@@ -46,27 +45,27 @@ struct Tail {
     magic: u32,
 }
 
-/// Linux's `RWF_DONTCACHE` (from 6.14 on): the pages of a write go when the disk has them.
+/// Linux's `RWF_DONTCACHE` (since 6.14): written pages are dropped once they reach the disk.
 const UNCACHED: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
-/// Blocks from here on are written so. Smaller ones may well be read again from the disk's file, a
-/// part at a time (eyeballed).
+/// The size from which blocks are written with `UNCACHED`. Smaller blocks are likely to be read
+/// back in parts. The value is an estimate.
 const UNCACHED_BYTES: usize = 1 << 20;
 
-/// Why the folder cannot be used.
+/// An error in opening the cache folder.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
-    /// A file or folder in it.
+    /// An operation on a file or folder failed.
     #[error("{operation} {}", path.display())]
     Folder {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// With what.
+        /// The file or folder.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another process uses it.
+    /// Another process uses the folder.
     #[error("the cache folder {} is used by another process", path.display())]
     InUse {
         /// The folder.
@@ -74,30 +73,30 @@ pub enum CacheError {
     },
 }
 
-/// Number of the next file. One for all folders: a mount that ends and one that follows it may write
-/// beside each other for a moment.
+/// The number of the next file. All folders share it, because an ending mount and its successor may
+/// briefly write at the same time.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// The folder.
+/// The cache folder.
 #[derive(Debug)]
 pub(crate) struct Cache {
     blocks: PathBuf,
 }
 
-/// Keeps other processes, and other mounts of this one, out of the folder. Given back when it is
-/// dropped or the process ends, however it does.
+/// A lock that keeps other processes and mounts out of the folder. It is released on drop, or when
+/// the process ends for any reason.
 #[derive(Debug)]
 pub(crate) struct CacheLock(File);
 
 impl Drop for CacheLock {
     fn drop(&mut self) {
-        // A child that is being started holds the file as well, until it has become another program.
+        // Unlock explicitly: a child being spawned also holds the file until it calls exec.
         let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
     }
 }
 
 impl Cache {
-    /// Opens a folder, which is made where it is not there; what it holds, the oldest first.
+    /// Opens or creates a cache folder and returns its files, oldest first.
     pub(crate) fn open(folder: &Path) -> Result<(Cache, CacheLock, Vec<BlockFile>), CacheError> {
         let failed = |operation, path: &Path| {
             let path = path.to_owned();
@@ -141,7 +140,7 @@ impl Cache {
         Ok(found)
     }
 
-    /// What a file holds; `None` where it was not written to its end.
+    /// Reads a file's index. Returns `None` if the file is incomplete.
     fn find(&self, number: u64) -> io::Result<Option<BlockFile>> {
         let file = File::open(self.path(number))?;
         let length = file.metadata()?.len();
@@ -169,7 +168,7 @@ impl Cache {
         self.blocks.join(format!("{number:016x}"))
     }
 
-    /// `length` bytes of a block from `offset` on. All of them are there, or it is an error.
+    /// Reads exactly `length` bytes of a block, starting at `offset`.
     pub(crate) fn read(&self, place: Place, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let file = File::open(self.path(place.file))?;
         let mut content = vec![0; length];
@@ -177,7 +176,7 @@ impl Cache {
         Ok(content)
     }
 
-    /// The file that these blocks would be.
+    /// Allocates a file number for `blocks` and computes the file's layout.
     pub(crate) fn plan(blocks: &[(BlockName, Bytes)]) -> BlockFile {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let blocks: Vec<(BlockName, u64)> =
@@ -187,18 +186,18 @@ impl Cache {
         BlockFile { number, blocks, length }
     }
 
-    /// Writes a file that was planned for these blocks.
+    /// Writes a file that [`Cache::plan`] laid out for these blocks.
     pub(crate) fn write(&self, file: &BlockFile, blocks: &[(BlockName, Bytes)]) -> io::Result<()> {
         let path = self.path(file.number);
         let mut options = OpenOptions::new();
         let out = options.write(true).create_new(true).mode(0o600).open(&path)?;
         write_blocks(&out, blocks).inspect_err(|_| {
-            // The error that led here is the one to tell.
+            // Report the write error, not a failed cleanup.
             let _ = fs::remove_file(&path);
         })
     }
 
-    /// Lets go of a file; one that is gone already is no trouble.
+    /// Deletes a file, ignoring one that is already gone.
     pub(crate) fn remove(&self, number: u64) {
         match fs::remove_file(self.path(number)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -228,9 +227,11 @@ fn write_blocks(file: &File, blocks: &[(BlockName, Bytes)]) -> io::Result<()> {
     out.flush()
 }
 
-/// Writes what the kernel need not keep in memory, as the mount's own pages hold it already; how
-/// much was written that way. The rest is written as usual: where the kernel or the file system does
-/// not know this, and what failed, which then tells why.
+/// Writes a large block without keeping it in the page cache, because the mount's pages already
+/// hold it. Returns the bytes written.
+///
+/// The caller writes the rest normally. That covers systems without support for the flag, and
+/// surfaces any write error.
 fn write_uncached(mut file: &File, content: &[u8]) -> usize {
     if content.len() < UNCACHED_BYTES {
         return 0;
@@ -246,7 +247,7 @@ fn write_uncached(mut file: &File, content: &[u8]) -> usize {
     }
     match file.seek(SeekFrom::Start(written as u64)) {
         Ok(_) => written,
-        // From the beginning, where the file still stands.
+        // The file position is still 0, so the caller rewrites everything.
         Err(_) => 0,
     }
 }
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn files_come_back_after_a_restart_and_partial_ones_do_not() {
+    fn complete_files_survive_a_restart_and_partial_ones_are_removed() {
         let place = tempfile::tempdir().unwrap();
         let (cache, lock, found) = Cache::open(place.path()).unwrap();
         assert!(found.is_empty());
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn large_blocks_are_on_the_disk_as_they_were_given() {
+    fn large_blocks_round_trip() {
         let place = tempfile::tempdir().unwrap();
         let (cache, _lock, _) = Cache::open(place.path()).unwrap();
         for length in [UNCACHED_BYTES - 1, UNCACHED_BYTES, (4 << 20) - 77] {

@@ -1,7 +1,7 @@
-//! The system calls that mount an image as EROFS, and what their errors mean.
+//! Mounts an image as EROFS and explains the errors.
 //!
-//! The newer calls (`fsopen`, Linux 5.2) and not `mount(2)`: options come one by one, so that a path
-//! may contain commas, and the device number is known before anybody can see the mount.
+//! This uses `fsopen` (Linux 5.2) instead of `mount(2)`. Options are passed one by one, so a path
+//! may contain commas, and the device number is known before the mount becomes visible.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,23 +18,25 @@ use rustix::mount::{
 
 use crate::mounting;
 
-/// What the kernel calls such a mount.
+/// The kernel's name for the file system type.
 const KIND: &str = "erofs";
 
-/// What the kernel reads ahead in a tree, in KiB; it also keeps what it read in pieces as large as that,
-/// and finds few large ones sooner: random reads of a cached file get a quarter faster than with its
-/// 128 (`remuda bench files`). More gains nothing.
+/// The kernel's read-ahead in a tree, in KiB.
+///
+/// The kernel also caches data in pieces of this size and finds a few large ones faster. Random
+/// reads of a cached file are a quarter faster than with the default of 128 (`remuda bench files`).
+/// Larger values gain nothing.
 const READ_AHEAD_KIB: u32 = 1_024;
 
-/// Held while an image is mounted: nothing but the time tells which read-ahead is whose.
+/// Serializes mounts, because only timing shows which read-ahead setting belongs to which mount.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// Why the kernel does not mount an image.
+/// The kernel's error for an image that it did not mount.
 #[derive(Debug, thiserror::Error)]
 #[error("mount an image as EROFS: {}", reason(self.0))]
 pub(crate) struct Refused(Errno);
 
-/// What to do about it, or why nothing can be done.
+/// Explains a mount error and what the mount would require.
 fn reason(errno: Errno) -> String {
     let known = match errno {
         Errno::PERM | Errno::ACCESS => {
@@ -53,8 +55,9 @@ fn reason(errno: Errno) -> String {
     known.to_owned()
 }
 
-/// Mounts an image at a folder; the device number of the mount. Answering the reads of the image
-/// must be somebody else's: the kernel reads its first block now.
+/// Mounts an image at a folder and returns the mount's device number.
+///
+/// Another thread must serve the image, because the kernel reads its first block during this call.
 pub(crate) fn mount(image: &Path, big: Option<&Path>, at: &Path) -> Result<(u32, u32), Refused> {
     let mounted = || {
         let context = fsopen(KIND, FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -80,15 +83,18 @@ pub(crate) fn mount(image: &Path, big: Option<&Path>, at: &Path) -> Result<(u32,
     mounted().map_err(Refused)
 }
 
-/// What the kernel calls the read-ahead of each mounted image, numbered in the order of mounting. One
-/// that another process mounts at the same moment may be among the new ones, and is none the worse.
+/// Returns the names of the read-ahead settings of all mounted images, which the kernel numbers in
+/// mount order.
+///
+/// The new names may include an image that another process mounts concurrently. Changing its
+/// read-ahead is harmless.
 fn read_aheads() -> BTreeSet<String> {
     let all = fs::read_dir("/sys/class/bdi").into_iter().flatten().flatten();
     let names = all.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.starts_with(KIND)).collect()
 }
 
-/// Takes away every mounted image below a folder, as a process that is dead left it.
+/// Unmounts all images that a dead process left directly below `folder`.
 pub(crate) fn unmount_all(folder: &Path) {
     let stale: Vec<PathBuf> =
         mounting::list_of_kind(KIND).into_iter().filter(|at| at.parent() == Some(folder)).collect();
@@ -105,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_expected_refusal_says_what_it_would_take() {
+    fn every_expected_error_names_the_missing_requirement() {
         for (errno, said) in [
             (Errno::PERM, "CAP_SYS_ADMIN"),
             (Errno::NODEV, "CONFIG_EROFS_FS"),

@@ -1,8 +1,7 @@
-//! Files and trees out of blocks: manifests, tree files, ranges of bytes, and what is read ahead.
+//! Assembles files and trees from blocks: manifests, tree files, byte ranges and read-ahead.
 //!
-//! What is known is answered on the caller's thread, everything else by threads that may wait for
-//! storage (`resolvers`), which in turn wait for those that fetch blocks (`blocks.rs`) and never for
-//! each other.
+//! Cached data is returned on the caller's thread. Other requests go to the `resolvers` threads,
+//! which may wait for the fetch threads of `blocks.rs` but never for each other.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -25,27 +24,27 @@ use crate::origin::{Origin, OriginError};
 use crate::refusal::Refusal;
 use crate::workers::Workers;
 
-/// Bytes of tree files whose entries are kept in memory, where they take three times as much. One
-/// that is larger is kept while it is the newest.
+/// The total size of the tree files cached in memory, where they take three times as much. A larger
+/// tree stays cached while it is the newest.
 const TREES_BYTES: u64 = 64 << 20;
 
-/// Bytes of manifests that are kept in memory: 64 MiB of them describe files of 8 TiB.
+/// The total size of the manifests cached in memory. 64 MiB describe 8 TiB of files.
 const MANIFESTS_BYTES: u64 = 64 << 20;
 
-/// Blocks of a file that are read ahead of one who reads on (eyeballed: as many as the client
-/// library fetches of one file at a time).
+/// The number of blocks read ahead of a sequential reader. It is an estimate that matches how many
+/// blocks of a file the client library fetches at once.
 const AHEAD_BLOCKS: u32 = 8;
 
-/// Files of which it is remembered who reads them where.
+/// The number of files whose read positions are tracked.
 const AHEAD_FILES: usize = 1_024;
 
 type TreeThen = Box<dyn FnOnce(Result<Arc<Tree>, Refusal>) + Send>;
 type ReadThen = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
-/// A part of a block that is wanted.
+/// A requested part of a block.
 struct Piece {
     name: BlockName,
-    /// Bytes of the whole block.
+    /// The length of the whole block.
     length: usize,
     part: Range<usize>,
 }
@@ -53,16 +52,16 @@ struct Piece {
 #[derive(Default)]
 struct Waiting(BTreeMap<FileId, Vec<TreeThen>>);
 
-/// What the bytes of a file are that nobody said anything about.
+/// The kind of a file, detected from its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Recognised {
-    /// Bytes, so many of them.
+    /// A plain file of this length.
     File(u64),
-    /// A tree file of so many bytes.
+    /// A tree file of this length.
     Tree(u64),
 }
 
-/// Files and trees.
+/// Reads files and trees, and caches their manifests and entries.
 pub(crate) struct Files {
     blocks: Arc<Blocks>,
     origin: Arc<dyn Origin>,
@@ -73,7 +72,7 @@ pub(crate) struct Files {
     resolvers: Workers,
 }
 
-// Each change under these locks is whole before anything that could panic.
+// No update under these locks can panic halfway, so ignore poisoning.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -99,13 +98,13 @@ impl Files {
         &self.origin
     }
 
-    /// Does something on a thread that may wait, but not for another of these; see
+    /// Runs `work` on a resolver thread. It may block, but not on another resolver; see
     /// [`Workers::resolve`].
     pub(crate) fn resolve(&self, work: impl FnOnce() + Send + 'static) {
         self.resolvers.resolve(work);
     }
 
-    /// Hands a tree on: at once where it is known.
+    /// Passes a tree to `then`, at once if it is cached.
     pub(crate) fn with_tree(
         self: &Arc<Files>,
         tree: FileId,
@@ -130,7 +129,7 @@ impl Files {
         lock(&self.trees).get(&tree).map(|known| Arc::clone(known))
     }
 
-    /// A tree; waits for it. `Ok(None)` where the file is none.
+    /// Loads a tree, blocking. Returns `Ok(None)` if the file is not a tree.
     fn load_tree(
         self: &Arc<Files>,
         tree: FileId,
@@ -152,7 +151,7 @@ impl Files {
         Ok(Some(loaded))
     }
 
-    /// All bytes of a file that is to be a tree; waits for them.
+    /// Reads all bytes of a presumed tree file, blocking.
     fn whole(self: &Arc<Files>, file: FileId, length: Option<u64>) -> Result<Vec<u8>, Refusal> {
         let length = match length {
             Some(length) => length,
@@ -178,7 +177,7 @@ impl Files {
         Ok(bytes)
     }
 
-    /// Bytes of a file that is known by its UUID only; waits for them.
+    /// Looks up a file's length from its UUID, blocking.
     fn length(self: &Arc<Files>, file: FileId) -> Result<u64, Refusal> {
         let block = BlockId(file.0);
         if self.blocks.is_at_hand(BlockName::content(block)) {
@@ -199,7 +198,8 @@ impl Files {
         })
     }
 
-    /// The whole digest of which a file's UUID is a part; waits for the block that has it.
+    /// Returns the full digest of which a file's UUID is a part. Waits for its content or manifest
+    /// block.
     pub(crate) fn digest(
         self: &Arc<Files>,
         file: FileId,
@@ -208,7 +208,7 @@ impl Files {
         let length = length.map_or_else(|| self.length(file), Ok)?;
         let block = BlockId(file.0);
         let name = match length {
-            // Nobody stores it.
+            // The empty file is not stored.
             0 => return Ok(Digest::of(BlockKind::Content, &[])),
             length if length > BLOCK_BYTES as u64 => BlockName::manifest(block),
             _ => BlockName::content(block),
@@ -217,7 +217,7 @@ impl Files {
         Ok(Digest::of(name.kind(), &content))
     }
 
-    /// What a file is; waits for it.
+    /// Detects whether a file is a tree, blocking.
     pub(crate) fn recognise(self: &Arc<Files>, file: FileId) -> Result<Recognised, Refusal> {
         let length = self.length(file)?;
         if (MAGIC.len() as u64..=TREE_BYTES as u64).contains(&length) {
@@ -227,7 +227,7 @@ impl Files {
             let head = self.known_pieces(file, length, &(0..MAGIC.len() as u64));
             let head = head.and_then(|mut pieces| pieces.pop_front()).ok_or(Refusal::Failed)?;
             let content = self.blocks.fetch_and_wait(head.name)?;
-            // A file may begin like a tree and be none.
+            // A file may start like a tree without being one.
             if content.starts_with(&MAGIC) && self.load_tree(file, Some(length))?.is_some() {
                 return Ok(Recognised::Tree(length));
             }
@@ -235,7 +235,7 @@ impl Files {
         Ok(Recognised::File(length))
     }
 
-    /// The manifest of a file of several blocks; waits for it.
+    /// Returns the manifest of a multi-block file, blocking.
     fn manifest(self: &Arc<Files>, file: FileId, length: u64) -> Result<Arc<Manifest>, Refusal> {
         let known = lock(&self.manifests).get(&file).map(|known| Arc::clone(known));
         let manifest = match known {
@@ -256,7 +256,8 @@ impl Files {
         Ok(manifest)
     }
 
-    /// The parts of blocks that hold a range; `None` where no manifest of that length is known.
+    /// Returns the parts of blocks that cover `range`, or `None` if no manifest of that length is
+    /// cached.
     fn known_pieces(
         &self,
         file: FileId,
@@ -284,8 +285,8 @@ impl Files {
         blocks.map(piece).collect()
     }
 
-    /// Reads a part of a file of a known length, as much of it as there is, and hands it on: at once
-    /// where all of it is here. What lies in one block is not copied.
+    /// Reads `range`, clamped to the file's `length`, and passes it to `then`, at once if it is
+    /// cached. Data within one block is not copied.
     pub(crate) fn read(
         self: &Arc<Files>,
         file: FileId,
@@ -313,7 +314,7 @@ impl Files {
                     files.read_pieces(pieces, Bytes::new(), Box::new(then));
                     files.read_ahead(file, length, &range);
                 }
-                // It had to make room for others at once.
+                // The manifest was evicted immediately.
                 None => reader.answer(Err(Refusal::Unavailable)),
             }
         });
@@ -358,14 +359,14 @@ impl Files {
             return;
         };
         let ahead = lock(&self.ahead).read(&file, last, count);
-        // Each by a thread of its own: they are large.
+        // These blocks are large, so fetch each on its own thread.
         for (block, _) in ahead.filter_map(|index| manifest.block(index as usize)) {
             self.blocks.fetch_ahead([BlockName::content(block)]);
         }
     }
 }
 
-/// Who waits for a part of a file: told that it cannot be had now where nobody gets to it.
+/// The callback of a pending read. Dropping it unanswered reports `Unavailable`.
 struct Reader<F: FnOnce(Result<Bytes, Refusal>)>(Option<F>);
 
 impl<F: FnOnce(Result<Bytes, Refusal>)> Reader<F> {
@@ -384,7 +385,7 @@ impl<F: FnOnce(Result<Bytes, Refusal>)> Drop for Reader<F> {
     }
 }
 
-/// A tree that is being loaded. Those who wait for it are answered when this is done or dropped.
+/// A tree being loaded. Its waiters are answered on completion or drop.
 struct Loading {
     files: Arc<Files>,
     tree: FileId,
@@ -399,7 +400,7 @@ impl Loading {
     }
 
     fn answer(&mut self, loaded: &Result<Arc<Tree>, Refusal>) {
-        // Who comes from here on is somebody else's to answer.
+        // Later waiters belong to another load.
         self.is_answered = true;
         let waiting = lock(&self.files.waiting).0.remove(&self.tree).unwrap_or_default();
         for then in waiting {
@@ -416,7 +417,8 @@ impl Drop for Loading {
     }
 }
 
-/// What a tree or a manifest names has to be there: that it is not is no ordinary answer.
+/// Turns `NoEntry` into a failure, because everything that a tree or manifest references must
+/// exist.
 fn fault(refusal: Refusal) -> Refusal {
     if refusal == Refusal::NoEntry { Refusal::Failed } else { refusal }
 }
@@ -435,8 +437,8 @@ fn check_length(piece: &Piece, found: usize) -> Result<(), Refusal> {
     Err(Refusal::Failed)
 }
 
-/// Two parts as one: copied only where both hold something. The kernel asks for at most a mebibyte
-/// at a time, so this is small.
+/// Concatenates two parts, without a copy if the first is empty. The copy is small because the
+/// kernel reads at most 1 MiB at a time.
 fn joined(before: Bytes, next: Bytes) -> Bytes {
     if before.is_empty() { next } else { [before, next].concat().into() }
 }

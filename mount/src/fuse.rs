@@ -1,9 +1,8 @@
-//! What the kernel asks, as calls of [`View`]: a thin layer that decides nothing but what is refused.
+//! Translates FUSE requests into calls of [`View`], and rejects unsupported ones.
 //!
-//! Answers go out from whichever thread has them. There are no opens: the kernel is told so at the
-//! first one, and from then on opens, reads and closes what it has cached without asking.
-//! Everything that would change something is refused here as well as by the kernel, which is told
-//! that the mount is read-only.
+//! Any thread may send a reply. `open` is not implemented: after the first attempt, the kernel
+//! opens, reads and closes cached files without a request. The mount is read-only, so the kernel
+//! rejects changes; this layer rejects them too.
 
 use std::ffi::OsStr;
 use std::io;
@@ -24,14 +23,14 @@ use crate::logic::inodes::Inode;
 use crate::refusal::Refusal;
 use crate::view::{Entry, Found, Sink, UNCHANGING, View};
 
-/// Requests that the kernel may have open for what it reads ahead.
+/// The maximum number of outstanding read-ahead requests from the kernel.
 const BACKGROUND: u16 = 64;
 
-/// The largest request: what Linux sends at most, a mebibyte.
+/// The maximum request size, 1 MiB, which is the most that Linux sends.
 const REQUEST_BYTES: u32 = 1 << 20;
 
-/// What makes the connection quick, as far as the kernel knows it. The last one lets it see that a
-/// folder's list changed.
+/// The capabilities that speed up the connection if the kernel supports them. The last one lets the
+/// kernel notice that a folder's listing changed.
 const WANTED: [InitFlags; 7] = [
     InitFlags::FUSE_PARALLEL_DIROPS,
     InitFlags::FUSE_DO_READDIRPLUS,
@@ -42,10 +41,10 @@ const WANTED: [InitFlags; 7] = [
     InitFlags::FUSE_AUTO_INVAL_DATA,
 ];
 
-/// Numbers are never used again, so each has one generation.
+/// Inode numbers are never reused, so one generation is enough.
 const GENERATION: Generation = Generation(0);
 
-/// The kernel's counterpart.
+/// The handler of the kernel's FUSE requests.
 pub(crate) struct Connection {
     view: Arc<View>,
 }
@@ -96,7 +95,7 @@ impl Sink for ListPlus {
     }
 }
 
-/// What stands for "nothing has this name, and nothing ever will".
+/// Returns the attributes of a negative entry, for a name that will never exist.
 fn nothing() -> FileAttr {
     FileAttr {
         ino: INodeNo(0),
@@ -120,7 +119,7 @@ fn nothing() -> FileAttr {
 impl Filesystem for Connection {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         for flag in WANTED {
-            // An older kernel goes without.
+            // Older kernels lack some flags, which is fine.
             let _ = config.add_capabilities(flag);
         }
         let _ = config.set_max_background(BACKGROUND);
@@ -202,13 +201,13 @@ impl Filesystem for Connection {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        // Nobody can say what a cluster holds, nor can anything be written: no blocks at all, as
-        // other file systems without a disk say.
+        // A cluster's size is unknown and nothing is writable, so report zero blocks like other
+        // diskless file systems.
         reply.statfs(0, 0, 0, 0, 0, 4_096, NAME_BYTES as u32, 4_096);
     }
 
     fn listxattr(&self, _: &Request, _: INodeNo, size: u32, reply: ReplyXattr) {
-        // An empty list has two forms, and programs trip over the wrong one.
+        // An empty list has two reply forms, and the wrong one breaks programs.
         if size == 0 {
             reply.size(0);
         } else {
@@ -218,7 +217,7 @@ impl Filesystem for Connection {
 
     fn getxattr(&self, _: &Request, number: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         if !name.as_bytes().starts_with(b"user.") {
-            // Programs such as `ls` do not ask for other files then.
+            // This error stops programs such as `ls` from querying further files.
             return reply.error(Errno::EOPNOTSUPP);
         }
         self.view.label(inode(number), name.as_bytes(), move |value| match value {
@@ -230,8 +229,8 @@ impl Filesystem for Connection {
     }
 
     fn access(&self, _: &Request, number: INodeNo, asked: AccessFlags, reply: ReplyEmpty) {
-        // Asked by access(2) and chdir(2) only. Everybody may read; what is no program is none for
-        // root either, as elsewhere.
+        // Only access(2) and chdir(2) send this. All users may read. As on other file systems, even
+        // root cannot execute a file without an execute bit.
         if asked.contains(AccessFlags::W_OK) {
             return reply.error(Errno::EROFS);
         }
@@ -248,7 +247,7 @@ impl Filesystem for Connection {
     }
 
     fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
-        // The kernel then finds data everywhere, which is what it would get.
+        // The kernel then treats the whole file as data, which is correct here.
         reply.error(Errno::ENOSYS);
     }
 
@@ -369,7 +368,8 @@ impl Filesystem for Connection {
     }
 }
 
-/// How long what is said of an inode holds: without end, but for folders whose lists change.
+/// Returns how long an inode's attributes stay valid: forever, except for folders whose listings
+/// change.
 fn attributes_live(entry: &Entry) -> Duration {
     match inode(entry.attributes.ino) {
         Inode::NAMES | Inode::JOBS => entry.lives,

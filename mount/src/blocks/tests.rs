@@ -1,4 +1,4 @@
-//! Blocks against an origin that counts: one fetch for many readers, what is trusted, what goes.
+//! Tests the block cache against a counting origin: shared fetches, verification and eviction.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -13,11 +13,11 @@ use super::*;
 use crate::logic::inputs::InputShown;
 use crate::origin::Give;
 
-/// Blocks by name; hands them out when it is told to.
+/// A fake origin that serves blocks from a map and counts requests.
 struct Shelf {
     blocks: BTreeMap<BlockName, Bytes>,
     asked: AtomicU64,
-    /// One message lets one fetch go on, where there is a gate.
+    /// If set, each fetch waits for one message.
     gate: Option<Mutex<Receiver<()>>>,
     is_closed: AtomicBool,
 }
@@ -83,14 +83,14 @@ fn open(folder: &Path, limit: u64, shelf: &Arc<Shelf>) -> Arc<Blocks> {
     Arc::new(Blocks::new(cache, found, limit, origin, workers))
 }
 
-/// Waits until what was fetched is on the disk: that happens after its readers were answered.
+/// Waits until the blocks are on disk, which happens after their readers are answered.
 fn settle(blocks: &Blocks, names: &[BlockName]) {
     while !names.iter().all(|name| blocks.state().on_disk.peek(*name).is_some()) {
         std::thread::yield_now();
     }
 }
 
-/// The files with blocks in a cache's folder.
+/// Returns the paths of the cache files in `folder`.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder.join("blocks-2")).unwrap();
     entries.map(|entry| entry.unwrap().path()).collect()
@@ -119,7 +119,7 @@ fn many_readers_share_one_fetch() {
 }
 
 #[test]
-fn a_failure_is_told_to_all_and_is_not_remembered() {
+fn a_failure_is_reported_and_not_cached() {
     let place = tempfile::tempdir().unwrap();
     let (shelf, names) = Shelf::new(&[b"content"]);
     let blocks = open(place.path(), 1 << 20, &shelf);
@@ -132,7 +132,7 @@ fn a_failure_is_told_to_all_and_is_not_remembered() {
 }
 
 #[test]
-fn after_a_restart_only_what_verifies_is_used() {
+fn after_a_restart_only_verified_blocks_are_used() {
     let place = tempfile::tempdir().unwrap();
     let (shelf, names) = Shelf::new(&[b"good content", b"bad content"]);
     let blocks = open(place.path(), 1 << 20, &shelf);
@@ -157,7 +157,7 @@ fn after_a_restart_only_what_verifies_is_used() {
     assert_eq!((shelf.asked(), blocks.counters().damaged), (3, 1));
 }
 
-/// Whoever is told a wrong length is not to take a part of a block for all of it.
+/// A reader with a wrong length must not mistake part of a block for all of it.
 #[test]
 fn a_block_of_another_length_is_not_read_in_parts() {
     let place = tempfile::tempdir().unwrap();
@@ -170,12 +170,12 @@ fn a_block_of_another_length_is_not_read_in_parts() {
     blocks.state().recent = Lru::new(RECENT_BYTES);
     let read = |length| blocks.try_read(names[0], length, &(0..4));
     assert_eq!((read(7).as_deref(), read(4), read(8)), (Some(&b"cont"[..]), None, None));
-    // All of it, although a part could be read at once.
+    // A fetch returns the whole block, although a part could be read at once.
     assert_eq!(*blocks.fetch_and_wait(names[0]).unwrap(), *b"content");
 }
 
 #[test]
-fn blocks_that_are_asked_for_together_are_fetched_once() {
+fn blocks_requested_together_are_fetched_once() {
     let place = tempfile::tempdir().unwrap();
     let contents: Vec<Vec<u8>> = (0..100u8).map(|number| vec![number; 10]).collect();
     let contents: Vec<&[u8]> = contents.iter().map(Vec::as_slice).collect();
@@ -199,7 +199,7 @@ fn blocks_that_are_asked_for_together_are_fetched_once() {
 }
 
 #[test]
-fn the_disk_takes_no_more_than_its_limit() {
+fn the_disk_cache_stays_within_its_limit() {
     let place = tempfile::tempdir().unwrap();
     let contents: Vec<Vec<u8>> = (0..8u8).map(|n| vec![n; 4_000]).collect();
     let contents: Vec<&[u8]> = contents.iter().map(Vec::as_slice).collect();
@@ -207,12 +207,12 @@ fn the_disk_takes_no_more_than_its_limit() {
     let blocks = open(place.path(), 4 * 4_096, &shelf);
     for name in &names {
         blocks.fetch_and_wait(*name).unwrap();
-        // It may still be on its way to the disk.
+        // The block may not be on disk yet.
         settle(&blocks, &[*name]);
     }
     assert_eq!(blocks.counters().disk_bytes, 4 * 4_096);
     let count = || files(place.path()).len();
-    // What went for the last one is removed behind it.
+    // Evicted files are deleted after the last block is inserted.
     while count() > 4 {
         std::thread::yield_now();
     }
@@ -227,7 +227,7 @@ fn the_disk_takes_no_more_than_its_limit() {
 }
 
 #[test]
-fn who_left_the_disk_touches_nothing_there() {
+fn leave_disk_stops_all_changes_to_the_cache_folder() {
     let place = tempfile::tempdir().unwrap();
     let (shelf, names) = Shelf::new(&[b"kept", b"not kept"]);
     let blocks = open(place.path(), 1 << 20, &shelf);

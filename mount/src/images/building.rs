@@ -1,7 +1,7 @@
-//! From what is to be shown to an image: its tree files are read, then its metadata is written.
+//! Builds an image by reading its tree files and then writing its metadata.
 //!
-//! While an image is built it takes several times the memory that it needs afterwards. So only small
-//! ones are built beside each other, and of the others one at a time.
+//! Building takes several times the memory of the finished image. Small images are therefore built
+//! concurrently, but large ones one at a time.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,20 +14,20 @@ use crate::logic::image::{Gathering, Image, build};
 use crate::logic::tree::Tree;
 use crate::refusal::Refusal;
 
-/// Tree files that are asked for at a time.
+/// The maximum number of tree files read at once.
 const TREES_AT_A_TIME: usize = 16;
 
-/// Bytes of those, where it is more than one (eyeballed: in memory they take three times as much).
+/// The maximum total size of the tree files read at once, unless there is only one. It is an
+/// estimate; in memory they take three times as much.
 const TREES_BYTES: u64 = 16 << 20;
 
-/// Entries of an image that is built beside others (eyeballed: some 4 MB each, and a worker fetches the
-/// inputs of 64 jobs at a time).
+/// The maximum entries of an image that is built concurrently with others. Each takes an estimated
+/// 4 MB, and a worker fetches the inputs of 64 jobs at once.
 const SMALL_ENTRIES: usize = 20_000;
 
-/// Bytes of tree files that are read at a time for such an image.
+/// The maximum bytes of tree files read at once for a small image.
 const SMALL_TREES_BYTES: u64 = 1 << 20;
 
-/// Builds images.
 pub(super) struct Builder {
     files: Arc<Files>,
     turn: Mutex<()>,
@@ -38,12 +38,12 @@ impl Builder {
         Builder { files, turn: Mutex::default() }
     }
 
-    /// Waits until no large image is being built, and lets no other one begin.
+    /// Takes the lock for building a large image.
     pub(super) fn turn(&self) -> MutexGuard<'_, ()> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the tree files that are missing, and writes the image.
+    /// Reads the missing tree files and builds the image.
     pub(super) fn build(
         &self,
         mut gathering: Gathering,
@@ -74,12 +74,12 @@ impl Builder {
 
 type Wanted = (FileId, Option<u64>);
 
-/// Bytes of a tree file; one of which they are not known counts as a large one.
+/// Returns a tree file's length. An unknown length counts as large.
 fn bytes((_, length): &Wanted) -> u64 {
     length.unwrap_or(TREES_BYTES)
 }
 
-/// The tree files to read next, as many as may be read at a time.
+/// Returns the next batch of tree files to read.
 fn next(gathering: &Gathering) -> Vec<Wanted> {
     let mut sum = 0;
     let has_room = |wanted: &Wanted| {
@@ -92,13 +92,13 @@ fn next(gathering: &Gathering) -> Vec<Wanted> {
 
 type TreeRead = (FileId, Result<Arc<Tree>, Refusal>);
 
-/// Asks for tree files, and waits for all of them.
+/// Requests tree files and waits for all of them.
 fn read_trees(files: &Arc<Files>, wanted: &[Wanted]) -> Vec<TreeRead> {
     let (sender, read) = channel();
     for (tree, length) in wanted.iter().copied() {
         let sender = sender.clone();
         files.with_tree(tree, length, move |found| {
-            // Who waits is here until all have answered.
+            // The receiver lives until all callbacks have run.
             let _ = sender.send((tree, found));
         });
     }

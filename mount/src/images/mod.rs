@@ -1,10 +1,11 @@
-//! Trees as the kernel's own file system: images that nobody stores (`logic/image`), served by a
-//! hidden connection and mounted from there as EROFS.
+//! Mounts trees as EROFS file systems from virtual images.
 //!
-//! Beside the plain mount, with which it shares all blocks, and quicker where the kernel has read
-//! something once: folders, opens and cached reads never leave it. There is one mount for each set
-//! of inputs, whoever holds it. Deliberately not here: for whom inputs are shown and how long, and
-//! what is done where this way is not to be had.
+//! `building` creates an image with `logic/image`. `server` exposes it as files of a hidden FUSE
+//! connection, and `reading` fills their reads from the blocks of the plain mount. [`Images`]
+//! mounts each distinct set of inputs once, however many holders it has. This is faster than plain
+//! FUSE for data read before: listings, opens and cached reads stay in the kernel.
+//!
+//! The caller decides which inputs to mount, for how long, and how to fall back without EROFS.
 
 mod building;
 mod reading;
@@ -32,92 +33,92 @@ use crate::serving::Serving;
 use building::Builder;
 use server::{Served, Server, Table};
 
-/// Trees that are mounted at a time.
+/// The maximum number of mounted trees.
 pub const TREES: usize = 256;
 
-/// Threads that hear the kernel: a read that is under way holds none of them.
+/// The number of threads that receive kernel requests. A pending read does not occupy one.
 const THREADS: usize = 4;
 
-/// What the kernel reads ahead in an image's first file, in KiB: what it reads too much is fetched
-/// from storage, and what it reads at a time comes at the same time.
+/// The kernel's read-ahead in an image's primary file, in KiB. Excess read-ahead is fetched from
+/// storage, but all files in one read are fetched together.
 const READ_AHEAD_KIB: u32 = 128;
 
-/// Why trees are not shown in this way here.
+/// The reason why images cannot be mounted on this system.
 #[derive(Debug, thiserror::Error)]
 pub enum ImagesError {
     /// A folder cannot be used.
     #[error("{operation} {}", path.display())]
     Folder {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// With what.
+        /// The folder.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The hidden connection.
+    /// The hidden FUSE connection cannot be mounted.
     #[error(transparent)]
     Connection(#[from] MountError),
-    /// An image was mounted for a try.
+    /// Mounting a test image failed.
     #[error(transparent)]
     Probe(NotShown),
 }
 
-/// Why some inputs are not shown in this way.
+/// The reason why a set of inputs cannot be mounted as an image.
 #[derive(Debug, thiserror::Error)]
 pub enum NotShown {
-    /// [`TREES`] are mounted, or what they take in memory is at its limit.
+    /// [`TREES`] trees are mounted, or the images have reached their memory limit.
     #[error("as many trees are mounted as may be")]
     Full,
-    /// [`Images::end`] came before.
+    /// [`Images::end`] was already called.
     #[error("trees are not mounted any more")]
     Ended,
-    /// What stands in the inputs.
+    /// The inputs or their trees are invalid or too large.
     #[error(transparent)]
     Gathering(#[from] GatheringError),
-    /// A tree file cannot be had at present.
+    /// A tree file cannot be read at the moment.
     #[error("the tree {tree} cannot be read; the log says why")]
     Tree {
-        /// Which.
+        /// The tree file.
         tree: FileId,
     },
-    /// It is no image.
+    /// The image cannot be built.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// The kernel refuses it.
+    /// The kernel refused the mount.
     #[error("{0}")]
     Kernel(String),
-    /// The folder to mount at cannot be used.
+    /// The mount point cannot be used.
     #[error("use {}", path.display())]
     Folder {
-        /// Which.
+        /// The path.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// A tree that is mounted.
+/// A mounted tree.
 #[derive(Debug)]
 struct Shown {
     number: u64,
     device: (u32, u32),
     served: Arc<Served>,
-    /// Who holds it, and how often reading failed before.
+    /// The holders, each with the failure count at the time it began to hold the tree.
     holders: BTreeMap<u64, u64>,
-    /// Whether somebody was led there since it was last looked for what is idle.
+    /// True if the tree was lent since the last check for idle trees.
     is_lent: bool,
 }
 
-/// Mounted images.
+/// The mounted trees.
 #[derive(Debug, Default)]
 struct Trees {
-    /// By the name of their folder.
+    /// The trees by folder name.
     shown: BTreeMap<String, Shown>,
     has_ended: bool,
 }
 
-/// Trees that are mounted, below one folder. Dropped, it ends.
+/// The trees mounted below one folder. Dropping this unmounts them.
 pub struct Images {
     folder: PathBuf,
     owner: (u32, u32),
@@ -134,15 +135,17 @@ impl std::fmt::Debug for Images {
 }
 
 impl Images {
-    /// Begins to show trees below `folder`, with the blocks of a mount. `hidden` is a folder for the
-    /// images, which nobody but this process looks into. Both are made where they are not there, and
-    /// what a dead predecessor left in them is taken away. `readers` are the user and group to whom
-    /// everything in the trees belongs, where that is not this process's own: the kernel lets others
-    /// than root and them read only what the modes of the files allow.
+    /// Starts mounting trees below `folder`, using the blocks of `mount`.
+    ///
+    /// `hidden` is a private folder for the image files. Both folders are created if missing, and
+    /// cleaned of mounts that a dead process left.
+    ///
+    /// `readers` is the user and group that own all files in the trees, by default this process's.
+    /// Users other than root and that owner can read only what the file modes allow.
     ///
     /// # Errors
-    /// [`ImagesError`] where it is not possible here: the system, its kernel or the rights of this
-    /// process; one image was mounted for a try.
+    /// [`ImagesError`] if the system, the kernel or this process's privileges do not allow it. The
+    /// call mounts a test image to find out.
     pub fn start(
         mount: &Mount,
         hidden: &Path,
@@ -153,7 +156,8 @@ impl Images {
         let folder = made(folder, 0o711)?;
         let hidden = match made(hidden, 0o700) {
             Ok(hidden) => hidden,
-            // A dead mount is no folder; what cannot be mounted at is told next.
+            // A dead mount does not look like a folder. The next step reports an unusable mount
+            // point.
             Err(_) => hidden.to_owned(),
         };
         let hidden = mounting::prepare(&hidden).map_err(MountError::from)?;
@@ -169,7 +173,7 @@ impl Images {
         Ok(images)
     }
 
-    /// Mounts an image with one link in it.
+    /// Mounts a test image that contains one link.
     fn probe(&self) -> Result<(), NotShown> {
         let node = |name: &str, kind| Node {
             parent: 0,
@@ -193,8 +197,10 @@ impl Images {
         Err(NotShown::Folder { path, source })
     }
 
-    /// Shows inputs for a holder until [`Images::hide`]; where they stand then. Equal inputs of
-    /// several holders stand at one place. It waits until all tree files of the inputs are here.
+    /// Mounts `inputs` for `holder` until [`Images::hide`], and returns their path.
+    ///
+    /// Holders of equal inputs share one mount. The call blocks until all tree files of the inputs
+    /// are fetched.
     ///
     /// # Errors
     /// [`NotShown`].
@@ -202,7 +208,7 @@ impl Images {
         self.stand(digest(inputs), Some(holder), || Gathering::of_inputs(inputs))
     }
 
-    /// Shows inputs to whoever comes, until nobody uses them any more ([`Images::take_idle`]).
+    /// Mounts `inputs` without a holder, until [`Images::take_idle`] finds them unused.
     ///
     /// # Errors
     /// [`NotShown`].
@@ -210,22 +216,22 @@ impl Images {
         self.stand(digest(inputs), None, || Gathering::of_inputs(inputs))
     }
 
-    /// As [`Images::lend`], for one tree of which the tree file has `length` bytes.
+    /// Mounts one tree like [`Images::lend`]. `length` is the size of its tree file.
     ///
     /// # Errors
     /// [`NotShown`].
     pub fn lend_tree(&self, tree: FileId, length: u64) -> Result<PathBuf, NotShown> {
-        // No input has an empty name.
+        // No input has an empty name, so this digest cannot match a set of inputs.
         let digest = digest(&[(String::new(), InputShown::Tree { tree, length })]);
         self.stand(digest, None, || Ok(Gathering::of_tree(tree, Some(length))))
     }
 
-    /// Takes away what was lent and not used since the last calls of this.
+    /// Unmounts the lent trees that were not used since the previous calls.
     pub fn take_idle(&self) {
         let mut trees = self.trees();
         let lent = trees.shown.iter_mut().filter(|(_, shown)| shown.holders.is_empty());
         let idle = lent.filter_map(|(name, shown)| {
-            // Whoever was led there may not have come yet.
+            // A process that was just directed to the tree may not have entered it yet.
             let was_lent = std::mem::take(&mut shown.is_lent);
             let is_idle = !was_lent && mounting::take_unused(&self.folder.join(name), shown.device);
             is_idle.then(|| name.clone())
@@ -234,13 +240,13 @@ impl Images {
         idle.iter().for_each(|name| self.take_away(&mut trees, name));
     }
 
-    /// Where the connection is mounted that trees are read through.
+    /// Returns the mount point of the hidden FUSE connection.
     #[must_use]
     pub fn connection(&self) -> &Path {
         self.serving.at()
     }
 
-    /// Mounts an image where it does not stand yet.
+    /// Mounts an image unless it is already mounted.
     fn stand(
         &self,
         digest: Digest,
@@ -254,7 +260,7 @@ impl Images {
         let uuid = digest.to_uuid().to_be_bytes();
         let image = self.builder.build(gather()?, self.owner, uuid)?;
         let mut trees = self.trees();
-        // Somebody else may have been quicker.
+        // Another thread may have mounted it meanwhile.
         if let Some(path) = self.hold(&mut trees, &name, holder) {
             return Ok(path);
         }
@@ -269,7 +275,8 @@ impl Images {
         path.ok_or_else(|| NotShown::Kernel("the mount is gone again".to_owned()))
     }
 
-    /// Ends [`Images::show`]. The last holder's end unmounts the tree; whoever is in it stays in it.
+    /// Releases a tree from [`Images::show`]. The last release unmounts it, but processes inside it
+    /// keep their access.
     pub fn hide(&self, holder: u64) {
         let mut trees = self.trees();
         let held = trees.shown.iter_mut().find_map(|(name, shown)| {
@@ -281,8 +288,8 @@ impl Images {
         }
     }
 
-    /// How often a reader of a holder's tree got an error that was no fault of his, since
-    /// [`Images::show`].
+    /// Returns how many reads of the holder's tree failed since [`Images::show`], through no fault
+    /// of the reader.
     #[must_use]
     pub fn failure_count(&self, holder: u64) -> u64 {
         let trees = self.trees();
@@ -293,26 +300,26 @@ impl Images {
         counted.unwrap_or(0)
     }
 
-    /// False once nobody answers the kernel any more, or the hidden connection was taken away.
+    /// Returns false once the hidden connection is no longer served or was unmounted.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.serving.is_alive()
     }
 
-    /// Trees that are mounted.
+    /// Returns the number of mounted trees.
     #[must_use]
     pub fn tree_count(&self) -> usize {
         self.trees().shown.len()
     }
 
-    /// Bytes of memory that images take, those included that somebody still sits in.
+    /// Returns the memory used by images, including unmounted ones that are still in use.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.table.memory_bytes()
     }
 
-    /// Unmounts all trees, and the connection that they are read through. Whoever still has this at
-    /// hand shows nothing any more: the folders are another one's.
+    /// Unmounts all trees and the hidden connection. Later mounts fail, because the folders may
+    /// have a new owner.
     pub fn end(&self) {
         let mut trees = self.trees();
         trees.has_ended = true;
@@ -323,7 +330,7 @@ impl Images {
     }
 
     fn trees(&self) -> MutexGuard<'_, Trees> {
-        // Each change under this lock is whole before anything that could panic.
+        // No update under this lock can panic halfway, so ignore poisoning.
         self.trees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -385,7 +392,7 @@ impl Drop for Images {
     }
 }
 
-/// What names a set of inputs: equal ones have equal names.
+/// Returns the digest that identifies a set of inputs.
 fn digest(inputs: &[(String, InputShown)]) -> Digest {
     let mut bytes = Vec::new();
     for (name, input) in inputs {
@@ -403,7 +410,7 @@ fn digest(inputs: &[(String, InputShown)]) -> Digest {
     Digest::of(BlockKind::Content, &bytes)
 }
 
-/// Makes a folder where it is not there; its absolute path without links.
+/// Creates a folder if it is missing and returns its canonical path.
 fn made(folder: &Path, mode: u32) -> Result<PathBuf, ImagesError> {
     let failed = |operation| {
         let path = folder.to_owned();
@@ -420,13 +427,13 @@ fn make_folder(folder: &Path, mode: u32) -> io::Result<()> {
     }
 }
 
-/// Takes away the trees that a dead predecessor left mounted below a folder, if it is there.
+/// Unmounts the trees that a dead process left below `folder`, if the folder exists.
 pub fn clean_trees(folder: &Path) {
     let Ok(folder) = folder.canonicalize() else {
         return;
     };
     erofs::unmount_all(&folder);
-    // What is not empty is not ours.
+    // Only empty folders are ours to remove.
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let _ = fs::remove_dir(entry.path());
     }

@@ -1,8 +1,7 @@
-//! Ranges of an image's bytes: metadata from memory, content from the blocks of its files.
+//! Reads byte ranges of an image: metadata from memory, and content from the blocks of its files.
 //!
-//! What lies in one read is fetched at the same time. Where one file's block cannot be had, the read
-//! fails as a whole: the kernel then asks for each page alone, so that only that file's readers get
-//! the error.
+//! All files in one read are fetched concurrently. If one block is unavailable, the whole read
+//! fails. The kernel then retries page by page, so only that file's readers get the error.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,11 +15,11 @@ use crate::logic::disk::BlockName;
 use crate::logic::image::{Device, Image, Piece};
 use crate::refusal::Refusal;
 
-/// The most that one read gives: what the kernel asks for at most.
+/// The maximum size of one read, which is the most that the kernel requests.
 const READ_BYTES: u64 = 1 << 20;
 
-/// Reads what lies in a range of a device, and hands it on. Behind the end is nothing; what no file
-/// holds before it is zero.
+/// Reads a range of a device and passes it to `then`. The range is clamped to the device's length,
+/// and gaps between files read as zeros.
 pub(super) fn read(
     files: &Arc<Files>,
     image: &Image,
@@ -52,7 +51,8 @@ pub(super) fn read(
     if pieces.is_empty() {
         return then(Ok(buffer.into()));
     }
-    // Files of one block are known by it; what larger ones consist of is their own matter.
+    // A one-block file has its block's ID. Larger files need their manifest, which `Files::read`
+    // handles.
     let small = pieces.iter().filter(|piece| piece.length <= limits::BLOCK_BYTES as u64);
     files.blocks().fetch_together(small.map(|piece| BlockName::content(BlockId(piece.file.0))));
     let parts = Parts { buffer, left: pieces.len(), refused: None, then: Some(then) };
@@ -63,12 +63,12 @@ pub(super) fn read(
     }
 }
 
-/// How far into a range of at most [`READ_BYTES`] a place lies.
+/// Returns the offset of `at` within a range of at most [`READ_BYTES`].
 fn within(range: &Range<u64>, at: u64) -> usize {
     usize::try_from(at.saturating_sub(range.start)).unwrap_or(0)
 }
 
-/// A read that becomes whole. Dropped before, whoever waits for it is refused.
+/// A read being assembled. If it is dropped early, the reader gets an error.
 struct Parts<F> {
     buffer: Vec<u8>,
     left: usize,
@@ -81,7 +81,7 @@ fn give<F: FnOnce(Result<Bytes, Refusal>)>(
     at: usize,
     bytes: Result<Bytes, Refusal>,
 ) {
-    // Each change under this lock is whole before anything that could panic.
+    // No update under this lock can panic halfway, so ignore poisoning.
     let mut state = parts.lock().unwrap_or_else(PoisonError::into_inner);
     match bytes {
         Ok(bytes) => match state.buffer.get_mut(at..at.saturating_add(bytes.len())) {
