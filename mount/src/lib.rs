@@ -1,21 +1,21 @@
-//! The file tree as FUSE: `files/<uuid>`, `names/<name>/…`, `jobs/<job>/inputs/NAME/…`, read-only,
-//! fetched block by block as it is read; and `trees`, which leads to the same as file systems of the
-//! kernel.
+//! A read-only FUSE view of the cluster's files, fetched block by block on demand.
 //!
-//! - [`logic`] decides: what an inode is and when it is forgotten, what a job's folder looks like,
-//!   what is read ahead, what goes first where room is short.
-//! - `fuse` is what the kernel asks, `view` what a path means, `files` trees and ranges of bytes,
-//!   `blocks` where a block comes from, `cache` this machine's disk, `origin` the cluster,
-//!   `mounting` the system calls.
-//! - [`Mount`] is all of it, from start to end; `serving` is a connection of any kind.
-//! - [`Images`] shows trees as file systems of the kernel, which `erofs` mounts from files that a
-//!   connection of its own serves.
-//! - [`Overlay`] lets a task write over what it is shown.
-//! - [`Watchdog`] ends connections whose process is frozen.
+//! The mount has `files/<uuid>`, `names/<name>/…` and `jobs/<job>/inputs/NAME/…`. `trees` leads to
+//! the same content, mounted as kernel file systems.
 //!
-//! Unlike a daemon it has no one loop: the kernel is heard by several threads, which answer what is
-//! known and leave the rest to others, so that nothing that waits for a cluster holds up what does
-//! not. The only crate that knows `fuser`.
+//! - [`Mount`] owns a mount from start to end. `serving` runs a FUSE connection, and `mounting`
+//!   makes the system calls.
+//! - A request passes from `fuse` to `view` (paths), `files` (trees and byte ranges) and `blocks`.
+//!   Blocks come from `cache` (the local disk) or `origin` (the cluster).
+//! - [`logic`] has the parts without I/O: inode lifetimes, the layout of a job's folder, read-ahead
+//!   and eviction.
+//! - [`Images`] serves trees as image files on its own connection, and `erofs` mounts them.
+//! - [`Overlay`] lets a task write over its inputs.
+//! - [`Watchdog`] aborts the connections of a frozen process.
+//!
+//! Unlike a daemon, a mount has no single event loop. Several threads receive kernel requests,
+//! answer from the caches and pass the rest to other threads. A request that waits for the cluster
+//! therefore never delays a cached one. No other crate depends on `fuser`.
 
 mod blocks;
 mod cache;

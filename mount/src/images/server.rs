@@ -1,8 +1,8 @@
-//! The hidden file system whose files are images, and which of them there are.
+//! The hidden FUSE file system that serves images as files, and the table of those images.
 //!
-//! An image is one file, or two where it has large files (`logic/image`). Its number is used for no
-//! other one, because the kernel keeps what it read of a file. It stays until nobody has it open
-//! any more: who sits in a mounted tree keeps the tree when it is taken away.
+//! An image is one file, or two if it contains large files (see `logic/image`). Image numbers are
+//! never reused, because the kernel caches file content. An image stays until it is closed, so a
+//! process inside an unmounted tree can keep reading it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -26,35 +26,35 @@ use crate::logic::read_ahead::ReadAhead;
 use crate::refusal::Refusal;
 use crate::view::UNCHANGING;
 
-/// Memory of all images together, in bytes: those that are shown, and those that were taken away
-/// and still have somebody in them (eyeballed: four million files).
+/// The memory limit for all images in bytes, including unmounted ones that are still in use. It
+/// holds an estimated four million files.
 const IMAGES_BYTES: u64 = 512 << 20;
 
-/// Times that images are open, together: the kernel opens each file of an image once.
+/// The maximum number of open image files. The kernel opens each file of an image once.
 const OPENS: u64 = 4_096;
 
-/// Requests that the kernel may have open for what it reads ahead.
+/// The maximum number of outstanding read-ahead requests from the kernel.
 const BACKGROUND: u16 = 64;
 
-/// The largest request: what Linux sends at most, a mebibyte.
+/// The maximum request size, 1 MiB, which is the most that Linux sends.
 const REQUEST_BYTES: u32 = 1 << 20;
 
-/// Blocks of an image in front of one who begins there whose files are fetched ahead: small files
-/// of a folder lie beside each other, and mostly are read one after the other.
+/// The number of image blocks whose files are prefetched for a new reader. A folder's small files
+/// are adjacent and are usually read in order.
 const AHEAD_FIRST: u32 = 16;
 
-/// The same for one who reads on.
+/// The number of image blocks whose files are prefetched for a sequential reader.
 const AHEAD_BLOCKS: u32 = 64;
 
 const ROOT: u64 = 1;
 
 const GENERATION: Generation = Generation(0);
 
-/// An image that is served.
+/// An image being served.
 #[derive(Debug)]
 pub(super) struct Served {
     pub(super) image: Image,
-    /// Reads that did not get what another attempt may get.
+    /// The reads that failed but might succeed in another attempt.
     failures: Mutex<Failures>,
     ahead: Mutex<ReadAhead<()>>,
 }
@@ -75,7 +75,7 @@ impl Served {
 struct Slot {
     served: Arc<Served>,
     open_count: u64,
-    /// False once it was taken away.
+    /// False once the image is unlisted.
     is_listed: bool,
 }
 
@@ -87,13 +87,13 @@ struct State {
     open_count: u64,
 }
 
-/// All images.
+/// The table of all images.
 pub(super) struct Table {
     files: Arc<Files>,
     state: Mutex<State>,
 }
 
-// Each change under this lock is whole before anything that could panic.
+// No update under this lock can panic halfway, so ignore poisoning.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -103,7 +103,7 @@ impl Table {
         Table { files, state: Mutex::default() }
     }
 
-    /// Lists an image under a number; `None` where all of them take as much memory as they may.
+    /// Adds an image and returns its number, or `None` if it would exceed the memory limit.
     pub(super) fn list(&self, image: Image) -> Option<(u64, Arc<Served>)> {
         let mut state = lock(&self.state);
         let bytes = state.bytes.saturating_add(image.memory_bytes());
@@ -120,7 +120,7 @@ impl Table {
         Some((number, served))
     }
 
-    /// Takes an image away, as soon as nobody has it open.
+    /// Hides an image from lookups and removes it once it is closed.
     pub(super) fn unlist(&self, number: u64) {
         let mut state = lock(&self.state);
         if let Some(slot) = state.slots.get_mut(&number) {
@@ -129,7 +129,7 @@ impl Table {
         state.forget_unused(number);
     }
 
-    /// Bytes of memory that all images take, also those that were taken away and are still open.
+    /// Returns the memory used by all images, including unlisted ones that are still open.
     pub(super) fn memory_bytes(&self) -> u64 {
         lock(&self.state).bytes
     }
@@ -199,7 +199,7 @@ impl Table {
         }
     }
 
-    /// Small files up to a place are read: who reads one after the other soon wants the next.
+    /// Prefetches the small files that follow a read ending at `end`, for sequential readers.
     fn read_neighbours(&self, served: &Served, end: u64) {
         let all = served.image.primary_bytes();
         let metadata = served.image.metadata().len() as u64;
@@ -228,10 +228,10 @@ impl State {
     }
 }
 
-/// What the name of an image's second file ends with.
+/// The name suffix of an image's second file.
 const BIG: &str = ".big";
 
-/// The name of one of an image's files.
+/// Returns the name of one of an image's files.
 pub(super) fn name(number: u64, device: Device) -> String {
     match device {
         Device::Primary => number.to_string(),
@@ -239,7 +239,8 @@ pub(super) fn name(number: u64, device: Device) -> String {
     }
 }
 
-/// Numbers begin with 1, so that the root is none of them.
+/// Returns the inode of an image's file. Image numbers start at 1, so this is never the root's
+/// inode.
 fn inode(number: u64, device: Device) -> u64 {
     number.saturating_mul(2).saturating_add(u64::from(device == Device::Big))
 }
@@ -248,7 +249,7 @@ fn place(inode: u64) -> (u64, Device) {
     (inode / 2, if inode.is_multiple_of(2) { Device::Primary } else { Device::Big })
 }
 
-/// The kernel's counterpart.
+/// The handler of the kernel's FUSE requests.
 pub(super) struct Server {
     table: Arc<Table>,
     owner: (u32, u32),
@@ -289,7 +290,7 @@ impl Server {
 
 impl Filesystem for Server {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // An older kernel goes without.
+        // Older kernels lack this flag, which is fine.
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
         let _ = config.set_max_background(BACKGROUND);
         let _ = config.set_max_write(REQUEST_BYTES);
@@ -300,7 +301,7 @@ impl Filesystem for Server {
         let found = Some(name).filter(|_| parent.0 == ROOT);
         let found = found.and_then(|name| self.table.look_up(name));
         match found.and_then(|inode| self.attributes(inode)) {
-            // What has gone is not to be found by a name that the kernel kept.
+            // Do not let the kernel cache the name, or it would still find a removed image.
             Some(attributes) => {
                 reply.entry_with_ttls(&UNCHANGING, &Duration::ZERO, &attributes, GENERATION);
             }
@@ -319,13 +320,13 @@ impl Filesystem for Server {
         if flags.0 & libc::O_ACCMODE != libc::O_RDONLY {
             return reply.error(Errno::EROFS);
         }
-        // Never passed through to a file of this machine: EROFS refuses stacked file systems.
+        // Never use passthrough to a local file: EROFS refuses stacked file systems.
         match self.table.open(number.0) {
             Ok(Device::Primary) => {
                 let flags = FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
                 reply.opened(FileHandle(0), flags);
             }
-            // Large files are cached once, as pages of the tree that is mounted.
+            // Use direct I/O so that large files are cached only once, in the mounted tree.
             Ok(Device::Big) => {
                 let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_NOFLUSH;
                 reply.opened(FileHandle(0), flags);

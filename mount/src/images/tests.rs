@@ -1,5 +1,5 @@
-//! What the hidden files hold, byte for byte, and which of them there are. That the kernel makes
-//! the same tree of them is tested with a real cluster.
+//! Tests the bytes and lifetime of the hidden image files. Tests with a real cluster check that the
+//! kernel mounts them correctly.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -24,12 +24,12 @@ use crate::origin::{Give, Origin, OriginError};
 use crate::refusal::Refusal;
 use crate::workers::Workers;
 
-/// Has some blocks of content.
+/// A fake origin that serves blocks from a map.
 #[derive(Default)]
 struct Shelf(BTreeMap<BlockName, Bytes>);
 
 impl Shelf {
-    /// Puts bytes that are one block, and differ from all others.
+    /// Stores a one-block file whose content is unique to `number`.
     fn put(&mut self, number: u8, length: usize) -> (FileId, Bytes) {
         let content: Vec<u8> = (0..length).map(|at| (at % 250) as u8 ^ number).collect();
         let content = Bytes::from(content);
@@ -42,7 +42,7 @@ impl Shelf {
         digest
     }
 
-    /// Puts two blocks of which the second one is short, as one file.
+    /// Stores a file of one full block and one of `rest` bytes.
     fn put_long(&mut self, rest: usize) -> (FileId, u64) {
         let blocks = [WHOLE_BLOCK, rest].map(|length| self.put_block(vec![7; length].into()));
         let length = (WHOLE_BLOCK + rest) as u64;
@@ -52,7 +52,7 @@ impl Shelf {
         (file, length)
     }
 
-    /// Puts a folder of so many empty files.
+    /// Stores a folder of `count` empty files.
     fn put_folder(&mut self, count: usize) -> InputShown {
         let entry = |number| {
             let node = Stored::File { file: FileId(number), length: 0 };
@@ -69,7 +69,7 @@ impl Shelf {
     }
 }
 
-/// Blocks that are fetched at a time.
+/// The number of fetch threads.
 const FETCHERS: usize = 4;
 
 fn files(origin: Arc<dyn Origin>, folder: &Path) -> Arc<Files> {
@@ -165,7 +165,7 @@ fn every_range_of_an_image_is_metadata_content_or_zero() {
 }
 
 #[test]
-fn a_block_that_is_gone_is_an_error_of_its_own_file() {
+fn a_missing_block_fails_only_reads_that_cover_its_file() {
     let place = tempfile::tempdir().unwrap();
     let mut shelf = Shelf::default();
     let (here, content) = shelf.put(1, 5_000);
@@ -187,9 +187,9 @@ fn a_block_that_is_gone_is_an_error_of_its_own_file() {
     assert_eq!(both.err(), Some(Refusal::Unavailable));
 }
 
-/// The kernel reads many files at once. That one of them is gone costs only those who read it.
+/// The kernel reads many files at once. A missing file must affect only its own readers.
 #[test]
-fn an_error_counts_where_somebody_gets_it() {
+fn a_failure_counts_only_if_it_reaches_a_reader() {
     let place = tempfile::tempdir().unwrap();
     let mut shelf = Shelf::default();
     let here = shelf.put(1, 5_000).0;
@@ -213,7 +213,7 @@ fn an_error_counts_where_somebody_gets_it() {
 }
 
 #[test]
-fn a_wrong_length_is_an_error_also_of_what_is_cached() {
+fn a_wrong_length_is_an_error_even_for_a_cached_file() {
     let place = tempfile::tempdir().unwrap();
     let mut shelf = Shelf::default();
     let (short, _) = shelf.put(1, 5_000);
@@ -233,7 +233,7 @@ fn a_wrong_length_is_an_error_also_of_what_is_cached() {
     }
 }
 
-/// Gives a block only when others are asked for at the same time, or after a while.
+/// An origin that delays each block until it sees concurrent requests or a timeout passes.
 struct Slow {
     shelf: Shelf,
     asked: Mutex<(usize, usize)>,
@@ -271,7 +271,7 @@ impl Origin for Slow {
     }
 }
 
-/// Who reads small files one after the other does not wait for each.
+/// A sequential reader of small files must not wait for each file in turn.
 #[test]
 fn small_files_are_fetched_many_at_a_time() {
     let mut shelf = Shelf::default();
@@ -295,7 +295,7 @@ fn small_files_are_fetched_many_at_a_time() {
 }
 
 #[test]
-fn large_images_are_built_one_after_the_other() {
+fn large_images_are_built_one_at_a_time() {
     let place = tempfile::tempdir().unwrap();
     let mut shelf = Shelf::default();
     let (small, large) = (shelf.put_folder(3), shelf.put_folder(20_000));
@@ -316,7 +316,7 @@ fn large_images_are_built_one_after_the_other() {
 }
 
 #[test]
-fn an_image_stays_until_nobody_has_it_open() {
+fn an_unlisted_image_stays_until_it_is_closed() {
     let place = tempfile::tempdir().unwrap();
     let table = Table::new(Shelf::default().files(place.path()));
     let (number, _) = table.list(image(&[])).unwrap();
@@ -336,7 +336,7 @@ fn an_image_stays_until_nobody_has_it_open() {
 }
 
 #[test]
-fn equal_inputs_have_one_name() {
+fn only_equal_inputs_have_equal_digests() {
     let inputs = |name: &str, id, length| vec![(name.to_owned(), file(FileId(id), length))];
     let one = digest(&inputs("a", 1, 5));
     assert_eq!(one, digest(&inputs("a", 1, 5)));

@@ -1,4 +1,4 @@
-//! Which files of this machine's disk hold which blocks, and which go when there is no room.
+//! The index of the disk cache: which file holds each block, and which files to evict.
 
 use std::collections::BTreeMap;
 
@@ -7,71 +7,71 @@ use proto::status::BlockKind;
 
 use super::lru::Lru;
 
-/// What a file takes on a disk is a multiple of this.
+/// The allocation unit to which file sizes are rounded up.
 const DISK_UNIT: u64 = 4_096;
 
-/// Which block, and what it holds.
+/// A block's ID and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockName {
-    /// The block.
+    /// The block's ID.
     pub block: BlockId,
-    /// True for a list of blocks, false for what files consist of.
+    /// True for a manifest, false for file content.
     pub is_manifest: bool,
 }
 
 impl BlockName {
-    /// A block of what a file holds.
+    /// Returns the name of a content block.
     #[must_use]
     pub fn content(block: BlockId) -> BlockName {
         BlockName { block, is_manifest: false }
     }
 
-    /// A block that lists others.
+    /// Returns the name of a manifest block.
     #[must_use]
     pub fn manifest(block: BlockId) -> BlockName {
         BlockName { block, is_manifest: true }
     }
 
-    /// What it holds, in the words of the protocol.
+    /// Returns the block's kind as the protocol's type.
     #[must_use]
     pub fn kind(self) -> BlockKind {
         if self.is_manifest { BlockKind::Manifest } else { BlockKind::Content }
     }
 }
 
-/// A file with blocks, which lie in it one after the other from its beginning.
+/// A cache file. Its blocks are stored consecutively from offset 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockFile {
-    /// Names it. A file that was written later has a higher number.
+    /// The file's number. Later files have higher numbers.
     pub number: u64,
-    /// Its blocks and their bytes.
+    /// The blocks and their lengths.
     pub blocks: Vec<(BlockName, u64)>,
-    /// Bytes of the whole file.
+    /// The length of the whole file.
     pub length: u64,
 }
 
 impl BlockFile {
-    /// What it takes on the disk, in bytes.
+    /// Returns the file's disk usage in bytes.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         self.length.div_ceil(DISK_UNIT) * DISK_UNIT
     }
 }
 
-/// Where a block is.
+/// The location of a cached block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Number of the file.
+    /// The number of the file.
     pub file: u64,
-    /// Its first byte in the file.
+    /// The block's offset in the file.
     pub offset: u64,
-    /// Its bytes.
+    /// The block's length.
     pub length: u64,
-    /// Whether its digest was checked since this process began.
+    /// True if this process has checked the block's digest.
     pub is_verified: bool,
 }
 
-/// All files and the blocks in them. Files go as a whole, the least recently used first.
+/// All cache files and their blocks. Files are evicted whole, least recently used first.
 #[derive(Debug)]
 pub struct DiskIndex {
     files: Lru<u64, Vec<BlockName>>,
@@ -79,45 +79,45 @@ pub struct DiskIndex {
 }
 
 impl DiskIndex {
-    /// Nothing yet, and room for `limit` bytes.
+    /// Creates an empty index with room for `limit` bytes.
     #[must_use]
     pub fn new(limit: u64) -> DiskIndex {
         DiskIndex { files: Lru::new(limit), places: BTreeMap::new() }
     }
 
-    /// What all files take on the disk, in bytes.
+    /// Returns the disk usage of all files in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.bytes()
     }
 
-    /// The most that they may take, in bytes.
+    /// Returns the limit on disk usage in bytes.
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.files.limit()
     }
 
-    /// Where a block is; that is no use of it.
+    /// Returns a block's location without marking its file as used.
     #[must_use]
     pub fn peek(&self, name: BlockName) -> Option<Place> {
         self.places.get(&name).copied()
     }
 
-    /// Where a block is, for whoever reads it: its file counts as used now.
+    /// Returns a block's location and marks its file as used.
     pub fn get(&mut self, name: BlockName) -> Option<Place> {
         let place = self.peek(name)?;
         self.files.get(&place.file);
         Some(place)
     }
 
-    /// A block's digest was checked, as it lies there.
+    /// Marks a block as verified if it is still at `place`.
     pub fn verified(&mut self, name: BlockName, place: Place) {
         if let Some(kept) = self.places.get_mut(&name).filter(|kept| **kept == place) {
             kept.is_verified = true;
         }
     }
 
-    /// Takes a file in. Returns the numbers of those that have to go for it.
+    /// Adds a file and returns the numbers of the files evicted for it.
     pub fn insert(&mut self, file: &BlockFile, is_verified: bool) -> Vec<u64> {
         let mut offset = 0;
         for &(name, length) in &file.blocks {
@@ -129,14 +129,14 @@ impl DiskIndex {
         self.let_go(gone)
     }
 
-    /// Makes files go until all take at most `bytes`. Returns their numbers.
+    /// Evicts files until they use at most `bytes`, and returns their numbers.
     pub fn shrink_to(&mut self, bytes: u64) -> Vec<u64> {
         let gone = self.files.shrink_to(bytes);
         self.let_go(gone)
     }
 
-    /// Forgets a block that cannot be read where it should be. Returns the number of its file where
-    /// that is of no more use.
+    /// Removes a block that is unreadable at `place`. Returns its file's number if no block remains
+    /// in the file.
     pub fn forget(&mut self, name: BlockName, place: Place) -> Option<u64> {
         if self.peek(name)?.file == place.file {
             self.places.remove(&name);
@@ -151,7 +151,7 @@ impl DiskIndex {
     fn let_go(&mut self, files: Vec<(u64, Vec<BlockName>)>) -> Vec<u64> {
         for (file, names) in &files {
             for name in names {
-                // It may lie in a later file as well.
+                // A later file may hold the block too.
                 if self.peek(*name).is_some_and(|place| place.file == *file) {
                     self.places.remove(name);
                 }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn files_go_as_a_whole_and_take_only_what_is_nowhere_else() {
+    fn evicting_a_file_keeps_blocks_that_another_file_holds() {
         let mut index = DiskIndex::new(2 * DISK_UNIT);
         assert!(index.insert(&file(1, &[1, 2]), true).is_empty());
         assert!(index.insert(&file(2, &[2, 3]), false).is_empty());
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_of_use_while_a_block_of_it_is() {
+    fn a_file_is_removed_with_its_last_block() {
         let mut index = DiskIndex::new(2 * DISK_UNIT);
         index.insert(&file(1, &[1, 2]), false);
         let places = [1, 2].map(|number| index.peek(name(number)).unwrap());

@@ -1,5 +1,7 @@
-//! From nodes to an image: each inode gets its place, then the blocks of folders and links, then the
-//! content, and all but the content is written.
+//! Builds an image from nodes.
+//!
+//! The layout is inodes first, then the blocks of folders and links, then file content. Everything
+//! but the content is written here.
 
 use super::content::{Content, Device, Placing};
 use super::folder;
@@ -10,11 +12,12 @@ use super::format::{
 use super::outline::Outline;
 use super::{BIG_FILE_BYTES, Image, ImageError, METADATA_BYTES, Node, NodeKind};
 
-/// Builds the image of nodes: the first is the root, and each comes behind the folder that it stands
-/// in. Everything belongs to `owner` (user, group).
+/// Builds an image of `nodes`, with all files owned by `owner` (user, group).
+///
+/// The first node is the root, and every other node comes after its parent.
 ///
 /// # Errors
-/// [`ImageError`] for nodes that cannot be an image, or that are too many or too large for one.
+/// [`ImageError`] if the nodes are invalid, too many or too large.
 pub fn build(nodes: &[Node], owner: (u32, u32), uuid: [u8; 16]) -> Result<Image, ImageError> {
     let outline = Outline::new(nodes)?;
     let layout = Layout::new(&outline)?;
@@ -34,23 +37,23 @@ pub fn build(nodes: &[Node], owner: (u32, u32), uuid: [u8; 16]) -> Result<Image,
     Ok(image)
 }
 
-/// Where the metadata of a node is.
+/// The location of a node's metadata.
 #[derive(Clone, Copy, Default)]
 struct Spot {
-    /// Its inode, in bytes.
+    /// The byte offset of the inode.
     at: u32,
-    /// Bytes of a folder.
+    /// The size of a folder in bytes.
     size: u32,
-    /// The first whole block of a folder or link; 0 where it has none.
+    /// The first whole block of a folder or link, or 0 if it has none.
     block: u32,
 }
 
-/// Where all metadata is.
+/// The locations of all metadata.
 struct Layout {
     order: Vec<u32>,
-    /// For each node.
+    /// The locations by node index.
     spots: Vec<Spot>,
-    /// Bytes of all metadata, in whole blocks.
+    /// The size of the metadata in bytes, rounded up to whole blocks.
     end: u64,
 }
 
@@ -74,7 +77,7 @@ impl Layout {
                 NodeKind::File { .. } => INDEX_BYTES,
             };
             let mut at = end.next_multiple_of(INODE_BYTES);
-            // What follows an inode shares its block.
+            // An inode and its inline data must share a block.
             if at % BLOCK_BYTES + INODE_BYTES + tail > BLOCK_BYTES {
                 at = at.next_multiple_of(BLOCK_BYTES);
             }
@@ -119,7 +122,7 @@ fn find<'n, 's>(outline: &Outline<'n>, spots: &'s mut [Spot], node: u32) -> Opti
     Some(NodeAt { kind, spot: spots.get_mut(node as usize)? })
 }
 
-/// Metadata is smaller than what 32 bits can count.
+/// Converts a metadata offset or size to `u32`. Fails above [`METADATA_BYTES`].
 fn narrow(value: u64) -> Result<u32, ImageError> {
     let is_fine = value <= METADATA_BYTES;
     u32::try_from(value).ok().filter(|_| is_fine).ok_or(ImageError::TooMuchMetadata)
@@ -134,7 +137,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Writes an inode and what belongs to it, or gives its content a place.
+    /// Writes a node's inode and metadata, and allocates space for a file's content.
     fn node(&mut self, index_of_node: u32, serial: u32) -> Result<(), ImageError> {
         let Some(node) = self.outline.nodes().get(index_of_node as usize) else {
             return Ok(());
@@ -178,8 +181,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes the content of a folder or link: whole blocks where they are, the rest behind the
-    /// inode.
+    /// Writes the content of a folder or link: whole blocks at their location, and the tail after
+    /// the inode.
     fn content(&mut self, inode: &mut Inode, spot: Spot, content: &[u8]) {
         inode.size = content.len() as u64;
         let block = spot.block;
@@ -195,7 +198,7 @@ impl Writer<'_> {
     }
 }
 
-/// Copies a part to its place, which the layout made room for.
+/// Copies `part` to offset `at`, which the layout has reserved.
 fn put(bytes: &mut [u8], at: u64, part: &[u8]) {
     let place = bytes.get_mut(at as usize..).and_then(|rest| rest.get_mut(..part.len()));
     debug_assert!(place.is_some(), "{} bytes at {at} lie outside of the metadata", part.len());
@@ -204,7 +207,7 @@ fn put(bytes: &mut [u8], at: u64, part: &[u8]) {
     }
 }
 
-/// Writes what is said of the image as a whole.
+/// Writes the superblock and the description of the second device.
 fn describe(image: &mut Image, layout: &Layout, inode_count: u64, uuid: [u8; 16]) {
     let blocks = |bytes: u64| u32::try_from(bytes / BLOCK_BYTES).unwrap_or(u32::MAX);
     let primary_blocks = blocks(image.primary_bytes());

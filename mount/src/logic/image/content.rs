@@ -1,5 +1,7 @@
-//! Where the content of an image's files lies: equal content once, small files one behind the other
-//! on the primary device, large ones on the second.
+//! Lays out the file content of an image.
+//!
+//! Equal content is placed once. Small files are consecutive on the primary device, and large files
+//! are on the second device.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,25 +11,25 @@ use proto::ids::FileId;
 use super::format::{BLOCK_BYTES, BLOCKS_PER_LARGE_PAGE};
 use super::{BIG_FILE_BYTES, ImageError};
 
-/// One of the files that make an image.
+/// One of the two files of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Device {
     /// Metadata and small files.
     Primary,
-    /// Files from [`BIG_FILE_BYTES`] on.
+    /// Files of at least [`BIG_FILE_BYTES`].
     Big,
 }
 
-/// A part of a file at its place in an image.
+/// A part of a file and its location in an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Where its first byte lies on the device.
+    /// The part's offset on the device.
     pub at: u64,
     /// The file.
     pub file: FileId,
-    /// All bytes of the file.
+    /// The length of the whole file.
     pub length: u64,
-    /// Which of the file's bytes they are.
+    /// The part's byte range within the file.
     pub within: Range<u64>,
 }
 
@@ -35,7 +37,7 @@ pub struct Piece {
 struct Extent {
     file: FileId,
     length: u64,
-    /// Where it begins, in blocks.
+    /// The first block.
     block: u32,
 }
 
@@ -45,7 +47,7 @@ impl Extent {
     }
 }
 
-/// Files in the order of their places, which do not overlap.
+/// The extents of all files, sorted by location and not overlapping.
 #[derive(Debug, Default)]
 pub struct Content {
     small: Vec<Extent>,
@@ -60,14 +62,14 @@ impl Content {
         }
     }
 
-    /// Where the last file ends, rounded up to blocks; 0 where there is none.
+    /// Returns the end of the last file, rounded up to a block, or 0 if there is none.
     #[must_use]
     pub fn end(&self, device: Device) -> u64 {
         let last = self.extents(device).last();
         last.map_or(0, |last| last.at() + last.length.next_multiple_of(BLOCK_BYTES))
     }
 
-    /// What lies in a range, in order.
+    /// Returns the pieces in `range`, in order.
     pub fn pieces(&self, device: Device, range: Range<u64>) -> impl Iterator<Item = Piece> {
         let extents = self.extents(device);
         let behind = extents.partition_point(|extent| extent.at() <= range.start);
@@ -82,18 +84,18 @@ impl Content {
         })
     }
 
-    /// Bytes of memory that it takes.
+    /// Returns the memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         ((self.small.capacity() + self.big.capacity()) * size_of::<Extent>()) as u64
     }
 }
 
-/// Content that gets its places.
+/// An allocator of space for file content.
 pub(super) struct Placing {
     content: Content,
-    /// Where what has a place begins. The length belongs to it: of two that are told of one file
-    /// one is wrong, and only who reads that one is to suffer.
+    /// The first block of each placed file. The key includes the length: if two entries disagree on
+    /// a file's length, only reads of the wrong entry should fail.
     places: BTreeMap<(FileId, u64), u32>,
     /// The first free block of each device.
     small_next: u64,
@@ -101,7 +103,7 @@ pub(super) struct Placing {
 }
 
 impl Placing {
-    /// Nothing has a place yet; small files may begin at a block.
+    /// Creates an allocator that places small files from block `first` on.
     pub(super) fn new(first: u64) -> Placing {
         Placing {
             content: Content::default(),
@@ -111,7 +113,7 @@ impl Placing {
         }
     }
 
-    /// The block at which a file begins, which is not empty.
+    /// Places a non-empty file and returns its first block.
     ///
     /// # Errors
     /// [`ImageError::TooMuchContent`].
@@ -129,7 +131,7 @@ impl Placing {
             self.big_next = begin + blocks;
             (&mut self.content.big, begin, self.big_next)
         };
-        // The second device counts its blocks behind the primary's as well.
+        // The second device's blocks are also numbered after those of the primary.
         let all = self.small_next.next_multiple_of(BLOCKS_PER_LARGE_PAGE) + self.big_next;
         if end.max(all) > u64::from(u32::MAX) {
             return Err(ImageError::TooMuchContent);

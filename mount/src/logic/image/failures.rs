@@ -1,32 +1,33 @@
-//! Which failed reads of an image are somebody's error, and which the kernel only made ahead.
+//! Counts the failed reads of an image that reach a reader, ignoring failed read-ahead.
 //!
-//! The kernel reads more than it was asked for. Where that fails, nobody hears of it: for what
-//! somebody waits for it asks again, for one page or for the large one that it had made. Only the
-//! answer to that reaches a reader.
+//! The kernel reads more than a process requests, and reports no error if that fails. It then
+//! retries the part that the process waits for, as one page or as the large page that it had
+//! allocated. Only the result of that retry reaches the reader.
 
 use std::ops::Range;
 
 use super::Device;
 
-/// Failed ranges that are remembered (eyeballed: many times the requests that a kernel has open).
+/// The number of failed ranges remembered, estimated at many times the kernel's outstanding
+/// requests.
 const RANGES: usize = 1_024;
 
 /// The failed reads of one image.
 #[derive(Debug, Default)]
 pub struct Failures {
     count: u64,
-    /// What failed and was not asked for again yet.
+    /// The failed ranges that may have been read-ahead.
     ahead: Vec<(Device, Range<u64>)>,
 }
 
 impl Failures {
-    /// How many reached a reader.
+    /// Returns the number of failures that reached a reader.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// A read of a range, which is not empty, failed; a page has `page_bytes`.
+    /// Records a failed read of a non-empty range. `page_bytes` is the page size.
     pub fn note(&mut self, device: Device, range: Range<u64>, page_bytes: u64) {
         let overlaps = |before: &Range<u64>| before.start < range.end && range.start < before.end;
         let is_again = self.ahead.iter().any(|(on, before)| *on == device && overlaps(before));
@@ -36,7 +37,8 @@ impl Failures {
             return;
         }
         if self.ahead.len() >= RANGES {
-            // An attempt of a task too many is better than an error that nobody noticed.
+            // Count the dropped ranges as a failure: a needless task attempt is better than a
+            // missed error.
             self.ahead.clear();
             self.count += 1;
         }
@@ -51,7 +53,7 @@ mod tests {
     const PAGE: u64 = 4_096;
 
     #[test]
-    fn what_was_read_ahead_counts_when_it_is_asked_for() {
+    fn failed_read_ahead_counts_once_it_is_retried() {
         let mut failures = Failures::default();
         failures.note(Device::Primary, 0..32 * PAGE, PAGE);
         assert_eq!(failures.count(), 0, "nobody may want any of it");
@@ -64,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_remembered_counts() {
+    fn overflowing_the_remembered_ranges_counts_as_a_failure() {
         let mut failures = Failures::default();
         for number in 0..=RANGES as u64 {
             let at = number * 32 * PAGE;

@@ -1,21 +1,21 @@
-//! The entries of a folder as an image has them: in order, cut into blocks that stand for
-//! themselves, so that the kernel finds a name by bisection.
+//! Encodes a folder's entries, sorted and split into self-contained blocks for the kernel's binary
+//! search.
 
 use super::format::{BLOCK_BYTES, Kind};
 
-/// Bytes of an entry's record, its name not counted.
+/// The size of an entry's record, excluding its name.
 const RECORD_BYTES: usize = 12;
 
 /// A name in a folder.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) name: &'a [u8],
-    /// Position of what it leads to among the nodes.
+    /// The index of the entry's node.
     pub(super) node: u32,
 }
 
-/// Puts `.` and `..` where they belong among names in order. They are no longer the first ones where
-/// a name begins with a byte below the dot's.
+/// Inserts `.` and `..` into sorted entries. They do not come first if a name starts with a byte
+/// below the dot.
 pub(super) fn with_dots<'a>(
     own: u32,
     parent: u32,
@@ -34,7 +34,7 @@ fn taken(entry: &Entry<'_>) -> u64 {
     (RECORD_BYTES + entry.name.len()) as u64
 }
 
-/// Calls `block` with the entries of each block: as many as fit.
+/// Splits entries into full blocks, and calls `block` with each block's entries and used bytes.
 fn cut<'a, 'b>(entries: &'b [Entry<'a>], mut block: impl FnMut(&'b [Entry<'a>], u64)) {
     let (mut first, mut used) = (0, 0);
     for (at, entry) in entries.iter().enumerate() {
@@ -47,7 +47,7 @@ fn cut<'a, 'b>(entries: &'b [Entry<'a>], mut block: impl FnMut(&'b [Entry<'a>], 
     block(entries.get(first..).unwrap_or_default(), used);
 }
 
-/// Bytes of a folder with these entries.
+/// Returns the encoded size of a folder with these entries.
 pub(super) fn size(entries: &[Entry<'_>]) -> u64 {
     let (mut blocks, mut last) = (0_u64, 0);
     cut(entries, |_, used| {
@@ -57,17 +57,17 @@ pub(super) fn size(entries: &[Entry<'_>]) -> u64 {
     blocks.saturating_sub(1) * BLOCK_BYTES + last
 }
 
-/// The content of a folder with these entries. `target` tells the number and kind of a node.
+/// Encodes a folder with these entries. `target` returns a node's inode number and kind.
 pub(super) fn encode(entries: &[Entry<'_>], target: impl Fn(u32) -> (u64, Kind)) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(size(entries) as usize);
     cut(entries, |entries, _| {
-        // What is left of the block before is zero.
+        // Pad the previous block with zeros.
         bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES as usize), 0);
         let mut name_at = RECORD_BYTES * entries.len();
         for entry in entries {
             let (number, kind) = target(entry.node);
             bytes.extend_from_slice(&number.to_le_bytes());
-            // Within a block, so it has 16 bits.
+            // The offset is within a block, so it fits 16 bits.
             bytes.extend_from_slice(&(name_at as u16).to_le_bytes());
             bytes.extend_from_slice(&[kind.in_folder(), 0]);
             name_at += entry.name.len();

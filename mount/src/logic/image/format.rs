@@ -1,64 +1,66 @@
-//! The structures of an EROFS image, byte for byte (`Documentation/filesystems/erofs.rst` and
-//! `fs/erofs/erofs_fs.h` of Linux 6.12). All numbers are little-endian; what is not named is 0.
+//! The on-disk structures of an EROFS image.
+//!
+//! They follow `Documentation/filesystems/erofs.rst` and `fs/erofs/erofs_fs.h` of Linux 6.12. All
+//! numbers are little-endian, and fields not set here are 0.
 
-/// Bytes of a block, the unit of places.
+/// The block size in bytes, the unit of all locations.
 pub const BLOCK_BYTES: u64 = 1 << BLOCK_BITS;
 
 const BLOCK_BITS: u8 = 12;
 
-/// Blocks that a large page has: what begins on a multiple of them can be mapped by one.
+/// The number of blocks in a large page. Data aligned to this can be mapped with large pages.
 pub(super) const BLOCKS_PER_LARGE_PAGE: u64 = super::BIG_FILE_BYTES / BLOCK_BYTES;
 
-/// Where the superblock is; the first kilobyte is left to boot loaders.
+/// The offset of the superblock. The first KiB is reserved for boot loaders.
 pub(super) const SUPERBLOCK_AT: u64 = 1_024;
 
-/// Where the second device is described.
+/// The offset of the second device's description.
 pub(super) const SLOT_AT: u64 = SUPERBLOCK_AT + SUPERBLOCK_BYTES as u64;
 
-/// The root's inode is the first behind both, whether there is a second device or not.
+/// The offset of the root inode. It follows the device slot even if there is no second device.
 pub(super) const ROOT_AT: u64 = SLOT_AT + SLOT_BYTES as u64;
 
 const SUPERBLOCK_BYTES: usize = 128;
 const SLOT_BYTES: usize = 128;
 
-/// Bytes of an inode, which begins on a multiple of them, so that it lies in one block.
+/// The size and alignment of an inode, which therefore never spans two blocks.
 pub(super) const INODE_BYTES: u64 = 64;
 
-/// Bytes of the index that follows the inode of a file on the second device.
+/// The size of the chunk index that follows the inode of a file on the second device.
 pub(super) const INDEX_BYTES: u64 = 8;
 
-/// The number of an inode is its place in these.
+/// The unit of inode numbers: an inode's number is its offset divided by this.
 const NUMBER_UNIT: u64 = 32;
 
 const MAGIC: u32 = 0xE0F5_E1E2;
 
-/// Inodes have modification times of their own.
+/// The feature flag for per-inode modification times.
 const COMPATIBLE_MTIME: u32 = 2;
 
-/// Files may be cut into chunks, and there is another device.
+/// The feature flags for chunked files and for a second device.
 const INCOMPATIBLE_CHUNKS: u32 = 4;
 const INCOMPATIBLE_DEVICES: u32 = 8;
 
-/// A chunk's place names its device.
+/// The flag for chunk indexes, which include the device.
 const CHUNK_INDEXES: u16 = 0x20;
 
 const _: () = assert!(ROOT_AT.is_multiple_of(INODE_BYTES));
-// The superblock has 16 bits for the number of the root, which is in the first block or the second.
+// The superblock has 16 bits for the root's number. The root is in the first or second block.
 const _: () = assert!((2 * BLOCK_BYTES) / NUMBER_UNIT <= u16::MAX as u64);
 
-/// The number of the inode at an offset.
+/// Returns the number of the inode at offset `at`.
 pub(super) fn number(at: u64) -> u64 {
     at / NUMBER_UNIT
 }
 
-/// Copies bytes into others; what would lie behind their end is left out.
+/// Copies `part` to offset `at`. Does nothing if it does not fit.
 fn put(bytes: &mut [u8], at: usize, part: &[u8]) {
     if let Some(place) = bytes.get_mut(at..).and_then(|rest| rest.get_mut(..part.len())) {
         place.copy_from_slice(part);
     }
 }
 
-/// The superblock.
+/// An image's superblock.
 pub(super) struct Superblock {
     pub(super) root_at: u64,
     pub(super) inode_count: u64,
@@ -73,7 +75,7 @@ impl Superblock {
         put(&mut bytes, 0, &MAGIC.to_le_bytes());
         put(&mut bytes, 8, &COMPATIBLE_MTIME.to_le_bytes());
         put(&mut bytes, 12, &[BLOCK_BITS]);
-        // Below 2^16, as is asserted above.
+        // This is below 2^16, as asserted above.
         put(&mut bytes, 14, &(number(self.root_at) as u16).to_le_bytes());
         put(&mut bytes, 16, &self.inode_count.to_le_bytes());
         put(&mut bytes, 36, &self.primary_blocks.to_le_bytes());
@@ -89,8 +91,8 @@ impl Superblock {
     }
 }
 
-/// What is said of the second device: its blocks, and which number its first one has when those of
-/// the primary are counted before.
+/// Encodes the second device's description: its block count, and the number of its first block when
+/// counted after the primary's blocks.
 pub(super) fn slot(blocks: u32, first: u32) -> [u8; SLOT_BYTES] {
     let mut bytes = [0; SLOT_BYTES];
     put(&mut bytes, 64, &blocks.to_le_bytes());
@@ -98,7 +100,7 @@ pub(super) fn slot(blocks: u32, first: u32) -> [u8; SLOT_BYTES] {
     bytes
 }
 
-/// What an inode is.
+/// The type of an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     File,
@@ -107,7 +109,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// As a mode has it.
+    /// Returns the file type bits of a mode.
     fn bits(self) -> u16 {
         match self {
             Kind::File => 0o100_000,
@@ -116,7 +118,7 @@ impl Kind {
         }
     }
 
-    /// As an entry of a folder has it.
+    /// Returns the file type code of a folder entry.
     pub(super) fn in_folder(self) -> u8 {
         match self {
             Kind::File => 1,
@@ -126,22 +128,22 @@ impl Kind {
     }
 }
 
-/// Where the bytes of an inode are.
+/// The location of an inode's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// In consecutive blocks of the primary; 0 where there are none.
+    /// In consecutive blocks of the primary device.
     Plain {
-        /// The first of them.
+        /// The first block, or 0 if there is no data.
         block: u32,
     },
-    /// Whole blocks as above, the rest behind the inode.
+    /// In consecutive whole blocks, with the tail after the inode.
     Inline {
-        /// The first of the whole blocks.
+        /// The first whole block.
         block: u32,
     },
-    /// In one chunk of so many blocks, of which the index behind the inode tells the place.
+    /// In one chunk, whose location is in the index after the inode.
     Chunk {
-        /// Not 0.
+        /// The number of blocks, never 0.
         blocks: u64,
     },
 }
@@ -184,7 +186,7 @@ impl Inode {
     }
 }
 
-/// The index behind the inode of a file whose one chunk begins at a block of the second device.
+/// Encodes the index of a file whose only chunk starts at `block` of the second device.
 pub(super) fn index(block: u32) -> [u8; INDEX_BYTES as usize] {
     let mut bytes = [0; INDEX_BYTES as usize];
     put(&mut bytes, 2, &1_u16.to_le_bytes());
@@ -192,16 +194,16 @@ pub(super) fn index(block: u32) -> [u8; INDEX_BYTES as usize] {
     bytes
 }
 
-/// Bytes of a folder's or a link's content: whole blocks, and the rest that stands behind the inode
-/// in the same block.
+/// The content of a folder or link, split into whole blocks and a tail that follows the inode in
+/// the same block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Split {
     pub(super) blocks: u64,
-    /// 0 where there is no rest, or where it would not fit beside the inode: then it has a block.
+    /// The tail's length. It is 0 if the tail does not fit after the inode and gets its own block.
     pub(super) tail: u64,
 }
 
-/// How so many bytes are split.
+/// Splits `size` bytes into blocks and a tail.
 pub(super) fn split(size: u64) -> Split {
     let tail = size % BLOCK_BYTES;
     if INODE_BYTES + tail > BLOCK_BYTES {

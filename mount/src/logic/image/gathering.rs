@@ -1,7 +1,7 @@
-//! From a job's inputs to the nodes of an image: tree file after tree file, as they are read.
+//! Collects the nodes of an image from a job's inputs, one tree file at a time.
 //!
-//! Which tree files are needed is said here, reading them is others' matter. Modes and times are
-//! those that the mount shows, so that a task sees the same either way.
+//! This module lists the tree files that it needs, and the caller reads them. Modes and times match
+//! those of the FUSE mount, so a task sees no difference.
 
 use std::collections::BTreeMap;
 
@@ -12,30 +12,30 @@ use super::{NODES, Node, NodeKind};
 use crate::logic::inputs::{INPUTS, InputShown, NotShowable, tree_of};
 use crate::logic::tree::{FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree, What};
 
-/// Why inputs do not become nodes.
+/// An error in collecting the nodes of an image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GatheringError {
-    /// The inputs cannot stand beside each other.
+    /// The names of the inputs are invalid or conflict.
     #[error(transparent)]
     NotShowable(#[from] NotShowable),
-    /// A file that is no folder stands where one should.
+    /// A file referenced as a tree is not a tree.
     #[error("the file {0} is no tree")]
     NotATree(FileId),
-    /// There are more than [`NODES`].
+    /// There are more than [`NODES`] nodes.
     #[error("there are more than {NODES} entries")]
     TooManyNodes,
 }
 
-/// A tree file that is needed.
+/// A tree file that is still needed.
 #[derive(Debug)]
 struct Missing {
-    /// Its bytes, where they are known.
+    /// The file's length, if known.
     length: Option<u64>,
-    /// Positions of the folders of which it tells the entries.
+    /// The indexes of the folders that its entries fill.
     folders: Vec<u32>,
 }
 
-/// Nodes that become whole as tree files are given.
+/// The nodes collected so far and the tree files still needed.
 #[derive(Debug)]
 pub struct Gathering {
     nodes: Vec<Node>,
@@ -43,10 +43,10 @@ pub struct Gathering {
 }
 
 impl Gathering {
-    /// The inputs of a job: the root is the folder that they stand in.
+    /// Starts with a job's inputs, which become the entries of the root.
     ///
     /// # Errors
-    /// [`GatheringError`] where the inputs cannot stand beside each other.
+    /// [`GatheringError`] if the names of the inputs are invalid or conflict.
     pub fn of_inputs(inputs: &[(String, InputShown)]) -> Result<Gathering, GatheringError> {
         let job = tree_of(inputs)?;
         let mut gathering = Gathering::empty();
@@ -56,7 +56,7 @@ impl Gathering {
         Ok(gathering)
     }
 
-    /// One tree, shown as it is by its UUID or by a name.
+    /// Starts with one tree as the root, for access by UUID or name.
     #[must_use]
     pub fn of_tree(tree: FileId, length: Option<u64>) -> Gathering {
         let mut gathering = Gathering::empty();
@@ -71,23 +71,23 @@ impl Gathering {
         Gathering { nodes: vec![root], missing: BTreeMap::new() }
     }
 
-    /// Tree files that are needed next, each once, with their bytes where these are known. Those
-    /// that are named in them follow when they were given.
+    /// Returns the tree files needed next, each once, with their lengths if known. Giving a tree
+    /// file adds those that it references.
     pub fn missing(&self) -> impl Iterator<Item = (FileId, Option<u64>)> {
         self.missing.iter().map(|(tree, missing)| (*tree, missing.length))
     }
 
-    /// How many nodes there will be with a tree file that is missing.
+    /// Returns the number of nodes that there will be after the missing tree file `file` is given.
     #[must_use]
     pub fn count_with(&self, file: FileId, tree: &Tree) -> usize {
         let places = self.missing.get(&file).map_or(0, |missing| missing.folders.len());
         self.nodes.len().saturating_add(tree.len().saturating_mul(places))
     }
 
-    /// Takes a tree file that is missing; another one is ignored.
+    /// Adds a missing tree file. Other files are ignored.
     ///
     /// # Errors
-    /// [`GatheringError`] for what is no tree, and for more than can be shown.
+    /// [`GatheringError`] if the file is not a tree or there are too many nodes.
     pub fn give(&mut self, file: FileId, tree: &Tree) -> Result<(), GatheringError> {
         let Some(missing) = self.missing.remove(&file) else {
             return Ok(());
@@ -98,13 +98,13 @@ impl Gathering {
         self.enter(tree, 0, &missing.folders)
     }
 
-    /// All nodes, a folder before what stands in it; `None` while tree files are missing.
+    /// Returns all nodes, parents first, or `None` if tree files are still missing.
     #[must_use]
     pub fn finish(self) -> Option<Vec<Node>> {
         self.missing.is_empty().then_some(self.nodes)
     }
 
-    /// Puts what stands in a folder of a tree into each of these folders.
+    /// Copies the contents of folder `from` of `tree` into each of `folders`.
     fn enter(&mut self, tree: &Tree, from: u32, folders: &[u32]) -> Result<(), GatheringError> {
         for folder in folders {
             let mut open = vec![(from, *folder)];
@@ -117,7 +117,7 @@ impl Gathering {
                     let Some(item) = tree.item(child) else {
                         continue;
                     };
-                    // There are at most NODES.
+                    // The count is at most `NODES`, so it fits.
                     let node = self.nodes.len() as u32;
                     self.nodes.push(shown(item, to));
                     match &item.what {
@@ -138,7 +138,7 @@ impl Gathering {
     }
 }
 
-/// An entry as it is shown.
+/// Converts a tree entry to an image node.
 fn shown(item: &Item, parent: u32) -> Node {
     let ModificationTime { seconds, nanoseconds } = item.modified.unwrap_or(NO_TIME);
     let (mode, kind) = match &item.what {
@@ -175,7 +175,7 @@ mod tests {
     /// A path with its mode, time and file.
     type Listed = (String, u16, (i64, u32), Option<u128>);
 
-    /// All paths in order.
+    /// Returns all paths, sorted.
     fn listed(nodes: &[Node]) -> Vec<Listed> {
         let mut paths: Vec<String> = vec![String::new()];
         let mut all = Vec::new();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_stand_under_their_names_as_the_mount_shows_them() {
+    fn inputs_appear_as_in_the_fuse_mount() {
         let data = InputShown::Tree { tree: FileId(9), length: 70 };
         let program = InputShown::File { file: FileId(1), length: 5, is_executable: true };
         let plain = InputShown::File { file: FileId(2), length: 6, is_executable: false };
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn tree_files_are_asked_for_once_and_fill_every_place() {
+    fn a_tree_file_is_requested_once_and_fills_every_reference() {
         let mut gathering = Gathering::of_tree(FileId(1), None);
         assert_eq!(gathering.missing().collect::<Vec<_>>(), [(FileId(1), None)]);
         let first = vec![tree_file("a", 2), tree_file("b", 2), tree_file("c", 3)];
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_no_tree_gives_no_nodes() {
+    fn missing_or_invalid_trees_give_no_nodes() {
         assert!(Gathering::of_tree(FileId(1), None).finish().is_none());
         let mut gathering = Gathering::of_tree(FileId(1), None);
         let refused = gathering.give(FileId(1), &Tree::of_file(FileId(1), 4, 0o644)).unwrap_err();
@@ -254,9 +254,9 @@ mod tests {
         assert!(matches!(Gathering::of_inputs(&twice), Err(GatheringError::NotShowable(_))));
     }
 
-    /// Each tree file names the next one twice, so that a few of them are more than all memory.
+    /// Each tree file references the next one twice, so a few files would exhaust memory.
     #[test]
-    fn trees_that_multiply_are_refused() {
+    fn exponentially_growing_trees_are_refused() {
         let mut gathering = Gathering::of_tree(FileId(0), None);
         let refused = (0..64).find_map(|id| {
             let next = tree(vec![tree_file("a", id + 1), tree_file("b", id + 1)]);
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(refused, Some(GatheringError::TooManyNodes));
     }
 
-    /// A folder and where it is cut into tree files.
+    /// Generates an arbitrary folder.
     fn any_folder() -> impl Strategy<Value = Folder> {
         let leaf = any::<u128>().prop_map(|id| Stored::File { file: FileId(id), length: 3 });
         let node = leaf.prop_recursive(4, 40, 6, |inner| {
@@ -280,7 +280,7 @@ mod tests {
         })
     }
 
-    /// Makes tree files of sub-folders, drawn by a number.
+    /// Moves the subfolders that the bits of `draw` select into separate tree files.
     fn cut(folder: &Folder, draw: &mut u64, files: &mut BTreeMap<FileId, Folder>) -> Folder {
         let entries = folder.entries().iter().map(|it| {
             let Stored::Folder(inner) = &it.node else {
@@ -301,7 +301,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn however_a_tree_is_cut_into_files_it_is_the_same(
+        fn splitting_a_tree_into_files_does_not_change_its_nodes(
             folder in any_folder(),
             draw in any::<u64>(),
         ) {

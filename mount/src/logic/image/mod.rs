@@ -1,14 +1,13 @@
-//! A tree as a file-system image (EROFS) that nobody stores: its metadata is written here in
-//! memory, and it is known which file's bytes lie where behind it.
+//! Represents a tree as a virtual EROFS image: metadata in memory, plus a map of each file's
+//! location.
 //!
-//! - [`Gathering`] makes the nodes of an image from a job's inputs, tree file after tree file.
-//! - [`build`] writes the metadata of nodes and gives their content its places.
-//! - [`Image`] says what lies where; whoever serves it reads the content from elsewhere, and
-//!   [`Failures`] tells which of its failed reads somebody noticed.
+//! - [`Gathering`] collects the nodes from a job's inputs, one tree file at a time.
+//! - [`build`] writes their metadata. It uses `outline` to validate and order the nodes, `content`
+//!   to place files, and `folder` and `format` to encode.
+//! - [`Image`] maps offsets to files, whose content the server reads from elsewhere.
+//! - [`Failures`] counts the failed reads that reached a reader.
 //!
-//! The structures on the disk stand in `format`, which of them is where is decided in `build`, the
-//! entries of folders are `folder`'s. Deliberately without compression, extended attributes and
-//! checksums: nothing of the image is ever written anywhere.
+//! An image is never stored, so it has no compression, extended attributes or checksums.
 
 mod build;
 mod content;
@@ -31,68 +30,70 @@ pub use failures::Failures;
 pub use format::BLOCK_BYTES;
 pub use gathering::{Gathering, GatheringError};
 
-/// Nodes of one image (eyeballed: some 300 MB while it is built). More are shown without an image.
+/// The maximum number of nodes in an image, which take an estimated 300 MB to build. Larger trees
+/// are served without an image.
 pub const NODES: usize = 2_000_000;
 
-/// Metadata of one image in bytes (eyeballed: it is kept as long as the image is shown).
+/// The maximum size of an image's metadata in bytes, an estimate. It stays in memory while the
+/// image is mounted.
 pub const METADATA_BYTES: u64 = 256 << 20;
 
-/// Files from this size on lie on the second device, each on a multiple of it: the size of a large
-/// page.
+/// The size from which files go on the second device, aligned to this value. It is the size of a
+/// large page.
 pub const BIG_FILE_BYTES: u64 = 2 << 20;
 
-/// What stands at one place of a tree that is shown as an image.
+/// A file, folder or link in an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Position of the folder that it stands in, which comes before it; 0 for the root.
+    /// The index of the parent folder, which must come earlier; 0 for the root.
     pub parent: u32,
-    /// Its name: 1 to 255 bytes, neither slash nor NUL; empty for the root.
+    /// The name: 1 to 255 bytes without slash or NUL, or empty for the root.
     pub name: Vec<u8>,
     /// Permission bits, at most `0o777`.
     pub mode: u16,
-    /// When it was last changed: seconds since 1970, negative before, and nanoseconds.
+    /// The modification time: seconds since 1970 (negative before) and nanoseconds.
     pub mtime: (i64, u32),
-    /// What it is.
+    /// The node's type and content.
     pub kind: NodeKind,
 }
 
-/// What a node is.
+/// The type and content of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeKind {
-    /// A folder: the nodes that name it as their parent.
+    /// A folder. Its entries are the nodes that have it as their parent.
     Folder,
     /// A file.
     File {
-        /// Its content.
+        /// The file's UUID.
         file: FileId,
-        /// Its bytes.
+        /// The file's length.
         length: u64,
     },
     /// A symbolic link.
     Link {
-        /// Its target: 1 to 4,095 bytes without NUL.
+        /// The target: 1 to 4,095 bytes without NUL.
         target: Vec<u8>,
     },
 }
 
-/// Why nodes are no image. What they mean may still be shown in another way.
+/// The reason why nodes cannot form an image. The tree may still be served another way.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
-    /// The first node is missing or no folder.
+    /// The first node is missing or is not a folder.
     #[error("an image begins with a folder")]
     Root,
-    /// A node that cannot be.
+    /// A node is invalid.
     #[error("the entry {name:?} {problem}")]
     Node {
-        /// Its name, made printable.
+        /// The node's name, made printable.
         name: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: &'static str,
     },
-    /// More nodes than [`NODES`].
+    /// There are more than [`NODES`] nodes.
     #[error("{count} entries are above the {NODES} of an image")]
     TooManyNodes {
-        /// How many.
+        /// The number of nodes.
         count: usize,
     },
     /// Names and links take more than [`METADATA_BYTES`].
@@ -103,45 +104,47 @@ pub enum ImageError {
     TooMuchContent,
 }
 
-/// The metadata of an image, and what lies behind it.
+/// An image's metadata and the layout of its content.
 pub struct Image {
     metadata: Vec<u8>,
     content: Content,
 }
 
 impl Image {
-    /// The first bytes of the primary file; what lies behind them is content, or zero.
+    /// Returns the start of the primary file. The rest of that file is content or zeros.
     #[must_use]
     pub fn metadata(&self) -> &[u8] {
         &self.metadata
     }
 
-    /// Length of the primary file: a multiple of [`BLOCK_BYTES`].
+    /// Returns the length of the primary file, a multiple of [`BLOCK_BYTES`].
     #[must_use]
     pub fn primary_bytes(&self) -> u64 {
         self.content.end(Device::Primary).max(self.metadata.len() as u64)
     }
 
-    /// Length of the second device: a multiple of [`BLOCK_BYTES`]; 0 where there is none.
+    /// Returns the length of the second device, a multiple of [`BLOCK_BYTES`], or 0 if there is
+    /// none.
     #[must_use]
     pub fn big_bytes(&self) -> u64 {
         self.content.end(Device::Big)
     }
 
-    /// What lies at an offset, from there to the end of its file; `None` where it is metadata or
-    /// zero.
+    /// Returns the piece from `offset` to the end of its file, or `None` if `offset` is in metadata
+    /// or padding.
     #[must_use]
     pub fn at(&self, device: Device, offset: u64) -> Option<Piece> {
         self.pieces(device, offset..u64::MAX).next().filter(|piece| piece.at == offset)
     }
 
-    /// What lies in a range, in order: what a folder's files hold lies beside each other, and equal
-    /// content once. Between the pieces is metadata or zero.
+    /// Returns the pieces in `range`, in order. The gaps between them are metadata or zeros.
+    ///
+    /// The files of a folder are adjacent, and equal content appears once.
     pub fn pieces(&self, device: Device, range: Range<u64>) -> impl Iterator<Item = Piece> {
         self.content.pieces(device, range)
     }
 
-    /// Bytes of memory that it takes.
+    /// Returns the memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.metadata.capacity() as u64 + self.content.memory_bytes()

@@ -1,22 +1,24 @@
-//! Nodes that were checked, with the entries of each folder in order, and the order of all inodes.
+//! Validates an image's nodes, sorts each folder's entries and orders the inodes.
 
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES};
 
 use super::folder::{self, Entry};
 use super::{ImageError, NODES, Node, NodeKind};
 
-/// Nodes of an image and how they stand to each other.
+/// The validated nodes of an image and their hierarchy.
 pub(super) struct Outline<'a> {
     nodes: &'a [Node],
-    /// The entries of all folders, folder by folder, each folder's in order of their names.
+    /// The entries of all folders, grouped by folder and sorted by name.
     entries: Vec<u32>,
-    /// Where the entries of each node begin among those, and a last number where they end.
+    /// The start of each node's entries in `entries`, followed by the end of the last.
     starts: Vec<u32>,
 }
 
 impl<'a> Outline<'a> {
+    /// Validates and indexes `nodes`.
+    ///
     /// # Errors
-    /// [`ImageError`] for nodes that cannot be an image.
+    /// [`ImageError`] if the nodes cannot form an image.
     pub(super) fn new(nodes: &'a [Node]) -> Result<Outline<'a>, ImageError> {
         if nodes.len() > NODES {
             return Err(ImageError::TooManyNodes { count: nodes.len() });
@@ -69,14 +71,14 @@ impl<'a> Outline<'a> {
         self.nodes
     }
 
-    /// Positions of what stands in a folder, in order of the names; none for what is no folder.
+    /// Returns the indexes of a folder's entries, sorted by name. Other nodes have none.
     pub(super) fn children(&self, folder: u32) -> &[u32] {
         let start = self.starts.get(folder as usize).copied().unwrap_or(0) as usize;
         let end = self.starts.get(folder as usize + 1).copied().unwrap_or(0) as usize;
         self.entries.get(start..end).unwrap_or_default()
     }
 
-    /// How many of a folder's entries are folders.
+    /// Returns the number of subfolders of a folder.
     pub(super) fn folder_count(&self, folder: u32) -> u32 {
         let folders = self.children(folder).iter().filter(|child| self.is_folder(**child));
         u32::try_from(folders.count()).unwrap_or(u32::MAX)
@@ -86,7 +88,7 @@ impl<'a> Outline<'a> {
         self.nodes.get(node as usize).is_some_and(|node| node.kind == NodeKind::Folder)
     }
 
-    /// All entries of a folder as the image has them.
+    /// Returns a folder's entries, including `.` and `..`.
     pub(super) fn entries(&self, folder: u32) -> Vec<Entry<'a>> {
         let parent = self.nodes.get(folder as usize).map_or(0, |node| node.parent);
         let nodes = self.nodes;
@@ -96,8 +98,8 @@ impl<'a> Outline<'a> {
         folder::with_dots(folder, parent, entries)
     }
 
-    /// All nodes, the root first: what stands in a folder comes at once, and then what stands in the
-    /// folders among it, in order. Who walks through a tree walks through the image.
+    /// Returns all nodes in layout order: the root, then each folder's entries followed by the
+    /// contents of its subfolders. A walk of the tree thus reads the image sequentially.
     pub(super) fn order(&self) -> Vec<u32> {
         let mut order = Vec::with_capacity(self.nodes.len());
         order.push(0);
@@ -111,7 +113,7 @@ impl<'a> Outline<'a> {
     }
 }
 
-/// Where the entries of each node begin when they are put one behind the other.
+/// Returns the start of each node's entries when all entries are concatenated.
 fn starts(nodes: &[Node]) -> Vec<u32> {
     let mut starts = vec![0_u32; nodes.len() + 1];
     for node in nodes.iter().skip(1) {
@@ -127,7 +129,7 @@ fn starts(nodes: &[Node]) -> Vec<u32> {
     starts
 }
 
-/// What holds for one node.
+/// Validates one node.
 fn check(nodes: &[Node], index: usize, node: &Node) -> Result<(), &'static str> {
     if node.mode > 0o777 {
         return Err("has a mode above 0777");
@@ -157,7 +159,7 @@ fn check(nodes: &[Node], index: usize, node: &Node) -> Result<(), &'static str> 
     if is_inside { Ok(()) } else { Err("stands in no folder that comes before it") }
 }
 
-/// A name for an error message: what is not UTF-8 replaced, not longer than a name.
+/// Converts a name for an error message, truncating it and replacing invalid UTF-8.
 fn printable(name: &[u8]) -> String {
     String::from_utf8_lossy(name.get(..NAME_BYTES).unwrap_or(name)).into_owned()
 }
