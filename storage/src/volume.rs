@@ -4,8 +4,7 @@
 //! header. A small block's content follows its header. A large block has its own file, which is
 //! valid only if its record exists. Other records raise a block's stamp or delete a block.
 //!
-//! See `disk.rs` for when volumes are written, synced and sealed, and `index.rs` for how blocks are
-//! looked up.
+//! See `disk.rs` for when volumes are written, synced and sealed, and `index.rs` for block lookup.
 
 use std::io;
 
