@@ -1,4 +1,4 @@
-//! Room that is given back: compaction, deleting on a full disk, the thread that does it.
+//! Tests of reclaiming space: compaction, deletes on a full disk, and the disk thread.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use storage::logic::Ticket;
 
 use crate::disk::{LIMITS, new_files, open};
 
-/// A block of its own kind of content.
+/// Returns a put whose random content depends on `seed`.
 fn block_of(seed: u64, length: usize) -> Put {
     let mut content = vec![0; length];
     Rng::with_seed(1000 + seed).fill(&mut content);
@@ -44,10 +44,10 @@ const LONG: DiskLimits = DiskLimits {
     ..LIMITS
 };
 
-/// Deleted and stored again in one volume, then moved by a write that is torn.
+/// A block is deleted and stored again in one volume, and then moved by a torn write.
 #[test]
-fn a_delete_that_is_moved_does_not_forget_what_was_stored_behind_it() {
-    // From where the move is written on.
+fn a_moved_delete_does_not_cancel_a_later_put() {
+    // The moved records are written from operation 16 on.
     for operations in 16..32 {
         for seed in 0..60 {
             let files = new_files();
@@ -75,21 +75,22 @@ fn a_delete_that_is_moved_does_not_forget_what_was_stored_behind_it() {
     }
 }
 
-/// Moved, but the cut of the old volume was lost with the power; then the new volume goes first.
+/// The block is moved, but a power loss undoes the truncation of the old volume. The new volume
+/// then becomes worth compacting first.
 #[test]
-fn a_block_that_a_crash_left_twice_does_not_come_back_when_it_is_deleted() {
+fn a_block_duplicated_by_a_crash_stays_deleted() {
     for operations in 0..32 {
         for seed in 0..10 {
             let files = new_files();
             let mut disk = open(&files, LONG);
             let victim = block_of(0, 900);
-            // So many that they are not moved with the victim.
+            // Enough blocks lie between these and the victim that one step does not move both.
             let kept = [block_of(1, 900), block_of(2, 900)];
             let dead: Vec<Put> = (10..27).map(|seed| block_of(seed, 900)).collect();
             store_all(&mut disk, &kept);
             store_all(&mut disk, &dead);
             store_all(&mut disk, std::slice::from_ref(&victim));
-            // The volume is full, so that the deletes go to the next one.
+            // The volume is full, so the deletes go to the next one.
             delete_all(&mut disk, &dead);
             files.fail_after(operations);
             disk.upkeep();
@@ -114,7 +115,7 @@ fn a_block_that_a_crash_left_twice_does_not_come_back_when_it_is_deleted() {
 }
 
 #[test]
-fn a_full_disk_can_be_deleted_from_compacted_and_filled_again() {
+fn a_full_disk_can_delete_compact_and_fill_up_again() {
     let limits = DiskLimits { reserve_bytes: 4096, ..LONG };
     let files = new_files();
     let mut disk = open(&files, limits);
@@ -136,7 +137,7 @@ fn a_full_disk_can_be_deleted_from_compacted_and_filled_again() {
             }
         }
         assert!(held.len() > before, "round {round}: what was deleted made room");
-        // Few of each volume: none is worth compacting while there is room.
+        // Delete only a few blocks per volume, so that only a full disk would compact them.
         rng.shuffle(&mut held);
         let kept = held.len() * 6 / 7;
         delete_all(&mut disk, &held.split_off(kept));
@@ -157,7 +158,7 @@ fn a_full_disk_can_be_deleted_from_compacted_and_filled_again() {
 }
 
 #[test]
-fn removed_volumes_are_not_missing_and_missing_ones_are() {
+fn recovery_distinguishes_removed_volumes_from_lost_ones() {
     let files = new_files();
     let mut disk = open(&files, LIMITS);
     let kept = block_of(0, 10);
@@ -187,7 +188,7 @@ fn removed_volumes_are_not_missing_and_missing_ones_are() {
         files.remove(&name).unwrap();
         assert_eq!(open(&files, LIMITS).recovery().damaged_count, 1, "{}", name.display());
     }
-    // An empty one that has a table lost what it had.
+    // An empty volume with a table has lost its content.
     let tables =
         files.names().into_iter().find(|name| name.extension().is_some_and(|e| e == "table"));
     let victim = tables.unwrap().with_extension("volume");
@@ -195,16 +196,16 @@ fn removed_volumes_are_not_missing_and_missing_ones_are() {
     assert_eq!(open(&files, LIMITS).recovery().damaged_count, 1);
 }
 
-/// Has a table, so that it is not the last one.
+/// Returns true if `name` is a volume with a table, and so not the last volume.
 fn is_sealed(files: &crate::files::FakeFiles, name: &Path) -> bool {
     let table = name.with_extension("table");
     name.extension().is_some_and(|e| e == "volume") && files.names().contains(&table)
 }
 
-/// Every 13th bit of every file: nothing wrong is served, and a deleted block is back only where
-/// damage was found.
+/// Flips a bit in every 13th byte of every file. Wrong data is never served, and a deleted block
+/// reappears only if recovery reports damage.
 #[test]
-fn one_flipped_bit_among_touches_and_deletes_is_found() {
+fn a_flipped_bit_among_touches_and_deletes_is_detected() {
     let limits = DiskLimits { volume_records: 13, ..LONG };
     let files = new_files();
     let mut disk = open(&files, limits);
@@ -217,7 +218,7 @@ fn one_flipped_bit_among_touches_and_deletes_is_found() {
         assert_eq!(disk.touch(vec![touch]), [true]);
         delete_all(&mut disk, deleted);
     }
-    // What was synced before the last write is known to have been.
+    // Later writes let recovery prove that the earlier records were synced.
     store_all(&mut disk, &[block_of(20, 50), block_of(21, 50)]);
     drop(disk);
     let mut back = 0;
@@ -247,7 +248,7 @@ fn one_flipped_bit_among_touches_and_deletes_is_found() {
     assert!(back > 0, "the last volume has deletes");
 }
 
-/// Bytes that a folder takes of the disk.
+/// Returns the disk space that a folder uses.
 fn used_bytes(folder: &Path) -> u64 {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -272,14 +273,14 @@ const REAL: DiskLimits = DiskLimits {
     step_bytes: 16 << 10,
 };
 
-/// Small blocks and one with a file of its own for every eighth.
+/// Returns small blocks, except that every eighth is large enough for its own file.
 fn real_blocks(numbers: std::ops::Range<u64>) -> Vec<Put> {
     let length = |seed: u64| if seed.is_multiple_of(8) { 100_000 } else { 4000 };
     numbers.map(|seed| block_of(seed, length(seed))).collect()
 }
 
 #[test]
-fn deleted_blocks_give_the_disk_their_room_back() {
+fn deleting_blocks_frees_disk_space() {
     let folder = tempfile::tempdir().unwrap();
     let mut disk = Disk::open(Arc::new(RealFiles), folder.path(), REAL).unwrap();
     let puts = real_blocks(0..800);
@@ -312,7 +313,7 @@ fn deleted_blocks_give_the_disk_their_room_back() {
 }
 
 #[test]
-fn what_is_moved_can_be_read_all_the_time() {
+fn blocks_stay_readable_during_compaction() {
     let folder = tempfile::tempdir().unwrap();
     let mut disk = Disk::open(Arc::new(RealFiles), folder.path(), REAL).unwrap();
     let kept = real_blocks(0..40);
@@ -340,7 +341,7 @@ fn what_is_moved_can_be_read_all_the_time() {
     assert_eq!({ disk.reader().counters().damaged_count }, 0);
 }
 
-/// Waits for outcomes of the thread, woken by it.
+/// Waits for `count` results from the disk thread.
 fn outcomes(
     thread: &DiskThread,
     woken: &std::sync::mpsc::Receiver<()>,
@@ -357,7 +358,7 @@ fn outcomes(
 }
 
 #[test]
-fn the_thread_keeps_the_order_of_what_is_asked_of_one_block() {
+fn the_disk_thread_keeps_the_order_of_jobs_for_one_block() {
     let files = new_files();
     let disk = open(&files, LIMITS);
     let reader = disk.reader();
@@ -407,7 +408,7 @@ fn the_thread_keeps_the_order_of_what_is_asked_of_one_block() {
 }
 
 #[test]
-fn the_thread_compacts_and_forgets_damaged_blocks_by_itself() {
+fn the_idle_disk_thread_compacts_and_deletes_damaged_blocks() {
     let files = new_files();
     let disk = open(&files, LIMITS);
     let reader = disk.reader();
@@ -429,7 +430,7 @@ fn the_thread_compacts_and_forgets_damaged_blocks_by_itself() {
         if files.used() < full / 3 {
             break;
         }
-        // Nothing wakes this thread for what happens in between.
+        // Compaction sends no wake-up, so poll.
         let _ = woken.recv_timeout(std::time::Duration::from_millis(10));
     }
     assert!(files.used() < full / 3, "{} of {full}", files.used());
@@ -442,6 +443,6 @@ fn the_thread_compacts_and_forgets_damaged_blocks_by_itself() {
     }
     assert_eq!(reader.read(puts[0].block), Err(ReadError::Damaged));
     drop(thread);
-    // Nothing was asked of the thread since, and a start knows it all the same.
+    // The thread wrote the delete without any further job, so it survives a restart.
     assert!(!open(&files, LIMITS).reader().contains(puts[0].block));
 }

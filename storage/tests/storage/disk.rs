@@ -1,5 +1,5 @@
-//! The disk of a storage node under a disk that forgets, fills up and rots, against a model that
-//! remembers what was acknowledged.
+//! Tests the block store against a model of acknowledged writes, on a mock disk that loses writes,
+//! fills up and corrupts data.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub(crate) fn new_files() -> FakeFiles {
     files
 }
 
-/// A block that only `number` decides: most are small, some have a file of their own.
+/// Returns content that depends only on `number`. Most blocks are small; some need their own file.
 fn content(number: u64) -> Vec<u8> {
     let mut rng = Rng::with_seed(number);
     let length = match rng.u8(0..8) {
@@ -69,7 +69,7 @@ fn make_put(number: u64) -> Put {
     Put { ticket: Ticket(number), block, kind, stamp: number, replica_count, content }
 }
 
-/// Stores and returns the outcomes in the order of the puts.
+/// Stores blocks and returns the results in the order of `numbers`.
 fn store(disk: &mut Disk, numbers: &[u64]) -> Vec<Result<Stored, PutError>> {
     let puts = numbers.iter().enumerate().map(|(at, &number)| {
         let mut put = put(number);
@@ -83,7 +83,7 @@ fn store(disk: &mut Disk, numbers: &[u64]) -> Vec<Result<Stored, PutError>> {
     done.into_iter().map(|done| done.result).collect()
 }
 
-/// Something that is asked of the disk.
+/// An operation on the block store.
 #[derive(Clone, Debug)]
 enum Op {
     Put(Vec<u64>),
@@ -93,7 +93,7 @@ enum Op {
         replica_count: u8,
     },
     Delete(Vec<u64>),
-    /// So many steps of upkeep.
+    /// This many upkeep steps.
     Upkeep(usize),
 }
 
@@ -104,7 +104,7 @@ enum Step {
     PowerLoss {
         seed: u64,
     },
-    /// The process is killed: what it wrote is there, synced or not.
+    /// The process is killed. Its writes remain, synced or not.
     UntilKilled {
         ops: Vec<Op>,
         operations: u64,
@@ -161,10 +161,10 @@ fn rot() -> impl Strategy<Value = Step> {
     })
 }
 
-/// What may be true of a block. [`Model::check`] finds out which.
+/// The possible states of a block. [`Model::check`] determines the actual one.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
-    /// Whether it is there.
+    /// True if the block may be present.
     may_be_there: bool,
     may_be_gone: bool,
     stamp: (u64, u64),
@@ -180,7 +180,7 @@ impl Known {
         self.may_be_there && !self.may_be_gone
     }
 
-    /// It is raised, or may be.
+    /// Raises the upper bounds, and also the lower bounds if the raise is certain.
     fn raise(&mut self, stamp: u64, replica_count: u8, is_sure: bool) {
         self.stamp.1 = self.stamp.1.max(stamp);
         self.replica_count.1 = self.replica_count.1.max(replica_count);
@@ -191,8 +191,8 @@ impl Known {
     }
 }
 
-/// What must hold: acknowledged blocks are there, deleted ones are not, stamps never fall, whatever
-/// is there is right.
+/// A block store and its expected state. Acknowledged blocks must be present, deleted ones absent,
+/// stamps must never fall, and all content must be correct.
 struct Model {
     files: FakeFiles,
     disk: Disk,
@@ -287,7 +287,7 @@ impl Model {
                 self.touch(numbers, *stamp, *replica_count);
             }
             Op::Delete(numbers) => {
-                // Where it failed the model knows less.
+                // A failure only makes the model less certain.
                 let _ = self.delete(numbers);
             }
             Op::Upkeep(count) => {
@@ -389,7 +389,7 @@ impl Model {
                 }
                 Err(ReadError::Failed | ReadError::Range) => panic!("nothing fails here"),
             }
-            // Whoever was told may rely on it.
+            // A state that was observed once must hold from now on.
             let known = match reader.held(put.block) {
                 Some(Held { stamp, replica_count, .. }) => Known {
                     may_be_there: true,
@@ -406,12 +406,12 @@ impl Model {
         assert!(listed.iter().map(|held| held.block).eq(there.map(|(&block, _)| block)));
         let counters = reader.counters();
         let (block_count, block_bytes) = (counters.block_count, counters.block_bytes);
-        // Equal contents under equal kinds are one block.
+        // Puts with the same content and kind are one block.
         assert_eq!(block_count, listed.len() as u64);
         assert!(block_count <= present && block_bytes <= bytes);
     }
 
-    /// Compacts all that there is to compact.
+    /// Runs upkeep until no work is left.
     fn settle(&mut self) {
         for _ in 0..10_000 {
             if !self.disk.upkeep() {
@@ -426,7 +426,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn what_was_acknowledged_survives_what_was_deleted_does_not_and_stamps_never_fall(
+    fn acknowledged_puts_deletes_and_stamps_survive_any_fault(
         steps in prop::collection::vec(step(), 1..30)
     ) {
         let mut model = Model::new();
@@ -440,7 +440,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_wrong_is_served_whatever_rots(
+    fn corrupted_data_is_never_served(
         steps in prop::collection::vec(prop_oneof![4 => step(), 1 => rot()], 1..30)
     ) {
         let mut model = Model::new();
@@ -451,7 +451,7 @@ proptest! {
 }
 
 #[test]
-fn wherever_the_power_fails_the_acknowledged_blocks_are_there() {
+fn acknowledged_blocks_survive_a_power_loss_at_any_point() {
     let mut acknowledged = 0;
     let mut refused = 0;
     let (mut torn, mut lost) = (0, 0);
@@ -479,9 +479,9 @@ fn wherever_the_power_fails_the_acknowledged_blocks_are_there() {
     assert!(torn > 0 && lost > 10, "{torn} {lost}");
 }
 
-/// Puts and deletes of few blocks, and the power fails during compaction again and again.
+/// Stores and deletes a small set of blocks while compaction is repeatedly interrupted.
 #[test]
-fn compaction_that_is_interrupted_brings_nothing_back_and_loses_nothing() {
+fn interrupted_compaction_neither_revives_nor_loses_blocks() {
     for seed in 0..60 {
         let mut rng = Rng::with_seed(seed);
         let mut model = Model::new();
@@ -536,7 +536,7 @@ fn a_block_is_stored_once() {
 }
 
 #[test]
-fn what_is_here_is_raised_with_one_sync_and_only_where_it_rises() {
+fn touches_share_one_sync_and_need_none_if_no_value_rises() {
     let files = new_files();
     let mut disk = open(&files, DiskLimits::default());
     store(&mut disk, &[1, 2, 3]);
@@ -573,7 +573,7 @@ fn what_is_here_is_raised_with_one_sync_and_only_where_it_rises() {
 }
 
 #[test]
-fn bytes_of_another_block_are_refused_before_anything_is_written() {
+fn a_put_with_a_wrong_digest_is_refused_before_any_write() {
     let files = new_files();
     let mut disk = open(&files, LIMITS);
     let mut wrong = put(1);
@@ -596,13 +596,13 @@ fn bytes_of_another_block_are_refused_before_anything_is_written() {
 }
 
 #[test]
-fn a_full_disk_refuses_stays_readable_and_goes_on_when_there_is_room() {
+fn a_full_disk_refuses_puts_stays_readable_and_recovers() {
     let limits = DiskLimits { volume_files: 10_000, inline_bytes: 1000, ..DiskLimits::default() };
     let files = new_files();
     let mut disk = open(&files, limits);
     assert!(store(&mut disk, &[1, 2, 3]).iter().all(Result::is_ok));
     files.limit_room(Some(0));
-    // Small blocks go on for a while: room for them is written ahead.
+    // Small puts still succeed for a while, because their space is preallocated.
     let mut numbers = 4..;
     let (mut refused, mut refused_small) = (Vec::new(), 0);
     while refused_small < 3 {
@@ -640,7 +640,7 @@ fn after_a_failed_sync_nothing_is_stored_until_the_next_start() {
         files.fail_syncs(Fails::All);
         assert_eq!(store(&mut disk, &[victim]), [Err(PutError::Failed)]);
         files.fail_syncs(Fails::None);
-        // The next sync would succeed, and prove nothing about what the failed one covered.
+        // The next sync would succeed, but would prove nothing about the failed one's data.
         assert_eq!(store(&mut disk, &[victim, 51]), [Err(PutError::Failed); 2]);
         assert!(!disk.reader().contains(put(victim).block));
         assert_eq!(disk.reader().read(put(50).block).unwrap().content, content(50));
@@ -652,7 +652,7 @@ fn after_a_failed_sync_nothing_is_stored_until_the_next_start() {
 }
 
 #[test]
-fn room_that_is_missed_only_at_the_sync_makes_a_disk_full_and_not_useless() {
+fn running_out_of_space_during_a_sync_is_not_a_disk_failure() {
     let small = (0..60).find(|&number| content(number).len() <= 1000).unwrap();
     let large = (0..60).find(|&number| content(number).len() > 1000).unwrap();
     for victim in [small, large] {
@@ -672,14 +672,15 @@ fn room_that_is_missed_only_at_the_sync_makes_a_disk_full_and_not_useless() {
     }
 }
 
-/// Every bit of every file, one at a time: nothing wrong is served, all other blocks are.
+/// Flips a bit in every 13th byte of every file, one at a time. Wrong data is never served, and all
+/// other blocks stay readable.
 #[test]
 fn one_flipped_bit_costs_one_block_at_most() {
     let numbers: Vec<u64> = (0..9).collect();
     let files = new_files();
     let mut disk = open(&files, LIMITS);
     for &number in &numbers {
-        // One write each, so that a bad record is known to have been acknowledged.
+        // Use one write per block, so that recovery knows that a bad record was acknowledged.
         assert!(store(&mut disk, &[number])[0].is_ok());
     }
     drop(disk);
@@ -726,7 +727,7 @@ fn a_damaged_block_is_counted_and_can_be_stored_again() {
     assert_eq!(disk.reader().read(put(victim).block), Err(ReadError::NotFound));
     let counters = disk.reader().counters();
     assert_eq!({ counters.damaged_count }, 1);
-    // A restart does not bring it back from a table, and does not lose the others.
+    // A restart neither revives the block from a table nor loses the others.
     disk.upkeep();
     drop(disk);
     let mut disk = open(&files, LIMITS);
@@ -739,7 +740,7 @@ fn a_damaged_block_is_counted_and_can_be_stored_again() {
 }
 
 #[test]
-fn without_tables_the_volumes_are_read() {
+fn volumes_without_valid_tables_are_scanned() {
     use node::files::Files;
     let files = new_files();
     let mut disk = open(&files, LIMITS);
@@ -768,7 +769,7 @@ fn without_tables_the_volumes_are_read() {
 }
 
 #[test]
-fn a_block_whose_sync_failed_is_durable_once_a_start_has_found_it() {
+fn a_block_whose_sync_failed_is_durable_once_recovery_finds_it() {
     let small = (0..60).find(|&number| content(number).len() <= 1000).unwrap();
     let files = new_files();
     let mut disk = open(&files, LIMITS);

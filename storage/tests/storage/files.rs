@@ -1,9 +1,8 @@
-//! A disk in memory that forgets what was not synced, in any subset: harsher than a real one,
-//! which at least keeps the order of names.
+//! An in-memory file system that can lose any subset of unsynced writes, which is harsher than a
+//! real disk.
 //!
-//! Each write that no sync covered survives a power loss or not, independently of those before it,
-//! and a survivor may be torn at any multiple of 64 bytes. Names survive as a prefix of what
-//! happened to them.
+//! Each unsynced write survives a power loss independently of the others, and may be torn at any
+//! multiple of 64 bytes. Of the unsynced changes to file names, a prefix survives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -36,7 +35,7 @@ fn apply(content: &mut Vec<u8>, write: &Write) {
     }
 }
 
-/// Changes of names that a power loss may undo.
+/// The maximum number of name snapshots from which a power loss chooses.
 const HISTORY: usize = 32;
 
 type Names = BTreeMap<PathBuf, Option<u64>>;
@@ -45,16 +44,16 @@ type Names = BTreeMap<PathBuf, Option<u64>>;
 struct State {
     present: Names,
     durable: Names,
-    /// The names as they were after each change since the last sync of a folder.
+    /// A snapshot of the names after each change that is not synced yet.
     history: Vec<Names>,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     operations_left: Option<u64>,
     room: Option<usize>,
     fails_syncs: bool,
-    /// Syncs find that there is no room.
+    /// True if syncs fail with "disk full".
     is_late: bool,
-    /// Files whose bytes the disk does not give.
+    /// The files whose reads fail.
     unreadable: BTreeSet<u64>,
     syncs: u64,
     torn: u64,
@@ -90,7 +89,7 @@ impl State {
     }
 }
 
-/// What power losses took so far.
+/// The numbers of writes that power losses have torn and lost so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Losses {
     pub(crate) torn: u64,
@@ -104,7 +103,7 @@ pub(crate) enum Fails {
     None,
 }
 
-/// Clones are the same disk.
+/// A handle to the mock file system. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FakeFiles(Arc<Mutex<State>>);
 
@@ -113,7 +112,7 @@ impl FakeFiles {
         self.0.lock().unwrap()
     }
 
-    /// Another disk with the same content.
+    /// Returns an independent copy of the file system.
     pub(crate) fn copy(&self) -> FakeFiles {
         FakeFiles(Arc::new(Mutex::new(self.lock().clone())))
     }
@@ -150,17 +149,17 @@ impl FakeFiles {
         self.lock().operations_left = Some(operations);
     }
 
-    /// From now on, or no longer, syncs fail and everything else works.
+    /// Sets whether syncs fail. All other operations keep working.
     pub(crate) fn fail_syncs(&self, fails: Fails) {
         self.lock().fails_syncs = fails == Fails::All;
     }
 
-    /// From now on, or no longer, syncs say that the disk is full.
+    /// Sets whether syncs fail with "disk full".
     pub(crate) fn refuse_room_late(&self, fails: Fails) {
         self.lock().is_late = fails == Fails::All;
     }
 
-    /// The disk does not give the bytes of a file any more; [`Fails::None`] makes it well again.
+    /// Sets whether reads of a file fail.
     pub(crate) fn fail_reads(&self, path: &Path, fails: Fails) {
         let mut state = self.lock();
         let inode = state.present[path].unwrap();
@@ -179,7 +178,7 @@ impl FakeFiles {
         state.room = more.map(|more| state.used() + more);
     }
 
-    /// Bytes of all files.
+    /// Returns the total size of all files.
     pub(crate) fn used(&self) -> usize {
         self.lock().used()
     }
@@ -287,8 +286,8 @@ impl Files for FakeFiles {
         }
         state.syncs += 1;
         let state = &mut *state;
-        // Only the names in this folder become durable; what the others look like after a power
-        // loss is still open.
+        // Only the names in this folder become durable. A power loss can still undo other name
+        // changes.
         state.durable.retain(|name, _| name.parent() != Some(path));
         let here = state.present.iter().filter(|(name, _)| name.parent() == Some(path));
         let here: Vec<_> = here.map(|(name, inode)| (name.clone(), *inode)).collect();
@@ -354,14 +353,14 @@ impl File for FakeFile {
         let has_news = !state.inodes[&self.inode].unsynced.is_empty();
         if state.is_late && has_news {
             let inode = state.inodes.get_mut(&self.inode).unwrap();
-            // What is shorter needs no room.
+            // A truncation needs no space.
             let is_cut = matches!(inode.unsynced.last(), Some(Write::Length(_)));
             if !is_cut {
                 return Err(ErrorKind::StorageFull.into());
             }
         }
         if state.fails_syncs {
-            // As Linux does: readers still see the bytes, and no later sync writes them.
+            // As on Linux, readers still see the bytes, but no later sync writes them.
             let unsynced = &mut state.inodes.get_mut(&self.inode).unwrap().unsynced;
             unsynced.retain(|write| matches!(write, Write::Length(_)));
             return Err(io::Error::other("the sync failed"));

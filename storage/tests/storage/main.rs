@@ -1,5 +1,5 @@
-//! Tests of the storage node: its disk against a disk that forgets, its logic with that disk, the
-//! whole node with sockets and threads.
+//! Tests of the storage node: the block and register stores on a faulty mock disk, the logic on top
+//! of that disk, and the whole node with sockets and threads.
 
 #![expect(clippy::unwrap_used, reason = "a panic is the report of a test")]
 

@@ -1,4 +1,4 @@
-//! What a storage node refuses, what it answers, and files that are gathered from several nodes.
+//! Tests of a storage node's replies and refusals, and of assembling files from several nodes.
 
 use node::logic::refusal::Refusal;
 use proto::digest::Digest;
@@ -37,7 +37,7 @@ fn a_node_registers_once_and_refuses_puts_until_it_knows_the_ring() {
     let (_, record) = put_record(BlockKind::Content, b"early", 3);
     assert_eq!(world.ask(0, record.clone()).code(), ErrorCode::Unavailable);
     assert!(world.nodes[0].logic.explain().contains("refusing puts"));
-    // Nor does it know who else may have a file.
+    // Without a ring, the node does not know which other nodes may have a file.
     assert_eq!(world.ask(0, file_record(FileId(9))).code(), ErrorCode::Unavailable);
     world.master_is_silent = false;
     world.pass(Duration::from_secs(10));
@@ -102,7 +102,7 @@ fn an_older_ring_is_refused_and_a_newer_one_fetched() {
     assert_eq!(world.ask(0, old(BlockKind::Content)).code(), ErrorCode::StaleRing);
     let query = BlockQuery { ring_version: 2, ..BlockQuery::default() };
     assert_eq!(world.ask(0, encode(&query, &[&[]])).code(), ErrorCode::StaleRing);
-    // What is there is right under any ring; what is not may be elsewhere under the newer one.
+    // A stored block is valid under any ring, but a missing one may be elsewhere in the newer ring.
     assert_eq!(
         world.ask(0, get_record(block, 2, 0, 0)).record().message_type(),
         BlockContent::TYPE
@@ -120,7 +120,7 @@ fn an_older_ring_is_refused_and_a_newer_one_fetched() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_its_reason() {
+fn invalid_requests_are_refused_with_the_right_code() {
     let mut world = World::new(1);
     let (_, mut wrong) = put_record(BlockKind::Content, b"bytes", 3);
     *wrong.last_mut().unwrap() ^= 1;
@@ -133,7 +133,7 @@ fn what_makes_no_sense_is_refused_with_its_reason() {
     assert_eq!(world.ask(0, encode(&JobList::default(), &[])).code(), ErrorCode::UnknownType);
     let refused = world.ask(0, encode(&JobList::default(), &[])).refusal();
     assert_eq!(refused.refused_type, JobList::TYPE);
-    // Nothing is answered to an answer.
+    // An error reply gets no reply.
     let error = Refusal::new(ErrorCode::Invalid, 0, "no").to_record(RequestId(7));
     world.deliver(0, CLIENT, &error);
     assert!(world.nodes[0].answers.is_empty());
@@ -141,7 +141,7 @@ fn what_makes_no_sense_is_refused_with_its_reason() {
 }
 
 #[test]
-fn more_than_the_disk_is_given_at_once_is_busy() {
+fn puts_over_the_admission_limit_are_refused_as_busy() {
     let bounds = Bounds { peer_count: 3, peer_bytes: 1000, count: 10, bytes: 10_000 };
     let mut world =
         World::with_limits(1, StorageLimits { puts: bounds, ..StorageLimits::default() });
@@ -174,7 +174,7 @@ fn more_than_the_disk_is_given_at_once_is_busy() {
 }
 
 #[test]
-fn a_full_disk_is_said_so_and_stays_readable() {
+fn a_full_disk_is_reported_and_stays_readable() {
     let mut world = World::new(1);
     let content = bytes(5000, 1);
     let block = world.put(0, BlockKind::Content, &content);
@@ -199,7 +199,7 @@ fn any_node_answers_with_a_whole_file() {
             assert!(got == content, "{length} bytes from node {at}");
             assert_eq!(FileId::from(response.file_uuid), file);
             assert_eq!({ response.ring_version }, 3);
-            // As given: 41 bytes in, 49 bytes and the content out.
+            // In the given form, the request has 41 bytes, and the reply 49 bytes plus the content.
             let request = FileRequest { file_uuid: file.to_wire(), ..FileRequest::default() };
             let request = encode_given(&request, &[]);
             assert_eq!(request.len(), 41);
@@ -214,10 +214,10 @@ fn any_node_answers_with_a_whole_file() {
 }
 
 #[test]
-fn a_dead_and_a_damaged_replica_are_passed_over() {
+fn a_dead_and_a_damaged_replica_are_skipped() {
     let mut world = World::new(6);
-    // A file of which the asked node holds nothing, whose first block is looked for on a dead node
-    // first, and whose second on one that has it damaged.
+    // Find a file of which the queried node holds nothing. The first owner of its first block will
+    // be dead, and the first owner of its second block will have a damaged replica.
     let found = (0..100).find_map(|seed| {
         let content = bytes(2 * BLOCK_BYTES, seed);
         let block = |at: usize| {
@@ -255,7 +255,7 @@ fn set_request_id_and_send(world: &mut World, at: usize, file: FileId) {
 }
 
 #[test]
-fn not_found_needs_the_answers_of_all_candidates() {
+fn not_found_requires_replies_from_all_candidates() {
     let mut world = World::new(3);
     let file = FileId(Digest::of(BlockKind::Content, b"nowhere").to_uuid());
     assert_eq!(world.ask(0, file_record(file)).code(), ErrorCode::NotFound);
@@ -268,7 +268,7 @@ fn not_found_needs_the_answers_of_all_candidates() {
 }
 
 #[test]
-fn a_file_that_is_too_large_is_refused_with_the_way_to_get_it() {
+fn a_file_that_is_too_large_is_refused_with_a_hint() {
     let mut world = World::new(3);
     let blocks = (0..9).map(|n| Digest([n; 32])).collect();
     let manifest = Manifest::new(8 * BLOCK_BYTES as u64 + 1, blocks).unwrap();
@@ -278,7 +278,7 @@ fn a_file_that_is_too_large_is_refused_with_the_way_to_get_it() {
         assert_eq!(refusal.code, ErrorCode::TooLarge);
         assert!(refusal.text.contains("block_get"), "{}", refusal.text);
     }
-    // Its manifest is a block like others.
+    // The manifest can be read like any other block.
     let block = BlockId(manifest.file_id().0);
     let at = world.owners(block)[0];
     let answer = world.ask(at, get_record(block, 3, 0, 0));

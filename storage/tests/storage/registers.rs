@@ -1,5 +1,5 @@
-//! The log of the registers under a disk that forgets, fills up and rots, against a model that
-//! remembers what was acknowledged.
+//! Tests the register log against a model of acknowledged changes, on a mock disk that loses
+//! writes, fills up and corrupts data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,8 @@ fn tag(sequence: u64) -> Tag {
     Tag { sequence, writer: 7, operation: sequence }
 }
 
-/// The tag alone decides what is written, so that a wrong value is seen.
+/// Returns a register whose value depends only on its address and tag, so that a wrong value is
+/// detectable.
 fn register(address: u64, tag: Tag) -> Register {
     let mut rng = Rng::with_seed(address ^ tag.sequence.rotate_left(32));
     let mut value = vec![0; rng.usize(0..300)];
@@ -51,7 +52,7 @@ fn keep(address: u64, sequence: u64) -> Change {
     Change::Keep(vec![register(address, tag(sequence))])
 }
 
-/// Stores and returns the outcomes in the order of the changes.
+/// Stores changes and returns the results in the same order.
 fn store(store: &mut Store, changes: &[Change]) -> Vec<Result<(), ChangeError>> {
     let job =
         |(at, change): (usize, &Change)| Job { ticket: Ticket(at as u64), change: change.clone() };
@@ -67,7 +68,7 @@ fn log_path(files: &FakeFiles) -> PathBuf {
     files.names().into_iter().rfind(is_log).unwrap()
 }
 
-/// What may be found of each register and part: one state where it is certain.
+/// The possible states of each register and shard. A certain state is a set of one.
 #[derive(Debug, Default)]
 struct Model {
     registers: BTreeMap<u64, BTreeSet<Option<Tag>>>,
@@ -151,7 +152,7 @@ fn some_changes(rng: &mut Rng, clock: &mut u64) -> Vec<Change> {
 }
 
 #[test]
-fn what_was_acknowledged_survives_crashes_at_every_operation() {
+fn acknowledged_changes_survive_a_crash_at_any_operation() {
     let (mut torn, mut lost, mut rewritten) = (0, 0, BTreeSet::new());
     for seed in 0..150 {
         let mut rng = Rng::with_seed(seed);
@@ -193,7 +194,7 @@ fn what_was_acknowledged_survives_crashes_at_every_operation() {
 }
 
 #[test]
-fn each_crash_while_the_log_is_rewritten_leaves_one_that_is_whole() {
+fn a_crash_during_a_rewrite_leaves_a_complete_log() {
     let prepare = || {
         let files = new_files();
         let (mut disk, _) = open(&files);
@@ -214,7 +215,7 @@ fn each_crash_while_the_log_is_rewritten_leaves_one_that_is_whole() {
         let old = log_path(&files);
         files.fail_after(operations);
         while disk.tidy() {
-            // Changes go on meanwhile, over what is copied and over what is not.
+            // Meanwhile, change one register that is already copied and one that is not.
             for address in [0, 11] {
                 let change = keep(address, 100 + operations);
                 let result = store(&mut disk, std::slice::from_ref(&change));
@@ -236,7 +237,7 @@ fn each_crash_while_the_log_is_rewritten_leaves_one_that_is_whole() {
 }
 
 #[test]
-fn a_log_stays_below_a_multiple_of_what_counts() {
+fn the_log_stays_within_a_multiple_of_its_live_size() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     let mut longest = 0;
@@ -252,7 +253,7 @@ fn a_log_stays_below_a_multiple_of_what_counts() {
 }
 
 #[test]
-fn changes_that_wait_together_share_a_sync_and_a_known_one_needs_none() {
+fn changes_share_a_sync_and_redundant_ones_need_none() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     let before = files.syncs();
@@ -277,7 +278,7 @@ fn after_a_failed_sync_nothing_is_stored_until_the_next_start() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_keeps_what_is_there() {
+fn a_full_disk_refuses_changes_and_keeps_existing_registers() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     assert_eq!(store(&mut disk, &[keep(1, 1)]), [Ok(())]);
@@ -294,7 +295,7 @@ fn a_full_disk_refuses_and_keeps_what_is_there() {
 }
 
 #[test]
-fn more_registers_or_bytes_than_the_bound_are_refused_and_forgetting_makes_room() {
+fn changes_over_the_limits_are_refused_until_registers_are_deleted() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     let small = |address, length: usize, sequence| {
@@ -321,7 +322,7 @@ fn more_registers_or_bytes_than_the_bound_are_refused_and_forgetting_makes_room(
 }
 
 #[test]
-fn damage_in_front_of_later_writes_takes_the_node_out_of_every_majority() {
+fn damage_before_later_writes_makes_the_store_refuse_all_changes() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     for address in 0..5 {
@@ -338,7 +339,7 @@ fn damage_in_front_of_later_writes_takes_the_node_out_of_every_majority() {
 }
 
 #[test]
-fn the_thread_tells_of_every_change_and_finishes_before_it_is_dropped() {
+fn the_thread_reports_every_change_and_drains_its_queue_on_drop() {
     let files = new_files();
     let (wake, woken) = std::sync::mpsc::channel();
     let wake = move || wake.send(()).unwrap_or_default();
@@ -359,7 +360,7 @@ fn the_thread_tells_of_every_change_and_finishes_before_it_is_dropped() {
 }
 
 #[test]
-fn a_value_whose_sync_failed_is_durable_once_a_start_has_found_it() {
+fn a_value_whose_sync_failed_is_durable_once_recovery_finds_it() {
     let files = new_files();
     let (mut disk, _) = open(&files);
     assert_eq!(store(&mut disk, &[keep(1, 1)]), [Ok(())]);
