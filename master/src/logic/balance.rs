@@ -41,8 +41,8 @@ struct Side {
 /// Returns the workers to move, each with its new group.
 ///
 /// Moves only workers that `counts` accepts, and only to groups in `receivers`. Granted tasks do
-/// not move with a worker, so a busy group gives workers only to a group that has work for them or
-/// has no slots at all.
+/// not move with a worker. A busy group therefore gives workers only to a group that has no slots,
+/// has work for them, or can still be granted work.
 pub(super) fn moves(
     nodes: &Nodes,
     grants: &Grants,
