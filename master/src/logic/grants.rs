@@ -57,7 +57,8 @@ impl Job {
         self.shares.get(&group).copied().unwrap_or_default()
     }
 
-    /// Returns true if the job has tasks that are ready to be granted.
+    /// Returns true if the job has ungranted tasks and is neither finished nor waiting for other
+    /// jobs.
     #[must_use]
     pub fn has_ungranted(&self) -> bool {
         !self.state.is_final() && !self.is_waiting && self.next_grant < self.task_count

@@ -133,8 +133,8 @@ pub struct Job {
     pub failed: BTreeMap<Failure, TaskSet>,
     /// The ended attempts of unfinished tasks.
     pub attempts: RunMap<Attempts>,
-    /// The finished tasks, grouped by the number of attempts before the one that produced the
-    /// outcome. Tasks without earlier attempts are omitted.
+    /// The finished and cancelled tasks, grouped by their number of earlier attempts. Tasks without
+    /// any are omitted. See [`Job::earlier_attempts`].
     pub earlier: BTreeMap<u32, TaskSet>,
     /// The number of lost attempts of all tasks, including finished ones.
     pub lost_attempts: u64,
