@@ -32,7 +32,7 @@ const ANSWER_RECORDS: usize = 1_000;
 const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
 
 /// The size of keys and values after which a reply ends. Small enough that the replies to several
-/// concurrent queries fit into the client's send queue.
+/// concurrent queries stay within the limit on queued data for one client.
 const ANSWER_BYTES: usize = 1 << 20;
 
 pub use super::ring::REPLICAS;
