@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 /// The level of a segment that has reached the maximum size and is never merged again.
 pub const FULL: u8 = u8::MAX;
 
-/// The number of trailing segments in which a repeated report of a segment extends the existing
-/// entry. Only a few workers have a segment in flight at the same time.
+/// The number of trailing entries that a repeated report of the same segment can extend. Only a few
+/// workers have more than one segment in flight.
 const RECENT: usize = 8;
 
 /// The ranges of a job's tasks that were accepted from one segment.
