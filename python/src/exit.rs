@@ -1,17 +1,20 @@
-//! Keeps daemon threads out of an interpreter that shuts down.
+//! Keeps daemon threads from re-entering an interpreter that is shutting down.
 //!
-//! Python ends such a thread with `pthread_exit` when it asks for the interpreter's lock. That unwinds
-//! through this module, and crashes in the wheel, which carries an unwinder of its own.
+//! Python ends such a thread with `pthread_exit` when it tries to take the GIL. That unwinds
+//! through this module and crashes in the wheel, which bundles its own unwinder.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use pyo3::prelude::*;
 
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
-/// The number of threads that wait for the interpreter's lock, or hold it, inside this module.
+/// The number of threads inside this module that wait for the GIL or hold it.
 static RETURNING: AtomicUsize = AtomicUsize::new(0);
 
-/// Python drops the arguments of exit handlers after the last handler, and before it ends threads.
+/// A guard that stops threads from taking the GIL once it is dropped.
+///
+/// It is the argument of an exit handler. Python drops those arguments after the last handler has
+/// run and before it ends threads.
 #[pyclass(frozen, module = "remuda._native")]
 struct Gate {
     process: u32,
@@ -19,7 +22,7 @@ struct Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        // multiprocessing drops the handlers in each child.
+        // `multiprocessing` drops the exit handlers in each child process.
         if self.process != std::process::id() {
             return;
         }
@@ -33,18 +36,19 @@ impl Drop for Gate {
     }
 }
 
-/// Registers the gate.
+/// Registers the `Gate` with `atexit`.
 pub(crate) fn watch(py: Python<'_>) -> PyResult<()> {
     let harmless = py.import("builtins")?.getattr("id")?;
     let gate = Gate { process: std::process::id() };
     py.import("atexit")?.call_method1("register", (harmless, gate)).map(drop)
 }
 
-/// Holds the shutdown back until it is dropped.
+/// A guard that delays the shutdown of the interpreter until it is dropped, for about a second at
+/// most.
 pub(crate) struct Pass(());
 
 impl Pass {
-    /// Never returns once the interpreter shuts down.
+    /// Acquires a pass. Blocks forever if the interpreter is shutting down.
     pub(crate) fn take() -> Pass {
         RETURNING.fetch_add(1, Ordering::SeqCst);
         let pass = Pass(());

@@ -1,4 +1,6 @@
-//! Stored files, trees and names. Each method that stores returns the pointer with its sweep round.
+//! Python access to stored files, trees and names.
+//!
+//! Each method that stores data returns the pointer and its garbage collection round.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -16,13 +18,13 @@ use pyo3::prelude::*;
 
 use crate::link::{Connection, Link, id};
 
-/// A pointer in Python: the UUID, the length, and whether it is a tree.
+/// A pointer as a Python tuple: the UUID, the length, and whether it is a tree.
 pub(crate) type Plain = (String, u64, bool);
 
 /// An entry of a folder: its name, its kind, its length, and its UUID if it is a file.
 type Listed = (OsString, &'static str, u64, String);
 
-/// Files of a code tree that are on their way to storage together.
+/// The number of files of a code tree that are uploaded concurrently.
 const IN_FLIGHT: usize = 256;
 
 pub(crate) fn pointer((file, length, is_tree): &Plain) -> PyResult<Pointer> {
@@ -76,7 +78,7 @@ impl Files {
         })
     }
 
-    /// Makes a tree of local files, each under a path of its own.
+    /// Stores local files as a tree, each under the given path.
     fn put_files(&self, py: Python<'_>, files: Vec<(OsString, PathBuf)>) -> PyResult<(Plain, u64)> {
         self.store(py, move |client| {
             let mut edits = Vec::new();
@@ -99,7 +101,8 @@ impl Files {
         })
     }
 
-    /// Each edit is a path with a pointer, or with `True` for a folder and `False` for nothing.
+    /// Edits a tree. Each edit is a path with a pointer to put there, `True` to create a folder, or
+    /// `False` to remove the entry.
     fn edit(
         &self,
         py: Python<'_>,
@@ -122,7 +125,7 @@ impl Files {
         self.store(py, move |client| client.edit_tree(tree, &edits))
     }
 
-    /// Has storage keep something as if it were stored now.
+    /// Renews the garbage collection stamp of stored data, as if it were stored now.
     #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
     fn keep(&self, py: Python<'_>, stored: Plain) -> PyResult<(Plain, u64)> {
         let stored = pointer(&stored)?;
@@ -134,7 +137,7 @@ impl Files {
         self.0.run(py, move |client| client.get_range(file, start..end))
     }
 
-    /// The entry at a path, and the entries in it if it is a folder.
+    /// Returns the entry at a path, and its children if it is a folder.
     #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
     fn look(&self, py: Python<'_>, root: Plain, path: OsString) -> PyResult<(Listed, Vec<Listed>)> {
         let root = pointer(&root)?;
@@ -155,7 +158,7 @@ impl Files {
         Ok((listed(b"", &node), entries.iter().map(|it| listed(&it.name, &it.node)).collect()))
     }
 
-    /// The pointer of a name, and its version.
+    /// Returns the target and the version of a name.
     fn name(&self, py: Python<'_>, name: String) -> PyResult<(Plain, u64)> {
         let named = self.0.run(py, move |client| client.name(&name))?;
         Ok((plain(named.pointer), named.version.0))
@@ -173,7 +176,8 @@ impl Files {
         })
     }
 
-    /// Sets or removes a name. With a version (0: absent), only if the name still has that version.
+    /// Sets or removes a name. If `version` is given, does so only if the name still has that
+    /// version; 0 means that the name must not exist.
     fn set_name(
         &self,
         py: Python<'_>,

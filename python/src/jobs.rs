@@ -1,4 +1,4 @@
-//! Submits jobs and asks about them.
+//! Submits and queries jobs.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -16,28 +16,29 @@ use pyo3::prelude::*;
 use crate::files::{Plain, pointer};
 use crate::link::{Connection, Link, draft_exception, id, seconds};
 
-/// Runs of tasks: each a start and an end.
+/// Runs of tasks as `(start, end)` pairs.
 type Runs = Vec<(u64, u64)>;
 
-/// A job's UUID, name, state, counts of all, done, failed and running tasks, and time of submission.
+/// A job's UUID, name and state, its counts of total, done, failed and running tasks, and its
+/// submission time.
 type Summary = (String, String, &'static str, u64, u64, u64, u64, u64);
 
-/// A run's start and end, its state, its cause and its exit code.
+/// A run's start, end, state, cause and exit code.
 type Outcome = (u64, u64, &'static str, &'static str, i32);
 
-/// The user and the machine of this process.
+/// Returns the user and the machine of this process.
 #[pyfunction]
 pub(crate) fn owner() -> String {
     client::owner::of_this_process()
 }
 
-/// Bytes, as `--mem` takes them.
+/// Parses a size in the syntax of `--mem` and returns bytes.
 #[pyfunction]
 pub(crate) fn parse_size(text: &str) -> PyResult<u64> {
     node::units::bytes(text).map_err(PyValueError::new_err)
 }
 
-/// Seconds, as `--time-limit` takes them.
+/// Parses a duration in the syntax of `--time-limit` and returns seconds.
 #[pyfunction]
 pub(crate) fn parse_duration(text: &str) -> PyResult<f64> {
     node::units::duration(text).map(|it| it.as_secs_f64()).map_err(PyValueError::new_err)
@@ -105,7 +106,8 @@ struct CommandJob {
     arguments: Vec<OsString>,
     count: u64,
     lines: Option<Vec<u8>>,
-    /// The name for tasks, the kind (`local`, `name` or `file`), the source, and a path inside it.
+    /// For each input: the name that tasks see, the kind (`local`, `name` or `file`), the source,
+    /// and a path inside the source.
     inputs: Vec<(String, String, OsString, OsString)>,
     outputs: Vec<String>,
 }
@@ -186,7 +188,8 @@ impl Jobs {
         })
     }
 
-    /// Submits the failed tasks of a job again; `None` if there are none.
+    /// Resubmits the failed tasks of a job. Returns the new job's UUID, or `None` if no task
+    /// failed.
     fn retry(&self, py: Python<'_>, job: &str) -> PyResult<Option<String>> {
         let other = id(job)?;
         self.0.run(py, move |client| {
@@ -196,7 +199,7 @@ impl Jobs {
         })
     }
 
-    /// The job with this UUID, or else the one that a name, the start of a UUID or `last` selects.
+    /// Returns the status of the job that a UUID, a UUID prefix, a name or `last` selects.
     fn status(&self, py: Python<'_>, job: String) -> PyResult<Summary> {
         let selector = job.parse().map_or(JobSelector::Text(job), JobSelector::Id);
         self.0.run(py, |client| client.status(selector)).map(summary)
@@ -214,7 +217,7 @@ impl Jobs {
         })
     }
 
-    /// The `program` of a job of calls, and the tasks that a retry stands for.
+    /// Returns the `program` if this is a job of calls, and the original tasks if it is a retry.
     fn describe(&self, py: Python<'_>, job: &str) -> PyResult<(Option<Vec<u8>>, Option<Runs>)> {
         let job = JobSelector::Id(id(job)?);
         self.0.run(py, |client| {
@@ -228,14 +231,14 @@ impl Jobs {
         })
     }
 
-    /// The slots of all registered workers.
+    /// Returns the total slots of all registered workers.
     fn slots(&self, py: Python<'_>) -> PyResult<u64> {
         let nodes = self.0.run(py, Client::nodes)?;
         let workers = nodes.iter().filter(|it| it.role == Role::Worker);
         Ok(workers.map(|it| u64::from(it.slot_count)).sum())
     }
 
-    /// A page of outcomes from a task on.
+    /// Returns a page of outcomes, starting at task `first`.
     fn outcomes(&self, py: Python<'_>, job: &str, first: u64) -> PyResult<Vec<Outcome>> {
         let job = id(job)?;
         let page = self.0.run(py, move |client| client.outcomes(job, first, 1_000))?;

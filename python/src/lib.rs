@@ -1,11 +1,11 @@
-//! The native module `remuda._native`: the Rust client for the Python package.
+//! The native module `remuda._native`, which exposes the Rust client to the Python package.
 //!
-//! It has no opinion on pickles, futures or options; those are in `python/remuda/`. Its types are in
+//! Pickling, futures and options are implemented in `python/remuda/`. The type stubs are in
 //! `python/remuda/_native.pyi`.
 //!
-//! - `link.rs`: the client behind a `Connection`, calls that Ctrl-C interrupts, and errors
-//! - `exit.rs`: threads that return while the interpreter shuts down
-//! - `jobs.rs`, `files.rs`, `results.rs`: the classes that Python sees
+//! - `link.rs` wraps the client, makes its calls interruptible, and converts errors.
+//! - `exit.rs` handles threads that return while the interpreter shuts down.
+//! - `jobs.rs`, `files.rs` and `results.rs` define the classes that Python uses.
 
 mod exit;
 mod files;

@@ -1,4 +1,5 @@
-//! The client behind a `Connection`: blocking calls that Ctrl-C interrupts, and errors as exceptions.
+//! Wraps the client of a `Connection`: makes blocking calls interruptible by Ctrl-C, and converts
+//! errors to exceptions.
 
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
@@ -10,10 +11,10 @@ use proto::time::Duration;
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 
-/// The main thread runs signal handlers this often while it waits.
+/// The interval at which the main thread runs signal handlers while it waits.
 const SIGNAL_CHECK: Duration = Duration::from_millis(50);
 
-/// A client, and the process that started its thread.
+/// A client and the ID of the process that started its thread.
 #[derive(Debug)]
 struct Owned {
     client: Option<Client>,
@@ -23,7 +24,8 @@ struct Owned {
 impl Drop for Owned {
     fn drop(&mut self) {
         if self.process != std::process::id() {
-            // A forked child does not have the client's threads, and would wait for them for ever.
+            // A forked child does not have the client's threads, so dropping the client would block
+            // forever.
             std::mem::forget(self.client.take());
         }
     }
@@ -43,8 +45,10 @@ impl Link {
         })
     }
 
-    /// Runs `work` without the interpreter's lock. The main thread leaves the work to another one and
-    /// stays open for signals; after Ctrl-C the work goes on unobserved.
+    /// Runs `work` without the GIL.
+    ///
+    /// The main thread delegates the work to another thread, so that it can still handle signals.
+    /// After Ctrl-C the work continues and its result is discarded.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         py: Python<'_>,
@@ -80,7 +84,7 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) link: Link,
-    /// The masters, as `--cluster` takes them.
+    /// The addresses of the masters, in the syntax of `--cluster`.
     #[pyo3(get)]
     address: String,
 }
@@ -106,17 +110,17 @@ impl Connection {
     }
 }
 
-/// Seconds as a duration, up to a century.
+/// Converts seconds to a duration of at most about a century.
 pub(crate) fn seconds(seconds: f64) -> Duration {
     Duration((seconds.min(3e9) * 1e6) as u64)
 }
 
-/// Reads a UUID.
+/// Parses a UUID.
 pub(crate) fn id<T: std::str::FromStr>(text: &str) -> PyResult<T> {
     text.parse().map_err(|_| PyValueError::new_err(format!("{text:?} is not a UUID")))
 }
 
-/// The exception for an error of the client.
+/// Converts a client error to a Python exception.
 pub(crate) fn exception(py: Python<'_>, error: &ClientError) -> PyErr {
     let text = node::log::chain(error);
     let kind = match error {
@@ -131,7 +135,7 @@ pub(crate) fn exception(py: Python<'_>, error: &ClientError) -> PyErr {
     from_kind(py, kind, &text)
 }
 
-/// The exception for a job that cannot be submitted as it is written.
+/// Converts the error of an invalid job draft to a Python exception.
 pub(crate) fn draft_exception(error: &DraftError) -> PyErr {
     let text = node::log::chain(error);
     match error {
@@ -143,7 +147,7 @@ pub(crate) fn draft_exception(error: &DraftError) -> PyErr {
     }
 }
 
-/// Python picks the subclass by the number.
+/// Creates an `OSError`. Python chooses the subclass from the error number.
 fn os_error(source: &std::io::Error, text: String) -> PyErr {
     match source.raw_os_error() {
         Some(number) => PyOSError::new_err((number, text)),

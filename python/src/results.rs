@@ -1,4 +1,4 @@
-//! Hands the outputs of tasks to Python as they arrive.
+//! Passes the outputs of tasks to Python as they arrive.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -33,8 +33,10 @@ impl Results {
         Ok(())
     }
 
-    /// `None` after `longest` seconds, or the job, its first task and an entry for each task. If jobs
-    /// cannot be read, their list and the exception.
+    /// Waits up to `longest` seconds for results, and returns `None` on timeout.
+    ///
+    /// Returns the job, the first task and one entry per task. If some jobs cannot be read, returns
+    /// the list of those jobs and the exception instead.
     fn next<'py>(&self, py: Python<'py>, longest: f64) -> PyResult<Bound<'py, PyAny>> {
         let (results, longest) = (self.results.clone(), seconds(longest));
         match self.link.run(py, move |client| Ok(results.next(client, longest)))? {
@@ -51,7 +53,8 @@ impl Results {
     }
 }
 
-/// For each task its pickle if it left only that, and else a list of its outputs.
+/// Builds one entry per task: its pickled result if that is the only output, otherwise a list of
+/// its outputs.
 fn entries(py: Python<'_>, arrival: Arrival) -> PyResult<Bound<'_, PyList>> {
     let mut written = arrival.outputs.into_iter().peekable();
     let entries = PyList::empty(py);
@@ -71,7 +74,7 @@ fn entries(py: Python<'_>, arrival: Arrival) -> PyResult<Bound<'_, PyList>> {
     Ok(entries)
 }
 
-/// The path of an output, its kind, and its bytes or the pointer to them.
+/// Converts an output to its path, its kind, and either its bytes or a pointer to them.
 fn output<'py>(
     py: Python<'py>,
     output: &Output,
