@@ -1,4 +1,5 @@
-//! What tasks see: inputs, programs, lines and long descriptions, from real storage on real workers.
+//! Tests how tasks receive inputs, programs, lines and long descriptions, with real storage and
+//! real workers.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -21,7 +22,7 @@ use crate::cluster::{Cluster, LONG, kill};
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "2", "--slots", "2"];
 
-/// A cluster, a client of it, and a folder that its tasks write to.
+/// A cluster, a client, and a folder that the tasks write to.
 struct Bench {
     cluster: Cluster,
     client: Client,
@@ -44,7 +45,7 @@ impl Bench {
         Bench { cluster, client, told, last_job: 0.into() }
     }
 
-    /// Submits a job whose tasks find the folder to write to as `$TOLD`.
+    /// Submits a job whose tasks get the path of the shared folder in `$TOLD`.
     #[track_caller]
     fn submit(&self, mut description: JobDescription, task_count: u64, program: &[u8]) -> JobId {
         let told = self.told.to_str().expect("UTF-8").to_owned();
@@ -70,7 +71,7 @@ impl Bench {
         self.client.outcomes(job, 0, 1_000).expect("it ended").items
     }
 
-    /// Executes a job all of whose tasks succeed, or says what they complain of.
+    /// Runs a job and asserts that it succeeds. Shows the tasks' standard error on failure.
     #[track_caller]
     fn execute(&self, description: JobDescription, task_count: u64, program: &[u8]) {
         let job = self.submit(description, task_count, program);
@@ -78,7 +79,7 @@ impl Bench {
         assert!(state == JobState::Done, "{:?}: {}", self.outcomes(job), self.complaints(job));
     }
 
-    /// What the tasks of a job said on standard error.
+    /// Returns the standard error of all tasks of a job.
     fn complaints(&self, job: JobId) -> String {
         let folders = std::fs::read_dir(self.cluster.folder()).expect("a cluster");
         let kept = folders.map(|entry| entry.expect("a folder").path().join("kept"));
@@ -125,7 +126,7 @@ fn shell(script: &str) -> JobDescription {
     command(Program::Path("sh".into()), &["-euxc", script])
 }
 
-/// A folder of all that a tree holds.
+/// Creates a folder with every kind of entry that a tree can hold.
 fn make_folder(folder: &Path) {
     std::fs::create_dir_all(folder.join("empty")).expect("make it");
     std::fs::create_dir_all(folder.join("deep/er")).expect("make it");
@@ -135,7 +136,7 @@ fn make_folder(folder: &Path) {
     std::fs::set_permissions(folder.join("program"), mode).expect("make it");
     symlink("deep/er/file", folder.join("link")).expect("make it");
     symlink("/no/where", folder.join("broken")).expect("make it");
-    // A list that is long enough for a tree file of its own.
+    // This folder has enough entries to be stored as a separate tree file.
     std::fs::create_dir(folder.join("wide")).expect("make it");
     for number in 0..300 {
         let name = format!("{number:0>200}");
@@ -158,7 +159,7 @@ fn tasks_see_files_and_trees_mounted_as_erofs() {
 }
 
 #[test]
-fn tasks_see_files_and_trees_as_files_that_nobody_may_write() {
+fn materialised_files_and_trees_are_read_only() {
     check_inputs("materialise", "test -z \"$(find -L $REMUDA_INPUTS ! -type l -perm /222)\"");
 }
 
@@ -207,7 +208,7 @@ fn check_inputs(way: &str, beside: &str) {
 }
 
 #[test]
-fn a_program_of_the_job_runs_wherever_it_comes_from() {
+fn stored_and_inline_programs_run() {
     let bench = Bench::start(SMALL);
     let script = b"#!/bin/sh\necho \"$REMUDA_TASK $1\" >> $TOLD/lines\n";
     let InputSource::File { file, .. } = bench.put(script) else { panic!("bytes are a file") };
@@ -216,19 +217,19 @@ fn a_program_of_the_job_runs_wherever_it_comes_from() {
     let lines = bench.told("lines");
     let lines: BTreeSet<&str> = lines.lines().collect();
     assert_eq!(lines.len(), 40);
-    // A real executable, started at once by all slots as soon as it is there.
+    // All slots start this real executable as soon as it is fetched.
     let program = std::fs::read("/bin/sh").unwrap();
     let InputSource::File { file, .. } = bench.put(&program) else { panic!("bytes are a file") };
     bench.execute(command(Program::File(file), &["-c", "exit 0"]), 40, b"");
 }
 
 #[test]
-fn every_task_has_its_line() {
+fn every_task_gets_its_line() {
     let bench = Bench::start(SMALL);
     let mut lines: Vec<Vec<u8>> = (0..200).map(|it| format!("line {it}").into_bytes()).collect();
     lines[3] = b"raw \xff $HOME `false` {index}".to_vec();
     lines[4].clear();
-    // They cross the end of the first block of the text.
+    // These lines cross the end of the text's first block.
     lines.extend((0..80).map(|it| vec![b'a' + it % 26; 60_000]));
     let (mut text, mut offsets) = (Vec::new(), Vec::new());
     for line in &lines {
@@ -236,7 +237,7 @@ fn every_task_has_its_line() {
         text.extend_from_slice(line);
         text.push(b'\n');
     }
-    // The last one has no line feed.
+    // The last line has no line feed.
     text.pop();
     offsets.extend((text.len() as u64).to_le_bytes());
     assert!(text.len() > 4 << 20);
@@ -251,7 +252,7 @@ fn every_task_has_its_line() {
     for (line, number) in lines.iter().zip(0..) {
         assert!(&std::fs::read(bench.told.join(format!("{number}"))).unwrap() == line, "{number}");
     }
-    // There is no line for one more.
+    // An extra task has no line and fails.
     let job = bench.submit(description, count + 1, b"");
     assert_eq!(bench.wait(job), JobState::Failed);
     let last = bench.outcomes(job).pop().unwrap();
@@ -280,7 +281,7 @@ fn a_long_description_is_fetched() {
 }
 
 #[test]
-fn what_does_not_exist_fails_the_task_with_a_sentence() {
+fn a_missing_or_invalid_input_fails_the_task_with_a_message() {
     check_missing("materialise");
     if has(Need::Fuse) {
         check_missing("mount");
@@ -331,7 +332,7 @@ fn check_missing(way: &str) {
     }
 }
 
-/// The folders of inputs that a worker has.
+/// Returns the input folders of the first worker.
 fn fetched(bench: &Bench) -> Vec<PathBuf> {
     let inputs = bench.cluster.folder().join("worker-1/inputs");
     let incarnations = std::fs::read_dir(inputs).into_iter().flatten();
@@ -340,7 +341,7 @@ fn fetched(bench: &Bench) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_worker_killed_while_it_fetches_costs_an_attempt_and_leaves_nothing() {
+fn killing_a_worker_during_a_fetch_retries_the_task_and_cleans_up() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     let bench = Bench::start(&shape);
     let large: Vec<u8> = (0..9_500_000u32).map(|at| (at % 251) as u8).collect();
@@ -348,7 +349,7 @@ fn a_worker_killed_while_it_fetches_costs_an_attempt_and_leaves_nothing() {
     description.inputs = vec![input("large", bench.put(&large))];
     let storage = bench.cluster.tier("storage").remove(0).pid.unwrap();
     let storage = Pid::from_raw(i32::try_from(storage).unwrap()).unwrap();
-    // Its storage node does not answer, so the fetch is under way until it does.
+    // Freeze the storage node, so that the fetch stays in progress.
     kill_process(storage, Signal::STOP).unwrap();
     let job = bench.submit(description, 1, b"");
     let before = until("a fetch", LONG, || fetched(&bench).pop());
@@ -366,12 +367,12 @@ fn a_worker_killed_while_it_fetches_costs_an_attempt_and_leaves_nothing() {
 }
 
 #[test]
-fn a_task_that_cannot_read_what_is_mounted_is_attempted_again() {
+fn a_task_that_cannot_read_a_mounted_input_is_retried() {
     if !has(Need::Fuse) {
         return;
     }
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
-    // EROFS refuses direct reads, with which this task asks once.
+    // The task uses a direct read so that it reads only once. EROFS does not support direct reads.
     let bench = Bench::start(&[&shape[..], &["--inputs", "plain"]].concat());
     bench.cluster.provokes("inputs could not be read while a task ran");
     bench.cluster.provokes("a block cannot be read");
@@ -388,10 +389,10 @@ fn a_task_that_cannot_read_what_is_mounted_is_attempted_again() {
     let storage = Pid::from_raw(i32::try_from(storage).unwrap()).unwrap();
     let job = bench.submit(description, 1, b"");
     until("the task", LONG, || (bench.told("begun") == "begun\n").then_some(()));
-    // What storage does not give in time is an input/output error, and no fault of the task.
+    // A storage timeout causes an I/O error, which does not count against the task.
     kill_process(storage, Signal::STOP).unwrap();
     std::fs::write(bench.told.join("go"), "").unwrap();
-    // The kernel would ask twice for what it caches, and each time half a minute passes.
+    // The kernel would try a cached read twice, and each try takes half a minute.
     until("a lost attempt", Duration::from_secs(120), || {
         let status = bench.client.status(JobSelector::Id(job)).unwrap();
         (status.lost_attempts > 0).then_some(())
@@ -400,24 +401,24 @@ fn a_task_that_cannot_read_what_is_mounted_is_attempted_again() {
     assert_eq!(bench.wait(job), JobState::Done, "{}", bench.complaints(job));
 }
 
-/// A worker beside the local cluster, as an operator would start it.
+/// A worker that is started separately from the local cluster, as an operator would start it.
 struct Worker(std::process::Child);
 
 impl Drop for Worker {
     fn drop(&mut self) {
         let pid = Pid::from_child(&self.0);
-        // It may have ended by itself, which the test has seen then.
+        // The worker may have exited already, in which case the test has noticed.
         let _ = kill_process(pid, Signal::TERM);
         let _ = self.0.wait();
     }
 }
 
 #[test]
-fn tasks_of_a_worker_that_is_root_run_as_another_user() {
+fn a_root_worker_runs_tasks_as_another_user() {
     if !has(Need::Root) {
         return;
     }
-    // Others may not pass through the folder that this repository is in.
+    // Other users may be unable to traverse the folder that contains this repository.
     let cluster = Cluster::home_in(&std::env::temp_dir());
     cluster.dev(&["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "0"]).ok();
     let bench = Bench::of(cluster);
@@ -431,7 +432,7 @@ fn tasks_of_a_worker_that_is_root_run_as_another_user() {
     std::fs::write(&config, text).unwrap();
     let mut command = bench.cluster.command(&["serve", "worker", "--config"]);
     command.arg(&config).stderr(std::process::Stdio::null());
-    // Nobody else may pass through the folder, and the worker says so.
+    // The worker refuses to start if other users cannot traverse its folder.
     let closed = std::fs::Permissions::from_mode(0o700);
     std::fs::set_permissions(bench.cluster.place(), closed).unwrap();
     let status = command.status().unwrap();
@@ -460,7 +461,7 @@ fn tasks_of_a_worker_that_is_root_run_as_another_user() {
     bench.execute(description, 4, b"");
     assert_eq!(bench.told("3"), "done\n");
 
-    // What nobody but its owner may read is an input like any other.
+    // A file that only its owner can read works like any other input.
     let closed = bench.cluster.place().join("closed");
     std::fs::create_dir(&closed).unwrap();
     std::fs::write(closed.join("file"), "closed").unwrap();
@@ -474,7 +475,7 @@ fn tasks_of_a_worker_that_is_root_run_as_another_user() {
     let submit = ["submit", "--wait", "--writable-inputs", "--input", "closed", "--", "sh", "-c"];
     bench.cluster.run(&[&submit[..], &[write]].concat()).ok();
     bench.execute(program(file), 1, b"");
-    // Its processes end with a limit as everybody's do.
+    // The time limit also stops processes that run as the other user.
     let mut description = shell("sleep 3600 & wait");
     description.time_limit = Some(Duration::from_secs(1));
     let job = bench.submit(description, 1, b"");

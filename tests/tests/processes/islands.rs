@@ -1,9 +1,9 @@
-//! A cluster whose nodes have an address and a network namespace each, so that a test can cut
-//! between any two of them, or make links slow and lossy.
+//! A cluster in which each node has its own address and network namespace, so that a test can
+//! partition any two nodes or make links slow and lossy.
 //!
-//! Nothing outside of these namespaces is touched: they hang together by a bridge in one more of
-//! their own. A namespace lives as long as the process that holds it, which ends when its standard
-//! input does; so all of it is gone with the test, however that ends.
+//! A bridge in one more namespace connects the nodes, so nothing outside the namespaces is touched.
+//! Each namespace lives as long as a holder process, which exits when its standard input closes.
+//! Everything therefore disappears with the test, however the test ends.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,10 +15,11 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, LONG, Said, kill, program};
 
-/// Every node listens on this port of its own address.
+/// The port on which every node listens.
 const PORT: u16 = 7_000;
 
-/// Names and last bytes of addresses, masters first. Whoever runs commands has one, too.
+/// The name and last address byte of each machine, masters first. Commands run on the `client`
+/// machine.
 const MACHINES: [(&str, u8); 11] = [
     ("master-1", 1),
     ("master-2", 2),
@@ -33,7 +34,8 @@ const MACHINES: [(&str, u8); 11] = [
     ("client", 99),
 ];
 
-/// What stands in each machine's packet filter: whom it cannot hear or reach, and what it loses.
+/// The initial packet filter of each machine, with a set of blocked peers and a chain for packet
+/// loss.
 const FILTER: &str = "table inet links {
     set cut { type ipv4_addr; }
     chain hear { type filter hook input priority 0; ip saddr @cut drop; }
@@ -42,7 +44,7 @@ const FILTER: &str = "table inet links {
 }
 ";
 
-/// A process that keeps a network namespace.
+/// A process that keeps a network namespace alive.
 struct Holder {
     child: Child,
     stdin: Option<ChildStdin>,
@@ -66,14 +68,14 @@ impl Holder {
         format!("/proc/{}/ns/net", self.child.id())
     }
 
-    /// A command that runs inside.
+    /// Builds a command that runs inside the namespace.
     fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path())).arg("--").arg(program);
         command
     }
 
-    /// Runs a command inside that reads a text.
+    /// Runs a command inside the namespace with `text` as its standard input.
     #[track_caller]
     fn feed(&self, program: &str, arguments: &[&str], text: &str) {
         let mut command = self.command(program);
@@ -96,17 +98,17 @@ struct Machine {
     daemon: Option<Child>,
 }
 
-/// Such a cluster.
+/// A cluster with one network namespace per node.
 pub(crate) struct Islands {
     machines: BTreeMap<&'static str, Machine>,
     place: Cluster,
-    /// Holds the bridge.
+    /// The namespace that contains the bridge.
     _switch: Holder,
 }
 
 impl Islands {
-    /// A running cluster; `None` where this machine has no network namespaces. `masters` are lines
-    /// of the table `[master]`.
+    /// Starts a cluster, or returns `None` if this machine cannot create network namespaces.
+    /// `masters` holds lines for the `[master]` table.
     #[track_caller]
     pub(crate) fn start(masters: &str) -> Option<Islands> {
         if !has(Need::Root) || !has(Need::Netns) || !has(Need::Nft) {
@@ -198,7 +200,7 @@ impl Islands {
         daemon.wait().expect("it ends");
     }
 
-    /// A command on the client's machine.
+    /// Builds a command that runs on the client machine.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.machines["client"].holder.command(program());
         let masters: Vec<String> = self.masters().collect();
@@ -207,7 +209,7 @@ impl Islands {
         command
     }
 
-    /// Runs a command there to its end.
+    /// Runs a command on the client machine and waits for it.
     #[track_caller]
     pub(crate) fn run(&self, arguments: &[&str]) -> Said {
         Said::of(self.try_run(arguments))
@@ -217,13 +219,13 @@ impl Islands {
         self.command(arguments).output().expect("run the program")
     }
 
-    /// What `remuda nodes` lists; nothing where no master answers.
+    /// Returns the output of `remuda nodes`, or an empty list if no master responds.
     pub(crate) fn nodes(&self) -> Vec<Value> {
         let said = self.try_run(&["nodes", "--json"]);
         serde_json::from_slice(&said.stdout).unwrap_or_default()
     }
 
-    /// The name of who leads a tier, as soon as there is one.
+    /// Waits until a tier has a leader, and returns its name.
     #[track_caller]
     pub(crate) fn leader(&self, tier: &str) -> &'static str {
         until(&format!("a leading {tier}"), LONG, || {
@@ -235,14 +237,13 @@ impl Islands {
         })
     }
 
-    /// Names of the machines of some tiers.
+    /// Returns the names of all machines in the given tiers.
     pub(crate) fn all(&self, tiers: &[&str]) -> Vec<&'static str> {
         let of = |name: &str| tiers.iter().any(|tier| name.starts_with(tier));
         self.machines.keys().copied().filter(|name| of(name)).collect()
     }
 
-    /// Cuts a machine off from others, in both directions and without a word: what is sent is
-    /// never heard of again.
+    /// Partitions a machine from `others` by silently dropping packets in both directions.
     #[track_caller]
     pub(crate) fn cut(&self, one: &str, others: &[&str]) {
         let addresses: Vec<&str> = others
@@ -253,7 +254,7 @@ impl Islands {
         self.filter(one, &format!("add element inet links cut {{ {} }}\n", addresses.join(", ")));
     }
 
-    /// Mends all links of a machine.
+    /// Restores all links that were cut for this machine.
     #[track_caller]
     pub(crate) fn heal(&self, one: &str) {
         self.filter(one, "flush set inet links cut\n");
@@ -264,7 +265,7 @@ impl Islands {
         self.machines[name].holder.feed("nft", &["-f", "-"], rules);
     }
 
-    /// Makes every link lose some of a hundred packets.
+    /// Makes every link drop the given percentage of packets.
     #[track_caller]
     pub(crate) fn lose(&self, lost_percent: u32) {
         for name in self.machines.keys() {
@@ -276,7 +277,7 @@ impl Islands {
         }
     }
 
-    /// Makes every link slow: so many kbit/s for what each machine sends.
+    /// Limits the send rate of every machine to `kbit` kbit/s.
     #[track_caller]
     pub(crate) fn slow_down(&self, kbit: u32) {
         for machine in self.machines.values() {
@@ -286,12 +287,12 @@ impl Islands {
         }
     }
 
-    /// What a node logged.
+    /// Returns the log of a node.
     pub(crate) fn log(&self, name: &str) -> String {
         std::fs::read_to_string(self.place.place().join(format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// A folder for files of the client.
+    /// Returns a folder for the client's files.
     pub(crate) fn place(&self) -> &std::path::Path {
         self.place.place()
     }
@@ -301,7 +302,7 @@ impl Drop for Islands {
     fn drop(&mut self) {
         for (name, machine) in &mut self.machines {
             if let Some(mut daemon) = machine.daemon.take() {
-                // It may have ended by itself.
+                // The daemon may have exited already.
                 let _ = daemon.kill();
                 let _ = daemon.wait();
             }

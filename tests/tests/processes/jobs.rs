@@ -1,4 +1,4 @@
-//! Jobs and files on a cluster where nothing goes wrong.
+//! Tests jobs and files on a cluster without faults.
 
 use proto::description::Noop;
 use proto::ids::TaskIndex;
@@ -9,13 +9,13 @@ use crate::cluster::Cluster;
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "2", "--slots", "2"];
 
-/// Compares every outcome of a noop job with what its seed says.
+/// Asserts that every outcome of a noop job matches its seed.
 #[track_caller]
 pub(crate) fn assert_outcomes(cluster: &Cluster, job: &str, noop: &Noop, task_count: u64) {
     assert_runs(&cluster.run(&["tasks", job, "--json"]).json(), noop, task_count);
 }
 
-/// The same of what `remuda tasks --json` said.
+/// Asserts that the output of `remuda tasks --json` matches the seed of a noop job.
 #[track_caller]
 pub(crate) fn assert_runs(runs: &Value, noop: &Noop, task_count: u64) {
     let mut next = 0;
@@ -49,7 +49,7 @@ fn a_job_ends_with_the_outcomes_of_its_seed() {
     assert_eq!((status["job"].as_str(), &status["state"]), (Some(&*job), &"failed".into()));
     assert_eq!(cluster.job(&job[..8])["job"], job.as_str());
     assert_eq!(cluster.job("last")["job"], job.as_str());
-    // Submitting the same again is the same job; another content under its UUID is refused.
+    // Resubmitting returns the same job. Different content under the same UUID is refused.
     let again = [&flags[..], &["--job", &job]].concat();
     assert_eq!(cluster.submit(&again), job);
     let other = cluster.run(&["submit", "--noop", "6", "--job", &job]);
@@ -67,13 +67,13 @@ fn a_cancelled_job_stays_cancelled() {
     assert_eq!(cancelled["state"], "cancelled");
     let waited = cluster.run(&["wait", &job]);
     assert_eq!(waited.exit, 1, "{waited:?}");
-    // The slots are free again: what comes behind it is executed.
+    // The slots are free again, so the next job runs.
     cluster.submit(&["--noop", "--array", "0-99", "--wait"]);
     assert_eq!(cluster.job(&job)["state"], "cancelled");
 }
 
 #[test]
-fn files_come_back_as_they_were() {
+fn stored_files_are_read_back_unchanged() {
     let cluster = Cluster::start(SMALL);
     let content: Vec<u8> = (0..9_500_000u32).flat_map(|it| [(it % 251) as u8]).collect();
     for (name, bytes) in [("large", &content[..]), ("small", b"few"), ("empty", b"")] {
@@ -100,7 +100,7 @@ fn files_come_back_as_they_were() {
 }
 
 #[test]
-fn a_reader_that_has_enough_is_no_error() {
+fn cat_succeeds_if_its_reader_closes_the_pipe_early() {
     let cluster = Cluster::start(SMALL);
     let path = cluster.place().join("large");
     std::fs::write(&path, vec![7; 9_000_000]).unwrap();
@@ -120,7 +120,7 @@ fn a_reader_that_has_enough_is_no_error() {
 }
 
 #[test]
-fn listings_are_json_where_asked() {
+fn listings_are_json_on_request() {
     let cluster = Cluster::start(SMALL);
     cluster.submit(&["--noop", "--array", "10-20:5", "--wait", "--name", "few"]);
     let jobs = cluster.run(&["jobs", "--json"]).json();

@@ -1,4 +1,4 @@
-//! A master that joins a cluster which runs already.
+//! Tests masters that join a running cluster.
 
 use std::net::TcpListener;
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, LONG, kill};
 
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "0"];
 
-/// A port that was free just now.
+/// Returns a port that was free a moment ago.
 fn free_port() -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
     listener.local_addr().expect("its address").port()
@@ -50,8 +50,8 @@ fn masters_join_by_address_and_an_empty_folder_never_founds_a_cluster() {
     let same = format!("already belongs to a master of cluster {}", joined.trim());
     assert!(again.stderr.contains(&same), "{again:?}");
 
-    // The second and third become voters together. The third joins by being started; both end with
-    // this test, however that ends.
+    // The second and third master become voters together. The third joins simply by starting.
+    // `--parent` stops both when this test ends for any reason.
     let parent = std::process::id().to_string();
     let start = |config: &str| {
         let arguments = ["serve", "master", "--config", config, "--parent", &parent];

@@ -1,4 +1,5 @@
-//! Local clusters come up, are found, stand side by side, and go without a trace.
+//! Tests that local clusters start, are discovered, coexist, and stop without leaving anything
+//! behind.
 
 use cluster_tests::wait::until;
 
@@ -9,7 +10,7 @@ const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "1"];
 
 #[test]
-fn a_cluster_lists_its_processes_and_ends_with_all_of_them() {
+fn a_cluster_lists_its_processes_and_stops_all_of_them() {
     let cluster = Cluster::start(&[]);
     let listed = cluster.status();
     let count = |tier: &str| listed.iter().filter(|it| it.tier == tier).count();
@@ -53,7 +54,7 @@ fn the_processes_end_with_their_supervisor_and_the_folder_can_be_used_again() {
 }
 
 #[test]
-fn a_process_that_dies_is_started_again_or_left_dead_as_asked() {
+fn a_dead_process_is_restarted_unless_restarts_are_disabled() {
     let cluster = Cluster::start(SMALL);
     let before = &cluster.tier("storage")[0];
     kill(before.pid.unwrap());
@@ -71,7 +72,7 @@ fn a_process_that_dies_is_started_again_or_left_dead_as_asked() {
 }
 
 #[test]
-fn a_folder_holds_one_cluster_that_runs_once() {
+fn a_cluster_folder_refuses_a_second_start_and_another_shape() {
     let cluster = Cluster::start(SMALL);
     let second = cluster.dev(&[]);
     assert_eq!(second.exit, 2, "{second:?}");
@@ -110,13 +111,13 @@ fn a_second_daemon_is_refused(cluster: &Cluster) {
     assert_eq!(second.exit, 1, "{second:?}");
     let port = format!("bind {}: Address already in use", storage.address);
     assert!(second.stderr.contains(&port), "{second:?}");
-    // The first ones did not notice.
+    // The original daemons are unaffected.
     cluster.submit(&["--noop", "--wait"]);
     assert_eq!(cluster.tier("storage")[0].starts, 1);
 }
 
 #[test]
-fn two_clusters_stand_side_by_side_and_none_is_guessed() {
+fn two_clusters_coexist_and_a_command_must_choose_one() {
     let cluster = Cluster::home();
     let start =
         |folder: &str| cluster.run(&[&["dev", "--detach", "--dir", folder], SMALL].concat()).ok();
@@ -140,14 +141,14 @@ fn two_clusters_stand_side_by_side_and_none_is_guessed() {
         assert_eq!(listed.len(), 1);
         assert_eq!(listed[0]["job"], job.as_str());
     }
-    // With one of them gone, the other is the only one that can be meant.
+    // Once one cluster has stopped, commands use the other by default.
     cluster.run(&["dev", "stop", "--dir", "one"]).ok();
     let listed = cluster.run(&["jobs", "--json"]).json();
     assert_eq!(listed[0]["job"], jobs[1].as_str());
     drop(ended);
 }
 
-/// Ends both clusters however the test goes.
+/// A guard that stops both clusters, even if the test fails.
 struct Ended<'a> {
     cluster: &'a Cluster,
     folders: [&'a str; 2],

@@ -1,5 +1,5 @@
-//! What tasks print and how far they say they are, seen while they run; nothing is missed or seen
-//! twice when they end or their worker dies.
+//! Tests following the output and progress of running tasks. Nothing may be missed or repeated when
+//! a task ends or its worker dies.
 
 use std::fs::File;
 use std::process::Child;
@@ -12,11 +12,11 @@ use crate::cluster::{Cluster, LONG, kill};
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "1"];
 
-/// Lines that a task prints before it waits, and behind that.
+/// The number of lines that a task prints before it waits, and again afterwards.
 const LINES: u64 = 2_000;
 
-/// A task that prints numbered lines, waits in the middle until the test lets it go on, and ends
-/// with the test in any case.
+/// Returns a script that prints numbered lines and waits halfway until the test releases it. The
+/// script also exits when the test ends.
 fn script(cluster: &Cluster) -> String {
     let place = cluster.place().display();
     format!(
@@ -28,12 +28,12 @@ fn script(cluster: &Cluster) -> String {
     )
 }
 
-/// What an attempt prints up to a line.
+/// Returns the expected output of an attempt up to line `last`.
 fn lines(attempt: u64, last: u64) -> String {
     (1..=last).map(|line| format!("{attempt} line {line}\n")).collect()
 }
 
-/// `remuda logs` in the background, into files.
+/// A background `remuda logs --follow` whose output goes to files.
 struct Follower {
     child: Child,
 }
@@ -46,7 +46,7 @@ impl Follower {
         Follower { child: command.spawn().expect("run the program") }
     }
 
-    /// What it wrote so far.
+    /// Returns the output so far.
     fn said(cluster: &Cluster, name: &str) -> String {
         std::fs::read_to_string(cluster.place().join(name)).expect("it writes UTF-8")
     }
@@ -60,13 +60,13 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        // It has ended where the test went well.
+        // The process has already exited if the test passed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The one running task of a job, as soon as it told its progress.
+/// Waits until a running task of the job has reported progress, and returns that task.
 fn running(cluster: &Cluster, job: &str) -> Value {
     until("a running task with progress", LONG, || {
         let tasks = cluster.run(&["tasks", job, "--running", "--json"]).json();
@@ -84,9 +84,9 @@ fn let_go(cluster: &Cluster, attempt: u64) {
 }
 
 #[test]
-fn a_task_is_followed_from_before_its_beginning_to_its_end() {
+fn a_task_is_followed_from_before_its_start_to_its_end() {
     let cluster = Cluster::start(SMALL);
-    // The only slot is taken, so that following begins before the task.
+    // Occupy the only slot, so that following begins before the task starts.
     let first = cluster.submit(&["--noop", "--noop-shortest", "600000000"]);
     let job = cluster.submit(&["--name", "lines", "--", "/bin/sh", "-c", &script(&cluster)]);
     let follower = Follower::start(&cluster, &["lines"]);
@@ -95,7 +95,7 @@ fn a_task_is_followed_from_before_its_beginning_to_its_end() {
     cluster.run(&["cancel", &first]).ok();
     let task = running(&cluster, &job);
     let attempt = attempt(&task);
-    // All of the first half is seen while the task waits: it comes from the worker.
+    // The whole first half is visible while the task waits, because it comes from the worker.
     until("the first half", LONG, || {
         (Follower::said(&cluster, "out") == lines(attempt, LINES)).then_some(())
     });
@@ -115,7 +115,7 @@ fn a_task_is_followed_from_before_its_beginning_to_its_end() {
     let errors = format!("{half}{attempt} whole\n");
     assert!(Follower::said(&cluster, "out") == whole, "not every byte once");
     assert_eq!(Follower::said(&cluster, "err"), errors);
-    // Afterwards it is the same from storage, and nothing runs.
+    // Afterwards storage gives the same output, and no task is running.
     for arguments in [&["logs", &job][..], &["logs", "last/0", "--follow"]] {
         let said = cluster.run(arguments);
         assert!((said.exit, &said.stdout) == (0, &whole), "{arguments:?}");
@@ -125,7 +125,7 @@ fn a_task_is_followed_from_before_its_beginning_to_its_end() {
 }
 
 #[test]
-fn following_goes_on_with_the_attempt_after_a_lost_one() {
+fn following_continues_with_the_next_attempt_after_a_lost_one() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "2"];
     let cluster = Cluster::start(&[&shape[..], &["--slots", "1", "--no-restart"]].concat());
     let job = cluster.submit(&["--", "/bin/sh", "-c", &script(&cluster)]);
@@ -183,7 +183,7 @@ fn the_output_of_a_job_comes_in_the_order_of_its_tasks() {
 }
 
 #[test]
-fn what_cannot_be_shown_or_told_says_why() {
+fn invalid_logs_and_progress_commands_explain_the_error() {
     let cluster = Cluster::start(SMALL);
     let job = cluster.submit(&["--noop", "--wait"]);
     for (arguments, exit, why) in [

@@ -1,7 +1,9 @@
-//! More than is good: clients by the thousand, clients that never read, jobs by the ten thousand, a
-//! job that never ends. Memory stays bounded, the others go on, what was acknowledged is done.
+//! Overload tests: a thousand clients, clients that never read, ten thousand jobs, and an endless
+//! job.
 //!
-//! Larger runs: `REMUDA_SUBMISSIONS` for each client (ordinarily 2), `REMUDA_JOBS` (10,000).
+//! Memory must stay bounded, other clients must make progress, and every acknowledged job must
+//! finish. For larger runs, set `REMUDA_SUBMISSIONS` (per client, default 2) or `REMUDA_JOBS`
+//! (default 10,000).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,18 +25,19 @@ use crate::strangers::{Stranger, count, most_memory_mib, submission};
 
 const CLIENTS: usize = 1_000;
 
-/// Of a hundred clients so many keep to no window, and submit so many times as much.
+/// The number of clients per hundred that ignore the request window. Each submits `GREED` times as
+/// many jobs.
 const GREEDY: usize = 1;
 const GREED: usize = 150;
 
-/// Threads that play the clients.
+/// The number of threads that simulate the clients.
 const THREADS: usize = 10;
 
-/// A submission without an answer is sent again after this.
+/// The timeout after which an unanswered submission is sent again.
 const AGAIN: Duration = Duration::from_secs(10);
 
-/// More than the tiers need here, and less than they would if anything were queued without end
-/// (a build without optimisation).
+/// The memory limit per process in an unoptimized build. It is above normal use and below the use
+/// of an unbounded queue.
 const BOUND_MIB: u64 = 400;
 
 fn description() -> Vec<u8> {
@@ -48,7 +51,7 @@ fn client(cluster: &Cluster) -> Client {
     client
 }
 
-/// Prints how much memory each process has had at most, and asserts that it is bounded.
+/// Prints the peak memory of each process and asserts that it is below the limit.
 #[track_caller]
 fn assert_bounded(cluster: &Cluster, when: &str) {
     for it in cluster.status() {
@@ -79,14 +82,14 @@ fn assert_done(cluster: &Cluster, jobs: &BTreeSet<JobId>) {
     });
 }
 
-/// What became of the submissions of some clients.
+/// The results of the submissions of some clients.
 #[derive(Default)]
 struct Told {
     accepted: BTreeSet<JobId>,
     busy: usize,
 }
 
-/// A client that submits one job after the other.
+/// A client that submits a series of jobs.
 struct Submitter {
     stranger: Stranger,
     window: usize,
@@ -96,7 +99,7 @@ struct Submitter {
 }
 
 impl Submitter {
-    /// Sends what is due; false where nothing is left to do.
+    /// Sends the submissions that are due. Returns false if all have been accepted.
     fn send(&mut self, now: Instant, random: &mut fastrand::Rng, description: &[u8]) -> bool {
         while self.left > 0 && self.under_way.len() < self.window {
             self.left -= 1;
@@ -142,7 +145,8 @@ impl Submitter {
         let Some(&(job, _)) = self.under_way.get(&request) else { return };
         let code = ErrorCode::from_wire(error.code).expect("a code of ours");
         if code == ErrorCode::TooOld {
-            // Its number fell out of the window while it waited: the job's UUID makes it harmless.
+            // The request number left the window while waiting. A new request is safe, because the
+            // job UUID makes it idempotent.
             self.under_way.remove(&request);
             return self.begin(now, job, description);
         }
@@ -153,7 +157,7 @@ impl Submitter {
     }
 }
 
-/// Plays some of the clients to their end.
+/// Runs one thread's share of the clients until they finish.
 fn play(thread: usize, addresses: &[String], each: usize) -> Told {
     let (context, clock, description) = (zmq::Context::new(), Clock::start(), description());
     let mut random = fastrand::Rng::with_seed(thread as u64 + 1);
@@ -166,7 +170,7 @@ fn play(thread: usize, addresses: &[String], each: usize) -> Told {
                 stranger,
                 window: if is_greedy { each * GREED } else { 1 },
                 left: if is_greedy { each * GREED } else { each },
-                // The hello had number 1.
+                // The `hello` used request number 1.
                 next_request: 1,
                 under_way: BTreeMap::new(),
             }
@@ -203,7 +207,7 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
                 })
             })
             .collect();
-        // Somebody else looks at it meanwhile, and is answered.
+        // Another client must still get replies during the load.
         let (clock, mut longest) = (Clock::start(), Duration::ZERO);
         while threads.iter().any(|thread| !thread.is_finished()) {
             let begin = clock.now();
@@ -231,7 +235,7 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
 }
 
 #[test]
-fn clients_that_never_read_cost_bounded_memory_and_stop_nobody() {
+fn clients_that_never_read_use_bounded_memory_and_block_no_others() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     let cluster = Cluster::start(&shape);
     let client = client(&cluster);
@@ -250,7 +254,7 @@ fn clients_that_never_read_cost_bounded_memory_and_stop_nobody() {
             stranger
         })
         .collect();
-    // One that follows a task's output live, and hangs.
+    // Add a client that follows a task's output and then hangs.
     let script = "head -c 100000000 /dev/zero | tr '\\0' a | fold -w 1000; sleep 600";
     let loud = cluster.submit(&["--", "sh", "-c", script]);
     let mut command = cluster.command(&["logs", "--follow", &loud, "0"]);
@@ -269,7 +273,7 @@ fn clients_that_never_read_cost_bounded_memory_and_stop_nobody() {
     drop(deaf);
 }
 
-/// Submits so many jobs of one task, a window at a time.
+/// Submits the given number of one-task jobs, with half a window of requests in flight.
 #[track_caller]
 fn submit(client: &Client, jobs: usize) -> BTreeSet<JobId> {
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
@@ -291,7 +295,7 @@ fn submit(client: &Client, jobs: usize) -> BTreeSet<JobId> {
 }
 
 #[test]
-fn jobs_by_the_ten_thousand_are_done_listed_and_there_after_a_restart() {
+fn ten_thousand_jobs_finish_and_stay_listed_after_a_restart() {
     let cluster = Cluster::start(&["--masters", "1", "--balancers", "1", "--storage", "1"]);
     let wanted = count("REMUDA_JOBS", 10_000);
     let (clock, client) = (Clock::start(), client(&cluster));
@@ -316,7 +320,7 @@ fn jobs_by_the_ten_thousand_are_done_listed_and_there_after_a_restart() {
 }
 
 #[test]
-fn small_jobs_finish_beside_one_that_never_ends() {
+fn small_jobs_finish_while_an_endless_job_runs() {
     let cluster = Cluster::start(&["--masters", "1", "--balancers", "1", "--storage", "1"]);
     let endless = ["--noop", "3", "--noop-shortest", "2000", "--noop-longest", "4000"];
     let endless = cluster.submit(&[&endless[..], &["--array", "0-99999999"]].concat());

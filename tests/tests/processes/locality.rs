@@ -1,4 +1,5 @@
-//! Tasks beside their inputs: placed there, and reading them from the files of the storage node.
+//! Tests that tasks run on the machine that has their inputs, and read them directly from the
+//! storage node's files.
 
 use std::fs;
 
@@ -7,17 +8,17 @@ use cluster_tests::wait::until;
 use crate::cluster::{Cluster, LONG};
 use crate::counters::storage_counters;
 
-/// Bytes of an input.
+/// The size of an input, in bytes.
 const BYTES: usize = 3 << 20;
 
 #[test]
-fn a_task_is_placed_where_its_input_is_and_reads_it_there() {
+fn a_task_runs_on_the_machine_of_its_input_and_reads_it_locally() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "4", "--workers", "4"];
     let more = ["--slots", "1", "--machines", "together"];
     let cluster = Cluster::start(&[&shape[..], &more].concat());
     let place = cluster.place();
     let mut number = 0u8;
-    // Where a question is answered late, the task is dealt anywhere: that is tried again.
+    // If the locality lookup is slow, the task is dispatched to any worker, so retry.
     until("a task beside its input", LONG, || {
         number += 1;
         let (name, read) = (format!("data-{number}"), place.join(format!("read-{number}")));
@@ -43,7 +44,7 @@ fn a_task_is_placed_where_its_input_is_and_reads_it_there() {
         is_near.then_some(())
     });
 
-    // A register has copies on three of the four machines.
+    // A register has replicas on three of the four machines.
     cluster.run(&["register", "set", "7", "x"]).ok();
     until("a task beside its register", LONG, || {
         let job = cluster.submit(&["--register", "7", "--", "sleep", "600"]);

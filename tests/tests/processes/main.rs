@@ -1,8 +1,8 @@
-//! Whole clusters of real processes: the program as users have it, real sockets, real disks, real
-//! kills.
+//! Tests whole clusters of real processes, with the binary that users run, real sockets, real disks
+//! and real kills.
 //!
-//! What the simulator cannot see is looked for here: that processes start, find each other, die and
-//! come back. Nothing is timed; what must come is waited for.
+//! These tests cover behaviour that the simulator cannot see: processes start, find each other, die
+//! and restart. They wait for expected events and do not rely on timing.
 
 mod addresses;
 mod arguments;
