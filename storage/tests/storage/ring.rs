@@ -1,5 +1,5 @@
-//! Stories of a ring that changes: what moves, what is deleted, what a death does to it, and what
-//! keeps a node from taking blocks on.
+//! Tests of ring changes: which blocks move or are deleted, the effect of node failures, and when a
+//! node refuses blocks.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn members(range: std::ops::Range<usize>) -> Vec<(usize, u32)> {
     range.map(|at| (at, 100)).collect()
 }
 
-/// A world in which the first nodes are members, the others wait.
+/// Creates a world of `count` nodes, of which the first `member_count` are ring members.
 fn world(count: usize, member_count: usize) -> World {
     World::with_members(count, members(0..member_count), StorageLimits::default())
 }
@@ -34,7 +34,7 @@ fn fill(world: &mut World, count: u64, length: usize) -> Vec<BlockId> {
     (0..count).map(put).collect()
 }
 
-/// Every block lies with its owners and nowhere else.
+/// Asserts that every block is on its owners and on no other node.
 fn assert_in_place(world: &World, blocks: &[BlockId]) {
     for &block in blocks {
         let mut owners = world.owners(block);
@@ -44,7 +44,7 @@ fn assert_in_place(world: &World, blocks: &[BlockId]) {
 }
 
 #[test]
-fn a_join_moves_what_it_must_and_nothing_else() {
+fn a_join_moves_only_the_blocks_that_change_owners() {
     let mut world = world(4, 3);
     let blocks = fill(&mut world, 200, SMALL);
     let before: Vec<Vec<usize>> = blocks.iter().map(|&block| world.holders(block)).collect();
@@ -56,7 +56,7 @@ fn a_join_moves_what_it_must_and_nothing_else() {
         let new = world.owners(block).into_iter().filter(|at| !before.contains(at));
         wanted.extend(new.map(|at| (at, block)));
     }
-    // Two owners offered each of them, one sent it.
+    // Two owners offered each block, but only one sent it.
     let moved: BTreeSet<_> = world.moved.iter().map(|&(_, to, block)| (to, block)).collect();
     assert_eq!(moved, wanted);
     assert_eq!(world.moved.len(), wanted.len());
@@ -79,7 +79,7 @@ fn a_drain_ends_with_an_empty_node() {
 }
 
 #[test]
-fn two_nodes_alone_agree_that_nothing_is_to_be_done() {
+fn a_new_version_with_the_same_members_moves_nothing() {
     let mut world = world(2, 2);
     let blocks = fill(&mut world, 20, SMALL);
     world.announce(&members(0..2));
@@ -89,7 +89,7 @@ fn two_nodes_alone_agree_that_nothing_is_to_be_done() {
 }
 
 #[test]
-fn a_put_under_an_older_version_does_not_slip_in_behind_the_scan() {
+fn the_replica_check_waits_for_puts_under_an_older_version() {
     let mut world = world(6, 3);
     let block = |seed| Digest::of(BlockKind::Content, &bytes(SMALL, seed)).block_id();
     let seed = (0..1000).find(|&seed| world.owners(block(seed))[0] == 0).unwrap();
@@ -98,7 +98,7 @@ fn a_put_under_an_older_version_does_not_slip_in_behind_the_scan() {
     world.nodes[0].held = Some(Vec::new());
     set_request_id(&mut record, RequestId(42));
     world.deliver(0, CLIENT, &record);
-    // The old nodes stay members until they have handed over what they have.
+    // The old nodes stay members until they have moved all their blocks.
     let all = [(0, 0), (1, 0), (2, 0), (3, 100), (4, 100), (5, 100)];
     world.announce(&all);
     world.pass(Duration::from_secs(20));
@@ -111,7 +111,7 @@ fn a_put_under_an_older_version_does_not_slip_in_behind_the_scan() {
 }
 
 #[test]
-fn a_death_in_the_middle_of_a_move_loses_nothing() {
+fn a_node_failure_during_a_move_loses_nothing() {
     for dead in 0..5 {
         let mut world = world(5, 4);
         let blocks = fill(&mut world, 30, 300_000);
@@ -134,7 +134,7 @@ fn a_death_in_the_middle_of_a_move_loses_nothing() {
 }
 
 #[test]
-fn a_node_that_is_back_with_an_empty_disk_is_filled_again() {
+fn a_node_that_returns_with_an_empty_disk_is_refilled() {
     let mut world = world(3, 3);
     let blocks = fill(&mut world, 60, SMALL);
     world.nodes[1] = Node::with_store(1, StorageLimits::default(), StoreId(999));
@@ -144,15 +144,15 @@ fn a_node_that_is_back_with_an_empty_disk_is_filled_again() {
 }
 
 #[test]
-fn owners_that_change_twice_do_not_count_what_was_confirmed_before() {
+fn confirmations_from_an_older_version_do_not_count() {
     let mut world = world(5, 2);
     let blocks = fill(&mut world, 60, SMALL);
-    // The first change cannot end: one of the new owners is not there.
+    // The first change cannot finish, because one of the new owners is down.
     world.nodes[3].is_dead = true;
     world.announce(&[(0, 0), (1, 0), (2, 100), (3, 100)]);
     world.pass(Duration::from_secs(5));
     assert!(world.nodes[2].block_count() == 60 && world.version_count() == 2);
-    // Node 2 has confirmed to the old owners all that they have, and is then no owner itself.
+    // Node 2 has confirmed all blocks to the old owners, and now stops being an owner itself.
     world.announce(&[(0, 0), (1, 0), (2, 0), (3, 100), (4, 100)]);
     world.pass(Duration::from_secs(5));
     for &block in &blocks {
@@ -165,7 +165,7 @@ fn owners_that_change_twice_do_not_count_what_was_confirmed_before() {
 }
 
 #[test]
-fn a_hand_off_copy_goes_home_and_is_deleted_only_then() {
+fn a_handed_off_replica_is_deleted_only_after_it_reaches_its_owner() {
     let mut world = world(4, 4);
     let content = bytes(SMALL, 1);
     let block = Digest::of(BlockKind::Content, &content).block_id();
@@ -185,14 +185,14 @@ fn a_hand_off_copy_goes_home_and_is_deleted_only_then() {
 }
 
 #[test]
-fn a_silent_owner_does_not_hold_up_what_goes_to_others() {
+fn an_unresponsive_owner_does_not_delay_moves_to_other_owners() {
     let upkeep = Upkeep { pass_blocks: 2048, ..Upkeep::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(4, members(0..2), limits);
     let blocks = fill(&mut world, 4000, 10);
     world.nodes[3].is_dead = true;
     world.announce(&members(0..4));
-    // Of those that a silent node owns too, fewer are remembered than there are.
+    // The unresponsive node owns more blocks than a check can track at once.
     world.pass(Duration::from_secs(60));
     let owned = blocks.iter().filter(|&&block| world.owners(block).contains(&2));
     let owned: Vec<BlockId> = owned.copied().collect();
@@ -205,7 +205,7 @@ fn a_silent_owner_does_not_hold_up_what_goes_to_others() {
     world.pass(Duration::from_secs(3));
     assert_in_place(&world, &blocks);
     assert!(world.reports.values().all(|report| { report.lacking_count } == 0));
-    // Where nothing is on its way, each block that lacks a replica is counted once.
+    // When no blocks are moving, each under-replicated block is counted once.
     world.nodes[3].is_dead = true;
     world.pass_round = 1;
     world.pass(Duration::from_secs(30));
@@ -228,7 +228,7 @@ fn a_silent_owner_does_not_hold_up_what_goes_to_others() {
 }
 
 #[test]
-fn an_owner_that_cannot_store_does_not_hold_up_what_goes_to_others() {
+fn an_owner_with_a_full_disk_does_not_delay_moves_to_other_owners() {
     let upkeep = Upkeep { pass_blocks: 2048, ..Upkeep::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(4, members(0..2), limits);
@@ -246,7 +246,7 @@ fn an_owner_that_cannot_store_does_not_hold_up_what_goes_to_others() {
 }
 
 #[test]
-fn a_block_that_the_disk_does_not_give_is_no_replica_and_is_fetched_again() {
+fn an_unreadable_block_counts_as_absent_and_is_fetched_again() {
     let mut world = world(3, 3);
     let content = bytes(400_000, 1);
     let block = world.put_replicas(BlockKind::Content, &content);
@@ -254,7 +254,7 @@ fn a_block_that_the_disk_does_not_give_is_no_replica_and_is_fetched_again() {
     let name = format!("{:032x}", block.0);
     let path = world.nodes[victim].files.names().into_iter().find(|path| path.ends_with(&name));
     world.nodes[victim].files.fail_reads(&path.unwrap(), Fails::All);
-    // Nobody else answers, so that it cannot be mended yet.
+    // All other nodes are down, so the block cannot be repaired yet.
     (0..3).filter(|&at| at != victim).for_each(|at| world.nodes[at].is_dead = true);
     let get = BlockGet { block_uuid: block.to_wire(), ..BlockGet::default() };
     assert_eq!(world.ask(victim, encode(&get, &[])).code(), ErrorCode::Unavailable);
@@ -270,7 +270,7 @@ fn a_block_that_the_disk_does_not_give_is_no_replica_and_is_fetched_again() {
 }
 
 #[test]
-fn a_third_owner_mends_what_a_read_finds_damaged() {
+fn a_third_owner_repairs_a_block_that_a_read_finds_damaged() {
     let mut world = world(4, 4);
     let content = bytes(400_000, 5);
     let block = Digest::of(BlockKind::Content, &content).block_id();
@@ -299,7 +299,7 @@ fn a_third_owner_mends_what_a_read_finds_damaged() {
 }
 
 #[test]
-fn a_file_that_only_silent_nodes_have_is_unavailable_until_they_are_back() {
+fn a_file_only_on_unresponsive_nodes_is_unavailable_until_they_return() {
     let mut world = world(7, 7);
     world.absent = Some(Vec::new());
     let content = bytes(SMALL, 4);
@@ -315,7 +315,7 @@ fn a_file_that_only_silent_nodes_have_is_unavailable_until_they_are_back() {
     };
     let asked = rest[0].0;
     assert_eq!(world.ask(asked, request(file)).code(), ErrorCode::Unavailable);
-    // Of most others it is certain that they are nowhere.
+    // Most other files are still known not to exist.
     let codes = (0..20).map(|number: u128| world.ask(asked, request(FileId(number << 120))).code());
     let codes: Vec<ErrorCode> = codes.collect();
     assert!(codes.iter().filter(|code| **code == ErrorCode::NotFound).count() > 5, "{codes:?}");
@@ -329,7 +329,7 @@ fn a_file_that_only_silent_nodes_have_is_unavailable_until_they_are_back() {
 }
 
 #[test]
-fn a_node_that_knows_no_ring_does_not_say_that_a_block_is_nowhere() {
+fn a_node_without_a_ring_does_not_reply_not_found() {
     let mut world = World::new(1);
     let limits = StorageLimits::default();
     world.master_is_silent = true;
@@ -339,7 +339,7 @@ fn a_node_that_knows_no_ring_does_not_say_that_a_block_is_nowhere() {
 }
 
 #[test]
-fn a_foreign_copy_that_somebody_counts_is_not_deleted_on_an_older_word() {
+fn a_query_voids_earlier_confirmations_of_a_misplaced_block() {
     let mut world = world(4, 4);
     let content = bytes(SMALL, 1);
     let block = Digest::of(BlockKind::Content, &content).block_id();
@@ -348,11 +348,11 @@ fn a_foreign_copy_that_somebody_counts_is_not_deleted_on_an_older_word() {
     world.nodes[second].is_dead = true;
     world.put(first, BlockKind::Content, &content);
     world.put(candidate, BlockKind::Content, &content);
-    // The first owner has confirmed it, and then loses its disk.
+    // The first owner confirms the block, and then loses its disk.
     world.pass(Duration::from_secs(5));
     world.nodes[first] = Node::with_store(first, StorageLimits::default(), StoreId(999));
     world.pass(Duration::from_secs(1));
-    // Somebody counts the foreign copy.
+    // A client counts the misplaced replica.
     let ring_version = world.ring_version();
     let query = BlockQuery { ring_version, ..BlockQuery::default() };
     let present = world.ask(candidate, encode(&query, &[bytes_of(&[block.to_wire()])]));
@@ -373,14 +373,14 @@ fn moving_is_no_faster_than_the_throttle() {
     world.announce(&members(0..2));
     let begin = world.now;
     world.drain();
-    // Ten MiB with what the bucket gathers for the first tenth of a second.
+    // Ten MiB at 1 MiB/s, less the initial burst of a tenth of a second.
     let span = world.now.since(begin).as_millis();
     assert!((9_000..12_000).contains(&span), "{span} ms");
     assert_in_place(&world, &blocks);
 }
 
 #[test]
-fn a_node_without_a_lease_takes_nothing_on_and_stays_readable() {
+fn a_node_without_a_lease_refuses_blocks_and_stays_readable() {
     let mut world = world(1, 1);
     let block = world.put(0, BlockKind::Content, b"before");
     world.master_is_silent = true;
@@ -399,7 +399,7 @@ fn a_node_without_a_lease_takes_nothing_on_and_stays_readable() {
     assert_eq!(world.ask(0, record).record().message_type(), BlockStored::TYPE);
     let present = world.ask(0, query);
     assert_eq!(present.record().open::<BlockPresence, 1>().unwrap().1[0], [1]);
-    // One that is no member has none.
+    // A node that is not a ring member gets no lease.
     world.lease_ms = 0;
     world.pass(Duration::from_secs(2));
     let (_, record) = put_record(BlockKind::Content, b"no member", 3);
@@ -407,7 +407,7 @@ fn a_node_without_a_lease_takes_nothing_on_and_stays_readable() {
 }
 
 #[test]
-fn a_scrub_finds_what_is_damaged_and_mends_it() {
+fn a_scrub_finds_and_repairs_a_damaged_block() {
     let mut world = world(3, 3);
     let content = bytes(400_000, 1);
     let block = world.put_replicas(BlockKind::Content, &content);
@@ -426,7 +426,7 @@ fn a_scrub_finds_what_is_damaged_and_mends_it() {
 }
 
 #[test]
-fn scrubbing_without_being_asked_comes_to_every_block_in_its_period() {
+fn the_background_scrub_reaches_every_block_within_its_period() {
     let upkeep = Upkeep { scrub_period: Duration::from_secs(3600), ..Upkeep::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_limits(2, limits);
@@ -444,7 +444,7 @@ fn scrubbing_without_being_asked_comes_to_every_block_in_its_period() {
 }
 
 #[test]
-fn a_block_has_as_many_replicas_as_the_highest_that_was_asked_for() {
+fn a_block_gets_the_highest_replica_count_ever_requested() {
     let mut world = world(5, 5);
     let put = |world: &mut World, at: usize, content: &[u8], replica_count: u8| {
         let block = Digest::of(BlockKind::Content, content).block_id();
@@ -466,7 +466,7 @@ fn a_block_has_as_many_replicas_as_the_highest_that_was_asked_for() {
     world.pass(Duration::from_secs(3));
     assert_eq!(world.holders(block), [owners[0]], "one replica is enough where one was asked for");
     put(&mut world, owners[0], &content, 4);
-    // Who wants the default changes nothing, neither here nor where it is sent.
+    // A later put with the default count lowers nothing, here or on the other owners.
     put(&mut world, owners[0], &content, 0);
     world.pass_round = 2;
     world.pass(Duration::from_secs(3));
@@ -480,7 +480,7 @@ fn a_block_has_as_many_replicas_as_the_highest_that_was_asked_for() {
 }
 
 #[test]
-fn a_file_is_found_while_it_still_lies_where_two_older_versions_say() {
+fn a_file_is_found_while_it_is_still_placed_by_two_older_versions() {
     let upkeep = Upkeep { move_bytes_per_s: 1, ..Upkeep::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(6, members(0..2), limits);
@@ -504,10 +504,10 @@ fn a_file_is_found_while_it_still_lies_where_two_older_versions_say() {
 }
 
 #[test]
-fn a_node_that_is_alone_with_all_it_has_keeps_it() {
+fn nodes_keep_their_blocks_if_the_ring_has_no_owners() {
     let mut world = world(2, 2);
     let blocks = fill(&mut world, 10, SMALL);
-    // Nobody is left to own anything.
+    // No node has any weight.
     world.announce(&[(0, 0), (1, 0)]);
     world.pass(Duration::from_secs(30));
     assert!(blocks.iter().all(|&block| world.holders(block) == [0, 1]));

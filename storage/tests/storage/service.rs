@@ -1,5 +1,5 @@
-//! A whole storage node with its sockets, threads and files, between a client and a stand-in for
-//! the masters that says only what such a node asks.
+//! Tests a whole storage node with real sockets, threads and files, between a client and a mock
+//! master.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn identity(node: u128, role: Role, cluster: ClusterId) -> Identity {
     }
 }
 
-/// Answers what a storage node asks a master: it is registered, and alone on the ring.
+/// A mock master. It registers the storage node and reports it as the only ring member.
 struct Master {
     address: String,
     stop: Stop,
@@ -122,7 +122,7 @@ fn answer(
     encode(&reply, &[bytes_of(&[*item]), address.as_bytes(), &[], &[], &[]])
 }
 
-/// A storage node in threads of this process.
+/// A storage node that runs in threads of this process.
 struct Started {
     stop: Stop,
     thread: Option<JoinHandle<Result<(), storage::StorageError>>>,
@@ -168,8 +168,8 @@ impl Client {
         Client { clock, network, deadline: clock.now() + Duration::from_secs(60) }
     }
 
-    /// Sends all requests at once and collects an answer to each, asking again where it is
-    /// refused for now.
+    /// Sends all requests at once and collects a reply to each. Repeats a request if `read` rejects
+    /// its reply.
     fn ask<T>(&mut self, requests: &[Vec<u8>], read: impl Fn(&Record<'_>) -> Option<T>) -> Vec<T> {
         let mut answers: BTreeMap<u64, T> = BTreeMap::new();
         let mut due: Vec<usize> = (0..requests.len()).collect();
@@ -220,7 +220,7 @@ fn get_all(client: &mut Client, blocks: &[BlockId]) {
 }
 
 #[test]
-fn a_node_keeps_what_it_acknowledged_over_a_restart() {
+fn a_node_keeps_acknowledged_blocks_across_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start();
     let started = Started::new(folder.path(), &master);
@@ -248,7 +248,7 @@ fn a_node_keeps_what_it_acknowledged_over_a_restart() {
 }
 
 #[test]
-fn a_node_keeps_registers_over_a_restart() {
+fn a_node_keeps_registers_across_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start();
     let started = Started::new(folder.path(), &master);

@@ -1,5 +1,5 @@
-//! Sweeps on several nodes, each by its story: what is deleted, and what is not although nobody
-//! refers to it yet.
+//! Tests of garbage collection on several nodes: which unreferenced blocks are deleted, and which
+//! must be kept.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use proto::wire::bytes_of;
 
 use crate::world::{World, bytes};
 
-/// Blocks that every mark names, so that the few of a story are less than half of a node's.
+/// The number of blocks in every live set, so that a test's garbage is less than half of a node's
+/// blocks.
 const BALLAST: usize = 18;
 
 fn ballast() -> impl Iterator<Item = Vec<u8>> {
@@ -22,7 +23,7 @@ fn ballast() -> impl Iterator<Item = Vec<u8>> {
 }
 
 impl World {
-    /// The masters begin a round, and somebody marks these blocks.
+    /// Starts a round and publishes a live set with these blocks.
     fn mark(&mut self, round: u64, blocks: &[BlockId]) {
         let ballast = ballast().map(|it| Digest::of(BlockKind::Content, &it).block_id());
         let prefixes: BTreeSet<u64> = blocks.iter().copied().chain(ballast).map(prefix).collect();
@@ -30,7 +31,7 @@ impl World {
         assert!(prefixes.into_iter().all(|prefix| writer.add(prefix).is_none()), "one page");
         self.sweep_round = round;
         self.mark.clear();
-        // Nodes hear of a round before its mark is there.
+        // Nodes learn of a round before its live set exists.
         self.pass(Duration::from_secs(2));
         let page = writer.finish();
         let block = Digest::of(BlockKind::Content, &page).block_id();
@@ -46,13 +47,13 @@ impl World {
         self.reports.values().all(|report| { report.swept_round } == self.sweep_round)
     }
 
-    /// A whole round.
+    /// Runs a whole round.
     fn sweep(&mut self, round: u64, blocks: &[BlockId]) {
         self.mark(round, blocks);
         self.pass_to("all nodes have swept", World::is_swept);
     }
 
-    /// Asks a node for a block as somebody does who is about to name it.
+    /// Queries a block as a client does before referring to it. Returns its presence and stamp.
     fn find(&mut self, at: usize, block: BlockId) -> (bool, u64) {
         let query = BlockQuery { ring_version: self.ring_version(), ..BlockQuery::default() };
         let answer = self.ask(at, encode(&query, &[bytes_of(&[block.to_wire()])]));
@@ -71,7 +72,7 @@ fn world() -> World {
 }
 
 #[test]
-fn what_nobody_refers_to_is_deleted_two_rounds_after_it_was_stored() {
+fn an_unreferenced_block_is_deleted_two_rounds_after_it_was_stored() {
     let mut world = world();
     let kept = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let large = world.put_replicas(BlockKind::Content, &bytes(400_000, 2));
@@ -83,7 +84,7 @@ fn what_nobody_refers_to_is_deleted_two_rounds_after_it_was_stored() {
     assert_eq!(world.holders(kept).len(), 2);
     let count: u64 = world.reports.values().map(|report| report.swept_count).sum();
     assert_eq!(count, 4, "two blocks on two nodes each");
-    // The marks of the rounds themselves are garbage as any other.
+    // The pages of old live sets are collected like any other garbage.
     for round in 4..8 {
         world.sweep(round, &[kept]);
     }
@@ -93,9 +94,9 @@ fn what_nobody_refers_to_is_deleted_two_rounds_after_it_was_stored() {
     world.assert_idle();
 }
 
-/// An upload that races with a sweep: the marker did not see what is named only now.
+/// An upload races with garbage collection: the live set was made before the block was referenced.
 #[test]
-fn what_is_found_present_while_it_is_swept_stays() {
+fn a_block_reported_present_during_a_round_is_kept() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
@@ -105,7 +106,7 @@ fn what_is_found_present_while_it_is_swept_stays() {
     assert_eq!((is_present, stamp), (true, 3), "from now on it counts as stored in this round");
     world.pass_to("all nodes have swept", World::is_swept);
     assert_eq!(world.holders(block), [owners[0]], "the other one had not been asked");
-    // Whoever keeps it gives it back to the other one, with its stamp.
+    // The owner that kept the block restores it on the other owner, with its stamp.
     world.pass_round += 1;
     world.pass_to("it has two replicas", |world| world.holders(block).len() == 2);
     world.sweep(4, &[]);
@@ -114,9 +115,9 @@ fn what_is_found_present_while_it_is_swept_stays() {
     assert!(world.holders(block).is_empty());
 }
 
-/// One owner has swept, and the other one offers it what it is about to delete itself.
+/// One owner has deleted a block, and the other offers it before deleting it too.
 #[test]
-fn garbage_is_not_offered_to_and_fro() {
+fn garbage_is_not_copied_back_to_an_owner_that_deleted_it() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
@@ -135,9 +136,9 @@ fn garbage_is_not_offered_to_and_fro() {
     });
 }
 
-/// What one owner has swept by mistake of its disk, or never had, it gets from the other one.
+/// An owner that lost a live block, or never had it, gets it from the other owner.
 #[test]
-fn a_marked_block_that_one_owner_lacks_is_taken_from_a_node_that_has_swept() {
+fn a_missing_live_block_is_accepted_from_a_node_that_finished_the_round() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
@@ -149,9 +150,9 @@ fn a_marked_block_that_one_owner_lacks_is_taken_from_a_node_that_has_swept() {
     world.pass_to("it has two replicas", |world| world.holders(block).len() == 2);
 }
 
-/// A node that was away confirms a block with its old stamp, and sweeps after that.
+/// A node that was down confirms a block for which it has an old stamp, and then collects garbage.
 #[test]
-fn a_node_that_comes_back_with_old_stamps_deletes_nothing_that_was_named_meanwhile() {
+fn a_returning_node_with_old_stamps_keeps_blocks_referenced_meanwhile() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let owners = world.owners(block);
@@ -161,7 +162,7 @@ fn a_node_that_comes_back_with_old_stamps_deletes_nothing_that_was_named_meanwhi
     world.pass(Duration::from_secs(10));
     assert_eq!(world.holders(block).len(), 2);
     world.nodes[owners[1]].is_dead = false;
-    // It hears of the ring and its work, and of the sweep only when the other one has told it.
+    // The node gets the live set only after the other owner's offer has raised its stamp.
     world.unheard.insert(owners[1]);
     world.pass_round += 1;
     world.pass(Duration::from_secs(20));
@@ -171,7 +172,7 @@ fn a_node_that_comes_back_with_old_stamps_deletes_nothing_that_was_named_meanwhi
 }
 
 #[test]
-fn without_its_mark_a_round_deletes_nothing() {
+fn a_round_without_a_readable_live_set_deletes_nothing() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     let no_page = world.put_replicas(BlockKind::Content, b"no page of a mark at all");
@@ -189,11 +190,11 @@ fn without_its_mark_a_round_deletes_nothing() {
 }
 
 #[test]
-fn after_damage_on_its_disk_a_node_keeps_what_may_have_been_stamped_lately() {
+fn after_disk_damage_a_node_keeps_blocks_whose_stamps_may_be_lost() {
     let mut world = world();
     let block = world.put_replicas(BlockKind::Content, &bytes(5_000, 1));
     world.nodes.iter_mut().for_each(|node| node.logic.distrust_stamps());
-    // The first round that they hear of then: some stamps may have been as high.
+    // A lost stamp may have been as high as the first round that the nodes learn of.
     for round in 2..4 {
         world.sweep(round, &[]);
         assert_eq!(world.holders(block).len(), 2);
@@ -203,7 +204,7 @@ fn after_damage_on_its_disk_a_node_keeps_what_may_have_been_stamped_lately() {
 }
 
 #[test]
-fn one_mark_that_leaves_out_most_blocks_deletes_nothing_and_two_in_a_row_do() {
+fn a_mass_deletion_needs_two_live_sets_in_a_row() {
     let mut world = world();
     let put = |seed| world.put_replicas(BlockKind::Content, &bytes(500, seed));
     let blocks: Vec<BlockId> = (0..40).map(put).collect();

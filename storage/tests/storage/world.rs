@@ -1,5 +1,5 @@
-//! Several storage nodes, each the shipped logic, edge and disk, connected without sockets, with a
-//! stand-in for the masters that keeps the ring's versions as they do.
+//! A simulation of several storage nodes with the real logic, edge and disk code, but no sockets. A
+//! mock master manages the ring versions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -34,7 +34,7 @@ use storage::logic::{Event, Registration, Storage, StorageLimits};
 use crate::files::FakeFiles;
 
 pub(crate) const CLIENT: Link = Link(500);
-/// Links of a node to those that connected to it.
+/// The first link number for a node's inbound connections.
 const INBOUND: u32 = 9_000;
 const MASTER: &str = "tcp://master:1";
 const CLUSTER: ClusterId = ClusterId(77);
@@ -48,9 +48,9 @@ pub(crate) struct Node {
     pub(crate) kept: Kept,
     performer: Performer,
     links: BTreeMap<Link, String>,
-    /// Who connected, by the number of the link on which it is answered.
+    /// The node and its link for each inbound connection, indexed by link number minus [`INBOUND`].
     inbound: Vec<(usize, Link)>,
-    /// Puts that the disk has not been given, where a test holds it.
+    /// If set, puts collect here and do not reach the disk.
     pub(crate) held: Option<Vec<Put>>,
     /// Records for the client.
     pub(crate) answers: Vec<Vec<u8>>,
@@ -63,7 +63,7 @@ impl Node {
         Node::with_store(number, limits, StoreId(200 + number as u128))
     }
 
-    /// A node with an empty folder.
+    /// Creates a node with an empty data folder.
     pub(crate) fn with_store(number: usize, limits: StorageLimits, store: StoreId) -> Node {
         let files = FakeFiles::default();
         files.create_dir_all(Path::new("/data")).unwrap();
@@ -113,14 +113,14 @@ fn address(number: usize) -> String {
     format!("tcp://storage:{number}")
 }
 
-/// A version of the ring: nodes with their weights.
+/// A ring version: the nodes with their weights.
 #[derive(Clone)]
 pub(crate) struct Version {
     version: u64,
     members: Vec<(usize, u32)>,
 }
 
-/// What is under way.
+/// A queued record or event.
 enum Delivery {
     Record { at: usize, from: Link, record: Vec<u8> },
     Event { at: usize, event: Event<'static> },
@@ -129,11 +129,12 @@ enum Delivery {
 pub(crate) struct World {
     pub(crate) now: Instant,
     pub(crate) nodes: Vec<Node>,
-    /// The oldest first.
+    /// The ring versions in use, the oldest first.
     versions: Vec<Version>,
-    /// Versions that are drained but for nodes that are silent, where a test keeps them.
+    /// If set, drained versions collect here, and are reported as having blocks on unresponsive
+    /// nodes.
     pub(crate) absent: Option<Vec<Version>>,
-    /// Nodes that an entry removed: they are not waited for.
+    /// The nodes that were removed from the ring. Draining does not wait for them.
     removed: BTreeSet<usize>,
     pub(crate) reports: BTreeMap<usize, StorageProgress>,
     /// Nodes that the masters do not know until they register.
@@ -143,13 +144,13 @@ pub(crate) struct World {
     pub(crate) pass_round: u64,
     pub(crate) scrub_round: u64,
     pub(crate) sweep_round: u64,
-    /// Pages of the round's mark.
+    /// The pages of the round's live set.
     pub(crate) mark: Vec<BlockId>,
-    /// Nodes that are not told the mark.
+    /// The nodes that do not receive the live set.
     pub(crate) unheard: BTreeSet<usize>,
     pub(crate) registrations: usize,
     pub(crate) ring_queries: usize,
-    /// Blocks that nodes sent to each other: from, to, which.
+    /// The blocks that nodes sent to each other, as (sender, receiver, block).
     pub(crate) moved: Vec<(usize, usize, BlockId)>,
     deliveries: VecDeque<Delivery>,
     is_running: bool,
@@ -164,7 +165,7 @@ impl World {
         World::with_members(count, (0..count).map(|at| (at, 100)).collect(), limits)
     }
 
-    /// Nodes of which some are members of the ring.
+    /// Creates `count` nodes, of which `members` are in the ring.
     pub(crate) fn with_members(
         count: usize,
         members: Vec<(usize, u32)>,
@@ -205,12 +206,12 @@ impl World {
         self.newest().version
     }
 
-    /// How many versions are not drained.
+    /// Returns the number of versions that are not drained.
     pub(crate) fn version_count(&self) -> usize {
         self.versions.len()
     }
 
-    /// The masters log another version.
+    /// Adds a ring version with these members.
     pub(crate) fn announce(&mut self, members: &[(usize, u32)]) {
         let version = self.ring_version() + 1;
         let before = self.newest().members.clone();
@@ -248,12 +249,12 @@ impl World {
         owners.iter().map(|id| self.nodes.iter().position(|node| node.id == *id).unwrap()).collect()
     }
 
-    /// The nodes that have a block.
+    /// Returns the nodes that have a block.
     pub(crate) fn holders(&self, block: BlockId) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&at| self.nodes[at].has(block)).collect()
     }
 
-    /// What a master says; the test's stand-in for a whole cluster of them.
+    /// Returns the mock master's reply to a request.
     fn master(&mut self, at: usize, asked: &[u8]) -> Option<Vec<u8>> {
         if self.master_is_silent {
             return None;
@@ -433,7 +434,7 @@ impl World {
         }
     }
 
-    /// The disk is given the puts that were held.
+    /// Passes the held puts to the disk.
     pub(crate) fn release(&mut self, at: usize) {
         let held = self.nodes[at].held.take().unwrap();
         for done in self.nodes[at].disk.store(held) {
@@ -441,7 +442,7 @@ impl World {
         }
     }
 
-    /// The storage node that a link leads to; some other node where it is none.
+    /// Returns the storage node that a link leads to, or a dummy UUID for any other link.
     fn node_behind(&self, at: usize, link: Link) -> NodeId {
         let to = self.nodes[at].links.get(&link);
         let number = (0..self.nodes.len()).find(|&number| Some(&address(number)) == to);
@@ -516,14 +517,14 @@ impl World {
         }
     }
 
-    /// Lets time pass until nothing is due before the span ends.
+    /// Advances time by `span`, handling all deadlines on the way.
     pub(crate) fn pass(&mut self, span: Duration) {
         let end = self.now + span;
         self.pass_until(end, |_| false);
         self.now = end;
     }
 
-    /// Lets time pass until `is_done`; fails where that takes longer than a while.
+    /// Advances time until `is_done` holds. Panics after 300 simulated seconds.
     pub(crate) fn pass_to(&mut self, what: &str, is_done: impl Fn(&World) -> bool) {
         let end = self.now + Duration::from_secs(300);
         let is_done = self.pass_until(end, is_done);
@@ -546,7 +547,7 @@ impl World {
         }
     }
 
-    /// Lets time pass until all versions but the newest are drained.
+    /// Advances time until all versions but the newest are drained.
     pub(crate) fn drain(&mut self) {
         self.pass_to("older versions are dropped", |world| world.versions.len() == 1);
     }
@@ -571,7 +572,7 @@ impl World {
         block
     }
 
-    /// Stores a file as a client does: each block on its two owners.
+    /// Stores a file as a client does, with each block on its two owners.
     pub(crate) fn put_file(&mut self, content: &[u8]) -> FileId {
         let (file, manifest) = name_file(content).unwrap();
         // An empty file is one empty block.
@@ -626,7 +627,7 @@ impl Answer {
             panic!("refused: {:?}", self.refusal());
         }
         let (response, [content]) = self.record().open::<FileResponse, 1>().unwrap();
-        // Both borrow the answer, not the record that was read for a moment.
+        // Borrow the content from the answer, because the record is a temporary.
         let length = content.len();
         (response, &self.0[self.0.len() - length..])
     }
