@@ -1,4 +1,5 @@
-//! `remuda mount` on a real cluster: what was put is an ordinary folder again, fetched as it is read.
+//! Tests `remuda mount` on a real cluster: stored data appears as ordinary folders and is fetched
+//! on demand.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -24,10 +25,10 @@ use crate::images::is_possible;
 
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "0"];
 
-/// Longer than the client library tries to reach storage before it gives a block up.
+/// Longer than the client library's timeout for fetching a block.
 const GIVES_UP: Duration = Duration::from_secs(120);
 
-/// A mount by `remuda mount`. When it goes out of scope it is unmounted, whatever happened.
+/// A running `remuda mount`. Dropping it always unmounts.
 struct Mounted {
     at: PathBuf,
     daemon: Child,
@@ -35,7 +36,8 @@ struct Mounted {
 }
 
 impl Mounted {
-    /// Mounts at a folder in the cluster's place, with a cache beside it, and waits until it stands.
+    /// Mounts in the cluster's test folder, with a cache next to the mount point, and waits until
+    /// the mount is ready.
     #[track_caller]
     fn start(cluster: &Cluster, name: &str) -> Mounted {
         let at = cluster.place().join(name);
@@ -88,7 +90,7 @@ impl Mounted {
         rustix::process::kill_process(pid, signal).expect("it runs");
     }
 
-    /// Asks it to end, and waits; what it said.
+    /// Stops the daemon, waits for it to exit, and returns its standard error.
     #[track_caller]
     fn stop(mut self) -> String {
         self.signal(rustix::process::Signal::TERM);
@@ -99,7 +101,7 @@ impl Mounted {
         self.said()
     }
 
-    /// Kills it, so that a dead mount stays.
+    /// Kills the daemon, which leaves a stale mount.
     #[track_caller]
     fn kill(mut self) {
         kill(self.daemon.id());
@@ -107,14 +109,14 @@ impl Mounted {
         assert!(is_mounted(&self.at), "nobody unmounts what is dead");
         let error = fs::metadata(&self.at).expect_err("it is dead");
         assert_eq!(error.raw_os_error(), Some(rustix::io::Errno::NOTCONN.raw_os_error()));
-        // It stays for whoever mounts there next.
+        // Leave the stale mount for the next daemon.
         self.at = PathBuf::new();
     }
 }
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Where the daemon is frozen or in the midst of something, it ends all the same.
+        // SIGKILL ends the daemon even if it is frozen or busy.
         let _ = self.daemon.kill();
         let _ = self.daemon.wait();
         while !self.at.as_os_str().is_empty() && is_mounted(&self.at) {
@@ -135,7 +137,7 @@ pub(crate) fn is_mounted(at: &Path) -> bool {
     list.lines().any(|line| line.split(' ').nth(4) == Some(at))
 }
 
-/// Standard output of a shell command in a folder that must succeed.
+/// Runs a shell script in `folder`, asserts that it succeeds, and returns its standard output.
 #[track_caller]
 fn shell(folder: &Path, script: &str) -> Vec<u8> {
     let output = Command::new("bash")
@@ -156,7 +158,7 @@ fn errno<T: std::fmt::Debug>(result: std::io::Result<T>) -> rustix::io::Errno {
 }
 
 #[test]
-fn a_mounted_folder_is_what_was_put() {
+fn a_mounted_folder_equals_the_stored_one() {
     if !has(Need::Fuse) {
         return;
     }
@@ -171,8 +173,8 @@ fn a_mounted_folder_is_what_was_put() {
     let mounted = Mounted::start(&cluster, "mnt");
     let data = mounted.path("names/data");
 
-    // As `find` and `sha256sum`, `tar` and `cp` see it, twice: fetched, then cached. The root of a
-    // tree has no time.
+    // Compare with `find`, `sha256sum` and `tar` twice, first fetched and then cached, and then
+    // with `cp`. Skip the root, which has no timestamp.
     let archive = "find . -mindepth 1 -print0 | LC_ALL=C sort -z | tar --no-recursion --null \
                    -T - --owner=0 --group=0 --numeric-owner -cf - | sha256sum";
     for _ in 0..2 {
@@ -183,14 +185,14 @@ fn a_mounted_folder_is_what_was_put() {
     assert_eq!(describe(&cluster.place().join("copy")), wanted);
     let times = r"find . -mindepth 1 -printf '%T@ %P\0' | LC_ALL=C sort -z";
     assert_eq!(shell(&cluster.place().join("copy"), times), shell(&folder, times));
-    // The same tree and a file of it by UUID.
+    // The same tree, and one of its files, can be opened by UUID.
     assert_eq!(describe(&mounted.path(&format!("files/{uuid}"))), wanted);
     let file = cluster.run(&["put", "folder/large"]).ok();
     let file = file.trim().strip_prefix("file:").unwrap();
     let large = fs::read(folder.join("large")).unwrap();
     assert!(fs::read(mounted.path(&format!("files/{file}"))).unwrap() == large);
 
-    // Programs run from it: a script, and a binary whose pages come as they are used.
+    // Programs run from the mount: a script, and a binary that is paged in on demand.
     assert_eq!(shell(&data, "./program"), b"hello\n");
     assert_eq!(shell(&data, "./link"), b"hello\n");
     assert_eq!(shell(&data, "./remuda --version"), shell(&folder, "./remuda --version"));
@@ -211,7 +213,7 @@ with open(sys.argv[1], 'rb') as file:
     assert!(python.status().unwrap().success());
     assert_eq!(fs::read(&to).unwrap(), b"#!/bin/sh\necho hello\n");
 
-    // What is read of many places at once is right.
+    // Concurrent reads at many offsets return the right bytes.
     std::thread::scope(|scope| {
         for reader in 0..8 {
             let (path, large) = (data.join("large"), &large);
@@ -228,12 +230,12 @@ with open(sys.argv[1], 'rb') as file:
     });
     let said = mounted.stop();
     assert!(!said.contains("WARN") && !said.contains("ERROR"), "{said}");
-    // What nobody may write into, nobody but root could remove.
+    // Only root could remove the read-only folders otherwise.
     shell(cluster.place(), "chmod -R u+w folder copy");
 }
 
 #[test]
-fn what_would_change_something_or_is_not_there_is_refused() {
+fn writes_and_missing_paths_fail_with_the_right_errors() {
     if !has(Need::Fuse) {
         return;
     }
@@ -273,7 +275,7 @@ fn what_would_change_something_or_is_not_there_is_refused() {
     assert_eq!(access(&file, Access::READ_OK), Ok(()));
     assert_eq!(access(&inner, Access::READ_OK | Access::EXEC_OK), Ok(()));
 
-    // What storage calls it can be asked for, and is in no list that would be copied.
+    // The UUID and digest are extended attributes. They are not listed, so copies omit them.
     let label = |path: &Path, name: &str| {
         let mut value = [0; 100];
         let length = rustix::fs::getxattr(path, name, &mut value[..])?;
@@ -314,7 +316,7 @@ fn what_would_change_something_or_is_not_there_is_refused() {
     }
     assert_eq!(shell(&data, "stat -f -c %l .; cat link"), b"255\ncontent");
 
-    // Names come, lead elsewhere and go; whoever has what they led to keeps it.
+    // Names are added, changed and removed. An open file keeps its old content.
     let names = || {
         let list = fs::read_dir(mounted.path("names")).unwrap();
         let mut names: Vec<_> = list.map(|it| it.unwrap().file_name()).collect();
@@ -341,7 +343,7 @@ fn what_would_change_something_or_is_not_there_is_refused() {
     until("the name to go", LONG, || fs::metadata(mounted.path("names/one")).err());
     until("it to go from the list", LONG, || (names() == ["data", "two"]).then_some(()));
 
-    // What cannot be mounted at says why; what is busy is unmounted nevertheless.
+    // An invalid mount point is reported with a reason. A busy mount is still unmounted.
     fs::create_dir(cluster.place().join("full")).unwrap();
     fs::write(cluster.place().join("full/file"), "").unwrap();
     fs::create_dir(cluster.place().join("inside")).unwrap();
@@ -363,7 +365,7 @@ fn what_would_change_something_or_is_not_there_is_refused() {
 }
 
 #[test]
-fn only_what_is_read_is_fetched_and_what_was_fetched_is_used_again() {
+fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     if !has(Need::Fuse) {
         return;
     }
@@ -392,8 +394,8 @@ fn only_what_is_read_is_fetched_and_what_was_fetched_is_used_again() {
     assert!(read(3 * gib + 5) == [0; 4_096]);
     let fetched = storage_counters(&cluster).get_count;
 
-    // Killed: a dead mount stays, and the next one cleans it away. What the first had fetched is
-    // still there, and is not trusted blindly.
+    // A killed daemon leaves a stale mount, which the next daemon removes. The cache survives, but
+    // is verified before use.
     let at = mounted.at.clone();
     mounted.kill();
     let mounted = Mounted::at(&cluster, &at);
@@ -416,7 +418,7 @@ fn only_what_is_read_is_fetched_and_what_was_fetched_is_used_again() {
 }
 
 #[test]
-fn what_storage_does_not_give_is_an_error_in_time() {
+fn a_read_fails_after_a_timeout_while_storage_is_down() {
     if !has(Need::Fuse) {
         return;
     }
@@ -427,7 +429,7 @@ fn what_storage_does_not_give_is_an_error_in_time() {
     fs::write(folder.join("inner/absent"), vec![7; 100_000]).unwrap();
     cluster.run(&["put", "folder", "data"]).ok();
     let mounted = Mounted::start(&cluster, "mnt");
-    // A name is followed each second; who has a file of what it led to needs the masters no more.
+    // A name is resolved every second, but an open file needs the masters no longer.
     let inside = fs::File::open(mounted.path("names/data/inner/absent")).unwrap();
     let cached = fs::File::open(mounted.path("names/data/cached")).unwrap();
     let mut content = [0; 6];
@@ -436,7 +438,7 @@ fn what_storage_does_not_give_is_an_error_in_time() {
     cluster.stop();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| inside.read_at(&mut [0; 10], 0));
-        // What is known does not wait behind it.
+        // Cached data does not wait for the blocked read.
         cached.read_exact_at(&mut content, 0).unwrap();
         assert_eq!(content, *b"cached");
         assert_eq!(inside.metadata().unwrap().len(), 100_000);
@@ -444,7 +446,7 @@ fn what_storage_does_not_give_is_an_error_in_time() {
         assert_eq!(errno(waiting.join().unwrap()), rustix::io::Errno::IO);
     });
     assert!(mounted.said().contains("a block cannot be read"), "{}", mounted.said());
-    // An error is not for ever.
+    // The error is not permanent.
     cluster.dev(SMALL).ok();
     let mut bytes = [0; 10];
     until("the block", GIVES_UP, || inside.read_exact_at(&mut bytes, 99_990).ok());
@@ -478,7 +480,7 @@ fn the_inputs_of_a_job_are_a_folder() {
 }
 
 #[test]
-fn trees_are_file_systems_of_the_kernel_where_it_can() {
+fn trees_are_mounted_as_erofs_images_if_possible() {
     if !is_possible() {
         return;
     }
@@ -511,7 +513,7 @@ fn trees_are_file_systems_of_the_kernel_where_it_can() {
         assert_eq!(errno(target(absent)), rustix::io::Errno::NOENT, "{absent}");
     }
     assert_eq!(shell(&at, "ls trees trees/names"), b"trees:\nfiles\njobs\nnames\n\ntrees/names:\n");
-    // A name leads to what it means now; who is in the older tree stays there.
+    // A name leads to its current tree, and the older tree stays accessible.
     let kept = fs::File::open(at.join("trees/names/data/inner")).unwrap();
     fs::write(folder.join("inner/file"), "newer").unwrap();
     cluster.run(&["put", "folder", "data"]).ok();
@@ -522,8 +524,8 @@ fn trees_are_file_systems_of_the_kernel_where_it_can() {
     assert!(!is_mounted(&first) && !first.exists());
     drop(kept);
 
-    // What a dead one had mounted goes, also where the next one mounts nothing of the kind. Many are
-    // looked up at once.
+    // The next daemon unmounts a killed daemon's images, even if it uses none itself. Also look up
+    // many trees concurrently.
     let mounted = Mounted::by(&cluster, &at, "erofs");
     for number in 0..12 {
         fs::write(folder.join("inner/file"), format!("{number}")).unwrap();
@@ -544,10 +546,10 @@ fn trees_are_file_systems_of_the_kernel_where_it_can() {
     mounted.stop();
 }
 
-/// As a worker has it: no program of its own, jobs that come and go, and a mount that somebody takes
-/// away. No cluster is needed for what is not read.
+/// Uses the mount as a worker does: in process, with jobs being added and removed, and unmounted
+/// from outside. The test reads no file content, so it needs no cluster.
 #[test]
-fn a_mount_inside_of_a_process_ends_and_begins_again() {
+fn an_in_process_mount_can_be_unmounted_and_started_again() {
     if !has(Need::Fuse) {
         return;
     }
@@ -580,7 +582,7 @@ fn a_mount_inside_of_a_process_ends_and_begins_again() {
     };
     assert_eq!(jobs(), [one.to_string().as_str(), two.to_string().as_str()]);
     assert_eq!(fs::read_dir(mount.path_of_inputs(two)).unwrap().count(), 0);
-    // Other inputs of the same job are there at once; who has the old ones keeps them.
+    // New inputs of the same job appear at once. An open file keeps the old ones.
     let kept = fs::File::open(&tool).unwrap();
     mount.add_job(one, &inputs(20)).unwrap();
     assert_eq!(fs::metadata(&tool).unwrap().len(), 20);
@@ -589,7 +591,7 @@ fn a_mount_inside_of_a_process_ends_and_begins_again() {
     mount.remove_job(two);
     until("the job to go", LONG, || (jobs() == [one.to_string().as_str()]).then_some(()));
 
-    // Taken away while somebody is in it, and made again with the same cache.
+    // Unmount while a file is open, and mount again with the same cache.
     assert!(mount.is_alive());
     shell(&place, "umount -l mnt");
     assert!(!mount.is_alive());
@@ -606,9 +608,9 @@ fn a_mount_inside_of_a_process_ends_and_begins_again() {
     drop(kept);
 }
 
-/// The kernel forgets a job's folder only when no lookup in `jobs` is open.
+/// The kernel forgets a job's folder only when no lookup in `jobs` is pending.
 #[test]
-fn lookups_end_when_jobs_end_while_the_masters_are_silent() {
+fn removing_jobs_does_not_deadlock_lookups_while_masters_are_down() {
     if !has(Need::Fuse) {
         return;
     }
@@ -626,7 +628,7 @@ fn lookups_end_when_jobs_end_while_the_masters_are_silent() {
     };
     let wait = |count| (0..count).all(|_| ended.recv_timeout(LONG.to_std()) == Ok(true));
     fs::metadata(at.join("jobs")).unwrap();
-    // When the first has failed, the later ones keep all threads busy for another second.
+    // After the first lookup fails, the others keep all threads busy for another second.
     (0..16).for_each(|number| look_up(format!("names/{number}")));
     assert!(wait(1));
     for job in (1..20).map(JobId) {
@@ -635,7 +637,7 @@ fn lookups_end_when_jobs_end_while_the_masters_are_silent() {
     }
     look_up(format!("jobs/{}", JobId(77)));
     if !wait(16) {
-        // Nothing else ends threads that wait in the kernel.
+        // Only a forced unmount releases threads that are blocked in the kernel.
         std::process::Command::new("umount").arg("-f").arg(&at).status().unwrap();
         panic!("the mount locked itself up");
     }

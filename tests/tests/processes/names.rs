@@ -1,4 +1,4 @@
-//! A job whose input is given by name gets what the name points to when the job is accepted.
+//! Tests that an input given by name is resolved when the job is accepted.
 
 use client::Client;
 use client::logic::jobs::{JobSelector, Submission};
@@ -16,7 +16,7 @@ fn submission(job: u128, name: &str) -> Submission {
     Submission::new(JobId(job), &description, 1, Vec::new()).expect("a short one")
 }
 
-/// The file that a job's input is.
+/// Returns the file that a job's only input refers to.
 #[track_caller]
 fn input(client: &Client, job: u128) -> FileId {
     let described = client.describe(JobSelector::Id(JobId(job))).expect("the job is there");
@@ -31,7 +31,7 @@ fn input(client: &Client, job: u128) -> FileId {
 }
 
 #[test]
-fn a_job_keeps_the_file_that_its_input_was_named_after() {
+fn a_job_keeps_the_file_that_its_input_name_pointed_to() {
     let cluster = Cluster::start(SHAPE);
     let master = cluster.leader("master");
     let client = Client::connect(vec![master.address]).expect("a client");
@@ -41,7 +41,7 @@ fn a_job_keeps_the_file_that_its_input_was_named_after() {
         client.name("set").expect("the name is set").pointer.file
     };
 
-    // A name is given as it is written elsewhere, too.
+    // `put` also accepts the `name:` prefix that other commands use.
     std::fs::write(cluster.place().join("data"), "0").expect("write a file");
     cluster.run(&["put", "data", "name:other"]).ok();
     assert!(client.name("other").is_ok() && client.name("name:other").is_err());
@@ -56,7 +56,7 @@ fn a_job_keeps_the_file_that_its_input_was_named_after() {
     assert_eq!(client.submit(submission(1, "set")).expect("it is the same job"), index);
     client.submit(submission(2, "set")).expect("it is accepted");
     assert_eq!((input(&client, 1), input(&client, 2)), (one, two));
-    // From the disk as well.
+    // The resolved inputs survive a restart.
     cluster.stop();
     cluster.dev(SHAPE).ok();
     let master = cluster.leader("master");

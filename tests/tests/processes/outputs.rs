@@ -1,5 +1,5 @@
-//! What tasks write, on a real cluster: all of it comes back as it was written, of every task once,
-//! also while a worker is killed.
+//! Tests task outputs on a real cluster: every task's outputs come back unchanged and exactly once,
+//! even if a worker is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, LONG, kill};
 const SHAPE: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "2", "--slots", "2"];
 
-/// An output without where its bytes are.
+/// An output as (kind, name, mode, is truncated, content).
 type Wrote = (OutputKind, String, u16, bool, Vec<u8>);
 
 fn connect(cluster: &Cluster) -> Client {
@@ -25,7 +25,7 @@ fn connect(cluster: &Cluster) -> Client {
     Client::connect(addresses).expect("connect to the cluster")
 }
 
-/// A job of a shell script.
+/// Returns the description of a job that runs a shell script.
 fn shell(script: &str) -> JobDescription {
     let arguments = vec![b"-c".to_vec(), script.as_bytes().to_vec()];
     let program = Program::Path(b"/bin/sh".to_vec());
@@ -40,7 +40,7 @@ fn submit(client: &Client, description: &JobDescription, task_count: u64) -> Job
     job
 }
 
-/// Everything that tasks wrote, fetched from wherever it is.
+/// Fetches all outputs of these tasks.
 #[track_caller]
 fn collect(client: &Client, job: JobId, tasks: Range<u64>) -> BTreeMap<u64, Vec<Wrote>> {
     let mut all = BTreeMap::new();
@@ -71,7 +71,7 @@ fn all_outputs_of_all_tasks_come_back_although_a_worker_is_killed() {
     const TASKS: u64 = 240;
     let cluster = Cluster::start(SHAPE);
     let client = connect(&cluster);
-    // Task 3 is asked for again once, and only what its second attempt wrote counts.
+    // Task 3 fails once and is retried. Only the outputs of its second attempt count.
     let script = r#"
         umask 022; i=$REMUDA_TASK
         if [ $i = 3 ] && mkdir PLACE/once 2>/dev/null; then echo first; exit 9; fi
@@ -117,7 +117,7 @@ fn all_outputs_of_all_tasks_come_back_although_a_worker_is_killed() {
 }
 
 #[test]
-fn what_is_too_much_is_cut_or_stored_beside_or_left_out_with_a_note() {
+fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let cluster = Cluster::start(SHAPE);
     let client = connect(&cluster);
     let script = r#"

@@ -1,5 +1,5 @@
-//! Inputs with `{index}` or `{line}`: each task sees its own entry of a folder, whichever way its worker
-//! shows inputs, and no more is fetched than it reads.
+//! Tests inputs with `{index}` or `{line}`. In every input mode, each task sees its own entry of a
+//! folder, and unused entries are not fetched.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use cluster_tests::{Need, has};
 use crate::cluster::Cluster;
 use crate::images;
 
-/// Bytes of a file that no task wants.
+/// The size of a file that no task reads.
 const LARGE: usize = 6 << 20;
 
 fn bytes_in(folder: &Path) -> u64 {
@@ -47,7 +47,7 @@ fn each_sees_its_own(way: &str) {
         cluster.run(&["cat", &format!("job:{job}/{task}/{stream}")]).ok()
     };
 
-    // Files, folders, and what the tree does not have, beside an input of all tasks.
+    // Per-task files, folders and missing entries, in addition to an input that all tasks share.
     let read = "cd $REMUDA_INPUTS; cat deep/common; test -d part && cat part/c.csv || cat part";
     let inputs = ["--input", "part=name:parts/{line}", "--input", "deep/common=single"];
     let lines = ["--each-line", "lines", "--", "sh", "-c", read];
@@ -65,12 +65,13 @@ fn each_sees_its_own(way: &str) {
     let fetched = ["inputs", "cache"].map(|folder| bytes_in(&worker.join(folder)));
     assert!(fetched.iter().sum::<u64>() < LARGE as u64, "{fetched:?}");
 
-    // Tasks that are tried again have the same lines.
+    // Retried tasks keep their lines.
     let again = cluster.run(&["retry", "--failed", &job]).ok();
     assert_eq!(cluster.run(&["wait", again.trim()]).exit, 1);
     assert!(said(again.trim(), 0, "stderr").contains("there is no \"absent.csv\""));
 
-    // A folder of this machine, by a description that is a file, and written over.
+    // A local folder as a writable input, in a job whose description is large enough to be stored
+    // as a file.
     let write = "cd $REMUDA_INPUTS/deep; echo more >> part; cat common part; ls";
     let long = format!("A={}", "x".repeat(10_000));
     let inputs = ["--input", "deep/part=numbered/{index}.txt", "--input", "deep/common=single"];
@@ -81,7 +82,7 @@ fn each_sees_its_own(way: &str) {
     assert_eq!([0, 1].map(|task| said(&job, task, "stdout")), wanted);
     assert_eq!(fs::read_to_string(place.join("numbered/1.txt")).expect("it is there"), "one\n");
 
-    // Nothing but such inputs, which nobody writes over.
+    // A job with only read-only per-task inputs.
     let only = ["--array", "1-2", "--input", "part=numbered/{index}.txt", "--"];
     let job = cluster.submit(&[&only[..], &["sh", "-c", "cat $REMUDA_INPUTS/*"]].concat());
     cluster.run(&["wait", &job]).ok();

@@ -1,5 +1,5 @@
-//! The phases under `deploy/`: their configurations start the clusters that their READMEs describe,
-//! and these survive what is said there.
+//! Tests the phases under `deploy/`: each starts the cluster that its README describes, and
+//! survives the failures listed there.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -11,26 +11,26 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, LONG, program};
 
-/// Tasks of the job that runs meanwhile.
+/// The number of tasks in the job that runs during the failures.
 const TASKS: u64 = 60;
 
-/// What task `index` finds in its input and prints.
+/// Returns the line that task `index` reads from its input and prints.
 fn line(index: u64) -> String {
     format!("{}\n", index * index + 7)
 }
 
-/// A phase that runs in a folder of its own.
+/// A running phase with its own folder.
 struct Phase {
-    /// A place for it, passable for whoever its tasks run as; no cluster of `dev` is in it.
+    /// The test folder, which the tasks' user can enter. It contains no `remuda dev` cluster.
     place: Cluster,
-    /// What starts and stops it, below `deploy/`.
+    /// The script that starts and stops the phase, relative to `deploy/`.
     script: &'static str,
-    /// What the script is told by variables.
+    /// The environment variables for the script.
     variables: Vec<(&'static str, String)>,
 }
 
 impl Phase {
-    /// Starts a phase as processes of this machine.
+    /// Starts a phase as local processes.
     #[track_caller]
     fn start(script: &'static str) -> Phase {
         Phase::start_with(script, vec![("PORTS", free_ports().to_string())])
@@ -51,7 +51,7 @@ impl Phase {
         self.place.place().join("phase")
     }
 
-    /// Runs the phase's own script; what it printed.
+    /// Runs the phase's script and returns its standard output.
     #[track_caller]
     fn script(&self, what: &str, arguments: &[&str]) -> String {
         let deploy = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy");
@@ -73,14 +73,14 @@ impl Phase {
         self.place.run(&[&[*command, "--cluster", cluster.trim()], rest].concat())
     }
 
-    /// The names of the nodes of a tier, those that lead it first.
+    /// Returns the names of a tier's nodes, leaders first.
     #[track_caller]
     fn tier(&self, tier: &str) -> Vec<String> {
         let nodes = self.run(&["nodes", "--json"]).json();
         let mut nodes: Vec<Value> = nodes.as_array().expect("a list of nodes").clone();
         nodes.retain(|node| node["tier"] == tier);
         nodes.sort_by_key(|node| node["leads"] != Value::Bool(true));
-        // Port 7203 is balancer 3's, in every phase.
+        // The port gives the node's number in every phase: 7203 is balancer 3.
         let name = |node: &Value| {
             let port: u32 = node["address"].as_str()?.rsplit(':').next()?.parse().ok()?;
             Some(format!("{tier}-{}", port % 100))
@@ -88,7 +88,7 @@ impl Phase {
         nodes.iter().map(|node| name(node).expect("an address of ours")).collect()
     }
 
-    /// A job each of whose tasks prints a line of its own input. Its UUID.
+    /// Submits a job whose tasks each print a line from their own input. Returns its UUID.
     #[track_caller]
     fn submit(&self) -> String {
         let input = self.place.place().join("input");
@@ -108,14 +108,14 @@ impl Phase {
         self.run(&["status", job, "--json"]).json()["done"].as_u64().expect("a number")
     }
 
-    /// Waits until some tasks are done; not nearly all may be.
+    /// Waits until some tasks are done, and asserts that the job is not nearly finished.
     #[track_caller]
     fn until_it_works(&self, job: &str) {
         let done = until("the first tasks", LONG, || Some(self.done(job)).filter(|&it| it >= 5));
         assert!(done < TASKS * 4 / 5, "the kill comes too late: {done} of {TASKS} are done");
     }
 
-    /// Waits for the end of the job and compares what each task printed.
+    /// Waits for the job to finish and checks the output of each task.
     #[track_caller]
     fn assert_ends(&self, job: &str) {
         self.run(&["wait", job]).ok();
@@ -144,22 +144,22 @@ impl Drop for Phase {
     }
 }
 
-/// What the ports of a phase may begin with: nobody listens at any of its own.
+/// Returns a port prefix for which all ports of a phase are free.
 fn free_ports() -> u32 {
     let is_free = |port: u32| {
         u16::try_from(port).is_ok_and(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
     };
-    // Below those that the system gives to whoever asks for any.
+    // These ports are below the system's ephemeral range.
     let all_free = |prefix: &u32| {
         (1..=4).all(|tier| (1..=3).all(|node| is_free(prefix * 1000 + tier * 100 + node)))
     };
-    // Tests of one run begin at the same moment: each looks at prefixes of its own.
+    // Tests of one run start at the same time, so each searches different prefixes.
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let first = std::process::id() % 20 + 10 * CALLS.fetch_add(1, Ordering::Relaxed);
     (first..first + 10).map(|prefix| 10 + prefix % 20).find(all_free).expect("free ports")
 }
 
-/// While a job runs, kills one process of each tier, of masters and balancers the one that leads.
+/// Kills one process of each tier while a job runs. Of masters and balancers, it kills the leader.
 #[track_caller]
 fn assert_survives_one_of_each_tier(phase: &Phase) {
     let job = phase.submit();

@@ -2,11 +2,11 @@
 
 use std::net::TcpListener;
 
-/// Ports that one test gets.
+/// The number of ports that one test gets.
 const COUNT: u16 = 40;
 
-/// Free ports in a row, below those that the system gives out. No other test gets them while this
-/// lives, because it listens on the one before them.
+/// A range of free ports below the ephemeral range. A listener on the preceding port keeps other
+/// tests from claiming the range.
 pub(crate) struct Ports {
     pub(crate) first: u16,
     _claim: TcpListener,

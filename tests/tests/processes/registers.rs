@@ -1,5 +1,5 @@
-//! Registers on real storage nodes: who keeps what, tasks that share them, and histories under kills
-//! and freezes that are linearizable.
+//! Tests registers on real storage nodes: placement, sharing between tasks, and linearizability
+//! while nodes are killed and frozen.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -28,7 +28,7 @@ fn connect(cluster: &Cluster) -> Client {
     Client::connect(vec![cluster.leader("master").address]).expect("a client")
 }
 
-/// The nodes that keep a register.
+/// Returns the replica nodes of a register.
 fn owners(client: &Client, address: u64) -> Vec<NodeId> {
     let ring = client.ring().expect("the ring");
     let part = part_of(address, part_count(&ring.ring));
@@ -36,15 +36,15 @@ fn owners(client: &Client, address: u64) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_register_is_on_its_own_nodes_and_read_through_any() {
+fn a_register_is_stored_on_its_replicas_and_readable_through_any_node() {
     let cluster = Cluster::start(FIVE);
     let client = connect(&cluster);
-    // While nodes join, who owns it changes, and whoever is one no longer forgets it.
+    // Owners change while nodes join, and a former owner deletes its copy.
     until("a ring of five that is at rest", LONG, || {
         let ring = client.ring().ok()?;
         (ring.ring.members().len() == 5 && ring.older.is_empty()).then_some(())
     });
-    // By a client that lives on: one that ends with its majority may leave out the third.
+    // Use a long-lived client: one that exits after reaching a majority may skip the third replica.
     client.register_write(17, b"shared".to_vec()).expect("a write");
     let owners = owners(&client, 17);
     assert_eq!((owners.len(), majority(owners.len())), (3, 2));
@@ -69,7 +69,7 @@ fn a_register_is_on_its_own_nodes_and_read_through_any() {
 }
 
 #[test]
-fn what_is_wrong_with_a_register_is_said() {
+fn register_errors_are_reported_clearly() {
     let cluster = Cluster::start(FIVE);
     let empty = cluster.run(&["register", "get", "5"]);
     assert_eq!((empty.exit, empty.stdout.as_str()), (1, ""));
@@ -97,7 +97,7 @@ fn what_is_wrong_with_a_register_is_said() {
     let stranger = client.register_local(5, NodeId(1)).expect_err("there is no such node");
     assert!(matches!(stranger, ClientError::Register(RegisterError::NoNode { .. })), "{stranger}");
 
-    // Two of its three nodes are gone: it is not answered, and not for ever.
+    // With two of the three replicas dead, requests fail and do not hang.
     let owners = owners(&client, 5);
     let dead = owners.iter().take(2).map(ToString::to_string).collect::<Vec<_>>();
     for node in cluster.tier("storage") {
@@ -112,19 +112,19 @@ fn what_is_wrong_with_a_register_is_said() {
     assert!(lost.exit == 1 && lost.stderr.contains("register 5 is unavailable"), "{lost:?}");
 }
 
-/// A command that is killed at the latest when the test ends.
+/// A child process that is killed when the test ends.
 struct Watching(Child);
 
 impl Drop for Watching {
     fn drop(&mut self) {
-        // It may have ended, as it should.
+        // The process has normally exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
 #[test]
-fn who_watches_a_register_sees_what_tasks_write() {
+fn watching_a_register_shows_writes_and_tasks_can_use_registers() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "1"];
     let cluster = Cluster::start(&shape);
     let mut watcher = cluster.command(&["register", "watch", "100", "--interval", "20ms"]);
@@ -134,7 +134,7 @@ fn who_watches_a_register_sees_what_tasks_write() {
     cluster.run(&["register", "set", "100", "begun"]).ok();
     assert_eq!(next(), "begun");
 
-    // Each task finds the cluster by itself, reads what was there before it and writes.
+    // Each task finds the cluster on its own, reads the earlier value, and writes a register.
     let remuda = program();
     let script = format!(
         "set -e; r={}; test \"$($r register get 100)\" = begun; \
@@ -154,14 +154,14 @@ fn who_watches_a_register_sees_what_tasks_write() {
     assert_eq!(watcher.0.wait().expect("it ends").code(), Some(0));
 }
 
-/// Clients of the history, and the registers that they share.
+/// The number of concurrent clients.
 const CLIENTS: usize = 6;
 const REGISTERS: u64 = 8;
 
-/// Reads and writes that there are at least.
+/// The minimum number of reads, and of writes, in a history.
 const EACH: u64 = 1_000;
 
-/// What the clients of a history have in common.
+/// The state that the clients of a history share.
 struct Shared {
     clock: Clock,
     address: String,
@@ -182,7 +182,7 @@ impl Shared {
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One client: reads and writes in turn until it is over.
+    /// Runs one client, which reads and writes at random until the test ends.
     fn live(&self, client: usize) {
         let mut random = fastrand::Rng::with_seed(client as u64);
         let connected = Client::connect(vec![self.address.clone()]).expect("a client");
@@ -197,7 +197,7 @@ impl Shared {
                     Err(ClientError::Register(RegisterError::OutcomeUnknown { .. })) => {
                         (Action::Write(value), false)
                     }
-                    // It is said not to be written: its value must not be read.
+                    // The write definitely failed, so no read may return its value.
                     Err(_) => continue,
                 }
             } else {
@@ -215,7 +215,7 @@ impl Shared {
         self.reads.load(Ordering::Relaxed).min(self.writes.load(Ordering::Relaxed))
     }
 
-    /// Waits until so many more of each were done, which proves that they go on.
+    /// Waits for `count` more reads and writes, which proves that the clients make progress.
     #[track_caller]
     fn go_on(&self, count: u64) {
         let enough = self.done() + count;
@@ -223,7 +223,7 @@ impl Shared {
     }
 }
 
-/// Ends the clients, also where the test fails: the scope waits for them.
+/// Stops the clients on drop, even if the test fails, because the thread scope waits for them.
 struct Ends<'a>(&'a AtomicBool);
 
 impl Drop for Ends<'_> {
@@ -232,8 +232,8 @@ impl Drop for Ends<'_> {
     }
 }
 
-/// Lets clients read and write while `disturb` does what it does, until there is enough of each, and
-/// checks the history.
+/// Runs clients during `disturb` and until there are enough reads and writes. Then checks that the
+/// history is linearizable.
 #[track_caller]
 fn check_history(cluster: &Cluster, disturb: impl FnOnce(&Shared)) {
     let shared = Shared {
@@ -275,12 +275,12 @@ fn histories_under_kills_and_freezes_are_linearizable() {
             drop(frozen);
             shared.go_on(20);
         }
-        // It stays dead from here on; another one hangs meanwhile.
+        // One node stays dead from here on, while the others freeze in turn.
         kill(pids[0]);
         shared.go_on(100);
         for pid in &pids[1..] {
             let frozen = Frozen::freeze(*pid);
-            // Registers of both have no majority, and wait.
+            // Registers on both nodes have no majority, so their requests wait.
             std::thread::park_timeout(std::time::Duration::from_millis(700));
             drop(frozen);
             shared.go_on(50);
@@ -307,7 +307,7 @@ fn histories_through_changes_of_the_ring_are_linearizable() {
             moved(shared, RingOrder::new(RingAction::Drain, node));
             moved(shared, RingOrder::new(RingAction::Add, node));
         }
-        // Two changes in a row, the second before the first is activated everywhere.
+        // Start a second change before the first is activated everywhere.
         let [first, second] = [0, 1].map(|at| nodes.get(at).map(|member| member.node));
         let order = RingOrder::new(RingAction::Drain, first);
         client.change_ring(order).expect("the ring changes");

@@ -1,4 +1,5 @@
-//! Earlier versions stay usable: their data opens, and their clusters are upgraded while they work.
+//! Tests compatibility with earlier releases: their data opens, and their clusters can be upgraded
+//! while running.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +18,7 @@ use crate::cluster::{Cluster, LONG, Said, kill, program};
 use crate::foreign::repository;
 use crate::work::{ended, until_it_goes_on};
 
-/// Header, clients, configurations, help and JSON fields as they stood in the first release.
+/// Unpacks the C header, clients, configurations, help and JSON fields of the first release.
 pub(crate) fn first_interfaces() -> tempfile::TempDir {
     let root = tempfile::tempdir().expect("a folder");
     let mut unpack = Command::new("tar");
@@ -26,7 +27,7 @@ pub(crate) fn first_interfaces() -> tempfile::TempDir {
     root
 }
 
-/// A job of Python calls that is never dealt.
+/// Returns a held job of Python calls, which is never dispatched.
 fn calls() -> Submission {
     let runtime = Runtime::Calls(Calls {
         language: PYTHON.into(),
@@ -41,8 +42,8 @@ fn calls() -> Submission {
     Submission::new(JobId(2), &description, 1, Vec::new()).expect("a short description")
 }
 
-/// Each flag of the help and each JSON field with its type, behind its command. Other tests hold the
-/// program to these two files.
+/// Returns every flag in the help and every JSON field with its type, each prefixed with its
+/// command. Other tests check that the program matches these two files.
 fn flags_and_fields(root: &Path) -> BTreeSet<String> {
     let files = ["tests/tests/processes/cli/snapshots/help.txt", "docs/json.md"];
     let text = files.map(|it| fs::read_to_string(root.join(it)).expect("a file")).concat();
@@ -76,7 +77,7 @@ fn configurations_of_the_first_release_are_still_accepted() {
 }
 
 #[test]
-fn the_data_folder_of_every_format_opens_whole() {
+fn the_data_folder_of_every_format_opens_without_loss() {
     for format in 1..=FORMAT {
         let home = Cluster::home();
         let data = repository(&format!("tests/released/{format}"));
@@ -107,15 +108,16 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
     let job =
         run(&old, &["submit", "--array", &array, "--input", "input", "--", "sh", "-c", &script]);
     let job = job.trim();
-    // A job that uses nothing new has the bytes that it had: the masters take it for a repetition.
+    // A job without new features encodes as before, so the masters treat it as a repeated
+    // submission.
     let again = ["--job", job, "--array", &array, "--input", "input", "--", "sh", "-c", &script];
     assert_eq!(cluster.submit(&again), job);
 
-    // The supervisor starts a process that died from the same path again.
+    // The supervisor restarts a dead process from the same path.
     fs::remove_file(&installed).unwrap();
     std::os::unix::fs::symlink(program(), &installed).unwrap();
     let mut processes = cluster.status();
-    // So that every tier has both versions for a while, and the masters to the end.
+    // In this order, every tier runs both versions for a while, and the masters do until the end.
     processes.sort_by_key(|it| (it.name.chars().last(), it.name == "master-3"));
     let masters = cluster.tier("master").into_iter().map(|it| it.address).collect();
     let mut client = client::Client::connect(masters).unwrap();
@@ -127,7 +129,7 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
             client.set_patience(Duration::from_secs(2));
             client.forget_read("", JobId(1)..=JobId(1)).expect_err("an old master is a member");
             let error = client.submit(calls()).expect_err("an old master cannot read calls");
-            // The old master refuses it too, if it is asked first.
+            // The old master refuses the job too, if it gets the request first.
             let is_refused =
                 ["needs data format 2", "cannot be read"].map(|it| error.to_string().contains(it));
             assert!(is_refused.contains(&true), "{error}");

@@ -1,9 +1,9 @@
-//! Named resources and whole workers, through the command line.
+//! Tests named resources and exclusive use of a worker, through the command line.
 
 use crate::cluster::{Cluster, LONG};
 
 #[test]
-fn a_task_waits_for_its_resources_or_has_a_worker_for_itself() {
+fn a_task_waits_for_its_resources_or_gets_a_whole_worker() {
     let cluster =
         Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1", "--slots", "3"]);
     let alone =

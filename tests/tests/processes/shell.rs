@@ -1,22 +1,23 @@
-//! Commands as a user types them into a shell, against a small cluster.
+//! Runs shell commands against a small cluster, as a user would type them.
 
 use std::path::Path;
 
 use crate::cluster::{Cluster, Said, program};
 
-/// `submit` waits for the job, and `run` also prints what its tasks printed.
+/// Shell functions for scripts: `submit` waits for the job, and `run` also prints its tasks'
+/// output.
 const FUNCTIONS: &str = r#"set -e
 submit() { remuda submit --wait "$@" >/dev/null; }
 run() { submit "$@" && remuda logs last --stdout; }
 "#;
 
 impl Cluster {
-    /// One node of each tier; the worker has four slots.
+    /// Starts a cluster with one node of each tier, whose worker has four slots.
     pub(crate) fn small() -> Cluster {
         Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1", "--slots", "4"])
     }
 
-    /// Runs `script` with bash in the cluster's place, with `remuda` on the path.
+    /// Runs `script` with bash in the cluster's test folder, with `remuda` on the path.
     pub(crate) fn shell(&self, script: &str) -> Said {
         let script = format!("{FUNCTIONS}{script}");
         let arguments = ["--kill-after=5", "120", "bash", "-c", &script];
@@ -26,14 +27,14 @@ impl Cluster {
         Said::of(command.output().expect("run bash"))
     }
 
-    /// The script succeeds and prints exactly `wanted`.
+    /// Asserts that the script succeeds and prints exactly `wanted`.
     #[track_caller]
     pub(crate) fn prints(&self, script: &str, wanted: &str) {
         let said = self.shell(script);
         assert_eq!((said.exit, said.stdout.as_str()), (0, wanted), "{script}\n{}", said.stderr);
     }
 
-    /// The script ends with `exit`, and its standard error contains `words`.
+    /// Asserts that the script exits with `exit` and that its standard error contains `words`.
     #[track_caller]
     pub(crate) fn says(&self, script: &str, exit: i32, words: &str) {
         let said = self.shell(script);

@@ -1,14 +1,15 @@
-//! A small disk in memory, for tests of what a full one does.
+//! A small in-memory file system for tests with a full disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Mounted while it is in scope, whatever happens. Needs root.
+/// A mounted tmpfs that is unmounted on drop. Requires root.
 pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one of this size (as tmpfs reads it) at a folder, which is made.
+    /// Creates the folder `at` and mounts a tmpfs there. `size` uses the syntax of the tmpfs
+    /// option.
     #[track_caller]
     pub(crate) fn mount(at: PathBuf, size: &str) -> SmallDisk {
         fs::create_dir(&at).expect("make a folder");
@@ -17,7 +18,7 @@ impl SmallDisk {
         SmallDisk(at)
     }
 
-    /// Moves a folder with all that is in it to one.
+    /// Replaces a folder with a tmpfs that has the same content.
     #[track_caller]
     pub(crate) fn under(folder: &Path, size: &str) -> SmallDisk {
         let was = folder.with_extension("was");
@@ -28,12 +29,12 @@ impl SmallDisk {
         disk
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub(crate) fn folder(&self) -> &Path {
         &self.0
     }
 
-    /// Something takes all that is left.
+    /// Fills all free space with one file, and returns its path.
     #[track_caller]
     pub(crate) fn fill(&self) -> PathBuf {
         let filler = self.0.join("filler");
@@ -46,7 +47,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A process of the cluster may still be in it; it goes with the last of them.
+        // Unmount lazily, because a process of the cluster may still use the disk.
         let unmounted = Command::new("umount").arg("--lazy").arg(&self.0).status();
         assert!(unmounted.is_ok_and(|it| it.success()) || std::thread::panicking());
     }

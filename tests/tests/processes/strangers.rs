@@ -1,5 +1,5 @@
-//! Clients that speak the protocol over sockets of their own and keep to nothing else: as many as a
-//! test wants, and as rude.
+//! Raw protocol clients with their own sockets. A test can create many of them and make them
+//! misbehave.
 
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{JobId, NodeId, RequestId};
@@ -17,7 +17,7 @@ pub(crate) struct Stranger {
 }
 
 impl Stranger {
-    /// Connects and says hello.
+    /// Connects and sends `hello`.
     #[track_caller]
     pub(crate) fn connect(context: &zmq::Context, address: &str, node: NodeId) -> Stranger {
         let socket = context.socket(zmq::DEALER).expect("a socket");
@@ -29,7 +29,7 @@ impl Stranger {
         stranger
     }
 
-    /// Says hello, as on a new connection.
+    /// Sends `hello` with a new generation, as on a new connection.
     #[track_caller]
     pub(crate) fn hello(&mut self) {
         self.generation += 1;
@@ -39,7 +39,7 @@ impl Stranger {
         self.send(encode(&hello, &[b"stranger", b""]), 1);
     }
 
-    /// A record as this client's next one.
+    /// Fills in the envelope that makes `record` this client's next record.
     pub(crate) fn stamped(&mut self, mut record: Vec<u8>, request: u64) -> Vec<u8> {
         self.sequence += 1;
         set_request_id(&mut record, RequestId(request));
@@ -54,19 +54,19 @@ impl Stranger {
         self.send_frame(record);
     }
 
-    /// Sends a frame as it is.
+    /// Sends a frame unchanged.
     #[track_caller]
     pub(crate) fn send_frame(&self, frame: Vec<u8>) {
         self.socket.send(frame, 0).expect("the node takes frames");
     }
 
-    /// A frame that has come.
+    /// Returns a received frame, if any, without blocking.
     pub(crate) fn receive(&self) -> Option<Vec<u8>> {
         self.socket.recv_bytes(zmq::DONTWAIT).ok()
     }
 }
 
-/// A submission of one task.
+/// Encodes the submission of a job with one task.
 pub(crate) fn submission(job: JobId, description: &[u8]) -> Vec<u8> {
     let submit = JobSubmit {
         job_uuid: job.to_wire(),
@@ -77,12 +77,12 @@ pub(crate) fn submission(job: JobId, description: &[u8]) -> Vec<u8> {
     encode(&submit, &[b"", b"", description])
 }
 
-/// A number that the environment may make larger than it is in the ordinary tests.
+/// Returns the number in an environment variable, or `ordinary` if it is not set.
 pub(crate) fn count(variable: &str, ordinary: usize) -> usize {
     std::env::var(variable).map_or(ordinary, |text| text.parse().expect("a number"))
 }
 
-/// The most memory that a process has had, in MiB.
+/// Returns the peak resident memory of a process, in MiB.
 pub(crate) fn most_memory_mib(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a figure");
