@@ -1,5 +1,5 @@
-//! Jobs as a user submits them: programs, inputs and lines of this machine, outputs fetched back,
-//! and every mistake answered before anything is stored.
+//! Tests `remuda submit` as a user runs it: local programs, inputs and lines, fetching outputs, and
+//! rejecting mistakes before anything is stored.
 
 use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "2", "--slots", "2"];
 
-/// Without workers: what is wrong must be told before any task could run.
+/// A cluster without workers, for errors that must be reported before any task runs.
 const IDLE: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "0"];
 
 fn write(place: &Path, name: &str, content: &str, mode: u32) {
@@ -23,13 +23,13 @@ fn write(place: &Path, name: &str, content: &str, mode: u32) {
     std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).expect("make it");
 }
 
-/// What a task of a job printed.
+/// Returns a task's standard output.
 #[track_caller]
 fn printed(cluster: &Cluster, job: &str, task: u64) -> String {
     cluster.run(&["cat", &format!("job:{job}/{task}/stdout")]).ok()
 }
 
-/// Submits, waits for success, and returns the job.
+/// Submits a job, waits for it to succeed, and returns its UUID.
 #[track_caller]
 fn done(cluster: &Cluster, arguments: &[&str]) -> String {
     let said = cluster.run(&[&["submit", "--wait"], arguments].concat());
@@ -40,7 +40,7 @@ fn done(cluster: &Cluster, arguments: &[&str]) -> String {
     said.stdout.trim().to_owned()
 }
 
-/// Runs a command with something on standard input.
+/// Runs a command with `text` on standard input, and returns its standard output.
 #[track_caller]
 fn fed(cluster: &Cluster, arguments: &[&str], text: &str) -> String {
     let mut command = cluster.command(arguments);
@@ -53,7 +53,7 @@ fn fed(cluster: &Cluster, arguments: &[&str], text: &str) -> String {
 }
 
 #[test]
-fn programs_come_from_here_or_from_the_workers() {
+fn programs_are_uploaded_or_found_on_the_workers() {
     let cluster = Cluster::start(SMALL);
     let place = cluster.place();
     write(
@@ -62,23 +62,24 @@ fn programs_come_from_here_or_from_the_workers() {
         "#!/bin/sh\necho \"$0 says $* to $REMUDA_TASK\" | sed 's,.*/,,'\n",
         0o755,
     );
-    // A program of this machine, once for each task, with the task's number.
+    // A local program runs once per task, with the task's number.
     let job = done(&cluster, &["--array", "10-14:2", "--", "tools/greet", "task {index}", "x y"]);
     for (task, number) in [(0, 10), (1, 12), (2, 14)] {
         let said = printed(&cluster, &job, task);
         assert!(said.ends_with(&format!(" says task {number} x y to {task}\n")), "{said}");
     }
-    // The workers' own, by name and by path.
+    // A program installed on the workers, by name and by path.
     for shell in ["sh", "/bin/sh"] {
         let job = done(&cluster, &["--", shell, "-c", "echo of the worker: $A", "--env", "x"]);
         assert_eq!(printed(&cluster, &job, 0), "of the worker:\n", "{shell}");
     }
     let job = done(&cluster, &["--env", "A=some=thing", "--", "sh", "-c", "echo $A"]);
     assert_eq!(printed(&cluster, &job, 0), "some=thing\n");
-    // An executable that is found here and stored.
+    // An executable that is found on the local PATH and uploaded.
     let job = done(&cluster, &["--upload", "--", "cat", "/proc/self/comm"]);
     assert_ne!(printed(&cluster, &job, 0), "");
-    // A script from standard input travels along, a long one is stored; both get arguments.
+    // A short script from standard input is sent inline, and a long one is stored. Both get
+    // arguments.
     let script = "#!/bin/sh\necho \"script: $1\"\n";
     let long = format!("{script}# {}\n", "-".repeat(100_000));
     for script in [script, &long] {
@@ -91,7 +92,7 @@ fn programs_come_from_here_or_from_the_workers() {
 }
 
 #[test]
-fn inputs_are_seen_as_they_are_here() {
+fn tasks_see_inputs_as_they_were_submitted() {
     let cluster = Cluster::start(SMALL);
     let place = cluster.place();
     write(place, "folder/a", "in a", 0o644);
@@ -150,7 +151,7 @@ fn each_line_is_a_task() {
 }
 
 #[test]
-fn a_description_that_is_too_long_to_travel_is_a_file() {
+fn a_description_too_long_to_send_inline_is_stored_as_a_file() {
     let cluster = Cluster::start(SMALL);
     write(cluster.place(), "data", "the data", 0o644);
     cluster.run(&["put", "data", "named"]).ok();
@@ -211,7 +212,7 @@ fn outputs_come_back_as_they_were_written() {
         let mode = std::fs::metadata(folder.join("a/run")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o755);
         assert!(std::fs::read(folder.join("large")).unwrap() == vec![0; 9_000_000]);
-        // One task, a part of it, a file of it.
+        // Fetch one task's outputs, a subfolder of them, and single files.
         cluster.run(&["get", &format!("job:writes/{task}"), "one"]).ok();
         assert_eq!(std::fs::read_to_string(place.join("one/a/b/file")).unwrap(), read("a/b/file"));
         std::fs::remove_dir_all(place.join("one")).unwrap();
@@ -274,7 +275,7 @@ fn patterns_and_limits_reach_the_workers() {
 }
 
 #[test]
-fn what_is_there_so_far_is_said_to_be_no_more() {
+fn outputs_of_an_unfinished_job_are_reported_as_incomplete() {
     let cluster = Cluster::start(SMALL);
     let job =
         cluster.submit(&["--array", "0-1", "--", "sh", "-c", "test $REMUDA_TASK = 0 || sleep 600"]);
@@ -287,7 +288,7 @@ fn what_is_there_so_far_is_said_to_be_no_more() {
 }
 
 #[test]
-fn what_is_seldom_meant_is_said_beside_the_job() {
+fn a_likely_mistake_gets_a_note_but_the_job_is_accepted() {
     let cluster = Cluster::start(IDLE);
     for (arguments, said) in [
         (&["--", "echo", "a {line}"][..], "note: {line} is not replaced"),
@@ -306,9 +307,9 @@ fn what_is_seldom_meant_is_said_beside_the_job() {
     assert!(cluster.run(&["status"]).stdout.contains("name     -\n"), "no job was given a name");
 }
 
-/// Nothing of these may leave a job or a file behind.
+/// None of the mistakes may leave a job or a file behind.
 #[test]
-fn mistakes_are_told_before_anything_is_stored() {
+fn mistakes_are_reported_before_anything_is_stored() {
     let cluster = Cluster::start(IDLE);
     let place = cluster.place();
     write(place, "data", "data", 0o644);
@@ -350,12 +351,12 @@ fn mistakes_are_told_before_anything_is_stored() {
         assert_eq!((found.exit, &*found.stdout), (2, ""), "{arguments:?}: {found:?}");
         assert!(found.stderr.contains(said), "{said}: {found:?}");
     }
-    // What only the cluster knows.
+    // A mistake that only the cluster can detect.
     let found = cluster.run(&["submit", "--input", "name:absent", "--", "true"]);
     assert_ne!(found.exit, 0, "{found:?}");
     assert!(found.stderr.contains("absent"), "{found:?}");
     assert_eq!(cluster.run(&["jobs", "--json"]).json(), serde_json::json!([]));
-    // The same job again is the same job; another one under its UUID is refused.
+    // Resubmitting a job returns the same job. A different job with its UUID is refused.
     let again = ["--input", "data", "--", "true"];
     let job = cluster.submit(&again);
     assert_eq!(cluster.submit(&[&["--job", &job], &again[..]].concat()), job);

@@ -1,4 +1,4 @@
-//! A task's environment, its end, and the logs and files that it leaves.
+//! Tests a task's environment, its termination, and the logs and files that it leaves.
 
 use cluster_tests::needs::{Need, has};
 use cluster_tests::wait::until;
@@ -62,7 +62,7 @@ fn both_ends_of_a_long_log_and_the_logs_of_earlier_attempts_are_kept() {
 }
 
 #[test]
-fn many_or_odd_outputs_cost_no_results_and_outlive_a_sweep() {
+fn many_or_unusual_outputs_are_kept_and_survive_garbage_collection() {
     let cluster = Cluster::small();
     let many =
         r#"submit -- sh -c 'cd "$REMUDA_OUTPUTS"; touch $(seq 5000); seq 30000 >7; mkfifo p'"#;
@@ -95,7 +95,7 @@ fn a_data_folder_that_is_mounted_noexec_is_named_as_the_cause() {
 }
 
 #[test]
-fn the_only_running_cluster_is_named_and_ends_with_its_folder() {
+fn the_only_running_cluster_is_found_and_stops_without_its_folder() {
     let cluster = Cluster::home();
     let start = "mkdir a b; (cd a; remuda dev --detach --masters 1 --storage 1 --workers 1)";
     let stop = r#"trap 'remuda dev stop --dir ../a/.remuda || true' EXIT"#;

@@ -1,5 +1,5 @@
-//! Sweeps on a real cluster: what nobody refers to gives its room back, and whatever is referred to,
-//! or about to be, stays.
+//! Tests garbage collection on a real cluster: unreferenced data is deleted, and data that is or
+//! will soon be referenced stays.
 
 use std::path::Path;
 
@@ -28,14 +28,14 @@ fn write(path: &Path, content: &[u8]) {
     std::fs::write(path, content).expect("write a file");
 }
 
-/// Bytes that no other file has.
+/// Returns random bytes that are unique to `seed`.
 fn noise(length: usize, seed: u64) -> Vec<u8> {
     let mut content = vec![0; length];
     fastrand::Rng::with_seed(seed).fill(&mut content);
     content
 }
 
-/// Bytes that all storage nodes keep.
+/// Returns the total bytes used on all storage nodes.
 fn used(cluster: &Cluster) -> u64 {
     let space = cluster.run(&["df", "--json"]).json();
     let nodes = space["nodes"].as_array().expect("a list of nodes").iter();
@@ -52,20 +52,20 @@ fn until_three_members(cluster: &Cluster) {
 }
 
 #[test]
-fn what_is_let_go_of_gives_its_room_back_and_nothing_else_is_deleted() {
+fn unreferenced_data_is_deleted_and_all_other_data_stays() {
     let cluster = Cluster::start(SHAPE);
     until_three_members(&cluster);
     let place = cluster.place();
     for at in 0..30 {
         write(&place.join(format!("kept/inner/{at}")), format!("file {at}").as_bytes());
     }
-    // Of several blocks: what names it is a manifest.
+    // A file of several blocks, so that it has a manifest.
     write(&place.join("kept/large"), &noise(9 * MIB, 1));
     write(&place.join("waste"), &noise(10 * MIB, 2));
     cluster.run(&["put", "kept", "kept"]).ok();
     let waste = cluster.run(&["put", "waste", "waste"]).ok();
-    // One output is packed into a segment, the other a file of its own that the segment names: its
-    // blocks are not those of the input.
+    // One output is packed into a segment. The other is a separate file that the segment refers to,
+    // and shares no blocks with the input.
     let script =
         "#!/bin/sh\necho \"$1\"; tail -c 5000000 \"$REMUDA_INPUTS/$1\" > $REMUDA_OUTPUTS/half\n";
     write(&place.join("script"), script.as_bytes());
@@ -83,10 +83,10 @@ fn what_is_let_go_of_gives_its_room_back_and_nothing_else_is_deleted() {
     assert!(said.contains("were deleted"), "{said}");
     until("room that is given back", LONG, || {
         let freed = before.saturating_sub(used(&cluster));
-        // Two replicas of the file and of the output that was the half of it.
+        // Two replicas each of the file and of the output made from half of it.
         (freed >= 2 * (10 * MIB as u64 + 5_000_000)).then_some(())
     });
-    // What nobody names is there for a while, and a job that names it then keeps it.
+    // An unreferenced file stays for a while, and a job that uses it in that time keeps it.
     write(&place.join("unnamed"), b"of nobody");
     let unnamed = cluster.run(&["put", "unnamed"]).ok();
     let input = format!("it={}", unnamed.trim());
@@ -114,11 +114,11 @@ fn what_is_let_go_of_gives_its_room_back_and_nothing_else_is_deleted() {
     assert!(std::fs::read(half).expect("a file") == read("kept/large")[9 * MIB - 5_000_000..]);
 }
 
-/// Rounds as fast as they go, while jobs are submitted whose inputs and outputs nobody refers to when
-/// the marks are made.
+/// Runs rounds back to back while submitting jobs, whose inputs and outputs are not yet referenced
+/// when the live sets are made.
 #[test]
 fn nothing_is_deleted_that_jobs_are_about_to_refer_to() {
-    /// Each is two rounds.
+    /// The number of `ring sweep` runs, each of which takes two rounds.
     const SWEEPS: usize = 3;
     let cluster = Cluster::start(SHAPE);
     until_three_members(&cluster);

@@ -1,7 +1,7 @@
-//! What a commit costs: each master syncs its log once for it, counted by strace.
+//! Uses strace to check that each master syncs its log exactly once per commit.
 //!
-//! The cluster runs below strace from its start, so that no right to watch the processes of others
-//! is needed. Nothing is timed: what is counted are system calls.
+//! The cluster starts under strace, so the test needs no permission to attach to other processes.
+//! It counts system calls and measures no time.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -16,10 +16,11 @@ use proto::ids::{JobId, LogIndex};
 
 use crate::cluster::{Cluster, LONG, Listed};
 
-/// Commits of one measurement.
+/// The number of commits in one measurement.
 const COMMITS: u64 = 25;
 
-/// Measurements, because entries of the cluster's own may fall into one: nodes register late.
+/// The maximum number of measurements. The cluster's own log entries, such as late registrations,
+/// can spoil one.
 const MEASUREMENTS: usize = 10;
 
 /// A running strace.
@@ -27,25 +28,25 @@ struct Strace(Child);
 
 impl Drop for Strace {
     fn drop(&mut self) {
-        // It ends with the last process below it; the cluster was stopped before.
+        // strace exits with its last child, and the cluster has already been stopped.
         let mut left = 3_000;
         while matches!(self.0.try_wait(), Ok(None)) && left > 0 {
             left -= 1;
             std::thread::park_timeout(std::time::Duration::from_millis(10));
         }
         if left == 0 {
-            // It may have ended just now.
+            // It may have exited just now.
             let _ = self.0.kill();
             let _ = self.0.wait();
         }
     }
 }
 
-/// A cluster below strace. Fields are dropped in this order: first the cluster ends.
+/// A cluster that runs under strace. The field order matters: the cluster must be dropped first.
 struct Traced {
     cluster: Cluster,
     _strace: Strace,
-    /// What the names of strace's files begin with; a thread's number follows.
+    /// The path prefix of strace's output files. The thread ID follows.
     traces: PathBuf,
 }
 
@@ -80,7 +81,7 @@ impl Traced {
         traced
     }
 
-    /// Syncs of any file by a process until now.
+    /// Returns the number of syncs that a process has made so far.
     fn syncs(&self, process: &Listed) -> u64 {
         let pid = process.pid.expect("it runs");
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
@@ -104,11 +105,11 @@ fn submit(client: &Client) -> (JobId, LogIndex) {
     (job, client.submit(submission).expect("it is accepted"))
 }
 
-/// Returns when every master has applied a job, and so has synced it.
+/// Waits until every master has applied a job, and so has synced it.
 fn until_applied(masters: &[Listed], job: JobId) {
     for master in masters {
-        // A client that has seen nothing is answered by the master that it asks first, after a
-        // round that tells this one how far it must have come.
+        // A new client gets its reply from the first master that it contacts, once that master has
+        // caught up with the leader.
         let client = Client::connect(vec![master.address.clone()]).expect("a client");
         client.status(JobSelector::Id(job)).expect("the job is there");
     }
@@ -133,7 +134,7 @@ fn one_commit_costs_each_master_one_sync() {
         let mut last = (job, first);
         for commit in 1..=COMMITS {
             last = submit(&client);
-            // The next one begins when nobody is busy with this one: two could share a sync.
+            // Wait for all masters before the next commit, because two commits could share a sync.
             until("a sync of each master", LONG, || {
                 let now = counts();
                 let have_all = now.iter().zip(&before).all(|(now, before)| now - before >= commit);

@@ -1,4 +1,4 @@
-//! Balancers of a pair take over from each other while a job runs.
+//! Tests that the two balancers of a group take over from each other while a job runs.
 
 use cluster_tests::wait::until;
 use serde_json::Value;
@@ -9,19 +9,19 @@ use crate::work::{assert_ends, ended, submit, until_it_goes_on, until_it_works};
 const SHAPE: &[&str] =
     &["--masters", "1", "--balancers", "2", "--workers", "2", "--slots", "2", "--no-restart"];
 
-/// The number behind `epoch` in a line of a balancer's log.
+/// Parses the epoch from a line of a balancer's log.
 fn epoch_in(line: &str) -> Option<u64> {
     let (_, behind) = line.split_once("deals in group 1 under epoch ")?;
     behind.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// The epochs under which a balancer dealt, in the order of its log.
+/// Returns the epochs in which a balancer dispatched tasks, in log order.
 fn epochs(cluster: &Cluster, name: &str) -> Vec<u64> {
     let log = cluster.log(name);
     log.lines().filter(|line| !line.contains("does not deal")).filter_map(epoch_in).collect()
 }
 
-/// The primary and the other one.
+/// Returns the primary and the auxiliary.
 fn pair(cluster: &Cluster) -> (Listed, Listed) {
     let primary = cluster.leader("balancer");
     let balancers = cluster.tier("balancer");
@@ -29,7 +29,7 @@ fn pair(cluster: &Cluster) -> (Listed, Listed) {
     (primary, other.expect("a second balancer"))
 }
 
-/// Waits until a primary said that its auxiliary knows how far it may have dealt.
+/// Waits until the primary logs that its auxiliary is in sync.
 #[track_caller]
 fn until_in_step(cluster: &Cluster, primary: &str) {
     until("an auxiliary in step", LONG, || {
@@ -38,7 +38,7 @@ fn until_in_step(cluster: &Cluster, primary: &str) {
 }
 
 #[test]
-fn a_job_goes_on_under_a_higher_epoch_when_the_primary_is_killed_and_stays_dead() {
+fn a_job_continues_under_a_higher_epoch_when_the_primary_is_killed() {
     let cluster = Cluster::start(SHAPE);
     let (primary, other) = pair(&cluster);
     until_in_step(&cluster, &primary.name);
@@ -50,7 +50,7 @@ fn a_job_goes_on_under_a_higher_epoch_when_the_primary_is_killed_and_stays_dead(
     let after = epochs(&cluster, &other.name);
     assert!(after.last() > before.last(), "{before:?}, {after:?}");
     assert_eq!(cluster.leader("balancer").name, other.name);
-    // The dead one comes back as the auxiliary, and takes over when the other one dies.
+    // The killed balancer returns as the auxiliary, and takes over when the new primary dies.
     cluster.start_again(&primary.name);
     until_in_step(&cluster, &other.name);
     let job = submit(&cluster, 3_000);

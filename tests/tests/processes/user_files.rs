@@ -1,4 +1,5 @@
-//! Lists, programs and folders as users have them: saved by other tools, with links and pipes.
+//! Tests realistic user files: lists, programs and folders that other tools saved, or that contain
+//! links and pipes.
 
 use crate::cluster::Cluster;
 
@@ -47,7 +48,7 @@ fn a_script_from_windows_is_refused_with_the_cause() {
 }
 
 #[test]
-fn notes_warn_of_data_in_program_text_and_of_files_that_stay_behind() {
+fn notes_warn_of_placeholders_in_code_and_of_files_not_transferred() {
     let cluster = Cluster::small();
     let notes = [
         ("echo a >l; submit --each-line l -- sh -c 'echo {line}'", "REMUDA_LINE"),
@@ -64,7 +65,7 @@ fn notes_warn_of_data_in_program_text_and_of_files_that_stay_behind() {
 }
 
 #[test]
-fn bytes_and_spellings_of_paths_arrive_as_meant() {
+fn non_utf8_bytes_and_unusual_path_spellings_arrive_intact() {
     let cluster = Cluster::small();
     let hex = "od -An -tx1";
     cluster.prints(&format!(r#"run --env "W=$(printf '\351')" -- printenv W | {hex}"#), " e9 0a\n");
@@ -92,7 +93,7 @@ fn links_that_lead_out_of_a_folder_bring_their_targets() {
 }
 
 #[test]
-fn a_file_keeps_its_right_to_execute_and_its_holes_under_the_mask_of_the_user() {
+fn a_download_keeps_execute_bits_and_holes_and_applies_the_umask() {
     let cluster = Cluster::small();
     let program = r"printf '#!/bin/sh\necho ran\n' >p; chmod +x p";
     cluster
@@ -106,7 +107,7 @@ fn a_file_keeps_its_right_to_execute_and_its_holes_under_the_mask_of_the_user() 
 }
 
 #[test]
-fn a_download_removes_leftovers_and_takes_the_longest_name() {
+fn a_download_removes_leftovers_and_allows_a_255_byte_name() {
     let cluster = Cluster::small();
     let leftover = "mkdir d .remuda-abcdefgh; echo 1 >d/f; remuda put d d";
     cluster.says(&format!("{leftover}; remuda get name:d c"), 0, ".remuda-abcdefgh");
@@ -118,7 +119,7 @@ fn a_download_removes_leftovers_and_takes_the_longest_name() {
 }
 
 #[test]
-fn the_check_of_a_client_file_refuses_the_addresses_that_its_use_refuses() {
+fn config_check_refuses_invalid_client_addresses() {
     let cluster = Cluster::home();
     let check = |address| format!("echo 'addresses = [\"{address}\"]' >c; remuda config check c");
     cluster.says(&check("tcp://::1:7000"), 2, "tcp://[::1]:7000");

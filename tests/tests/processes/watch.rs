@@ -1,4 +1,5 @@
-//! News of jobs: many at once through `job_watch`, which of their tasks run, how long they are kept.
+//! Tests job updates: watching many jobs with `job_watch`, counting running tasks, and how long
+//! results are kept.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use proto::time::Duration;
 use crate::cluster::{Cluster, LONG, kill};
 
 #[test]
-fn a_watch_tells_each_result_of_256_jobs_once_although_its_master_dies() {
+fn a_watch_reports_each_result_of_256_jobs_once_across_a_failover() {
     let cluster = Cluster::start(&["--no-restart"]);
     let leader = cluster.leader("master");
     let client = Client::connect(vec![leader.address]).unwrap();
@@ -41,7 +42,7 @@ fn a_watch_tells_each_result_of_256_jobs_once_although_its_master_dies() {
         });
     };
     hear(255);
-    // Once more, so that a request waits at the master.
+    // Poll once more, so that a long poll is pending at the master.
     hear(255);
     kill(leader.pid.unwrap());
     client.change(first, Change::Release).unwrap();
@@ -60,9 +61,9 @@ fn a_watch_tells_each_result_of_256_jobs_once_although_its_master_dies() {
 }
 
 #[test]
-fn every_master_counts_the_tasks_that_run_and_tables_say_queued_where_none_does() {
+fn every_master_counts_running_tasks_and_shows_queued_if_there_are_none() {
     let cluster = Cluster::start(&["--workers", "1", "--slots", "2", "--no-restart"]);
-    // The quick ones make the balancer deal many ahead.
+    // The quick tasks make the balancer dispatch many tasks in advance.
     let job =
         cluster.submit(&["--array", "0-199", "--", "sh", "-c", "[ {index} -lt 20 ] || sleep 600"]);
     let masters = cluster.tier("master");
@@ -82,7 +83,7 @@ fn every_master_counts_the_tasks_that_run_and_tables_say_queued_where_none_does(
 }
 
 #[test]
-fn status_and_get_say_until_when_a_result_is_kept() {
+fn status_and_get_show_how_long_a_result_is_kept() {
     let cluster = Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "1"]);
     for (flags, until, days) in
         [(&["--name", "n"][..], "until you remove it", None), (&[], " UTC", Some(7.0))]

@@ -1,5 +1,5 @@
-//! Jobs of short tasks some of which fail, for tests that do something to a cluster meanwhile:
-//! every outcome is known before.
+//! Background jobs for tests that disturb a cluster. The tasks are short, some fail, and every
+//! outcome is known in advance.
 
 use cluster_tests::wait::until;
 use proto::description::Noop;
@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, LONG, Said};
 use crate::islands::Islands;
 use crate::jobs::assert_runs;
 
-/// Tasks of 2 to 6 ms, of which some fail.
+/// Tasks that take 2 to 6 ms, of which some fail.
 const NOOP: Noop = Noop {
     seed: 11,
     shortest: Duration::from_micros(2_000),
@@ -29,9 +29,9 @@ const FLAGS: &[&str] = &[
     "50000",
 ];
 
-/// A cluster whose user runs commands.
+/// A cluster against which a test can run commands.
 pub(crate) trait Commands {
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     fn said(&self, arguments: &[&str]) -> Said;
 }
 
@@ -49,7 +49,7 @@ impl Commands for Islands {
     }
 }
 
-/// Submits a job of such tasks.
+/// Submits a job of [`NOOP`] tasks.
 #[track_caller]
 pub(crate) fn submit(cluster: &impl Commands, task_count: u64) -> String {
     let array = format!("0-{}", task_count - 1);
@@ -57,7 +57,7 @@ pub(crate) fn submit(cluster: &impl Commands, task_count: u64) -> String {
     cluster.said(&[&submit, FLAGS].concat()).ok().trim().to_owned()
 }
 
-/// Tasks of a job that have an outcome, and all.
+/// Returns the numbers of a job's finished tasks and of all its tasks.
 #[track_caller]
 fn counts(cluster: &impl Commands, job: &str) -> (u64, u64) {
     let it = cluster.said(&["status", job, "--json"]).json();
@@ -65,13 +65,13 @@ fn counts(cluster: &impl Commands, job: &str) -> (u64, u64) {
     (count("done") + count("failed"), count("tasks"))
 }
 
-/// Tasks of a job that have an outcome.
+/// Returns the number of a job's finished tasks.
 #[track_caller]
 pub(crate) fn ended(cluster: &impl Commands, job: &str) -> u64 {
     counts(cluster, job).0
 }
 
-/// Waits until some of the tasks of a job have an outcome, but not nearly all.
+/// Waits until some tasks have finished, and asserts that the job is not nearly done.
 #[track_caller]
 pub(crate) fn until_it_works(cluster: &impl Commands, job: &str) {
     until("the first outcomes", LONG, || {
@@ -81,7 +81,7 @@ pub(crate) fn until_it_works(cluster: &impl Commands, job: &str) {
     });
 }
 
-/// Waits until a job has more outcomes than so many, or its last.
+/// Waits until more than `before` tasks have finished, or all of them.
 #[track_caller]
 pub(crate) fn until_it_goes_on(cluster: &impl Commands, job: &str, before: u64, longest: Duration) {
     until("more outcomes", longest, || {
@@ -90,7 +90,7 @@ pub(crate) fn until_it_goes_on(cluster: &impl Commands, job: &str, before: u64, 
     });
 }
 
-/// Waits for the end of a job, and compares all outcomes.
+/// Waits for a job to finish and checks all outcomes.
 #[track_caller]
 pub(crate) fn assert_ends(cluster: &impl Commands, job: &str, task_count: u64) {
     let waited = cluster.said(&["wait", job]);

@@ -1,4 +1,5 @@
-//! Whole clusters in virtual time.
+//! Tests of whole clusters in virtual time.
 
-/// Around all of them, so that they can be run apart from the tests that wait for real processes.
+/// A common prefix for all test names, so that they can run separately from the tests with real
+/// processes.
 mod simulated;

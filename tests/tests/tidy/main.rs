@@ -1,8 +1,8 @@
-//! The rules of architecture and style that a program can check, each one a test.
+//! Checks the architecture and style rules that can be automated, with one test per rule.
 //!
-//! They read the manifests and the text of every file that git knows or would know; what a rule
-//! forbids is named with file and line. Budgets (length of files and functions) are printed and
-//! not enforced. What the compiler or clippy checks is not repeated here.
+//! The tests read the manifests and every file that git does not ignore, and report each violation
+//! with file and line. Length budgets for files and functions are printed but not enforced. Checks
+//! that the compiler or clippy does are not repeated.
 
 mod source;
 
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use source::{Source, functions, has_word, imports, public_items, root, tree};
 
-/// Which of our crates each crate may use. Crates that do not exist yet have their place already.
+/// The workspace crates that each crate may depend on. Planned crates are listed too.
 const EDGES: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("node", &["proto"]),
@@ -40,7 +40,7 @@ const EVERY_TIER: &[&str] = &[
     "gateway",
 ];
 
-/// Crates of others that only the named ones of ours may use.
+/// Third-party crates, and the only workspace crates that may use them.
 const CONFINED: &[(&str, &[&str])] = &[
     ("raft", &["consensus"]),
     ("raft-proto", &["consensus"]),
@@ -51,10 +51,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("pyo3", &["python"]),
 ];
 
-/// All that `proto` may use outside of its tests: who speaks the protocol pays for no more.
+/// The only dependencies that `proto` may have outside its tests, so that it stays cheap to use.
 const PROTO_USES: &[&str] = &["blake3", "bytemuck", "postcard", "serde", "uuid"];
 
-/// What decides must not touch the world, nor depend on an order that a run does not repeat.
+/// Names that logic modules must not use, because they do I/O or are nondeterministic.
 const IMPURE: &[&str] = &[
     "std::fs",
     "std::net",
@@ -72,23 +72,23 @@ const IMPURE: &[&str] = &[
     "eprintln!",
 ];
 
-/// File and module names that say nothing of what is inside.
+/// File and module names that are too vague to allow.
 const EMPTY_NAMES: &[&str] = &[
     "util", "utils", "common", "helper", "helpers", "misc", "manager", "base", "internal", "core",
 ];
 
-/// Abbreviations that readers must expand each time.
+/// Abbreviations that must be spelled out.
 const ABBREVIATIONS: &[&str] = &["msg", "req", "ctx", "mgr"];
 
-/// A lock file beyond this means minutes of compiling before the first try.
+/// The limit on packages in the lock file. More would make the first build take minutes.
 const PACKAGES_MAX: usize = 300;
 
-/// One crate of the workspace, from its manifest.
+/// A workspace crate, as its manifest describes it.
 struct Package {
     name: String,
     dir: String,
     manifest: toml::Table,
-    /// Names of crates, renames resolved, and whether only its tests use them.
+    /// The real name of each dependency, and whether only tests use it.
     uses: BTreeMap<String, bool>,
 }
 
@@ -134,7 +134,7 @@ fn read_uses(table: &toml::Table, shared: &toml::Table, uses: &mut BTreeMap<Stri
     }
 }
 
-/// Fails with everything that was found, not just the first.
+/// Fails with a list of all violations, if there are any.
 #[track_caller]
 fn none(rule: &str, found: Vec<String>) {
     let list: String = found.into_iter().map(|breach| format!("\n  {breach}")).collect();
@@ -164,7 +164,7 @@ fn dependencies_point_one_way() {
 }
 
 #[test]
-fn the_allowed_edges_form_no_circle() {
+fn the_allowed_dependencies_have_no_cycle() {
     let mut known = BTreeSet::new();
     for (name, uses) in EDGES {
         let early: Vec<&&str> = uses.iter().filter(|used| !known.contains(*used)).collect();
@@ -174,7 +174,7 @@ fn the_allowed_edges_form_no_circle() {
 }
 
 #[test]
-fn foreign_crates_stay_where_they_belong() {
+fn confined_third_party_crates_are_used_only_where_allowed() {
     let mut found = Vec::new();
     for package in packages() {
         for (foreign, homes) in CONFINED {
@@ -240,7 +240,7 @@ fn logic_is_pure() {
     none("logic that touches the world or depends on hash order", found);
 }
 
-/// Public items of a file of `consensus` that name something of raft.
+/// Returns the public items in a file of `consensus` that mention a name from `raft`.
 fn raft_in_public(file: &Source) -> Vec<String> {
     let imported = imports(&file.code);
     let of_raft = |path: &str| path == "raft" || path.starts_with("raft::");
@@ -252,7 +252,7 @@ fn raft_in_public(file: &Source) -> Vec<String> {
             found.push(format!("{}:{line}: {name}", file.path));
         }
     }
-    // A glob hides which names it brings.
+    // A glob import hides which names it brings in.
     for import in imported.iter().filter(|i| of_raft(&i.path) && i.name == "*") {
         found.push(format!("{}:{}: {}", file.path, import.line, import.path));
     }
@@ -260,7 +260,7 @@ fn raft_in_public(file: &Source) -> Vec<String> {
 }
 
 #[test]
-fn consensus_shows_no_raft() {
+fn consensus_exposes_no_raft_types() {
     let files = rust_files();
     let is_root = |file: &&Source| file.path == "consensus/src/lib.rs";
     let crate_root = files.iter().find(is_root).expect("consensus has a root");
@@ -275,7 +275,7 @@ fn consensus_shows_no_raft() {
 }
 
 #[test]
-fn names_say_what_is_inside() {
+fn no_vague_module_names_or_abbreviations_are_used() {
     let mut found = Vec::new();
     for file in rust_files() {
         let parts = file.path.trim_end_matches(".rs").split('/');
@@ -300,7 +300,7 @@ fn every_rust_file_begins_with_its_purpose() {
     none("a file without a head that says what it is responsible for", found);
 }
 
-/// Where one of `words` stands in a file, as `path:line: word`.
+/// Returns each occurrence of `words` in a file, as `path:line: word`.
 fn mentions(file: &Source, words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for (line, text) in file.text.lines().enumerate() {
@@ -311,10 +311,10 @@ fn mentions(file: &Source, words: &[&str]) -> Vec<String> {
     found
 }
 
-/// Written in two halves, so that this file keeps its own rule.
+/// Markers of unfinished work. Each is split in two, so that this file passes its own check.
 const LEFT_OPEN: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X")];
 
-/// Places that exist on one machine or in one network only; halves as above.
+/// Paths and hosts that exist only on one machine or network, split in the same way.
 const ELSEWHERE: &[&str] = &[
     concat!("/wo", "rk/"),
     concat!("/ro", "ot/"),
@@ -325,7 +325,7 @@ const ELSEWHERE: &[&str] = &[
 ];
 
 #[test]
-fn nothing_is_left_open() {
+fn no_markers_of_unfinished_work_remain() {
     let files = tree();
     let found = files.iter().flat_map(|file| mentions(file, LEFT_OPEN)).collect();
     none("a mark of something unfinished", found);
@@ -343,7 +343,7 @@ fn white_space_is_plain() {
     let mut found = Vec::new();
     for file in tree() {
         for (line, text) in file.text.split('\n').enumerate() {
-            // In a Makefile tabs mean something.
+            // A Makefile requires tabs.
             let tab = text.contains('\t') && file.path != "Makefile";
             if tab || text.ends_with([' ', '\t', '\r']) {
                 found.push(format!("{}:{}", file.path, line + 1));
@@ -388,7 +388,7 @@ fn every_decision_is_linked() {
 }
 
 #[test]
-fn links_between_pages_lead_somewhere() {
+fn links_between_pages_have_targets() {
     let mut found = Vec::new();
     for page in tree().into_iter().filter(|file| file.path.ends_with(".md")) {
         let path = root().join(&page.path);
@@ -403,7 +403,7 @@ fn links_between_pages_lead_somewhere() {
     none("a link to nothing", found);
 }
 
-/// Targets that a page tells its reader to make: in code spans and on lines of code blocks.
+/// Returns the `make` targets that a page mentions in code spans and code blocks.
 fn named_targets(page: &str) -> Vec<String> {
     let spans = page.split('`').filter_map(|span| span.strip_prefix("make "));
     let lines = page.lines().map(|line| line.trim_start().trim_start_matches("$ "));
@@ -434,7 +434,7 @@ fn make_targets_that_pages_name_exist() {
     none("a target that the Makefile does not have", found);
 }
 
-/// Lines of a file that count towards its budget: those before its tests.
+/// Returns the number of lines that count towards a file's budget: those before its tests.
 fn own_lines(file: &Source) -> usize {
     file.code.lines().take_while(|line| line.trim() != "#[cfg(test)]").count()
 }

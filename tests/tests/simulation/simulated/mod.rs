@@ -1,5 +1,8 @@
-//! The cluster in virtual time: fixed seeds under faults, and proofs that the simulator itself is
-//! worth something (it repeats itself, it finds a planted mistake).
+//! Runs simulated clusters with fixed seeds and injected faults.
+//!
+//! These tests also check the simulator itself: it must be deterministic, and find the bugs that
+//! `planted` injects. `registers` checks linearizability, and `stories` runs scripted failure
+//! scenarios.
 
 mod planted;
 mod registers;
@@ -10,10 +13,10 @@ use cluster_tests::runs::{Outcome, World, run_while};
 use cluster_tests::scenarios;
 use cluster_tests::trace::Print;
 
-/// Seeds of the bank that every commit runs; `make sim` runs more.
+/// The number of bank seeds that every commit runs. `make sim` runs more.
 const SEEDS: u64 = 60;
 
-/// Seeds of the whole pipeline that every commit runs. With fewer, some rare faults never occur.
+/// The number of pipeline seeds that every commit runs. With fewer, some rare faults never occur.
 const PIPELINE_SEEDS: u64 = 100;
 
 fn quietly(seed: u64) -> Outcome {
@@ -21,7 +24,7 @@ fn quietly(seed: u64) -> Outcome {
 }
 
 #[test]
-fn banks_keep_every_promise() {
+fn the_bank_simulation_keeps_every_invariant() {
     let (summary, failures) = run_while(World::Bank, 1, |seed| seed <= SEEDS, quietly);
     println!("{summary}");
     for failure in &failures {
@@ -73,7 +76,7 @@ fn banks_keep_every_promise() {
 }
 
 #[test]
-fn pipelines_keep_every_promise() {
+fn the_pipeline_simulation_keeps_every_invariant() {
     let world = World::Pipeline;
     let (summary, failures) =
         run_while(world, 1, |seed| seed <= PIPELINE_SEEDS, |seed| world.run(seed, Print::Nothing));
@@ -87,9 +90,9 @@ fn pipelines_keep_every_promise() {
         "duplicate requests",
         // A full disk makes a storage node refuse, not stop.
         "stopped by a disk",
-        // All that may take a file would have to be full at once; that is a story of its own.
+        // All candidate nodes would have to be full at once, which a separate scenario covers.
         "files refused",
-        // About one seed in two hundred repairs a block; the story of the rotting disk does.
+        // Only about one seed in 200 repairs a block, so the disk corruption scenario covers this.
         "blocks mended",
     ];
     let missing: Vec<&str> =
@@ -97,9 +100,9 @@ fn pipelines_keep_every_promise() {
     assert!(missing.is_empty(), "what never happened was not tested: {missing:?}");
 }
 
-/// What must arrive again somehow where it is lost once: each number of the catalogue that the
-/// pipeline's processes say to each other in the scenario. Telemetry may be missed, and what a
-/// worker tells of running tasks is asked anew by whoever watches.
+/// The message types whose loss the cluster must recover from: all that the pipeline's processes
+/// exchange in the scenario. Telemetry may be lost, and a client that watches running tasks repeats
+/// its request.
 const LOST: &[u8] = &[
     0x01, 0x02, 0x03, 0x04, 0x08, 0x09, 0x0a, 0x0b, 0x0c, 0x10, 0x11, 0x12, 0x13, 0x14, 0x15, 0x16,
     0x17, 0x18, 0x19, 0x1a, 0x1b, 0x1c, 0x20, 0x21, 0x22, 0x23, 0x30, 0x31, 0x32, 0x33, 0x34, 0x35,
@@ -173,7 +176,7 @@ fn files_survive_the_loss_of_a_storage_node() {
 }
 
 #[test]
-fn rotten_blocks_are_noticed_and_read_elsewhere() {
+fn corrupted_blocks_are_detected_and_read_from_another_replica() {
     let Outcome { failure, report, .. } = scenarios::a_storage_disk_rots(1);
     assert_eq!(failure, None);
     assert!(report.count(Happening::DamagedBlocks) > 0, "{report}");
@@ -183,7 +186,7 @@ fn rotten_blocks_are_noticed_and_read_elsewhere() {
 }
 
 #[test]
-fn a_flipped_bit_of_the_log_is_refused_with_its_place() {
+fn a_flipped_bit_in_the_log_is_reported_with_its_offset() {
     let failure = scenarios::a_bit_of_the_log_flips(1).failure.unwrap_or_default();
     assert!(failure.contains("is damaged at byte"), "{failure}");
 }

@@ -1,5 +1,5 @@
-//! Planted mistakes: each is found within the seeds of a plain `make sim`, which find nothing
-//! without it.
+//! Checks that the simulator finds each planted bug within the seeds of a plain `make sim`, which
+//! pass without the bug.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,10 +8,10 @@ use cluster_tests::runs::{run_while, run_with};
 use cluster_tests::scenarios::takeover;
 use cluster_tests::trace::Print;
 
-/// As `SEEDS` in the Makefile. Most mistakes show in the first few.
+/// The same as `SEEDS` in the Makefile. Most bugs show within the first few seeds.
 const SEEDS: u64 = 400;
 
-/// Runs seeds until one finds the mistake.
+/// Runs seeds until one finds the bug, and fails if none does.
 fn is_found(mistake: Planted) {
     let is_over = AtomicBool::new(false);
     let more = |seed| seed <= SEEDS && !is_over.load(Ordering::Relaxed);
@@ -42,9 +42,9 @@ macro_rules! found {
         })+
 
         #[test]
-        fn every_mistake_is_looked_for() {
+        fn every_planted_bug_has_a_test() {
             let mut all = vec![$(Planted::$mistake),+];
-            // By its story: the seeds show no difference.
+            // Only its scripted scenario finds this bug; the seeds do not.
             all.push(Planted::MarkNotAwaited);
             assert!(Planted::ALL.iter().all(|mistake| all.contains(mistake)));
         }

@@ -1,5 +1,5 @@
-//! Registers are linearizable whatever happens to their replicas, links and clients; and a checker
-//! that says so finds each of the mistakes that such code is known for.
+//! Checks that registers stay linearizable when replicas, links and clients fail, and that the
+//! checker finds the typical bugs of such code.
 
 use cluster_tests::linear::{self, Action};
 use cluster_tests::registers::{Mistake, run};
@@ -34,7 +34,7 @@ fn two_hundred_histories_of_registers_are_linearizable() {
     assert!(unknown > 0 && crashes > 0 && lost > 0 && deaths > 0, "too little went wrong");
 }
 
-/// Runs seeds until one shows the mistake.
+/// Runs seeds until one shows the bug, and fails if none does.
 fn is_found(mistake: Mistake) {
     for seed in 1..=SEEDS {
         if let Err(error) = linear::check(&run(seed, Some(mistake), SPAN).history) {
@@ -56,7 +56,7 @@ fn a_write_that_reuses_a_tag_is_found() {
 }
 
 #[test]
-fn a_read_that_trusts_a_list_of_who_is_alive_is_found() {
+fn a_read_that_trusts_a_list_of_live_nodes_is_found() {
     is_found(Mistake::ListOfTheLiving);
 }
 

@@ -1,11 +1,11 @@
-//! Each named story, and that it happened as it says.
+//! Runs each scripted scenario, and checks its result and that its key events occurred.
 
 use cluster_tests::scenarios::stage::{JOB, SECOND_JOB, Told};
 use cluster_tests::scenarios::{changes, groups, results, takeover};
 use proto::status::JobState;
 use proto::time::Duration;
 
-/// Fails where a promise was broken or something of the story did not happen.
+/// Asserts that no invariant was broken and that all `facts` occurred.
 fn happened(told: &Told, facts: &[&str]) {
     assert_eq!(told.outcome.failure, None, "{}", told.notes);
     for fact in facts {
@@ -14,7 +14,7 @@ fn happened(told: &Told, facts: &[&str]) {
 }
 
 #[test]
-fn a_completion_lost_after_the_balancer_was_told_free_is_reported_again() {
+fn a_completion_lost_after_its_slot_was_reported_free_is_reported_again() {
     let told = results::a_completion_is_lost_after_the_balancer_was_told_free(false);
     happened(&told, &["a completion was lost", "the balancer was told free"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -22,7 +22,7 @@ fn a_completion_lost_after_the_balancer_was_told_free_is_reported_again() {
 }
 
 #[test]
-fn a_completion_lost_with_its_worker_is_made_anew() {
+fn a_task_whose_completion_is_lost_with_its_worker_runs_again() {
     let told = results::a_completion_is_lost_after_the_balancer_was_told_free(true);
     happened(&told, &["a completion was lost", "the balancer was told free"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -62,7 +62,7 @@ fn tasks_of_a_worker_that_is_restarted_run_once_more() {
 }
 
 #[test]
-fn a_deal_lost_on_its_way_to_a_living_worker_is_dealt_again() {
+fn a_dispatch_lost_on_its_way_to_a_live_worker_is_repeated() {
     let told = results::a_deal_is_lost_on_its_way_to_a_living_worker();
     happened(&told, &["a deal was lost", "the balancer asked for it as never begun"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -71,7 +71,7 @@ fn a_deal_lost_on_its_way_to_a_living_worker_is_dealt_again() {
 }
 
 #[test]
-fn a_retry_that_nobody_holds_is_found_and_dealt() {
+fn a_retry_that_no_worker_holds_is_found_and_dispatched() {
     let told = results::a_task_is_settled_and_nobody_holds_its_retry();
     happened(&told, &["the news of the retry was lost", "the balancer asked for the task"]);
     assert_eq!(told.job(JOB).state, JobState::Failed);
@@ -88,7 +88,7 @@ fn a_submission_whose_acknowledgement_was_lost_is_accepted_once() {
 }
 
 #[test]
-fn a_cancellation_that_races_with_the_completion_ends_as_the_one_or_the_other() {
+fn a_cancellation_racing_with_completion_ends_as_done_or_cancelled() {
     let (mut done, mut cancelled, mut late) = (0, 0, 0);
     for step in 0..24 {
         let after = Duration::from_millis(90 + step);
@@ -144,7 +144,7 @@ fn a_request_repeated_after_its_reply_left_the_window_has_no_second_effect() {
 }
 
 #[test]
-fn a_balancer_back_within_its_own_lease_deals_nothing_twice() {
+fn a_balancer_restarted_within_its_lease_dispatches_nothing_twice() {
     let told = takeover::a_balancer_is_killed_and_back_within_its_own_lease();
     happened(&told, &["the same balancer dealt under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -152,7 +152,7 @@ fn a_balancer_back_within_its_own_lease_deals_nothing_twice() {
 }
 
 #[test]
-fn a_small_job_waits_for_the_workers_lists_only() {
+fn takeover_of_a_small_job_waits_only_for_the_workers_task_lists() {
     let told = takeover::a_primary_dies_whose_job_is_small();
     happened(&told, &["the other balancer dealt before the workers' time was over"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -176,7 +176,7 @@ fn tasks_at_a_worker_that_the_new_primary_cannot_reach_are_waited_for() {
 }
 
 #[test]
-fn an_auxiliary_that_came_back_empty_takes_everything_for_dealt() {
+fn an_auxiliary_that_restarted_empty_treats_all_tasks_as_in_doubt() {
     let told = takeover::an_auxiliary_comes_back_empty_between_two_marks();
     happened(&told, &["a mark came", "it was promoted as if all was dealt"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -185,7 +185,7 @@ fn an_auxiliary_that_came_back_empty_takes_everything_for_dealt() {
 }
 
 #[test]
-fn a_worker_of_a_lost_group_obeys_a_lower_epoch_and_keeps_what_it_runs() {
+fn a_worker_of_a_lost_group_accepts_a_lower_epoch_and_keeps_its_tasks() {
     let told = groups::a_worker_is_moved_to_a_group_whose_epoch_is_lower();
     let moved = "a worker was dealt to by another group, under a lower epoch";
     happened(&told, &["the only balancer of a group died", moved]);
@@ -194,7 +194,7 @@ fn a_worker_of_a_lost_group_obeys_a_lower_epoch_and_keeps_what_it_runs() {
 }
 
 #[test]
-fn what_runs_of_a_job_that_was_cancelled_while_its_group_had_nobody_is_killed() {
+fn tasks_of_a_job_cancelled_while_its_group_had_no_balancer_are_killed() {
     let told = groups::a_job_is_cancelled_while_its_group_has_nobody();
     let killed = "a worker that was left was told what to kill";
     happened(&told, &["the only balancer of a group died", killed]);
@@ -203,7 +203,7 @@ fn what_runs_of_a_job_that_was_cancelled_while_its_group_had_nobody_is_killed() 
 }
 
 #[test]
-fn a_group_that_was_lost_while_it_stood_still_deals_under_a_new_seat() {
+fn balancers_of_a_group_lost_while_frozen_dispatch_again_in_a_new_role() {
     let told = groups::a_group_is_lost_while_its_balancers_stand_still();
     happened(&told, &["a group stood still", "a balancer that stood still deals again"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
@@ -212,7 +212,7 @@ fn a_group_that_was_lost_while_it_stood_still_deals_under_a_new_seat() {
 }
 
 #[test]
-fn workers_go_to_a_balancer_that_comes_late_with_what_they_run() {
+fn workers_move_to_a_late_balancer_with_their_running_tasks() {
     let told = groups::a_third_balancer_comes_while_tasks_run();
     happened(&told, &["a worker was dealt to by another group, under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
