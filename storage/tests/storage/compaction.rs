@@ -84,7 +84,7 @@ fn a_block_duplicated_by_a_crash_stays_deleted() {
             let files = new_files();
             let mut disk = open(&files, LONG);
             let victim = block_of(0, 900);
-            // Enough blocks lie between these and the victim that one step does not move both.
+            // These blocks are far enough from the victim that one step does not move them with it.
             let kept = [block_of(1, 900), block_of(2, 900)];
             let dead: Vec<Put> = (10..27).map(|seed| block_of(seed, 900)).collect();
             store_all(&mut disk, &kept);
