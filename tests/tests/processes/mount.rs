@@ -429,7 +429,7 @@ fn a_read_fails_after_a_timeout_while_storage_is_down() {
     fs::write(folder.join("inner/absent"), vec![7; 100_000]).unwrap();
     cluster.run(&["put", "folder", "data"]).ok();
     let mounted = Mounted::start(&cluster, "mnt");
-    // A name is resolved every second, but an open file needs the masters no longer.
+    // A name is resolved every second, but an open file no longer needs the masters.
     let inside = fs::File::open(mounted.path("names/data/inner/absent")).unwrap();
     let cached = fs::File::open(mounted.path("names/data/cached")).unwrap();
     let mut content = [0; 6];
