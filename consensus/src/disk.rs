@@ -1,8 +1,8 @@
-//! The folder of a member, and who carries out its jobs.
+//! A member's folder on disk, and the execution of disk jobs.
 //!
-//! Responsible for making the folder, for opening it after a crash, and for doing jobs one after
-//! the other in the calling thread. Batches that are given together share one record and one sync.
-//! Not responsible for threads: see `disk_thread`.
+//! This module creates the folder, recovers it after a crash, and runs jobs in order on the calling
+//! thread. Batches that are submitted together share one record and one sync. See `disk_thread` for
+//! running jobs in the background.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,50 +21,50 @@ use crate::record::{self, Replay};
 use crate::snapshot::{SnapshotId, Snapshots};
 use crate::state_machine::StateMachine;
 
-/// Batches are put into one record up to this size; a batch that is larger gets its own.
+/// Batches are combined into one record up to this size. A larger batch gets its own record.
 const RECORD_BYTES: usize = 16 << 20;
 
-/// The first snapshot's index and term: the state from which a cluster begins.
+/// The index and term of the first snapshot, which holds the initial state of a cluster.
 const FIRST: (u64, u64) = (1, 1);
 
-/// Why a member's folder cannot be used.
+/// An error in creating or opening a member's folder.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// Nobody made the folder a member's.
+    /// The folder was never initialized for a member.
     #[error(
         "{} is not a member's folder: bootstrap a new cluster in it, or join one", .0.display()
     )]
     NotMade(PathBuf),
-    /// The folder is a member's already.
+    /// The folder already belongs to a member.
     #[error("{} is a member's folder already", .0.display())]
     AlreadyMade(PathBuf),
-    /// The identity file does not say what it should.
+    /// The identity file is invalid.
     #[error("the identity file is damaged: {0}")]
     Identity(String),
     /// The log cannot be used.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The snapshots that are there do not go with the log.
+    /// The snapshots do not match the log.
     #[error("{}: {text}", path.display())]
     Snapshot {
         /// The snapshot or the folder of snapshots.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         text: String,
     },
-    /// The disk said no.
+    /// An I/O operation failed.
     #[error("{operation} {}", folder.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The member's folder.
         folder: PathBuf,
-        /// What the disk said.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// What a member's folder held when it was opened. Handed to [`crate::Member::new`].
+/// The state recovered from a member's folder. Pass it to [`crate::Member::new`].
 #[derive(Clone, Debug)]
 pub struct Recovered {
     pub(crate) identity: Identity,
@@ -75,32 +75,33 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// Whose folder it is.
+    /// Returns the identity stored in the folder.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Snapshots that are damaged and were passed over for an older one and more of the log.
+    /// Returns the damaged snapshots that recovery skipped in favour of an older snapshot and more
+    /// of the log.
     #[must_use]
     pub fn damaged_snapshots(&self) -> &[PathBuf] {
         &self.damaged
     }
 }
 
-/// The part of the folder that must be written in order.
+/// The log part of the folder, which must be written in order.
 pub(crate) struct LogDisk {
     pub(crate) log: Log,
     record: Vec<u8>,
 }
 
-/// The part of the folder that may be written beside the log.
+/// The snapshot part of the folder, which may be written concurrently with the log.
 #[derive(Clone)]
 pub(crate) struct SnapshotDisk {
     snapshots: Snapshots,
 }
 
-/// A member's folder, open. Everything here blocks.
+/// A member's open folder. All methods block.
 pub struct Disk {
     pub(crate) log: LogDisk,
     pub(crate) snapshots: SnapshotDisk,
@@ -115,12 +116,13 @@ fn snapshots_of(files: &Arc<dyn Files>, folder: &Path) -> Snapshots {
 }
 
 impl Disk {
-    /// Makes the folder of a new cluster's first and only voter, which begins with `state`. Only
-    /// this creates a cluster; every other member joins with [`Disk::join`].
+    /// Creates the folder of a new cluster's first and only voter, with the initial state `state`.
+    ///
+    /// This is the only way to create a cluster. Every other member uses [`Disk::join`].
     ///
     /// # Errors
-    /// [`DiskError::AlreadyMade`] where the folder is a member's; else what the disk says. An
-    /// attempt that failed can be repeated.
+    /// [`DiskError::AlreadyMade`] if the folder already belongs to a member, or an I/O error. A
+    /// failed attempt can be repeated.
     pub fn bootstrap<S: StateMachine>(
         files: &Arc<dyn Files>,
         folder: &Path,
@@ -143,8 +145,8 @@ impl Disk {
         make(files, folder, identity, Some((SnapshotId::from(&head), content)))
     }
 
-    /// Makes the folder of a member that will join a cluster: it knows nothing, votes for nobody,
-    /// and waits to be added as a learner.
+    /// Creates the folder of a member that will join a cluster. The member starts without state,
+    /// does not vote, and waits to be added as a learner.
     ///
     /// # Errors
     /// As [`Disk::bootstrap`].
@@ -156,11 +158,11 @@ impl Disk {
         make(files, folder, identity, None)
     }
 
-    /// Opens a member's folder and reads what it holds.
+    /// Opens a member's folder and recovers its state.
     ///
     /// # Errors
-    /// [`DiskError::NotMade`] where it is not a member's; an error that names file and place where
-    /// something that was durable is not there any more; else what the disk says.
+    /// [`DiskError::NotMade`] if the folder does not belong to a member. If durable data is missing
+    /// or damaged, an error that names the file and position. Otherwise an I/O error.
     pub fn open(files: &Arc<dyn Files>, folder: &Path) -> Result<(Disk, Recovered), DiskError> {
         let io = |operation| {
             move |source| DiskError::Io { operation, folder: folder.to_owned(), source }
@@ -209,12 +211,13 @@ impl Disk {
         Ok((Disk { log, snapshots: SnapshotDisk { snapshots } }, recovered))
     }
 
-    /// Carries out jobs in order and answers what was done. Batches next to each other share a
-    /// sync. After [`Done::Failed`] nothing more is done; that there is no room is a failure here,
-    /// because nobody is there to wait for some.
+    /// Runs jobs in order and returns their results. Adjacent batches share a sync.
+    ///
+    /// Execution stops at the first [`Done::Failed`]. A full disk counts as a failure here, because
+    /// this method cannot wait for space.
     ///
     /// # Panics
-    /// If it is used after [`Done::Failed`].
+    /// If it is called after [`Done::Failed`].
     pub fn perform<S: StateMachine>(&mut self, jobs: Vec<Job<S::Snapshot>>) -> Vec<Done> {
         let mut done = Vec::new();
         let mut batches = Vec::new();
@@ -250,7 +253,8 @@ impl From<&SnapshotHead> for SnapshotId {
     }
 }
 
-/// Makes a folder; the identity comes last, so that a folder has one only when it is whole.
+/// Creates a member's folder. The identity file is written last, so that only a complete folder has
+/// one.
 fn make(
     files: &Arc<dyn Files>,
     folder: &Path,
@@ -280,17 +284,19 @@ fn make(
     Ok(())
 }
 
-/// A log made to fit a snapshot.
+/// The recovered log, reconciled with the snapshot.
 struct Joined {
     hard: HardState,
     entries: Vec<Entry>,
-    /// The log on disk has entries that do not count and must not come back.
+    /// True if the log on disk has obsolete entries and must be reset so that they never reappear.
     begins_anew: bool,
 }
 
-/// Puts the snapshot (index and term) and the log together. A snapshot may be newer than the log:
-/// it was received, and the crash came before the log began anew after it. What it contains is
-/// committed, so it wins over entries that differ.
+/// Reconciles the log with the snapshot, which is given as (index, term).
+///
+/// The snapshot may be newer than the log if the member crashed after it stored a received snapshot
+/// but before it reset the log. A snapshot holds only committed entries, so it wins over
+/// conflicting ones.
 fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
     let (index, term) = snapshot;
     let Replay { mut hard, base, mut entries } = replay;
@@ -315,8 +321,8 @@ fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
     }
     let last = entries.last().map_or(snapshot, |last| (last.index, last.term));
     if last.1 > hard.term {
-        // Only where a snapshot came from a newer leader: a member that knows a term by hearsay
-        // has not voted in it.
+        // This happens only if the snapshot came from a newer leader. A member that knows a term
+        // only from a snapshot has not voted in it.
         hard = HardState { term: last.1, vote: 0, ..hard };
     }
     hard.commit = hard.commit.max(index);
@@ -330,17 +336,18 @@ fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
     Ok(Joined { hard, entries, begins_anew })
 }
 
-/// How writing to the log went.
+/// The result of writing batches to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Went {
     Well,
-    /// Some of it waits for room; why.
+    /// Some batches must wait for disk space. Holds the error text.
     NoRoom(String),
     Badly,
 }
 
 impl LogDisk {
-    /// Writes batches as few records, each with one sync; answers how many are durable, too.
+    /// Writes batches in as few records as possible, with one sync per record. Returns the number
+    /// of durable batches, even after an error.
     pub(crate) fn persist(&mut self, batches: &[Batch]) -> (usize, Result<(), LogError>) {
         let mut highest = 0;
         let mut durable = 0;
@@ -361,7 +368,7 @@ impl LogDisk {
         (durable, Ok(()))
     }
 
-    /// Writes batches and forgets those that are durable.
+    /// Writes batches, and moves the durable ones from `batches` to `done`.
     pub(crate) fn perform(&mut self, batches: &mut Vec<Batch>, done: &mut Vec<Done>) -> Went {
         let (durable, result) = self.persist(batches);
         done.extend(batches.drain(..durable).map(|batch| Done::Persisted { batch: batch.id }));
@@ -375,7 +382,7 @@ impl LogDisk {
         }
     }
 
-    /// The same where nobody waits for room; answers whether all is well.
+    /// Like `perform`, but treats a full disk as a failure. Returns true on success.
     fn perform_at_once(&mut self, batches: &mut Vec<Batch>, done: &mut Vec<Done>) -> bool {
         let went = self.perform(batches, done);
         if let Went::NoRoom(error) = &went {
@@ -384,7 +391,7 @@ impl LogDisk {
         went == Went::Well
     }
 
-    /// Gives up what is not needed; answers whether all is well.
+    /// Discards log files with no entry after `through`. Returns true on success.
     pub(crate) fn compact(&mut self, through: LogIndex, done: &mut Vec<Done>) -> bool {
         let result = self.log.compact(through);
         if let Err(error) = &result {
@@ -394,7 +401,7 @@ impl LogDisk {
     }
 }
 
-/// An error with its causes in one line.
+/// Formats an error and its causes on one line.
 pub(crate) fn explain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -406,10 +413,10 @@ pub(crate) fn explain(error: &dyn std::error::Error) -> String {
 }
 
 impl SnapshotDisk {
-    /// Carries out a job that concerns snapshots.
+    /// Runs a snapshot job.
     ///
     /// # Panics
-    /// If the job concerns the log.
+    /// If `job` is a log job.
     pub(crate) fn perform<S: StateMachine>(&self, job: Job<S::Snapshot>) -> Option<Done> {
         match job {
             Job::WriteSnapshot { head, state } => {

@@ -1,8 +1,8 @@
-//! Threads around a [`Disk`], so that the loop never waits for it.
+//! Runs the jobs of a [`Disk`] on background threads, so that the event loop never waits for I/O.
 //!
-//! Responsible for order, group commit and telling what was done: batches that arrive while a sync
-//! runs share the next one. Snapshots have a thread of their own, so that writing a large one does
-//! not hold up commits. Not bounded here: a member has a bounded number of jobs under way.
+//! Log jobs run in order with group commit: batches that arrive during a sync share the next one.
+//! Snapshots have their own thread, so that writing a large one does not delay commits. The queues
+//! are unbounded, because a member limits the number of its jobs in flight.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,8 +16,8 @@ use crate::job::{Done, Job, Room};
 use crate::log::LogError;
 use crate::state_machine::StateMachine;
 
-/// How often room is looked for where the disk has none: often enough that nobody waits for long
-/// when there is some, and it costs one question (eyeballed).
+/// The interval between checks for free space on a full disk. An estimate: recovery is quick, and
+/// each check costs only one query.
 const ROOM_RETRY: Duration = Duration::from_millis(500);
 
 struct Queue<P> {
@@ -44,7 +44,8 @@ impl<P> Queue<P> {
         self.changed.notify_one();
     }
 
-    /// All jobs there are; waits for one as long as `idle` says. `None` after the end.
+    /// Takes all queued jobs, waiting for one as `idle` specifies. Returns `None` if it would wait
+    /// on a closed queue.
     fn take(&self, idle: Idle) -> Option<VecDeque<Job<P>>> {
         let mut jobs = self.lock();
         while jobs.0.is_empty() && idle != Idle::Return {
@@ -69,12 +70,13 @@ impl<P> Queue<P> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Idle {
     Wait,
-    /// Until room is looked for again.
+    /// Wait at most until the next check for free space.
     WaitForRoom,
     Return,
 }
 
-/// The threads of one member's folder. Dropping it finishes the jobs that were given and ends them.
+/// The disk threads of one member. Dropping this value finishes the queued jobs and joins the
+/// threads.
 pub struct DiskThread<P> {
     log: Arc<Queue<P>>,
     snapshots: Arc<Queue<P>>,
@@ -82,11 +84,13 @@ pub struct DiskThread<P> {
 }
 
 impl<P: Send + 'static> DiskThread<P> {
-    /// Starts the threads. `tell` is called on them with everything that was done, in order for
-    /// the log; it should queue it and wake the loop.
+    /// Starts the threads.
+    ///
+    /// The threads call `tell` with each result; results of log jobs arrive in order. `tell` should
+    /// queue the result and wake the event loop.
     ///
     /// # Errors
-    /// Where the operating system gives no thread.
+    /// If a thread cannot be spawned.
     pub fn start<S>(
         disk: Disk,
         tell: impl Fn(Done) + Send + Clone + 'static,
@@ -111,7 +115,7 @@ impl<P: Send + 'static> DiskThread<P> {
         Ok(())
     }
 
-    /// Gives a job to the threads; never blocks.
+    /// Queues a job. Never blocks.
     pub fn give(&self, job: Job<P>) {
         match job {
             Job::Persist(_) | Job::Compact { .. } => self.log.push(job),
@@ -125,7 +129,7 @@ impl<P> Drop for DiskThread<P> {
         self.log.close();
         self.snapshots.close();
         for thread in self.threads.drain(..) {
-            // A thread that panicked said so on standard error; there is nobody to tell here.
+            // A panic was already printed to standard error, and `drop` cannot report it.
             drop(thread.join());
         }
     }
@@ -142,8 +146,8 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
         for job in jobs {
             match job {
                 Job::Persist(batch) => batches.push(batch),
-                // It does not wait for room: it may make some. What it gives up is in a durable
-                // snapshot, so that nothing that waits here needs it.
+                // Compaction does not wait for space, because it may free some. It discards only
+                // entries that are in a durable snapshot, so no waiting batch needs them.
                 Job::Compact { through } => {
                     went = disk.perform(&mut batches, &mut done);
                     if went == Went::Badly || !disk.compact(through, &mut done) {
@@ -177,15 +181,15 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
     }
 }
 
-/// Whether a file was made ready where one was needed.
+/// The result of preparing the next log file.
 enum Prepared {
     Yes,
-    /// It failed; that matters only if it still fails when the file is needed.
+    /// Preparation failed. That matters only if it still fails when the file is needed.
     Later,
 }
 
-/// Makes the next file ready in time: when nobody waits, at the latest where the reserve begins,
-/// and as soon as there is room where there was none.
+/// Prepares the next log file ahead of time: when the queue is idle, at the latest when the current
+/// file reaches its reserve, and as soon as a full disk has space again.
 fn prepare(disk: &mut LogDisk, is_idle: bool, room: Room) -> Result<Prepared, (Room, String)> {
     let is_due = is_idle || room != Room::Enough || disk.log.needs_preparing();
     if !is_due || !disk.log.wants_preparing() {

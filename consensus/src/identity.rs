@@ -1,8 +1,8 @@
-//! Who a member's folder belongs to: cluster, member, and the log's shape.
+//! The identity file of a member's folder: the cluster, the member and the log's parameters.
 //!
-//! The file is written last when a folder is made, so its presence says that the folder is whole;
-//! a folder without it never votes. It does not change afterwards. That no two processes use one
-//! folder is the business of `node::data_folder` and its lock.
+//! The file is written last when a folder is created and never changes. Its presence proves that
+//! the folder is complete; a folder without it never votes. See `node::data_folder` for the lock
+//! that keeps two processes from using one folder.
 
 use std::path::Path;
 
@@ -15,29 +15,30 @@ pub(crate) const FILE: &str = "identity";
 
 const FORMAT: u64 = 1;
 
-/// Bytes of a log file: a few seconds of heavy load, so that making one is rare (eyeballed).
+/// The size of a log file. It holds an estimated few seconds of heavy load, so that files are
+/// rarely created.
 const LOG_FILE_BYTES: u32 = 16 << 20;
 
-/// What a member's folder is made with.
+/// The fixed identity of a member's folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
     pub cluster: ClusterId,
     /// The member.
     pub member: MemberId,
-    /// The log's.
+    /// The parameters of the log.
     pub shape: LogShape,
 }
 
 impl Identity {
-    /// A new member of a cluster, drawn from random bits.
+    /// Creates the identity of a new member. The log's seed is derived from `random`.
     #[must_use]
     pub fn new(cluster: ClusterId, member: MemberId, random: u128) -> Identity {
         let seed = (random ^ (random >> 64)) as u32;
         Identity { cluster, member, shape: LogShape { seed, file_bytes: LOG_FILE_BYTES } }
     }
 
-    /// Text, so that an operator can read it.
+    /// Encodes the identity as text, so that an operator can read it.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let body = format!(
             "format = {FORMAT}\ncluster = {}\nmember = {}\nlog_seed = {}\nlog_file_bytes = {}\n",
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_survives_its_encoding_and_a_changed_one_is_refused() {
+    fn an_identity_round_trips_and_a_corrupted_one_is_refused() {
         let identity = Identity::new(ClusterId(77), MemberId(12), 1 << 90 | 5);
         let bytes = identity.encode();
         let path = Path::new("identity");

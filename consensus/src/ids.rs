@@ -1,7 +1,7 @@
-//! Numbers that this crate's interface speaks of, one type for each idea.
+//! The numeric id types of this crate's interface.
 //!
-//! Log positions and incarnations are `proto::ids`'; what only a member and its driver know is
-//! here.
+//! These are the ids that only a member and its driver use. See `proto::ids` for log indices and
+//! incarnations.
 
 use std::fmt;
 
@@ -20,24 +20,25 @@ macro_rules! numbers {
 }
 
 numbers! {
-    /// A member: drawn when its folder is made, never used again after it was removed. Never 0.
+    /// The id of a member, generated when its folder is created. It is never 0, and is never reused
+    /// after the member is removed.
     MemberId;
-    /// One reign: at most one member leads in it.
+    /// A Raft term. At most one member leads in each term.
     Term;
-    /// Microseconds of the time that the log carries. It runs no faster than a clock, never goes
-    /// back, and stands still while nobody leads.
+    /// Log time in microseconds. It never runs faster than real time, never goes back, and stops
+    /// while there is no leader.
     LogTime;
-    /// The driver's own number of a request; it comes back with the answer. Not used twice within
-    /// an incarnation.
+    /// A request number that the driver chooses and gets back with the result. It must be unique
+    /// within an incarnation.
     Ticket;
-    /// One batch of changes to the log on disk, in the order of their making.
+    /// The number of a batch of log changes. Batches are numbered in the order of their creation.
     BatchId;
-    /// One sending of a snapshot to one member.
+    /// The id of one transfer of a snapshot to one member.
     TransferId;
 }
 
 impl MemberId {
-    /// A member's number from random bits; the caller brings the randomness.
+    /// Creates a member id from random bits that the caller supplies.
     #[must_use]
     pub const fn from_random(bits: u128) -> MemberId {
         let folded = (bits as u64) ^ ((bits >> 64) as u64);

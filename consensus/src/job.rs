@@ -1,6 +1,6 @@
-//! What a member asks of its disk, and what the disk answers.
+//! The jobs that a member gives to its disk, and their results.
 //!
-//! Values that logic makes and an edge carries out. Deliberately without any doing: `disk.rs` does.
+//! These are plain values that the logic creates. See `disk.rs` for their execution.
 
 use std::sync::Arc;
 
@@ -10,22 +10,21 @@ use raft::eraftpb::Entry;
 use crate::ids::{BatchId, Term, TransferId};
 use crate::logic::SnapshotHead;
 
-/// Work for the disk. Those that concern the log are done in order; a snapshot may be written
-/// beside them.
+/// Work for the disk. Log jobs run in order; snapshot jobs may run concurrently with them.
 #[derive(Clone, Debug)]
 pub enum Job<P> {
-    /// Make changes to the log durable. Answered by [`Done::Persisted`]. Several may be given
-    /// before the first is answered; they may share one sync.
+    /// Make changes to the log durable. Answered by [`Done::Persisted`]. Several batches may be in
+    /// flight, and they may share one sync.
     Persist(Batch),
-    /// Entries up to here are not needed any more. Not answered.
+    /// Discard log entries that are no longer needed. Not answered.
     Compact {
-        /// The last entry that may go.
+        /// The last entry that may be discarded.
         through: LogIndex,
     },
-    /// Write a snapshot of this member's own. Answered by [`Done::SnapshotWritten`] or
+    /// Write a snapshot of this member's state. Answered by [`Done::SnapshotWritten`] or
     /// [`Done::SnapshotFailed`].
     WriteSnapshot {
-        /// What stands beside the state.
+        /// The snapshot's metadata.
         head: SnapshotHead,
         /// The state.
         state: P,
@@ -35,35 +34,35 @@ pub enum Job<P> {
     StoreSnapshot {
         /// The last entry that it contains.
         index: LogIndex,
-        /// That entry's term.
+        /// The term of that entry.
         term: Term,
         /// The bytes of the file.
         content: Arc<Vec<u8>>,
     },
     /// Read a piece of a snapshot for another member. Answered by [`Done::SnapshotRead`].
     ReadSnapshot {
-        /// For which sending.
+        /// The transfer that needs the piece.
         transfer: TransferId,
-        /// Which snapshot.
+        /// The index of the snapshot's last entry.
         index: LogIndex,
-        /// Its last entry's term.
+        /// The term of that entry.
         term: Term,
-        /// First byte.
+        /// The offset of the piece.
         offset: u64,
-        /// How many bytes.
+        /// The length of the piece in bytes.
         length: usize,
     },
 }
 
-/// What the disk did. The driver hands it to the member as [`crate::Event::Disk`].
+/// The result of a disk job. The driver passes it to the member as [`crate::Event::Disk`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// This batch and all before it survive a power loss.
+    /// This batch and all earlier ones are durable.
     Persisted {
         /// The batch.
         batch: BatchId,
     },
-    /// A snapshot of this member's own is durable.
+    /// A snapshot of this member's state is durable.
     SnapshotWritten {
         /// The last entry that it contains.
         index: LogIndex,
@@ -76,50 +75,51 @@ pub enum Done {
         index: LogIndex,
     },
     /// A snapshot could not be written, for instance because the disk is full. Nothing is lost: the
-    /// log still has what it would have replaced.
+    /// log still has the entries that the snapshot would have replaced.
     SnapshotFailed {
-        /// Which.
+        /// The index of the snapshot's last entry.
         index: LogIndex,
-        /// Why.
+        /// The error text.
         error: String,
     },
     /// A piece of a snapshot.
     SnapshotRead {
-        /// For which sending.
+        /// The transfer that needs the piece.
         transfer: TransferId,
-        /// First byte.
+        /// The offset of the piece.
         offset: u64,
-        /// The piece; `None` where the snapshot is gone or cannot be read.
+        /// The piece; `None` if the snapshot was deleted or cannot be read.
         bytes: Option<Vec<u8>>,
     },
-    /// How much room the disk has for the log, where that changed.
+    /// The disk space available for the log has changed.
     Room {
-        /// How much.
+        /// The space that is available now.
         room: Room,
-        /// What the disk said.
+        /// The error text, if space is lacking.
         text: String,
     },
-    /// The log could not be written or synced. The member stops: after a failed sync nobody knows
-    /// what is on the disk, and a second sync may succeed without having written it.
+    /// The log could not be written or synced, and the member stops. After a failed sync the
+    /// content of the disk is unknown, and a second sync may succeed without writing the data.
     Failed {
-        /// Why.
+        /// The error text.
         error: String,
     },
 }
 
-/// How much room there is for the log.
+/// The disk space available for the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Room {
-    /// As much as is needed.
+    /// There is enough space.
     #[default]
     Enough,
-    /// The rest of the file in use, a few MiB, and none for another file.
+    /// Only the rest of the current log file is left, a few MiB. There is no space for another
+    /// file.
     Short,
-    /// None: what was given to the disk waits there until there is some.
+    /// No space is left. Submitted batches wait until space is freed.
     Gone,
 }
 
-/// What a crash must not take back of a member's vote, term and commit index.
+/// The term, vote and commit index that must survive a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HardState {
     pub(crate) term: u64,
@@ -127,31 +127,31 @@ pub(crate) struct HardState {
     pub(crate) commit: u64,
 }
 
-/// Changes to the log on disk that belong together.
+/// A set of changes to the log on disk that are written together.
 #[derive(Clone, Debug)]
 pub struct Batch {
     pub(crate) id: BatchId,
-    /// The log begins anew after a snapshot with this index and term.
+    /// If set, the log restarts after a snapshot with this index and term.
     pub(crate) reset: Option<(u64, u64)>,
     pub(crate) hard: HardState,
-    /// Consecutive. They replace whatever the log has from the first one's index on.
+    /// Consecutive entries. They replace all entries of the log from the first one's index on.
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Batch {
-    /// Its number, which [`Done::Persisted`] names.
+    /// Returns the id that [`Done::Persisted`] reports for this batch.
     #[must_use]
     pub fn id(&self) -> BatchId {
         self.id
     }
 
-    /// Bytes of the entries' content.
+    /// Returns the total size of the entries' data in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn entry_count(&self) -> usize {
         self.entries.len()

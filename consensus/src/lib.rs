@@ -1,25 +1,26 @@
-//! A replicated state machine as a library.
+//! A replicated state machine library based on Raft.
 //!
-//! A user brings a [`StateMachine`] and three things of its own: connections between the members,
-//! a clock, and a loop. [`Member`] decides and touches nothing of the world: it is handed an
-//! [`Event`] and the time, and names what must be done as [`Effect`]s. What concerns the disk is a
-//! [`Job`], carried out by [`Disk`] (in the same thread, as the simulator does) or by a
-//! [`DiskThread`] (as a service does); what it answers goes back as [`Event::Disk`].
+//! The user supplies a [`StateMachine`] and a *driver*: connections between the members, a clock
+//! and an event loop. A [`Member`] performs no I/O. It takes an [`Event`] and the current time, and
+//! returns [`Effect`]s for the driver to execute. Disk work is a [`Job`], which a [`Disk`] runs on
+//! the calling thread (as in the simulator) or a [`DiskThread`] runs in the background (as in a
+//! service). The result goes back to the member as [`Event::Disk`].
 //!
-//! Where to find what:
+//! Modules:
 //! - `state_machine`: the trait that a user implements.
-//! - `logic/`: the member. Elections and replication are the `raft` crate's, which no public item
-//!   names; forwarding, log time, reads, snapshots in pieces, membership and digests are ours.
+//! - `logic/`: the member. The `raft` crate provides elections and replication, and appears in no
+//!   public item. This crate adds forwarding, log time, reads, snapshot transfer, membership and
+//!   digest checks.
 //! - `log`: checksummed records in preallocated files, with recovery.
-//! - `snapshot`, `identity`, `record`: the other things in the folder.
-//! - `disk`, `disk_thread`: who carries out jobs, and how batches share one sync.
+//! - `snapshot`, `identity`, `record`: the other on-disk formats.
+//! - `disk`, `disk_thread`: job execution and group commit.
 //!
-//! `examples/bank` is a whole user: a state machine, a process around a member, clients, and kills.
+//! `examples/bank` is a complete example, with a state machine, a member process, clients and
+//! killed processes.
 //!
-//! What connections must promise: the messages of one sender arrive in the order in which they were
-//! sent, none twice, and none of an earlier connection after one of a later. Losing them is
-//! allowed. (A rejection that overtakes another makes the `raft` crate 0.7.0 stop with an
-//! assertion, tikv/raft-rs#557.)
+//! Connections may lose messages, but must deliver the messages of one sender in order and without
+//! duplicates. A message of an earlier connection must never arrive after one of a later
+//! connection. Reordered rejections trigger an assertion in `raft` 0.7.0.
 
 mod disk;
 mod disk_thread;

@@ -1,19 +1,21 @@
-//! The log on disk: checksummed records in preallocated files that are used again.
+//! The log on disk: checksummed records in preallocated, reusable files.
 //!
-//! Responsible for appending a record durably with one sync, for giving all records back after a
-//! crash, and for telling a torn end from damage. Not for what a record means: see `record`.
+//! This module appends a record durably with one sync, replays all records after a crash, and
+//! distinguishes a torn tail from damage. See `record` for the content of a record.
 //!
-//! A folder holds `log-N` with rising N. Each is filled with zeros and synced before it gets its
-//! name, so that a sync never waits for the file system to find room, and an old one is renamed to
-//! be a later one. A record is a head and its content, at a multiple of 8 bytes. Its checksum is
-//! seeded by the log's seed and N and covers a sequence number that contains N, so what an earlier
-//! use of the file left behind never validates. It also names the checksum of the record before
-//! it, so a missing record is seen even where a file ends.
+//! The folder holds files `log-N` with increasing N. A new file is filled with zeros and synced
+//! before it gets its name, so that later syncs never wait for the file system to allocate space.
+//! An old file is reused by renaming it.
 //!
-//! Every record is synced before the next is written. Hence only the last one can be torn, and a
-//! bad record that any good one follows is damage: the log then refuses to open and says where. A
-//! file shorter than the others was cut by something else than a crash and is refused too. (That
-//! the bytes of a good record survive a torn write beside them is asked of the disk.)
+//! A record is a header followed by its content, aligned to 8 bytes. Its checksum is seeded with
+//! the log's seed and N, and covers a sequence number that contains N. Stale records in a reused
+//! file therefore never validate. Each record also holds the checksum of its predecessor, so a
+//! missing record is detected even at the end of a file.
+//!
+//! Every record is synced before the next is written, so only the last record can be torn. A bad
+//! record that is followed by a good one is damage: the log then refuses to open and reports the
+//! position. A file that is too short is also refused, because a crash cannot truncate it. The log
+//! assumes that a torn write does not corrupt an adjacent good record.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,14 +29,14 @@ use proto::ids::LogIndex;
 /// Zeros are written in pieces of this size.
 const ZEROS: usize = 1 << 20;
 
-/// Room on the disk that a new file of the log leaves to others: to snapshots and to the small
+/// The free space that must remain after a new log file is created, for snapshots and for the small
 /// files that a process needs to start.
 const ROOM_LEFT: u64 = 1 << 20;
 
-/// Old files that are kept for later use instead of being removed, beside the one in use.
+/// The maximum number of old files that are kept for reuse, in addition to the current file.
 const SPARE_FILES: usize = 2;
 
-/// Records begin at multiples of this, so that looking for one after damage tries fewer places.
+/// The alignment of records. It reduces the offsets to try when scanning for a record after damage.
 const ALIGNMENT: usize = 8;
 
 const HEAD: usize = size_of::<Head>();
@@ -44,48 +46,49 @@ const UNNAMED: &str = "new-log";
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C, packed)]
 struct Head {
-    /// Number of the file in the upper half, number of the record in it in the lower.
+    /// The file number in the upper half, and the record's number within the file in the lower
+    /// half.
     sequence: u64,
     /// Bytes of content.
     length: u32,
-    /// Checksum of the record before; 0 for the first of all.
+    /// The checksum of the previous record; 0 for the first record of the log.
     previous: u32,
     /// CRC32C, seeded per file, of the fields above and the content.
     check: u32,
     zero: u32,
 }
 
-/// What does not change in a log's life; kept in the identity file.
+/// The fixed parameters of a log, stored in the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogShape {
-    /// Random; makes the records of this log valid in no other.
+    /// A random checksum seed, which makes this log's records invalid in any other log.
     pub seed: u32,
-    /// Bytes of each file. A larger record makes its file longer.
+    /// The size of each file in bytes. A larger record extends its file.
     pub file_bytes: u32,
 }
 
-/// Why a log cannot be used.
+/// An error in opening or writing a log.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The disk said no.
+    /// An I/O operation failed.
     #[error("{operation} in {}", folder.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The log's folder.
         folder: PathBuf,
-        /// What the disk said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// There is no room for another file. Nothing was changed.
+    /// The disk has no space for another file. The log is unchanged.
     #[error("no room in {}: {source}", folder.display())]
     NoRoom {
         /// The log's folder.
         folder: PathBuf,
-        /// What the disk said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A record is damaged, and it is not the last one: what was durable once is not there.
+    /// Durable data was lost: a record other than the last one is damaged or missing.
     #[error(
         "{} is damaged at byte {offset}: {text}. Restore the folder from a copy, or remove this \
          member from the cluster and let it join again with an empty folder", path.display()
@@ -93,22 +96,22 @@ pub enum LogError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The offset of the damage in the file.
         offset: u64,
-        /// What is wrong.
+        /// A description of the problem.
         text: String,
     },
 }
 
-/// A file that is full.
+/// A full log file.
 #[derive(Debug)]
 struct Older {
     number: u32,
-    /// Highest entry in it; 0 for none.
+    /// The highest entry index in the file; 0 if it has no entries.
     highest: u64,
 }
 
-/// An open log. Everything here blocks.
+/// An open log. All methods block.
 pub struct Log {
     files: Arc<dyn Files>,
     folder: PathBuf,
@@ -120,17 +123,17 @@ pub struct Log {
     count: u32,
     /// Checksum of the last record.
     previous: u32,
-    /// Highest entry in the current file.
+    /// The highest entry index in the current file.
     highest: u64,
-    /// Files after the current one that are ready for use.
+    /// The numbers of the files after the current one that are ready for use.
     ready: VecDeque<u32>,
     buffer: Vec<u8>,
     failed: bool,
 }
 
-/// Records found in one file.
+/// The result of scanning one file.
 struct Found {
-    /// Where the last record begins.
+    /// The offset of the last record.
     last: u64,
     end: u64,
     count: u32,
@@ -148,7 +151,8 @@ fn check(shape: LogShape, number: u32, head: &Head, content: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(seed, covered), content)
 }
 
-/// The record at an offset, if there is a good one with at least this number.
+/// Returns the record at `offset` if it is valid and its number within the file is at least
+/// `at_least`.
 fn record_at(
     shape: LogShape,
     number: u32,
@@ -167,8 +171,10 @@ fn record_at(
     (check(shape, number, &head, content) == head.check).then_some((head, content))
 }
 
-/// True for a file that held one long record and was cut to the usual length. Version 0.1.0 does
-/// that before it renames a file for reuse, and a crash may come between. A snapshot has the record.
+/// Returns true if the file held one oversized record and was truncated to the normal size.
+///
+/// Version 0.1.0 truncates such a file before it renames the file for reuse, and may crash in
+/// between. A snapshot covers the lost record.
 fn is_cut_for_reuse(shape: LogShape, number: u32, bytes: &[u8]) -> bool {
     let head = bytes.get(..HEAD).map(bytemuck::pod_read_unaligned::<Head>);
     bytes.len() == shape.file_bytes as usize
@@ -187,10 +193,10 @@ fn number_of(name: &Path) -> Option<u32> {
 }
 
 impl Log {
-    /// Makes an empty log in a folder, removing what an interrupted attempt left there.
+    /// Creates an empty log in `folder`, removing any files left by an interrupted attempt.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If an I/O operation fails.
     pub fn create(files: &dyn Files, folder: &Path, shape: LogShape) -> Result<(), LogError> {
         let failed =
             |operation| move |source| LogError::Io { operation, folder: folder.to_owned(), source };
@@ -201,12 +207,13 @@ impl Log {
         make_file(files, folder, shape, 1).map_err(failed("create the first file"))
     }
 
-    /// Opens the log of a folder and hands over the content of each record, oldest first. `each`
-    /// answers the highest entry in it (0 for none), or what is wrong with it.
+    /// Opens the log in `folder` and calls `each` with the content of every record, oldest first.
+    ///
+    /// `each` returns the highest entry index in the record (0 for none), or a description of the
+    /// problem.
     ///
     /// # Errors
-    /// [`LogError::Damaged`] where something durable is not there any more or `each` refuses;
-    /// else what the disk says.
+    /// [`LogError::Damaged`] if durable data is missing or `each` fails. Otherwise an I/O error.
     pub fn open(
         files: Arc<dyn Files>,
         folder: &Path,
@@ -256,8 +263,8 @@ impl Log {
         let (number, found) = ended.expect("the first file always counts");
         let path = folder.join(name(number));
         let current = files.open(&path, Open::Existing).map_err(failed("open"))?;
-        // A process that was killed may have left a record and names that only the system's memory
-        // holds. What was read here counts as durable from now on, so it must be.
+        // A killed process may have left a record and directory entries that exist only in the page
+        // cache. Everything read here counts as durable from now on, so sync it.
         write_again(&*current, found.last..found.end).map_err(failed("sync the last file"))?;
         files.sync_dir(folder).map_err(failed("sync the folder"))?;
         Ok(Log {
@@ -277,16 +284,16 @@ impl Log {
         })
     }
 
-    /// Appends one record; when this returns it survives a power loss. `highest` is the highest
-    /// entry in it, 0 for none. Costs one write and one sync, except where a file is full and none
-    /// is ready.
+    /// Appends one record durably. `highest` is the highest entry index in it, or 0 for none.
+    ///
+    /// This costs one write and one sync, unless the current file is full and no other is ready.
     ///
     /// # Errors
-    /// [`LogError::NoRoom`], after which the same record can be tried again; else what the disk
-    /// says, and the log must not be used any more then.
+    /// [`LogError::NoRoom`], after which the same record can be retried. After any other I/O error
+    /// the log must not be used again.
     ///
     /// # Panics
-    /// If it is used after such an error, or with 4 GiB of content.
+    /// If it is called after such an error, or with 4 GiB of content or more.
     pub fn append(&mut self, content: &[u8], highest: LogIndex) -> Result<(), LogError> {
         assert!(!self.failed, "a log is not used after an error");
         let size = padded(HEAD + content.len()) as u64;
@@ -297,7 +304,7 @@ impl Log {
         let appended = self.try_append(content, highest, is_full);
         match appended {
             Ok(true) => Ok(()),
-            // Nothing of it counts, and what comes next is written over it.
+            // The partial record is invalid, and the next append overwrites it.
             Ok(false) => Err(self.no_room(io::ErrorKind::StorageFull.into())),
             Err(source) => {
                 self.failed = true;
@@ -306,7 +313,8 @@ impl Log {
         }
     }
 
-    /// Answers false where a record that is longer than a file finds no room.
+    /// Writes and syncs a record. Returns false if the disk has no space for a record that is
+    /// longer than a file.
     fn try_append(&mut self, content: &[u8], highest: LogIndex, is_full: bool) -> io::Result<bool> {
         let length = u32::try_from(content.len()).expect("a record below 4 GiB");
         let size = padded(HEAD + content.len()) as u64;
@@ -325,7 +333,7 @@ impl Log {
             written => written?,
         }
         self.current.sync_data()?;
-        // One huge record does not keep its memory.
+        // Release the memory after a huge record.
         self.buffer.shrink_to(4 * ZEROS);
         self.offset += size;
         self.count += 1;
@@ -334,23 +342,24 @@ impl Log {
         Ok(true)
     }
 
-    /// True where the next file should be made ready now, so that filling this one costs nothing.
+    /// Returns true if the next file should be prepared now, so that switching to it causes no
+    /// delay.
     #[must_use]
     pub fn wants_preparing(&self) -> bool {
         !self.failed && self.ready.is_empty() && self.offset > u64::from(self.shape.file_bytes) / 2
     }
 
-    /// True where the next file must be made ready now, however much there is to do: what is left
-    /// of this one is the reserve of a disk without room.
+    /// Returns true if the next file must be prepared now, even under load. The rest of the current
+    /// file is the reserve for a full disk.
     #[must_use]
     pub fn needs_preparing(&self) -> bool {
         self.wants_preparing() && self.offset > u64::from(self.shape.file_bytes) / 4 * 3
     }
 
-    /// Makes the next file ready; for moments without other work.
+    /// Prepares the next file. Meant to be called when the disk is idle.
     ///
     /// # Errors
-    /// [`LogError::NoRoom`], or what the disk says; the log stays usable.
+    /// [`LogError::NoRoom`] or an I/O error. The log stays usable.
     pub fn prepare(&mut self) -> Result<(), LogError> {
         if self.ready.is_empty() {
             let number = self.number + 1;
@@ -364,7 +373,7 @@ impl Log {
         Ok(())
     }
 
-    /// Goes on in the next file, which is ready.
+    /// Switches to the next file, which must be ready.
     fn next_file(&mut self) -> io::Result<()> {
         let number = self.number + 1;
         self.ready.pop_front();
@@ -378,12 +387,14 @@ impl Log {
         Ok(())
     }
 
-    /// Gives up the oldest files as far as they hold no entry above `through`. Some are kept for
-    /// later use. The file with the last record is never given up: where the current one is empty,
-    /// because its first record found no room, that is the one before it.
+    /// Discards the oldest files as long as they hold no entry above `through`. Some are kept for
+    /// reuse.
+    ///
+    /// The file with the last record is never discarded. That is the previous file if the current
+    /// one is empty because its first record did not fit on the disk.
     ///
     /// # Errors
-    /// What the disk says. The log must not be used any more then.
+    /// If an I/O operation fails. The log must not be used again afterwards.
     pub fn compact(&mut self, through: LogIndex) -> Result<(), LogError> {
         let kept = usize::from(self.count == 0);
         while self.older.len() > kept
@@ -399,7 +410,8 @@ impl Log {
         Ok(())
     }
 
-    /// Each change of a name is durable before the next, so that a crash never leaves a gap.
+    /// Deletes an old file or renames it for reuse. Each directory change is synced before the
+    /// next, so that a crash never leaves a gap in the file numbers.
     fn retire(&mut self, number: u32) -> io::Result<()> {
         let path = self.folder.join(name(number));
         if self.ready.len() >= SPARE_FILES {
@@ -410,7 +422,8 @@ impl Log {
         let spare = self.folder.join(name(next));
         self.files.rename(&path, &spare)?;
         self.files.sync_dir(&self.folder)?;
-        // Only under its new name: under the old one a cut record would look like damage.
+        // Truncate only after the rename. Under the old name, a truncated record would look like
+        // damage.
         let file = self.files.open(&spare, Open::Existing)?;
         if file.len()? > u64::from(self.shape.file_bytes) {
             file.set_len(u64::from(self.shape.file_bytes))?;
@@ -420,7 +433,7 @@ impl Log {
         Ok(())
     }
 
-    /// Number of files with records.
+    /// Returns the number of files in use.
     #[must_use]
     pub fn file_count(&self) -> usize {
         self.older.len() + 1
@@ -435,7 +448,7 @@ impl Log {
     }
 }
 
-/// The numbers of a folder's files, sorted. Removes a file that was being made.
+/// Returns the sorted numbers of the log files in `folder`. Removes an incomplete new file.
 fn take_stock(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
     let mut numbers = Vec::new();
     for found in files.list(folder)? {
@@ -449,8 +462,8 @@ fn take_stock(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
     Ok(numbers)
 }
 
-/// Makes a file of zeros that is durable, as is its name. Where there is no room for it, no room is
-/// taken.
+/// Durably creates a zero-filled log file. If the file does not fit on the disk, no space stays
+/// allocated.
 fn make_file(files: &dyn Files, folder: &Path, shape: LogShape, number: u32) -> io::Result<()> {
     let (free, needed) = (files.free_bytes(folder)?, u64::from(shape.file_bytes) + ROOM_LEFT);
     if free < needed {
@@ -460,7 +473,7 @@ fn make_file(files: &dyn Files, folder: &Path, shape: LogShape, number: u32) -> 
     let unnamed = folder.join(UNNAMED);
     let made = fill_file(files, &unnamed, shape);
     if made.is_err() {
-        // What is left of it would only make the disk fuller; it is removed at the next start else.
+        // The partial file only wastes space. If removal fails, the next start removes it.
         let _ = files.remove(&unnamed);
     }
     made?;
@@ -481,8 +494,8 @@ fn fill_file(files: &dyn Files, unnamed: &Path, shape: LogShape) -> io::Result<(
     file.sync_data()
 }
 
-/// Reads the records of one file up to the first place without a good one, and makes sure that no
-/// good one follows. `previous` is the checksum that the first one must name, if known.
+/// Reads the records of one file up to the first invalid one, and checks that no valid record
+/// follows. `previous` is the checksum that the first record must refer to, if known.
 fn read_file(
     shape: LogShape,
     path: &Path,

@@ -1,8 +1,8 @@
-//! Carries out committed entries.
+//! Applies committed entries.
 //!
-//! Responsible for the order of things within one entry: the fence of terms, log time, the state
-//! machine or the configuration, and the answer to whoever asked here. Everything that changes the
-//! state depends on the entry alone, so that all members do the same.
+//! For each entry, the member checks the proposer's term, advances log time, updates the state
+//! machine or the configuration, and then answers the local request, if any. Every state change
+//! depends only on the entry, so that all members make the same change.
 
 use std::ops::Range;
 
@@ -21,7 +21,7 @@ use super::storage::size;
 use crate::ids::Ticket;
 use crate::state_machine::{Applied, RestoreError, StateMachine};
 
-/// The state within a snapshot's bytes.
+/// Restores the state machine from the range `state` of a snapshot's bytes.
 pub(super) fn restore<S: StateMachine>(
     content: &[u8],
     state: Range<usize>,
@@ -40,7 +40,8 @@ impl<S: StateMachine> Member<S> {
             for ticket in self.pending.end_before(entry.term) {
                 effects.push(Effect::Failed { ticket, failure: Failure::Dropped });
             }
-            // A leader answers reads only after it committed in its term.
+            // A leader answers reads only after it has committed an entry in its term, so retry
+            // them now.
             self.reads.ask_again();
         }
         match entry.get_entry_type() {
@@ -50,7 +51,7 @@ impl<S: StateMachine> Member<S> {
                 }
             }
             EntryType::EntryConfChangeV2 => self.apply_change(entry, effects),
-            // Nobody makes these.
+            // This crate never proposes such entries.
             EntryType::EntryConfChange => {}
         }
     }
@@ -78,7 +79,8 @@ impl<S: StateMachine> Member<S> {
                     self.halt(HaltReason::Differs { index }, effects);
                 }
             }
-            // Stands in a change's context, not in an entry of its own.
+            // This kind occurs only in the context of a configuration change, never in a normal
+            // entry.
             Kind::Change => {}
         }
     }
@@ -94,7 +96,7 @@ impl<S: StateMachine> Member<S> {
 
     fn apply_change(&mut self, entry: &Entry, effects: &mut Vec<EffectOf<S>>) {
         let Ok(raft_change) = ConfChangeV2::parse_from_bytes(&entry.data) else { return };
-        // Raft leaves a joint configuration by an empty change of its own.
+        // Raft leaves a joint configuration by proposing an empty change itself.
         let leaves = raft_change.changes.is_empty();
         let stamped = fenced(&raft_change.context, entry.term);
         if stamped.is_none() && !leaves {
@@ -103,7 +105,7 @@ impl<S: StateMachine> Member<S> {
         let configuration = match self.node.apply_conf_change(&raft_change) {
             Ok(configuration) => Configuration::from(&configuration),
             Err(error) => {
-                // The same at every member: the configuration stays.
+                // Every member gets the same error, so all keep the old configuration.
                 tracing::warn!(%error, index = entry.index, "a change of members is impossible");
                 if let Some(ticket) = stamped.and_then(|stamped| self.asked_here(&stamped)) {
                     let failure = Failure::Refused;
@@ -113,7 +115,8 @@ impl<S: StateMachine> Member<S> {
             }
         };
         if self.is_leader() && self.node.raft.prs().get(self.me.0).is_none() {
-            // It came to lead while it was leaving. Raft would panic on its next entry.
+            // This member became leader while it was being removed. Raft would panic on its next
+            // entry.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, raft::INVALID_ID);
         }
@@ -127,7 +130,7 @@ impl<S: StateMachine> Member<S> {
         }
         self.configure(configuration);
         effects.push(Effect::MembersChanged { members: self.members.clone() });
-        // A change in two steps is done after the second.
+        // A change with a joint configuration completes only after the second step.
         let asked = stamped.map(|stamped| stamped.origin).filter(|origin| self.is_mine(*origin));
         let ticket = asked.map(|origin| origin.ticket).or_else(|| self.leaving.take());
         if self.configuration.is_joint() {
@@ -152,7 +155,7 @@ impl<S: StateMachine> Member<S> {
         (origin.member, origin.incarnation) == (self.me, self.config.incarnation.0)
     }
 
-    /// The ticket of an entry that somebody waits for at this member.
+    /// Removes and returns the entry's ticket if the request is pending at this member.
     fn asked_here(&mut self, stamped: &Stamped<'_>) -> Option<Ticket> {
         let origin = stamped.origin;
         (self.is_mine(origin) && self.pending.remove(origin.ticket)).then_some(origin.ticket)
@@ -165,8 +168,10 @@ impl<S: StateMachine> Member<S> {
     }
 }
 
-/// An entry of ours, if its proposer led when it was put into the log. Raft lets a follower pass on
-/// what a deposed leader proposed; such an entry has no effect anywhere.
+/// Decodes a stamped entry, unless it was proposed in a term other than `term`.
+///
+/// Raft lets a follower forward the proposal of a deposed leader. Every member ignores such an
+/// entry.
 pub(super) fn fenced(bytes: &[u8], term: u64) -> Option<Stamped<'_>> {
     Stamped::decode(bytes).filter(|stamped| stamped.proposer_term == term)
 }
@@ -177,7 +182,7 @@ mod tests {
     use crate::ids::{LogTime, MemberId};
 
     #[test]
-    fn what_a_deposed_leader_proposed_has_no_effect_in_another_term() {
+    fn a_proposal_of_a_deposed_leader_has_no_effect_in_another_term() {
         let origin = Origin { member: MemberId(1), incarnation: 1, ticket: Ticket(1) };
         let (kind, log_time, body) = (Kind::Command, LogTime(1), &b"command"[..]);
         let stamped = Stamped { kind, origin, proposer_term: 4, log_time, body };

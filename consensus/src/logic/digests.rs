@@ -1,8 +1,8 @@
-//! Members compare digests of their states, so that one that went another way stops.
+//! Digest checks, which stop a member whose state has diverged.
 //!
-//! At a mark in the log every member computes its digest and sends it to the leader, which puts the
-//! majority's into the log as a verdict. Responsible for the bookkeeping only: what a mark and a
-//! verdict look like in the log is `entry`'s.
+//! At a digest check in the log, every member computes the digest of its state and sends it to the
+//! leader. The leader appends the majority's digest to the log as a verdict. This module does only
+//! the bookkeeping; see `entry` for the format of both entries.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,17 @@ pub(super) struct Mark {
     pub(super) digest: [u8; 32],
 }
 
-/// What a member remembers of marks.
+/// A member's state of the digest checks.
 #[derive(Debug)]
 pub(super) struct Digests {
     every: Duration,
-    /// When the last mark was applied or proposed.
+    /// The time at which the last digest check was applied or proposed.
     since: Instant,
-    /// Whether a command was applied since the last mark: an idle cluster writes nothing.
+    /// True if a command was applied since the last digest check. An idle cluster writes no checks.
     stale: bool,
     last: Option<Mark>,
-    /// At the leader: what others have at the last mark. Bounded by the number of members.
+    /// On the leader, the other members' digests at the last check. Bounded by the number of
+    /// members.
     others: BTreeMap<MemberId, [u8; 32]>,
     judged: bool,
 }
@@ -37,12 +38,13 @@ impl Digests {
         Digests { every, since: now, stale: false, last: None, others, judged: false }
     }
 
-    /// A command was applied.
+    /// Records that a command was applied.
     pub(super) fn command_applied(&mut self) {
         self.stale = true;
     }
 
-    /// Whether the leader should propose a mark now; counts as proposed then.
+    /// Returns true if the leader should propose a digest check now, and if so restarts the
+    /// interval.
     pub(super) fn is_mark_due(&mut self, now: Instant) -> bool {
         let due = self.stale && now.since(self.since) >= self.every;
         if due {
@@ -51,7 +53,7 @@ impl Digests {
         due
     }
 
-    /// A mark was applied.
+    /// Records this member's digest at a newly applied check.
     pub(super) fn marked(&mut self, mark: Mark, now: Instant) {
         self.last = Some(mark);
         self.since = now;
@@ -60,14 +62,15 @@ impl Digests {
         self.judged = false;
     }
 
-    /// At the leader: another member's digest arrived.
+    /// Records another member's digest on the leader.
     pub(super) fn told(&mut self, from: MemberId, mark: Mark) {
         if self.last.is_some_and(|last| last.index == mark.index) {
             self.others.insert(from, mark.digest);
         }
     }
 
-    /// At the leader: the verdict, once more than half of the voters agree; answered once.
+    /// Returns the verdict when more than half of the voters agree, at most once per check. Called
+    /// on the leader.
     pub(super) fn judge(&mut self, me: MemberId, voters: &[u64]) -> Option<Mark> {
         let mine = self.last.filter(|_| !self.judged)?;
         let mut counts: BTreeMap<[u8; 32], usize> = BTreeMap::new();
@@ -83,8 +86,8 @@ impl Digests {
         Some(Mark { index: mine.index, digest })
     }
 
-    /// Whether a verdict contradicts what this member had. One about a mark that it has not seen,
-    /// because a snapshot carried it past, does not.
+    /// Returns true if the verdict contradicts this member's digest. Returns false for a check that
+    /// the member skipped by installing a snapshot.
     pub(super) fn contradicts(&self, verdict: Mark) -> bool {
         self.last.is_some_and(|last| last.index == verdict.index && last.digest != verdict.digest)
     }
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_majority_decides_also_against_the_leader() {
+    fn the_majority_decides_even_against_the_leader() {
         let mut digests = Digests::new(Duration(10), Instant(0));
         assert!(!digests.is_mark_due(Instant(20)), "nothing was applied");
         digests.command_applied();

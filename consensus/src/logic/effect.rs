@@ -1,6 +1,4 @@
-//! What happens to a member and what it wants done.
-//!
-//! The closed enums of the member's interface, and its settings. Deliberately without any doing.
+//! The types of a member's interface: its settings, events, effects and errors.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,32 +11,34 @@ use crate::ids::{MemberId, Term, Ticket};
 use crate::job::{Done, Job};
 use crate::state_machine::RestoreError;
 
-/// How a member behaves. [`Config::default`] has the values for production.
+/// The settings of a member. [`Config::default`] has the production values.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Which start of the folder this is; never the same twice, so that an answer to a request of
-    /// an earlier start is not taken for one to a request of this.
+    /// The number of this start of the member. It must never repeat, so that a reply to a request
+    /// of an earlier start is not mistaken for a reply to a current one.
     pub incarnation: Incarnation,
     /// Raft's unit of time.
     pub tick: Duration,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
-    /// Ticks without a leader after which an election begins, at least; less than twice as many at
-    /// most.
+    /// The minimum number of ticks without a leader before an election starts. The actual timeout
+    /// is less than twice this value.
     pub election_ticks: usize,
     /// Bytes of applied entries after which a snapshot is taken.
     pub snapshot_after_bytes: usize,
-    /// Bytes of entries that are kept in memory behind a snapshot, so that a member which lags a
-    /// little is not sent a snapshot.
+    /// Bytes of entries before the latest snapshot that stay in memory, so that a slightly lagging
+    /// member does not need a snapshot.
     pub trailing_bytes: usize,
-    /// Requests that may wait at this member; more are answered [`Failure::Busy`].
+    /// The maximum number of pending requests at this member. Further requests fail with
+    /// [`Failure::Busy`].
     pub pending_max: usize,
-    /// Bytes of their commands.
+    /// The maximum total size of the pending commands in bytes.
     pub pending_bytes_max: usize,
-    /// After this an invoke whose fate is not known ends as [`Failure::Unknown`], and a read that
-    /// found no leader as [`Failure::NoLeader`].
+    /// The request timeout. After it, a command with an unknown outcome fails with
+    /// [`Failure::Unknown`], and a read that found no leader fails with [`Failure::NoLeader`].
     pub patience: Duration,
-    /// How often members compare the digests of their states, if anything was applied meanwhile.
+    /// The interval between digest checks. A check happens only if a command was applied since the
+    /// last one.
     pub digest_every: Duration,
 }
 
@@ -59,159 +59,160 @@ impl Default for Config {
     }
 }
 
-/// Something that happened.
+/// An input to a member.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The deadline came, or nothing in particular.
+    /// Time has passed, for instance up to the member's deadline.
     Tick,
-    /// Bytes that another member's [`Effect::Send`] named. Whoever hands them in has checked that
-    /// they come from that member.
+    /// A message from another member's [`Effect::Send`]. The driver must have verified the sender.
     Message {
-        /// Who sent them.
+        /// The sender.
         from: MemberId,
-        /// What.
+        /// The message.
         bytes: Vec<u8>,
     },
-    /// What was sent to a member may have been lost: its connection ended or overflowed.
+    /// Messages to this member may have been lost, because its connection closed or overflowed.
     Unreachable(MemberId),
-    /// Somebody wants a command carried out. Ends in [`Effect::Completed`] or [`Effect::Failed`].
+    /// A request to apply a command. Ends in [`Effect::Completed`] or [`Effect::Failed`].
     Invoke {
-        /// The driver's number for it.
+        /// The driver's number for the request.
         ticket: Ticket,
-        /// For the state machine; at most [`Member::COMMAND_BYTES`](super::Member::COMMAND_BYTES).
+        /// The command for the state machine; at most
+        /// [`Member::COMMAND_BYTES`](super::Member::COMMAND_BYTES).
         command: Vec<u8>,
     },
-    /// Somebody wants to read a state that contains everything that was acknowledged before. Ends
-    /// in [`Effect::ReadReady`] or [`Effect::Failed`].
+    /// A request to read a state that includes every command acknowledged so far. Ends in
+    /// [`Effect::ReadReady`] or [`Effect::Failed`].
     Read {
-        /// The driver's number for it.
+        /// The driver's number for the request.
         ticket: Ticket,
     },
-    /// As [`Event::Read`], but a leader may keep it until its next heartbeat or another read. An idle
-    /// cluster then sends no messages for it.
+    /// Like [`Event::Read`], but a leader may delay it until its next heartbeat or another read. An
+    /// idle cluster then sends no extra messages for it.
     PatientRead {
-        /// The driver's number for it.
+        /// The driver's number for the request.
         ticket: Ticket,
     },
-    /// Somebody wants other members. Ends in [`Effect::Changed`] or [`Effect::Failed`].
+    /// A request to change the membership. Ends in [`Effect::Changed`] or [`Effect::Failed`].
     ChangeMembers {
-        /// The driver's number for it.
+        /// The driver's number for the request.
         ticket: Ticket,
-        /// What to change.
+        /// The change.
         change: MemberChange,
     },
-    /// This member should stop leading in favour of `to`, or of the voter that lags least. Does
-    /// nothing where it does not lead.
+    /// A request to transfer leadership to `to`, or to the voter that lags least. Ignored if this
+    /// member is not the leader.
     Transfer {
         /// The next leader.
         to: Option<MemberId>,
     },
-    /// The disk did something.
+    /// A disk job has finished, or the free space has changed.
     Disk(Done),
 }
 
-/// Something to be done, in the order given.
+/// An action that the driver must execute. Effects must be executed in order.
 #[derive(Clone, Debug)]
 pub enum Effect<O, P> {
-    /// Send bytes to a member. They may be lost, but must not overtake each other.
+    /// Send a message to a member. Messages may be lost, but must not be reordered.
     Send {
-        /// To whom.
+        /// The recipient.
         to: MemberId,
-        /// What.
+        /// The message.
         bytes: Vec<u8>,
     },
     /// Work for the disk.
     Disk(Job<P>),
-    /// A command was carried out. Its effect survives whatever a majority survives.
+    /// A command was applied. It survives any failure that a majority of the members survives.
     Completed {
-        /// The driver's number.
+        /// The driver's number for the request.
         ticket: Ticket,
-        /// Where it stands in the log.
+        /// The log index of the command.
         index: LogIndex,
-        /// What it answered.
+        /// The output of the state machine.
         output: O,
     },
-    /// The members were changed, or were already so.
+    /// The membership was changed, or already was as requested.
     Changed {
-        /// The driver's number.
+        /// The driver's number for the request.
         ticket: Ticket,
         /// Log index of the configuration.
         index: LogIndex,
     },
-    /// A request ends without an answer.
+    /// A request failed.
     Failed {
-        /// The driver's number.
+        /// The driver's number for the request.
         ticket: Ticket,
-        /// What is known about it.
+        /// The reason, which also shows whether the request may have had an effect.
         failure: Failure,
     },
-    /// The state now contains all that was acknowledged before the read was asked for.
+    /// The state now includes every command that was acknowledged before the read was requested.
     ReadReady {
-        /// The driver's number.
+        /// The driver's number for the request.
         ticket: Ticket,
         /// The state is at least at this index.
         index: LogIndex,
     },
-    /// Entries up to here are applied.
+    /// More entries were applied.
     Applied {
-        /// The last of them.
+        /// The index of the last applied entry.
         through: LogIndex,
     },
-    /// The whole state was replaced by a snapshot of the leader's; what was derived from it must
-    /// be derived anew.
+    /// A snapshot from the leader replaced the whole state. The driver must rebuild any data
+    /// derived from the state.
     Installed {
-        /// The last entry that it contains.
+        /// The last entry in the snapshot.
         index: LogIndex,
     },
-    /// Another leader, term or role than before.
+    /// The leader, the term or this member's role has changed.
     LeaderChanged {
-        /// Who leads, if anybody is known to.
+        /// The leader, if known.
         leader: Option<MemberId>,
-        /// In which term.
+        /// The current term.
         term: Term,
-        /// What this member is.
+        /// This member's role.
         role: Role,
     },
-    /// Other members than before: connect to them. The first effect of all says who they are at the
-    /// start. This member itself may be missing from it: it was removed, or is about to join.
+    /// The membership has changed, and the driver should connect to the members. A member's first
+    /// effect always reports the initial membership.
     MembersChanged {
-        /// All, this one included.
+        /// All members. This member is missing if it was removed or has not joined yet.
         members: BTreeMap<MemberId, MemberInfo>,
     },
-    /// The member has stopped and reacts to nothing any more. The process should end.
+    /// The member has stopped and ignores all further events. The process should exit.
     Halt {
-        /// Why.
+        /// The reason.
         reason: HaltReason,
     },
 }
 
-/// Why a request ended without an answer.
+/// The reason why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
-    /// There is no leader, or it changed before it accepted. It had no effect.
-    NoLeader,
-    /// Too much is waiting, leadership is being handed over, or another change of members is under
-    /// way. It had no effect.
-    Busy,
-    /// It was accepted by a leader that was deposed, and the next one does not have it. It had no
+    /// There is no leader, or the leader changed before it accepted the request. The request had no
     /// effect.
+    NoLeader,
+    /// Too many requests are pending, a leadership transfer is in progress, or another membership
+    /// change is in progress. The request had no effect.
+    Busy,
+    /// A leader accepted the request but was deposed, and the next leader does not have the entry.
+    /// The request had no effect.
     Dropped,
-    /// The disk of the leader is full, and it could not hand leadership over. It had no effect.
+    /// The leader's disk is full, and it could not transfer leadership. The request had no effect.
     NoRoom,
-    /// The command is too long. It had no effect.
+    /// The command is too long. The request had no effect.
     TooLarge,
-    /// This change of members cannot be made: it would leave no voter, or promotes a stranger. It
-    /// had no effect.
+    /// The membership change is invalid: it would leave no voter, or it promotes an unknown member.
+    /// The request had no effect.
     Refused,
-    /// The member that should become a voter lags too far behind. It had no effect.
+    /// The member to be promoted lags too far behind. The request had no effect.
     Behind,
-    /// It may have had its effect, or may still have it. Whoever repeats it must be recognised by
-    /// the state machine.
+    /// The request may have taken effect, or may still do so. If the caller repeats it, the state
+    /// machine must detect the duplicate.
     Unknown,
 }
 
 impl Failure {
-    /// True where the request certainly had no effect and never will.
+    /// Returns true if the request certainly had no effect and never will.
     #[must_use]
     pub const fn is_without_effect(self) -> bool {
         !matches!(self, Failure::Unknown)
@@ -233,30 +234,31 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a member is at the moment.
+/// The current role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// It has no vote: it is new, or not (or no longer) in the cluster.
+    /// The member has no vote: it is new, or it is not in the cluster.
     Learner,
-    /// It votes and follows, or waits for a leader.
+    /// The member is a voter that follows a leader or waits for one.
     Follower,
-    /// It asks for votes.
+    /// The member is asking for votes.
     Candidate,
-    /// It decides what comes next in the log.
+    /// The member appends entries to the log.
     Leader,
 }
 
-/// Why a member stopped.
+/// The reason why a member stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HaltReason {
     /// The log could not be made durable.
     Disk(String),
-    /// Its state differs from the majority's after the same commands: a bug, or broken memory.
+    /// The member's state differs from the majority's after the same commands. This indicates a bug
+    /// or faulty memory.
     Differs {
-        /// After which entry.
+        /// The log index of the digest check.
         index: LogIndex,
     },
-    /// The state machine does not understand a snapshot that the leader sent.
+    /// The state machine cannot restore a snapshot that the leader sent.
     Snapshot(RestoreError),
 }
 
@@ -272,10 +274,10 @@ impl fmt::Display for HaltReason {
     }
 }
 
-/// Why a member cannot start from what its disk holds.
+/// An error in starting a member from its recovered state.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The state machine does not understand its snapshot.
+    /// The state machine cannot restore the member's snapshot.
     #[error("restore the state from the snapshot")]
     Restore(#[from] RestoreError),
     /// The settings contradict each other.

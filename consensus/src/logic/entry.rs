@@ -1,14 +1,14 @@
-//! What stands in an entry of the log: a stamp, then a body.
+//! The encoding of a log entry: a stamp followed by a body.
 //!
-//! Responsible for the encoding. The stamp says who asked (so that the answer finds its way), in
-//! which term it was proposed (so that a deposed leader's proposal is recognised) and the log's
-//! time. Entries that Raft makes itself are empty and have none.
+//! The stamp holds the request's origin (to route the result), the term of the proposal (to detect
+//! proposals of a deposed leader) and the log time. Entries that Raft creates itself are empty and
+//! have no stamp.
 
 use bytemuck::{Pod, Zeroable};
 
 use crate::ids::{LogTime, MemberId, Ticket};
 
-/// The request that an entry carries out.
+/// The request that produced an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
     pub(super) member: MemberId,
@@ -16,16 +16,16 @@ pub(super) struct Origin {
     pub(super) ticket: Ticket,
 }
 
-/// What kind of body follows.
+/// The kind of an entry's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A command for the state machine.
     Command = 1,
-    /// Every member computes the digest of its state here.
+    /// A digest check: every member computes the digest of its state at this entry.
     DigestMark = 2,
-    /// The majority's digest at an earlier mark: [`Verdict`].
+    /// The majority's digest at an earlier digest check. The body is a [`Verdict`].
     DigestVerdict = 3,
-    /// A change of members; the body has the addresses of new ones.
+    /// A membership change. The body includes the addresses of new members.
     Change = 4,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Verdict {
     pub(super) digest: [u8; 32],
 }
 
-/// An entry of ours, decoded.
+/// A decoded entry with its stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamped<'a> {
     pub(super) kind: Kind,
@@ -59,7 +59,7 @@ pub(super) struct Stamped<'a> {
     pub(super) body: &'a [u8],
 }
 
-/// Bytes that an entry has beside its body.
+/// The size of the stamp in bytes.
 pub(super) const HEAD: usize = size_of::<Head>();
 
 impl<'a> Stamped<'a> {
@@ -79,7 +79,7 @@ impl<'a> Stamped<'a> {
         bytes
     }
 
-    /// The entry that bytes are, or `None` for bytes that are not one of ours.
+    /// Decodes an entry. Returns `None` if the bytes are not a stamped entry.
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Stamped<'a>> {
         let (head, body) = bytes.split_at_checked(HEAD)?;
         let head: Head = bytemuck::pod_read_unaligned(head);
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_survives_its_encoding_and_a_cut_one_is_none() {
+    fn an_entry_round_trips_and_a_truncated_one_is_refused() {
         let origin = Origin { member: MemberId(1), incarnation: 2, ticket: Ticket(3) };
         let kind = Kind::Command;
         let (log_time, body) = (LogTime(5), &b"body"[..]);

@@ -1,4 +1,4 @@
-//! Handing leadership over: on request, and where the leader's disk is full or slow.
+//! Transfers leadership on request, or when the leader's disk is full or slow.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +17,11 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// As leader: gives leadership away where another could do more with it.
+    /// Transfers leadership if this leader's disk is full or slow.
     pub(super) fn look_for_successor(&mut self) {
         if self.room != Room::Enough {
-            // Without room it may wait long for its disk too, and must still ask all in turn.
+            // A full disk may also be stalled. Check for space first, so that every voter still
+            // gets an offer in turn.
             if self.now >= self.hand_over_due {
                 self.hand_over();
             }
@@ -29,7 +30,8 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// The voter that could lead soonest; one that was asked in vain only where there is no other.
+    /// Returns the voter that could lead soonest. Among the recently active voters, prefers those
+    /// that have not had an offer in this round.
     fn successor(&self) -> Option<MemberId> {
         let progress = self.node.raft.prs();
         let others = self.members.iter().filter(|(id, info)| info.voter && **id != self.me);
@@ -41,25 +43,28 @@ impl<S: StateMachine> Member<S> {
             .map(|(_, id)| id)
     }
 
-    /// Offers leadership to a member that may have room, one after the other. Not all the time:
-    /// while leadership is handed over nothing is accepted, and all may be without room.
+    /// Offers leadership to the next member that may have disk space.
+    ///
+    /// Offers are spaced out, because the leader accepts no requests during a transfer and all
+    /// members may be out of space.
     fn hand_over(&mut self) {
         self.hand_over_due = self.now + self.config.patience;
         let Some(successor) = self.successor() else { return };
         self.on_transfer(Some(successor));
         if !self.handed_to.insert(successor) {
-            // There is nobody left who was not asked: another round begins.
+            // Every candidate has had an offer, so start a new round.
             self.handed_to = BTreeSet::from([successor]);
         }
     }
 
-    /// It follows nobody, for want of room, and would answer nothing: another is to be asked.
+    /// Returns true if this member is not the leader and cannot follow because its disk is full.
+    /// Requests must then go to another member.
     pub(super) fn stands_still(&self) -> bool {
         self.room == Room::Gone && !self.is_leader()
     }
 
-    /// For a member without room time passes half as fast, so that it campaigns after all others:
-    /// it leads only where nobody else does.
+    /// Returns true for every second tick while disk space is low. The member then campaigns after
+    /// all others, and leads only if no other member does.
     pub(super) fn skips_tick(&mut self) -> bool {
         self.skipped_tick = self.room != Room::Enough && !self.skipped_tick;
         self.skipped_tick
@@ -75,12 +80,12 @@ impl<S: StateMachine> Member<S> {
         if room == Room::Enough {
             self.handed_to.clear();
         } else if let Some(latest) = self.latest.filter(|_| was == Room::Enough) {
-            // The snapshot before it, and the log from there on, are given up.
+            // Free space by discarding the log between the previous snapshot and the latest one.
             effects.push(Effect::Disk(Job::Compact { through: latest.index }));
         }
     }
 
-    /// Its disk stands still, or nearly: another could answer sooner.
+    /// Returns true if the disk is stalled or so slow that another leader would respond sooner.
     fn waits_long_for_disk(&self) -> bool {
         let long = self.config.tick.times(2 * self.config.election_ticks as u64);
         self.outstanding.front().is_some_and(|oldest| self.now.since(oldest.since) >= long)

@@ -1,7 +1,6 @@
-//! A snapshot as bytes: the file's content, and what is sent to a member that lags too far behind.
+//! The checksummed encoding of a snapshot, used on disk and in transfers to lagging members.
 //!
-//! Responsible for the encoding with its checksum. Not for the state inside, which the state
-//! machine encodes, nor for files.
+//! The state machine encodes the state inside. See `snapshot` for the files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +16,7 @@ const MAGIC: [u8; 8] = *b"remusnap";
 const FORMAT: u32 = 1;
 const CHECKSUM: usize = 4;
 
-/// More members than any cluster has (eyeballed); bounds what is allocated for a damaged count.
+/// A limit far above any real cluster size. It bounds the allocation for a damaged count.
 const MEMBERS_MAX: u32 = 1024;
 
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -45,7 +44,7 @@ struct MemberHead {
     address_length: u32,
 }
 
-/// Who votes and who only listens, as Raft keeps it.
+/// Raft's configuration: the voters and the learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Configuration {
     pub(crate) voters: Vec<u64>,
@@ -84,28 +83,29 @@ impl Configuration {
         }
     }
 
-    /// Between two configurations: both must agree.
+    /// Returns true in a joint configuration, in which both the old and the new voters must form a
+    /// majority.
     pub(crate) fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Everybody in it.
+    /// Returns the ids of all members. A joint configuration may yield duplicates.
     pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
         let both = self.voters.iter().chain(&self.learners);
         both.chain(&self.outgoing).chain(&self.next).copied()
     }
 }
 
-/// What a snapshot says beside the state.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
-    /// The last entry that it contains.
+    /// The last entry in the snapshot.
     pub index: LogIndex,
-    /// That entry's term.
+    /// The term of that entry.
     pub term: Term,
-    /// The log's time there.
+    /// The log time at that entry.
     pub log_time: LogTime,
-    /// Everybody in the cluster there.
+    /// All members of the cluster at that entry.
     pub members: BTreeMap<MemberId, MemberInfo>,
     pub(crate) configuration: Configuration,
 }
@@ -119,7 +119,7 @@ impl SnapshotHead {
     }
 }
 
-/// The bytes of a snapshot.
+/// Encodes a snapshot.
 pub(crate) fn encode(head: &SnapshotHead, state: &[u8]) -> Vec<u8> {
     let count = |ids: &[u64]| u32::try_from(ids.len()).expect("few members");
     let configuration = &head.configuration;
@@ -153,7 +153,7 @@ pub(crate) fn encode(head: &SnapshotHead, state: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Reads its way through bytes that may end anywhere.
+/// A bounds-checked cursor over bytes that may be truncated.
 struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What a snapshot says, and where in the bytes the state is.
+/// Decodes a snapshot. Returns its metadata and the range of `bytes` that holds the state.
 pub(crate) fn decode(bytes: &[u8]) -> Result<(SnapshotHead, Range<usize>), String> {
     let body = bytes.len().checked_sub(CHECKSUM).ok_or("it ends too early")?;
     let (body, check) = bytes.split_at(body);
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_survives_its_encoding_and_a_changed_one_is_refused() {
+    fn a_snapshot_round_trips_and_a_corrupted_one_is_refused() {
         let address = "tcp://a:1".to_owned();
         let head = SnapshotHead {
             index: LogIndex(9),

@@ -1,14 +1,14 @@
-//! The time that the log carries, as its leader stamps it.
+//! The leader's clock for log time.
 //!
-//! A stamp is the one before it plus what passed on the leader's own monotonic clock. A new leader
-//! goes on from the last stamp in its log, so the time between two leaders is not counted: log time
-//! never runs fast, and never goes back.
+//! Each timestamp is the previous one plus the time elapsed on the leader's monotonic clock. A new
+//! leader continues from the last timestamp in its log, so time without a leader is not counted.
+//! Log time therefore never runs fast and never goes back.
 
 use proto::time::Instant;
 
 use crate::ids::LogTime;
 
-/// Stamps entries while this member leads.
+/// The clock with which a leader timestamps entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogClock {
     stamp: LogTime,
@@ -16,17 +16,17 @@ pub(super) struct LogClock {
 }
 
 impl LogClock {
-    /// Goes on from the last stamp of the log.
+    /// Starts the clock at the last timestamp of the log.
     pub(super) fn start(last: LogTime, now: Instant) -> LogClock {
         LogClock { stamp: last, at: now }
     }
 
-    /// What an entry proposed now is stamped.
+    /// Returns the timestamp that an entry proposed now would get.
     pub(super) fn read(&self, now: Instant) -> LogTime {
         LogTime(self.stamp.0.saturating_add(now.since(self.at).as_micros()))
     }
 
-    /// Stamps an entry.
+    /// Advances the clock and returns the timestamp for a new entry.
     pub(super) fn stamp(&mut self, now: Instant) -> LogTime {
         *self = LogClock { stamp: self.read(now), at: now.max(self.at) };
         self.stamp
