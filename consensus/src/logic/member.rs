@@ -1,7 +1,7 @@
-//! A member of a cluster: events in, effects out.
+//! A member of a cluster, which turns events into effects.
 //!
-//! Responsible for what comes from outside: requests, messages, time, and what the disk did. What
-//! Raft makes of it is drained in `ready`; committed entries are carried out in `apply`.
+//! This module handles the inputs: requests, messages, time and disk results. See `ready` for the
+//! handling of Raft's output, and `apply` for committed entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -34,28 +34,28 @@ use crate::state_machine::StateMachine;
 /// Raft sends at most this many bytes of entries in one message.
 pub(super) const APPEND_BYTES: u64 = 1 << 20;
 
-/// Messages with entries under way to one member without an answer.
+/// The maximum number of unacknowledged append messages to one member.
 const APPENDS_UNDER_WAY: usize = 256;
 
-/// Bytes of entries that a leader takes on before they are committed.
+/// The maximum total size of a leader's uncommitted entries in bytes.
 const UNCOMMITTED_BYTES: u64 = 64 << 20;
 
-/// Bytes of entries applied in one go.
+/// The maximum number of bytes of entries that are applied in one step.
 const APPLY_BYTES: u64 = 16 << 20;
 
-/// Ticks that are made up for after the driver was late; more are skipped, because a member that
-/// stood still must look at its messages before it calls an election.
+/// The maximum number of missed ticks that are replayed after the driver was late. Further ticks
+/// are skipped, because a stalled member must process its messages before it starts an election.
 const TICKS_AT_ONCE: u64 = 3;
 
-/// What a member of `S` wants done.
+/// The effect type of a member that replicates an `S`.
 pub type EffectOf<S> = Effect<<S as StateMachine>::Output, <S as StateMachine>::Snapshot>;
 
-/// One member of a cluster that replicates an `S`.
+/// One member of a cluster that replicates the state machine `S`.
 ///
-/// The driver hands in events with the time, never an earlier one than before, and carries out the
-/// effects in the order given: what is sent before what comes later is given to the disk. It calls
-/// again at [`Member::next_deadline`] at the latest. A new member has effects waiting: begin with
-/// [`Event::Tick`].
+/// The driver passes in events together with the current time, which must never go back. It
+/// executes the effects in order: a message is sent before a later disk job is submitted. It must
+/// call again no later than [`Member::next_deadline`]. A new member already has pending effects, so
+/// start with [`Event::Tick`].
 pub struct Member<S: StateMachine> {
     pub(super) config: Config,
     identity: Identity,
@@ -63,11 +63,11 @@ pub struct Member<S: StateMachine> {
     pub(super) node: RawNode<Storage>,
     pub(super) machine: S,
     rng: Rng,
-    /// In ticks; drawn anew with every new leader, term or role.
+    /// The election timeout in ticks, randomized again whenever the leader, term or role changes.
     election_timeout: usize,
     pub(super) now: Instant,
     next_tick: Instant,
-    /// As leader: when the followers need a heartbeat. A round of reads sends one too.
+    /// On the leader, the time of the next heartbeat. A read round also sends a heartbeat.
     heartbeat_due: Instant,
 
     pub(super) applied: u64,
@@ -76,35 +76,35 @@ pub struct Member<S: StateMachine> {
     pub(super) members: BTreeMap<MemberId, MemberInfo>,
     pub(super) configuration: Configuration,
 
-    /// Stamps entries; of the term in which this member last led.
+    /// The last term in which this member led, with that term's clock for log time.
     clock: Option<(u64, LogClock)>,
     pub(super) pending: Pending,
-    /// The change of members that is done when the joint configuration is left.
+    /// The membership change that completes when the joint configuration ends.
     pub(super) leaving: Option<Ticket>,
-    /// A change of members was applied and is not yet on its way to the disk; with the requests
-    /// that it answers.
+    /// Set if a membership change was applied but not yet submitted to the disk. Holds the requests
+    /// that the change completes.
     pub(super) changed: Option<Vec<(Ticket, LogIndex)>>,
     pub(super) reads: Reads,
     pub(super) digests: Digests,
 
-    /// What Raft was drained of and the disk has not confirmed.
+    /// Raft output that waits for the disk to confirm a batch.
     pub(super) outstanding: VecDeque<Outstanding>,
     pub(super) next_batch: u64,
     /// The highest term that the disk has confirmed.
     pub(super) durable_term: u64,
 
-    /// What the disk has for the log.
+    /// The disk space available for the log.
     pub(super) room: Room,
-    /// As leader without room: when leadership is offered to another member next, and who was
-    /// asked since all were.
+    /// On a leader without disk space, the time of the next leadership offer. `handed_to` holds the
+    /// members that had an offer in this round.
     pub(super) hand_over_due: Instant,
     pub(super) handed_to: BTreeSet<MemberId>,
-    /// Its last tick was skipped, for want of room.
+    /// True if the last tick was skipped for lack of disk space.
     pub(super) skipped_tick: bool,
 
     /// The newest durable snapshot of this member.
     pub(super) latest: Option<SnapshotPlace>,
-    /// A snapshot of its own that is being written.
+    /// The snapshot of this member's state that is being written, if any.
     pub(super) writing: Option<SnapshotHead>,
     pub(super) write_again: Instant,
     pub(super) bytes_since_snapshot: usize,
@@ -113,21 +113,21 @@ pub struct Member<S: StateMachine> {
     pub(super) receiving: Option<(MemberId, Receiving)>,
 
     told: (Option<MemberId>, Term, Role),
-    /// Whether it was told who the members are, as the disk has them.
+    /// True once the initial membership has been reported to the driver.
     has_begun: bool,
     pub(super) told_applied: u64,
     pub(super) halted: bool,
 }
 
 impl<S: StateMachine> Member<S> {
-    /// Longest command that can be invoked.
+    /// The maximum length of a command in bytes.
     pub const COMMAND_BYTES: usize = 8 << 20;
 
-    /// A member from what its disk holds. `initial` is the state of a member that has no snapshot
-    /// yet, because it is about to join.
+    /// Creates a member from the state recovered from its disk. `initial` is the state of a joining
+    /// member that has no snapshot yet.
     ///
     /// # Errors
-    /// Where the state machine does not understand its snapshot, or the settings are unusable.
+    /// If the state machine cannot restore the snapshot, or the settings are invalid.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -157,7 +157,7 @@ impl<S: StateMachine> Member<S> {
         let election_timeout = rng.usize(ticks..2 * ticks);
         let (applied, applied_term) = (metadata.index, metadata.term);
         let storage = Storage::new(hard_state, metadata, entries);
-        // What it logs is told by effects, or follows from them.
+        // Discard Raft's log output; the effects carry the same information.
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&raft_config, storage, &logger)
             .map_err(|error| StartError::Config(error.to_string()))?;
@@ -203,19 +203,18 @@ impl<S: StateMachine> Member<S> {
             config,
         };
         if member.configuration.voters == [me.0] && !member.configuration.is_joint() {
-            // Nobody else could answer, so there is nothing to wait for.
+            // The only voter need not wait for an election timeout.
             member.node.campaign().map_err(|error| StartError::Config(error.to_string()))?;
         }
         Ok(member)
     }
 
-    /// Decides what to do about one event.
+    /// Handles one event and appends the resulting effects to `effects`.
     pub fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<EffectOf<S>>) {
         self.handle_all(now, [event], effects);
     }
 
-    /// Decides what to do about events that are there at once. Their commands share messages and
-    /// batches.
+    /// Handles several events at once, so that their commands share messages and batches.
     pub fn handle_all(
         &mut self,
         now: Instant,
@@ -228,7 +227,7 @@ impl<S: StateMachine> Member<S> {
         self.now = self.now.max(now);
         if !self.has_begun {
             self.has_begun = true;
-            // A snapshot names them, and no entry of the log that will be applied again.
+            // Report the members of the snapshot, because no replayed log entry will report them.
             effects.push(Effect::MembersChanged { members: self.members.clone() });
         }
         self.run_ticks(effects);
@@ -241,17 +240,17 @@ impl<S: StateMachine> Member<S> {
         self.settle(effects);
     }
 
-    /// When to call [`Member::handle`] with [`Event::Tick`] if nothing else happens; `None` after a
-    /// halt.
+    /// Returns the time at which to call [`Member::handle`] with [`Event::Tick`] if no other event
+    /// occurs. Returns `None` after a halt.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        // A leader makes up for its ticks when it wakes for a heartbeat.
+        // A leader catches up on its ticks when it wakes for a heartbeat.
         let latest = self.next_tick + self.config.tick.times(TICKS_AT_ONCE - 1);
         let due = if self.is_leader() { self.heartbeat_due.min(latest) } else { self.next_tick };
         (!self.halted).then_some(due)
     }
 
-    /// A heartbeat goes to every follower now.
+    /// Records that a heartbeat is being sent to every follower, and schedules the next one.
     pub(super) fn note_heartbeat(&mut self) {
         self.heartbeat_due = self.now + self.config.tick.times(self.config.heartbeat_ticks as u64);
     }
@@ -265,14 +264,16 @@ impl<S: StateMachine> Member<S> {
                 break;
             }
             self.next_tick += self.config.tick;
-            // A member that waits for its disk does not campaign: Raft wants all of a candidate's
-            // log durable, and it would be a slow leader.
+            // A member that waits for its disk does not campaign: Raft requires a candidate's whole
+            // log to be durable, and the member would be a slow leader.
             if self.is_leader() || (self.outstanding.is_empty() && !self.skips_tick()) {
-                // Raft drew one from the operating system, and a simulation must be able to repeat
-                // it. It is looked at in a tick and nowhere else.
+                // Raft randomizes the timeout with the operating system's generator, but
+                // simulations must be repeatable. Raft reads the value only during a tick, so
+                // override it here.
                 self.node.raft.set_randomized_election_timeout(self.election_timeout);
                 self.node.tick();
-                // Raft's own timer cannot be turned off, and `heartbeat_due` decides.
+                // Raft's heartbeat timer cannot be disabled. Drop its heartbeats and use
+                // `heartbeat_due`.
                 self.node.raft.msgs.retain(|it| it.get_msg_type() != MessageType::MsgHeartbeat);
             }
         }
@@ -297,7 +298,7 @@ impl<S: StateMachine> Member<S> {
             self.look_for_successor();
         }
         if self.is_leader() && self.digests.is_mark_due(self.now) {
-            // Refused while leadership is handed over; the next leader marks.
+            // This fails during a leadership transfer. The next leader then proposes the check.
             let _ = self.propose(Kind::DigestMark, self.internal_origin(), &[]);
         }
     }
@@ -364,17 +365,18 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// A message of Raft's. What could make it panic by its form alone is refused here.
+    /// Handles a Raft message. Drops malformed messages that could make Raft panic.
     fn on_raft(&mut self, from: MemberId, bytes: &[u8]) {
         let Ok(message) = RaftMessage::parse_from_bytes(bytes) else {
             tracing::warn!(%from, "a message of Raft's cannot be decoded");
             return;
         };
-        // A former leader passes a read on as it came.
+        // A former leader forwards a read request without changing its sender.
         let is_passed_on =
             message.get_msg_type() == MessageType::MsgReadIndex && message.from != from.0;
         if is_passed_on && !self.members.contains_key(&MemberId(message.from)) {
-            // Its reader has left, or joined by an entry that is not applied here. It asks again.
+            // The requester has left, or joined through an entry that is not applied here yet. It
+            // will retry.
             return;
         }
         let is_addressed = message.to == self.me.0 && (message.from == from.0 || is_passed_on);
@@ -385,24 +387,26 @@ impl<S: StateMachine> Member<S> {
         }
         let is_asked_to_lead = message.get_msg_type() == MessageType::MsgTimeoutNow;
         if is_asked_to_lead && self.is_installing() {
-            // A campaign would look for entries that the snapshot replaced.
+            // A campaign would look for entries that the snapshot has replaced.
             return;
         }
         if is_asked_to_lead && self.room != Room::Enough {
-            // The one that asks has no less.
+            // A member that is short of disk space would not be a better leader.
             return;
         }
         if self.room == Room::Gone && !message.entries.is_empty() {
-            // Entries wait for the disk already; these would wait in memory. The leader sends them
-            // again.
+            // Earlier entries are already waiting for disk space, and these would pile up in
+            // memory. The leader will resend them.
             return;
         }
         self.step(message);
     }
 
-    /// Gives a message to Raft. One that only brings a newer commit index gets no answer, which spares
-    /// a quarter of an entry's messages. A leader that waits for the answer asks again, with an index
-    /// that is no news then.
+    /// Passes a message to Raft.
+    ///
+    /// A message that only advances the commit index gets no reply, which saves a quarter of the
+    /// messages per entry. If the leader needs the reply, it resends the message. The index is then
+    /// no longer new, so that message is answered.
     fn step(&mut self, message: RaftMessage) {
         let is_empty =
             message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
@@ -443,7 +447,7 @@ impl<S: StateMachine> Member<S> {
         effects.push(Effect::Halt { reason });
     }
 
-    /// Drains Raft and does what follows from it, until nothing more does.
+    /// Processes Raft's output, reads and heartbeats until no work is left.
     fn settle(&mut self, effects: &mut Vec<EffectOf<S>>) {
         loop {
             self.drain(effects);
@@ -479,7 +483,7 @@ impl<S: StateMachine> Member<S> {
         self.write_snapshot(effects);
     }
 
-    /// Tells about a new leader, term or role, and does what they bring.
+    /// Detects a change of leader, term or role, resets the dependent state and reports the change.
     fn observe(&mut self, effects: &mut Vec<EffectOf<S>>) {
         let seen = (self.leader(), self.term(), self.role());
         if seen == self.told {
@@ -505,7 +509,8 @@ impl<S: StateMachine> Member<S> {
         effects.push(Effect::LeaderChanged { leader, term, role });
     }
 
-    /// The clock of this member's reign, which begins at the last stamp in its log.
+    /// Returns this leader's clock for the current term, starting it at the last timestamp in the
+    /// log if needed.
     pub(super) fn leader_clock(&mut self) -> &mut LogClock {
         let term = self.node.raft.term;
         if self.clock.is_none_or(|(of, _)| of != term) {
@@ -548,18 +553,18 @@ impl<S: StateMachine> Member<S> {
         self.is_leader() && self.node.raft.term == term
     }
 
-    /// A received snapshot is in force here and not yet durable in the log.
+    /// Returns true if a received snapshot is applied but the log reset is not yet durable.
     fn is_installing(&self) -> bool {
         self.node.raft.raft_log.applied < self.applied
     }
 
     pub(super) fn new_transfer(&mut self) -> TransferId {
         self.next_transfer += 1;
-        // Another start of this member numbers from elsewhere.
+        // Include the incarnation, so that ids are unique across restarts.
         TransferId(self.config.incarnation.0 << 32 | (self.next_transfer & u64::from(u32::MAX)))
     }
 
-    /// What the member is.
+    /// Returns the member's current role.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.node.raft.state {
@@ -570,99 +575,101 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// Who leads, as far as known here.
+    /// Returns the leader, if this member knows it.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         Some(MemberId(self.node.raft.leader_id)).filter(|leader| leader.0 != 0)
     }
 
-    /// The term that the member is in.
+    /// Returns the current term.
     #[must_use]
     pub fn term(&self) -> Term {
         Term(self.node.raft.term)
     }
 
-    /// Whose folder it started from.
+    /// Returns the identity stored in the member's folder.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// The last entry that is in the state.
+    /// Returns the index of the last applied entry.
     #[must_use]
     pub fn applied_index(&self) -> LogIndex {
         LogIndex(self.applied)
     }
 
-    /// The last entry that is known to be committed.
+    /// Returns the index of the last entry that is known to be committed.
     #[must_use]
     pub fn committed_index(&self) -> LogIndex {
         LogIndex(self.node.raft.raft_log.committed)
     }
 
-    /// The last entry of the log here, committed or not.
+    /// Returns the index of the last entry in the local log, committed or not.
     #[must_use]
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.node.raft.raft_log.last_index())
     }
 
-    /// The log's time at the last applied entry.
+    /// Returns the log time of the last applied entry.
     #[must_use]
     pub fn log_time(&self) -> LogTime {
         self.log_time
     }
 
-    /// What an entry proposed now would be stamped; `None` where this member does not lead.
+    /// Returns the log time that an entry proposed now would get, or `None` if this member is not
+    /// the leader.
     #[must_use]
     pub fn leader_time(&self, now: Instant) -> Option<LogTime> {
         let (term, clock) = self.clock?;
         self.leads_in(term).then(|| clock.read(now))
     }
 
-    /// The newest durable snapshot's last entry; 0 where there is none.
+    /// Returns the index of the last entry in the newest durable snapshot, or 0 if there is none.
     #[must_use]
     pub fn snapshot_index(&self) -> LogIndex {
         self.latest.map_or(LogIndex(0), |place| place.index)
     }
 
-    /// The state.
+    /// Returns the state machine.
     #[must_use]
     pub fn state(&self) -> &S {
         &self.machine
     }
 
-    /// Digest of the state.
+    /// Computes the digest of the state.
     #[must_use]
     pub fn state_digest(&self) -> [u8; 32] {
         self.machine.digest()
     }
 
-    /// Everybody in the cluster, as of the last applied entry.
+    /// Returns all members of the cluster as of the last applied entry.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<MemberId, MemberInfo> {
         &self.members
     }
 
-    /// At the leader: up to where each member has the log. Empty elsewhere.
+    /// Returns the last replicated log index of each member. The map is empty unless this member is
+    /// the leader.
     #[must_use]
     pub fn progress(&self) -> BTreeMap<MemberId, LogIndex> {
         let progress = self.node.raft.prs().iter().filter(|_| self.is_leader());
         progress.map(|(&id, one)| (MemberId(id), LogIndex(one.matched))).collect()
     }
 
-    /// How much room the disk has for the log.
+    /// Returns the disk space available for the log.
     #[must_use]
     pub fn room(&self) -> Room {
         self.room
     }
 
-    /// Requests that wait here for their fate.
+    /// Returns the number of pending commands and membership changes.
     #[must_use]
     pub fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
-    /// Answers "what is it doing?" in one line, for people.
+    /// Returns a one-line, human-readable summary of the member's status.
     #[must_use]
     pub fn explain(&self) -> String {
         let leader = self.leader().map_or("nobody".to_owned(), |leader| leader.to_string());
@@ -685,7 +692,7 @@ impl<S: StateMachine> Member<S> {
         )
     }
 
-    /// Walks the whole member and panics on a broken invariant.
+    /// Checks the member's internal invariants, and panics if one is violated.
     pub fn check_invariants(&self) {
         self.pending.check_invariants();
         self.reads.check_invariants();
@@ -705,7 +712,7 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// Breaks the state behind the log's back.
+    /// Lets tests corrupt the state without going through the log.
     #[cfg(test)]
     pub(crate) fn state_mut(&mut self) -> &mut S {
         &mut self.machine
@@ -737,8 +744,11 @@ fn raft_config(config: &Config, me: MemberId, applied: u64) -> Result<raft::Conf
     Ok(raft_config)
 }
 
-/// Whether a message is one that members send each other, in a form that Raft takes for granted.
-/// Proposals are not: a member passes requests on itself. Snapshots come as an offer.
+/// Returns true if members send each other this type of message and it has the form that Raft
+/// assumes.
+///
+/// Proposals are rejected because members forward requests with their own message. Snapshots are
+/// rejected because they arrive as offers.
 fn is_expected(message: &RaftMessage) -> bool {
     match message.get_msg_type() {
         MessageType::MsgAppend => {

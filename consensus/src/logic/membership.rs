@@ -1,8 +1,7 @@
-//! Who belongs to the cluster, and how that changes.
+//! Membership changes: their types, their encoding and their translation for Raft.
 //!
-//! Responsible for the changes that may be asked for, their encoding, and what they mean for Raft's
-//! configuration. Raft decides when a change takes effect; a member's address travels with the
-//! change that brings it in.
+//! Raft decides when a change takes effect. A member's address is part of the change that adds the
+//! member.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 
 use crate::ids::MemberId;
 
-/// Members named by one change; a bound for what arrives from outside (eyeballed).
+/// The maximum number of members in each list of a change. A generous limit on untrusted input.
 const NAMED_MAX: usize = 64;
 
 /// Longest address in bytes.
@@ -20,37 +19,39 @@ const ADD_LEARNER: u8 = 1;
 const PROMOTE: u8 = 2;
 const REMOVE: u8 = 3;
 
-/// What is known of a member from the log.
+/// The information about a member that the log records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Where it is reached, as it was told when the member was added.
+    /// The address that was given when the member was added.
     pub address: String,
-    /// Whether it votes.
+    /// True if the member is a voter.
     pub voter: bool,
 }
 
-/// A change of members. Each is one log entry, which has no effect on who is already as it asks.
+/// A membership change. Each change is one log entry, and has no effect on members that are already
+/// in the requested state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A new member that receives the log and does not vote.
+    /// Add a member that receives the log but does not vote.
     AddLearner {
-        /// Its number, which no member ever had.
+        /// The new member's id, which must never have been used before.
         member: MemberId,
-        /// Where it is reached; at most 1,024 bytes.
+        /// The new member's address, at most 1,024 bytes.
         address: String,
     },
-    /// Learners become voters, and others leave, in one step: there is no moment in which only some
-    /// of it holds. So the second and third member of a new cluster become voters together, and a
-    /// member is replaced without an even number of voters between.
+    /// Promote learners to voters and remove other members, in one atomic step.
+    ///
+    /// This lets the second and third members of a new cluster become voters together. It also
+    /// replaces a member without passing through an even number of voters.
     Promote {
-        /// Who becomes a voter.
+        /// The learners to promote.
         voters: Vec<MemberId>,
-        /// Who leaves.
+        /// The members to remove.
         removed: Vec<MemberId>,
     },
-    /// A member leaves for good.
+    /// Remove a member permanently.
     Remove {
-        /// Which.
+        /// The member to remove.
         member: MemberId,
     },
 }
@@ -80,7 +81,7 @@ fn push_ids(ids: &[MemberId], bytes: &mut Vec<u8>) {
 }
 
 impl MemberChange {
-    /// Whether it is within bounds and does not contradict itself.
+    /// Returns true if the change is within the limits and does not contradict itself.
     pub(super) fn is_well_formed(&self) -> bool {
         match self {
             MemberChange::AddLearner { member, address } => {
@@ -134,7 +135,8 @@ impl MemberChange {
         (rest.is_empty() && change.is_well_formed()).then_some(change)
     }
 
-    /// The same for Raft, without what is already so; `None` where nothing is left.
+    /// Translates the change for Raft, omitting the parts that already hold. Returns `None` if
+    /// nothing is left.
     pub(super) fn to_raft(&self, members: &BTreeMap<MemberId, MemberInfo>) -> Option<ConfChangeV2> {
         let is_voter = |id: &MemberId| members.get(id).is_some_and(|info| info.voter);
         let mut change = ConfChangeV2::default();
@@ -167,7 +169,7 @@ impl MemberChange {
         (!change.changes.is_empty()).then_some(change)
     }
 
-    /// Whether a member leaves by it.
+    /// Returns true if the change removes `member`.
     pub(super) fn removes(&self, member: MemberId) -> bool {
         match self {
             MemberChange::AddLearner { .. } => false,
@@ -176,7 +178,7 @@ impl MemberChange {
         }
     }
 
-    /// Whether voters would remain.
+    /// Returns true if at least one voter remains after the change.
     pub(super) fn leaves_a_voter(&self, members: &BTreeMap<MemberId, MemberInfo>) -> bool {
         let (added, removed): (&[MemberId], &[MemberId]) = match self {
             MemberChange::AddLearner { .. } => return true,
@@ -193,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_already_so_is_left_out() {
+    fn parts_of_a_change_that_already_hold_are_omitted() {
         let info = |voter| MemberInfo { address: String::new(), voter };
         let members = [(MemberId(1), info(true)), (MemberId(2), info(false))].into();
         let add = MemberChange::AddLearner { member: MemberId(2), address: String::new() };

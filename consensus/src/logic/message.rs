@@ -1,7 +1,6 @@
-//! What members say to each other: a kind byte, a packed head, and bytes.
+//! The encoding of messages between members: a kind byte, a packed header and a body.
 //!
-//! Responsible for the encoding and for never panicking on what arrives. Raft's own messages are
-//! opaque bytes in one of the kinds.
+//! Decoding never panics. One of the kinds carries Raft's own messages as opaque bytes.
 
 use bytemuck::{Pod, Zeroable};
 
@@ -18,15 +17,15 @@ const PIECE: u8 = 6;
 const CREDIT: u8 = 7;
 const DIGEST: u8 = 8;
 
-/// A request that a member passes on to the leader.
+/// The header of a request that a member forwards to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C, packed)]
 pub(super) struct Forwarded {
-    /// Start of the sender.
+    /// The sender's incarnation.
     pub(super) incarnation: u64,
     pub(super) ticket: u64,
-    /// The term in which the receiver is thought to lead. It accepts in no other, so that a term's
-    /// end also ends all requests that were passed on in it.
+    /// The term in which the sender believes the receiver to lead. The receiver accepts the request
+    /// only in that term, so the end of a term also ends all requests forwarded in it.
     pub(super) term: u64,
 }
 
@@ -67,44 +66,45 @@ struct DigestHead {
     digest: [u8; 32],
 }
 
-/// What the leader says about a forwarded request that it does not put into the log.
+/// The leader's reply to a forwarded request that it does not append to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// The members are already as asked for.
+    /// The membership is already as requested.
     AlreadySo,
-    /// It does not accept the request.
+    /// The leader rejects the request.
     No(Failure),
 }
 
-/// How far the receiver of a snapshot is.
+/// The state of the receiver of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reception {
-    /// It wants more.
+    /// The receiver wants more pieces.
     Going,
-    /// It has all, durably, or needs it no more.
+    /// The receiver has stored the whole snapshot durably, or no longer needs it.
     Done,
-    /// It gave up; the sender must begin anew.
+    /// The receiver gave up; the sender must start again.
     Stopped,
 }
 
 /// A message, decoded in place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message<'a> {
-    /// Raft's own.
+    /// A message of the `raft` crate.
     Raft(&'a [u8]),
     /// A command for the leader.
     Forward(Forwarded, &'a [u8]),
-    /// A change of members for the leader.
+    /// A membership change for the leader.
     ForwardChange(Forwarded, MemberChange),
-    /// The leader does not put it into the log.
+    /// The reply to a forwarded request that the leader does not append to the log.
     Answer { incarnation: u64, ticket: Ticket, answer: Answer },
-    /// A snapshot of so many bytes follows in pieces; when all are there, Raft gets this message.
+    /// Announces a snapshot of `length` bytes. When all pieces have arrived, the receiver passes
+    /// `raft` to Raft.
     Offer { transfer: TransferId, length: u64, raft: &'a [u8] },
-    /// A piece of it.
+    /// A piece of a snapshot.
     Piece { transfer: TransferId, offset: u64, bytes: &'a [u8] },
-    /// How far the receiver is; allows more pieces.
+    /// The receiver's progress, which allows the sender to send more pieces.
     Credit { transfer: TransferId, received: u64, reception: Reception },
-    /// Digest of the sender's state at a mark.
+    /// The digest of the sender's state at a digest check.
     Digest { index: u64, digest: [u8; 32] },
 }
 
@@ -184,7 +184,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// The message that bytes are, or `None` for bytes that are none.
+    /// Decodes a message. Returns `None` if the bytes are malformed.
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Message<'a>> {
         let (&kind, rest) = bytes.split_first()?;
         Some(match kind {
@@ -242,7 +242,7 @@ mod tests {
     use crate::ids::MemberId;
 
     #[test]
-    fn messages_survive_their_encoding() {
+    fn messages_round_trip() {
         let forwarded = Forwarded { incarnation: 1, ticket: 2, term: 3 };
         let change = MemberChange::Promote {
             voters: vec![MemberId(4), MemberId(5)],

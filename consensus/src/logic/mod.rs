@@ -1,9 +1,9 @@
-//! The member: decides, and touches nothing of the world.
+//! The logic of a member. It has no clock, disk, socket or randomness of its own.
 //!
-//! `member` is the table of contents (events in, accessors out); `ready` drains Raft into effects
-//! in the one order that is safe; `apply` carries out committed entries. The nouns beside them keep
-//! what each needs and nothing of Raft: requests that wait (`pending`), reads, snapshots under way
-//! (`transfer`), digests, log time. No clock, no disk, no socket, no randomness of its own.
+//! `member` is the entry point: it takes events and has the accessors. `requests` proposes or
+//! forwards requests, `ready` turns Raft's output into effects in a safe order, and `apply` applies
+//! committed entries. `pending`, `reads`, `transfer`, `digests` and `log_clock` keep their own
+//! state and do not depend on Raft.
 
 mod apply;
 mod digests;

@@ -1,8 +1,8 @@
-//! Requests that wait at the member where they were asked.
+//! Tracks the requests that are pending at the member that received them.
 //!
-//! Responsible for their bounds and for ending each of them. A request is passed to the leader of
-//! one term, and that leader accepts it in no other: once an entry of a later term is applied, what
-//! still waits from an earlier one is not in the log and never will be.
+//! Their number and size are limited, and every request eventually ends. A request is sent to the
+//! leader of one term, which accepts it only in that term. Once an entry of a later term is
+//! applied, a request still pending from an earlier term is not in the log and never will be.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ struct Waiting {
     until: Instant,
 }
 
-/// The requests, by ticket.
+/// The pending requests, by ticket.
 #[derive(Debug)]
 pub(super) struct Pending {
     waiting: BTreeMap<Ticket, Waiting>,
@@ -31,7 +31,7 @@ impl Pending {
         Pending { waiting: BTreeMap::new(), bytes: 0, count_max, bytes_max }
     }
 
-    /// Whether one more fits.
+    /// Returns true if another request of `bytes` bytes fits.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.waiting.len() < self.count_max && self.bytes.saturating_add(bytes) <= self.bytes_max
     }
@@ -42,14 +42,15 @@ impl Pending {
         self.bytes += bytes;
     }
 
-    /// Keeps one beyond its term: it has had its effect, and only its end is awaited.
+    /// Keeps a request pending beyond its term, because it has taken effect and only awaits
+    /// completion.
     pub(super) fn hold(&mut self, ticket: Ticket) {
         if let Some(waiting) = self.waiting.get_mut(&ticket) {
             waiting.term = u64::MAX;
         }
     }
 
-    /// Ends one; answers whether it waited.
+    /// Removes a request. Returns true if it was pending.
     pub(super) fn remove(&mut self, ticket: Ticket) -> bool {
         let removed = self.waiting.remove(&ticket);
         self.bytes -= removed.map_or(0, |waiting| waiting.bytes);
@@ -65,17 +66,17 @@ impl Pending {
         ended
     }
 
-    /// Ends those of terms before this one.
+    /// Removes and returns the requests of terms before `term`.
     pub(super) fn end_before(&mut self, term: u64) -> Vec<Ticket> {
         self.remove_where(|waiting| waiting.term < term)
     }
 
-    /// Ends those that waited long enough.
+    /// Removes and returns the requests that have timed out.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<Ticket> {
         self.remove_where(|waiting| waiting.until <= now)
     }
 
-    /// Ends all.
+    /// Removes and returns all requests.
     pub(super) fn end_all(&mut self) -> Vec<Ticket> {
         self.remove_where(|_| true)
     }
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_end_by_term_and_by_time_and_give_their_room_back() {
+    fn requests_end_by_term_or_timeout_and_free_their_capacity() {
         let mut pending = Pending::new(3, 10);
         pending.insert(Ticket(1), 4, 5, Instant(100));
         pending.insert(Ticket(2), 5, 5, Instant(50));

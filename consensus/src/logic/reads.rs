@@ -1,9 +1,11 @@
-//! Reads that must see everything acknowledged before them.
+//! Linearizable reads, which see every command acknowledged before them.
 //!
-//! Responsible for their rounds: a round asks the leader for an index that a majority confirms, and
-//! all reads that came before it began share its answer. One round is under way at a time; it
-//! begins when none is and a read is in a hurry, and is asked again when its answer does not come (Raft drops such
-//! requests silently without a leader, and before a leader's first commit).
+//! Reads are batched in rounds. A round asks the leader for an index that a majority confirms, and
+//! all reads that arrived before the round began share that index. At most one round is in flight,
+//! and a new one starts only if a waiting read is urgent.
+//!
+//! A round without a reply is retried, because Raft silently drops such requests when there is no
+//! leader and before a leader's first commit.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +13,7 @@ use proto::time::{Duration, Instant};
 
 use crate::ids::{MemberId, Ticket};
 
-/// After this a round is asked again: several round trips between machines of one site (eyeballed).
+/// The time after which a round is retried: an estimate of several round trips within one site.
 const RETRY: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug)]
@@ -30,14 +32,14 @@ struct Round {
 /// All reads at this member.
 #[derive(Debug)]
 pub(super) struct Reads {
-    /// Makes contexts unique: no other member, start or round has the same.
+    /// The member id and incarnation. With the round number they make each round's context unique.
     identity: [u8; 16],
     round_count: u64,
     waiting: Vec<Read>,
-    /// The reads that wait need the next round as soon as it can begin.
+    /// True if the waiting reads need a round as soon as one can start.
     is_hurried: bool,
     round: Option<Round>,
-    /// Answered, by the index up to which the state must be applied.
+    /// Confirmed reads, by the index up to which the state must be applied.
     confirmed: BTreeMap<u64, Vec<Read>>,
     count: usize,
     count_max: usize,
@@ -61,7 +63,7 @@ impl Reads {
         }
     }
 
-    /// Takes a read in; `false` where too many wait.
+    /// Queues a read. Returns false if too many reads are pending.
     pub(super) fn insert(&mut self, ticket: Ticket, until: Instant) -> bool {
         let room = self.count < self.count_max;
         if room {
@@ -71,12 +73,12 @@ impl Reads {
         room
     }
 
-    /// The reads that wait now get the next round as soon as it can begin.
+    /// Marks the waiting reads as urgent, so that the next round starts as soon as possible.
     pub(super) fn hurry(&mut self) {
         self.is_hurried = !self.waiting.is_empty();
     }
 
-    /// Begins a round if one is due; the answer is the context to ask with.
+    /// Starts a round if one is due, and returns the context for Raft's `read_index`.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Vec<u8>> {
         if self.round.is_some() || self.waiting.is_empty() || !self.is_hurried {
             return None;
@@ -90,7 +92,7 @@ impl Reads {
         Some(context)
     }
 
-    /// Gives up a round, so that the next one has its reads too.
+    /// Abandons the current round and moves its reads to the next one.
     pub(super) fn ask_again(&mut self) {
         if let Some(mut round) = self.round.take() {
             round.reads.append(&mut self.waiting);
@@ -99,7 +101,7 @@ impl Reads {
         }
     }
 
-    /// Gives up a round that takes too long, and ends reads that waited long enough.
+    /// Abandons a round that takes too long. Removes and returns the reads that have timed out.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<Ticket> {
         if self.round.as_ref().is_some_and(|round| now.since(round.asked) >= RETRY) {
             self.ask_again();
@@ -124,14 +126,14 @@ impl Reads {
         ended
     }
 
-    /// A round's answer came.
+    /// Records the confirmed index of the round with this context.
     pub(super) fn confirm(&mut self, context: &[u8], index: u64) {
         if let Some(round) = self.round.take_if(|round| round.context == context) {
             self.confirmed.entry(index).or_default().extend(round.reads);
         }
     }
 
-    /// Reads that a state applied up to here may answer.
+    /// Removes and returns the reads whose confirmed index is at most `applied`.
     pub(super) fn release(&mut self, applied: u64) -> Vec<Ticket> {
         let mut ready = Vec::new();
         while let Some(first) = self.confirmed.first_entry().filter(|one| *one.key() <= applied) {

@@ -1,17 +1,21 @@
-//! Drains Raft into effects, in the one order that is safe.
+//! Turns Raft's output (its `Ready` values) into effects, in a safe order.
 //!
-//! A leader's messages leave once its term is durable; entries go to the disk; what a follower
-//! answers leaves only when all that was drained before it is durable; committed entries are
-//! applied. Also here: the snapshots that Raft asks to be sent, received and taken.
+//! A leader's messages are sent once its term is durable. Entries go to the disk. A follower's
+//! replies are sent only when all earlier output is durable. Then committed entries are applied.
+//! This module also sends, receives and takes snapshots.
 //!
-//! The commit index is not written on its own: it rides in the next batch, or is learned from the
-//! leader after a restart. That loses nothing, because what is committed is durable on a majority.
-//! A change of members is the exception: who applied one writes at once that it is committed.
-//! Otherwise all could come back with the configuration before it, and wait for a member that is
-//! gone for good. (Even in the moment before that write nobody can elect itself with voters that no
-//! longer count: the next change is proposed only after this one was applied, and every batch
-//! carries the commit index, so a configuration on disk lags by one step at most, and the quorums
-//! of neighbouring configurations meet.)
+//! The commit index is normally not written on its own. It is included in the next batch, or
+//! learned from the leader after a restart. This loses nothing, because committed entries are
+//! durable on a majority.
+//!
+//! A membership change is the exception: a member that applies one writes the commit index
+//! immediately. Otherwise all members could restart with the previous configuration and wait for a
+//! member that is permanently gone.
+//!
+//! Even before that write, a member cannot be elected by obsolete voters alone. The next change is
+//! proposed only after this one is applied, and every batch carries the commit index. The
+//! configuration on disk therefore lags by at most one step, and the quorums of consecutive
+//! configurations overlap.
 
 use std::collections::VecDeque;
 
@@ -32,37 +36,38 @@ use crate::ids::{BatchId, MemberId, Term, Ticket, TransferId};
 use crate::job::{Batch, HardState, Job, Room};
 use crate::state_machine::StateMachine;
 
-/// Batches that wait for the disk; what comes after them is left in Raft.
+/// The maximum number of batches that wait for the disk. Further output stays in Raft.
 const OUTSTANDING_MAX: usize = 1024;
 
-/// Messages that wait for the same batch; the oldest are dropped beyond that. The sender of what
-/// they answer asks again, as it does where a link loses them.
+/// The maximum number of messages that wait for one batch. Beyond that, the oldest are dropped, and
+/// the peer retries as it does after a lost message.
 const MESSAGES_MAX: usize = 4096;
 
-/// Bytes of applied entries after which a snapshot is taken where there is no room for the log.
+/// Bytes of applied entries after which a snapshot is taken if disk space is low.
 const TIGHT_BYTES: usize = 1 << 20;
 
-/// What was drained from Raft and waits for a batch, in order. Portions with nothing to be durable
-/// belong to the batch before them, so that the disk bounds how many of these there are, however
-/// long it takes.
+/// Raft output that waits for a batch to become durable.
+///
+/// A `Ready` with nothing to persist is merged into the previous batch's entry. The number of
+/// entries is therefore bounded by the number of batches, however slow the disk is.
 #[derive(Debug)]
 pub(super) struct Outstanding {
-    /// Raft's number of the last portion in it.
+    /// The number of the last `Ready` in this entry.
     pub(super) number: u64,
-    /// What must be durable.
+    /// The batch that must become durable.
     batch: BatchId,
     /// The term that the batch records.
     term: u64,
-    /// When the first portion was drained.
+    /// The time at which the first `Ready` was taken.
     pub(super) since: Instant,
-    /// Leave when it is durable.
+    /// The messages to send when the batch is durable.
     messages: Vec<RaftMessage>,
-    /// Changes of members that are answered when it is durable.
+    /// The membership changes to acknowledge when the batch is durable.
     changes: Vec<(Ticket, LogIndex)>,
 }
 
 impl Outstanding {
-    /// Takes in a later portion, of which nothing must be durable.
+    /// Merges in a later `Ready` that has nothing to persist.
     fn join(&mut self, number: u64, messages: Vec<RaftMessage>) {
         self.number = number;
         self.messages.extend(messages);
@@ -84,8 +89,9 @@ impl<S: StateMachine> Member<S> {
         for mut message in ready.take_messages() {
             self.put_in_order(&mut message);
             for portion in portions(message) {
-                // A single voter leads before its disk has the term. After a crash it would lead
-                // in the same term again, and give a learner other entries under the same numbers.
+                // A single voter becomes leader before its term is durable. After a crash it would
+                // lead in the same term again, and could send a learner different entries with the
+                // same indices.
                 if portion.term > self.durable_term {
                     waiting.push(portion);
                 } else {
@@ -108,8 +114,8 @@ impl<S: StateMachine> Member<S> {
         let entries = ready.take_entries();
         self.node.mut_store().append(&entries);
         for message in ready.take_persisted_messages() {
-            // These promise nothing that a crash could take back, and a slow disk must not make a
-            // member look dead.
+            // These messages promise nothing that a crash could undo. Send them now, so that a slow
+            // disk does not make the member look dead.
             match message.get_msg_type() {
                 MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex => {
                     self.send(&message, effects);
@@ -158,7 +164,7 @@ impl<S: StateMachine> Member<S> {
         self.outstanding.push_back(Outstanding { number, batch, term, since, messages, changes });
     }
 
-    /// Gives changes of the log to the disk.
+    /// Submits log changes to the disk as a new batch.
     fn persist(
         &mut self,
         reset: Option<(u64, u64)>,
@@ -192,8 +198,8 @@ impl<S: StateMachine> Member<S> {
         self.tell_raft_applied();
     }
 
-    /// Raft may know of what is applied only when it is also durable here; a snapshot is applied
-    /// before.
+    /// Reports the applied index to Raft once it is also durable here. A received snapshot is
+    /// applied before that.
     fn tell_raft_applied(&mut self) {
         let log = &self.node.raft.raft_log;
         if self.applied > log.applied && self.applied <= log.committed.min(log.persisted) {
@@ -201,17 +207,19 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// Raft puts entries into a message that waits to leave, where that has none also behind an index
-    /// that is not the one before them: after a follower refused what it was sent, while a commit
-    /// index was on its way to it (`try_batching` of raft 0.7).
+    /// Fixes the index and term of an append message so that they precede its first entry.
+    ///
+    /// `try_batching` in raft 0.7 adds entries to a queued message that has none, even if the
+    /// message's index does not precede them. This happens when a follower rejects an append while
+    /// a commit index update for it is still queued.
     fn put_in_order(&self, message: &mut RaftMessage) {
         let first = message.entries.first().map(|entry| entry.index);
         if let Some(before) = first.and_then(|first| first.checked_sub(1))
             && message.index != before
         {
             message.index = before;
-            // Where that is not known, or another one by now, the follower refuses and is asked where
-            // its log ends.
+            // If the term is unknown or has changed, the follower rejects the message, and the
+            // leader probes for the end of its log.
             message.log_term = self.node.raft.raft_log.term(before).unwrap_or_default();
         }
     }
@@ -275,7 +283,7 @@ impl<S: StateMachine> Member<S> {
                 let piece = Message::Piece { transfer, offset, bytes: &bytes };
                 effects.push(Effect::Send { to, bytes: piece.encode() });
             }
-            // A newer snapshot took its place; Raft will ask for that one.
+            // A newer snapshot has replaced this one. Raft will request the newer one.
             _ => self.stop_sending(to, SnapshotStatus::Failure),
         }
     }
@@ -318,7 +326,7 @@ impl<S: StateMachine> Member<S> {
         let index = LogIndex(metadata.index);
         let log = &self.node.raft.raft_log;
         if metadata.index <= log.committed || log.match_term(metadata.index, metadata.term) {
-            // Raft takes nothing from it but its index.
+            // Raft needs only the snapshot's index, so skip the transfer.
             if let Err(error) = self.node.step(message) {
                 tracing::debug!(%from, %error, "Raft refused a snapshot");
             }
@@ -331,7 +339,8 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// Raft's message of an offer, if it is one for this member at this time.
+    /// Parses the Raft message of an offer. Returns `None` unless it is a current snapshot message
+    /// for this member.
     fn offered(&self, from: MemberId, raft: &[u8]) -> Option<RaftMessage> {
         let message = RaftMessage::parse_from_bytes(raft).ok()?;
         let expected = message.get_msg_type() == MessageType::MsgSnapshot
@@ -364,7 +373,7 @@ impl<S: StateMachine> Member<S> {
     ) {
         let current = |one: &mut (MemberId, Receiving)| one.0 == from && one.1.transfer == transfer;
         let Some((_, mut receiving)) = self.receiving.take_if(current) else {
-            // Of a transfer that was given up here; the sender must not wait for it.
+            // This member has abandoned the transfer. Reply so that the sender stops waiting.
             let (received, reception) = (0, Reception::Stopped);
             let bytes = Message::Credit { transfer, received, reception }.encode();
             effects.push(Effect::Send { to: from, bytes });
@@ -387,7 +396,7 @@ impl<S: StateMachine> Member<S> {
         self.receiving = Some((from, receiving));
     }
 
-    /// The head of a complete snapshot, if it is the one that was offered.
+    /// Returns the metadata of a fully received snapshot, if it matches the offer.
     fn offered_head(
         &self,
         from: MemberId,
@@ -406,8 +415,8 @@ impl<S: StateMachine> Member<S> {
         let Some((from, receiving)) = self.receiving.take_if(complete) else { return };
         self.credit(from, &receiving, Reception::Done, effects);
         let Some(message) = self.offered(from, &receiving.raft) else { return };
-        // Raft decides whether it still needs it; then the next portion drained has it, and
-        // `install` finds the content here.
+        // Raft decides whether it still needs the snapshot. If so, the next `Ready` contains it,
+        // and `install` finds the content in `receiving`.
         self.receiving = Some((from, receiving));
         if let Err(error) = self.node.step(message) {
             tracing::debug!(%from, %error, "Raft refused a snapshot");
@@ -416,7 +425,7 @@ impl<S: StateMachine> Member<S> {
         self.receiving = None;
     }
 
-    /// The state becomes that of a received snapshot.
+    /// Replaces the state with that of a received snapshot.
     fn install(&mut self, index: u64, effects: &mut Vec<EffectOf<S>>) {
         let content = self.receiving.as_ref().and_then(|(_, one)| one.complete.clone());
         let content = content.expect("a snapshot is received before Raft gets it");
@@ -438,14 +447,14 @@ impl<S: StateMachine> Member<S> {
         self.configuration = head.configuration;
         effects.push(Effect::Installed { index: LogIndex(index) });
         effects.push(Effect::MembersChanged { members: self.members.clone() });
-        // What waits here may be in the snapshot or not.
+        // The snapshot may or may not include the pending requests.
         self.fail_pending_as_unknown(effects);
     }
 
-    /// Begins a snapshot of this member's own where the log has grown enough.
+    /// Starts writing a snapshot if the log has grown enough or another member needs one.
     pub(super) fn write_snapshot(&mut self, effects: &mut Vec<EffectOf<S>>) {
         let grown = self.bytes_since_snapshot >= self.config.snapshot_after_bytes;
-        // Without room the log is cut as soon as that may free a file.
+        // If disk space is low, snapshot as soon as compaction may free a file.
         let is_tight = self.room != Room::Enough && self.bytes_since_snapshot >= TIGHT_BYTES;
         let wanted = grown || is_tight || self.node.store().is_snapshot_wanted();
         let newer = self.latest.is_none_or(|place| place.index.0 < self.applied);
@@ -473,12 +482,12 @@ impl<S: StateMachine> Member<S> {
     ) {
         let Some(head) = self.writing.take_if(|head| head.index == index) else { return };
         if self.latest.is_some_and(|place| place.index >= index) {
-            // One that was received overtook it.
+            // A newer snapshot was received in the meantime.
             return;
         }
         self.node.mut_store().compact(head.metadata(), self.config.trailing_bytes);
-        // The log on disk reaches back to the snapshot before, so that it can take this one's place
-        // should it be damaged.
+        // If space allows, keep the log back to the previous snapshot, so that recovery can fall
+        // back to it if this one is damaged.
         let through = match self.room {
             Room::Enough => self.latest.map(|before| before.index),
             Room::Short | Room::Gone => Some(index),
@@ -490,8 +499,8 @@ impl<S: StateMachine> Member<S> {
     }
 }
 
-/// Cuts a message into some of about [`APPEND_BYTES`]. With `batch_append` Raft merges all that a
-/// follower lacks into one, which can be larger than a socket takes.
+/// Splits a message into messages of about [`APPEND_BYTES`]. With `batch_append`, Raft merges all
+/// entries that a follower lacks into one message, which can exceed a socket's size limit.
 fn portions(mut message: RaftMessage) -> impl Iterator<Item = RaftMessage> {
     let mut entries = message.take_entries().into_iter().peekable();
     let mut next = Some(message);
@@ -521,7 +530,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_messages_that_wait_for_a_batch_the_newest_are_kept() {
+    fn the_newest_messages_waiting_for_a_batch_are_kept() {
         let (batch, since) = (BatchId(1), Instant(0));
         let (messages, changes) = (Vec::new(), Vec::new());
         let mut waiting = Outstanding { number: 0, batch, term: 1, since, messages, changes };

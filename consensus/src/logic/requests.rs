@@ -1,8 +1,8 @@
-//! Requests: from here or passed on by another member, into the log or back with a reason.
+//! Proposes, forwards or rejects local and forwarded requests.
 //!
-//! Responsible for bounds, for passing requests on to the leader, for stamping what a leader puts
-//! into the log, and for which changes of members can be made now. How a request ends once it is
-//! in the log is `apply`'s.
+//! This module enforces the limits, forwards requests to the leader, stamps the leader's entries
+//! and decides which membership changes are possible now. See `apply` for how a request completes
+//! once it is in the log.
 
 use proto::ids::LogIndex;
 use raft::ProgressState;
@@ -17,8 +17,8 @@ use crate::ids::{MemberId, Ticket};
 use crate::job::Room;
 use crate::state_machine::StateMachine;
 
-/// Entries that a learner may lag and still become a voter: a moment's worth under load
-/// (eyeballed).
+/// The number of entries by which a learner may lag and still be promoted: an estimate of a
+/// moment's traffic under load.
 const LAG_MAX: u64 = 1024;
 
 impl<S: StateMachine> Member<S> {
@@ -101,7 +101,7 @@ impl<S: StateMachine> Member<S> {
         self.propose_command(origin_of(from, head), command)
     }
 
-    /// Puts a command into the log, if there is room for it.
+    /// Proposes a command if the disk has space for it.
     fn propose_command(&mut self, origin: Origin, command: &[u8]) -> Result<(), Failure> {
         let has_room = match self.room {
             Room::Enough => true,
@@ -147,7 +147,7 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// Puts an entry of ours into the log. Only a leader may.
+    /// Stamps an entry and proposes it. Only the leader may call this.
     pub(super) fn propose(
         &mut self,
         kind: Kind,
@@ -173,7 +173,8 @@ impl<S: StateMachine> Member<S> {
             Err(failure) => return Some(Answer::No(failure)),
         };
         if change.removes(self.me) {
-            // Raft cannot have a leader that is no member. The next one is asked again.
+            // Raft does not support a leader that is not a member. Transfer leadership, so that the
+            // caller retries with the next leader.
             self.on_transfer(None);
             return Some(Answer::No(Failure::Busy));
         }
@@ -183,7 +184,8 @@ impl<S: StateMachine> Member<S> {
         proposed.err().map(|_| Answer::No(Failure::Busy))
     }
 
-    /// A change of members for Raft, `None` where all is so already, or why it cannot be made now.
+    /// Checks that a membership change is possible now, and translates it for Raft. Returns `None`
+    /// if the membership is already as requested.
     fn consider(&self, change: &MemberChange) -> Result<Option<ConfChangeV2>, Failure> {
         if self.node.raft.has_pending_conf() || self.configuration.is_joint() {
             return Err(Failure::Busy);
@@ -215,7 +217,7 @@ impl<S: StateMachine> Member<S> {
         Origin { member: self.me, incarnation: self.config.incarnation.0, ticket }
     }
 
-    /// Of entries that nobody asked for: incarnation 0 waits for nothing.
+    /// Returns the origin of entries that have no requester. No pending request matches it.
     pub(super) fn internal_origin(&self) -> Origin {
         Origin { member: MemberId(0), incarnation: 0, ticket: Ticket(0) }
     }

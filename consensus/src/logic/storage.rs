@@ -1,7 +1,7 @@
-//! What Raft reads back: the entries since the last snapshot, in memory.
+//! The in-memory log from which Raft reads: the entries since the last snapshot.
 //!
-//! Responsible for answering Raft. Not for durability: entries are here as soon as they are on
-//! their way to the disk, and Raft is told separately when they arrived.
+//! This storage is not durable. Entries are added as soon as they are submitted to the disk, and
+//! Raft is notified separately when they are durable.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -12,21 +12,21 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError, util};
 /// Entries in memory and the snapshot before them.
 pub(super) struct Storage {
     hard: HardState,
-    /// The configuration at the start; Raft keeps later ones itself.
+    /// The configuration at startup. Raft tracks later changes itself.
     start: ConfState,
     /// Index and term of the entry before the first one.
     before: (u64, u64),
     entries: VecDeque<Entry>,
     /// The newest snapshot that is durable here.
     snapshot: SnapshotMetadata,
-    /// A member needs a snapshot that contains it, and there is none yet.
+    /// True if a member needs a snapshot that lists it, and no such snapshot exists yet.
     wanted: Cell<bool>,
 }
 
-/// Bytes that an entry counts for beside its content (eyeballed).
+/// The estimated overhead of an entry in bytes.
 const ENTRY_BYTES: usize = 64;
 
-/// What an entry counts for where bytes of the log are counted.
+/// Returns the size of an entry for the purpose of the log's byte limits.
 pub(super) fn size(entry: &Entry) -> usize {
     entry.data.len() + ENTRY_BYTES
 }
@@ -55,7 +55,7 @@ impl Storage {
         self.hard = hard;
     }
 
-    /// Appends entries in place of what is there from the first one's index on.
+    /// Appends entries, replacing any existing entries from the first one's index on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         if let Some(first) = entries.first() {
             assert!(
@@ -70,7 +70,7 @@ impl Storage {
         }
     }
 
-    /// Begins anew after a snapshot that was received.
+    /// Resets the log to start after a received snapshot.
     pub(super) fn install(&mut self, snapshot: SnapshotMetadata) {
         self.before = (snapshot.index, snapshot.term);
         self.entries.clear();
@@ -79,8 +79,8 @@ impl Storage {
         self.wanted.set(false);
     }
 
-    /// A snapshot became durable here: forgets the entries that it contains, except the newest up
-    /// to `trailing` bytes.
+    /// Records a new durable snapshot and drops the entries that it covers, except for the newest
+    /// `trailing` bytes.
     pub(super) fn compact(&mut self, snapshot: SnapshotMetadata, trailing: usize) {
         let covered = snapshot.index.saturating_sub(self.before.0) as usize;
         let mut kept = 0;
@@ -100,12 +100,12 @@ impl Storage {
         self.wanted.set(false);
     }
 
-    /// Whether a newer snapshot is needed for somebody.
+    /// Returns true if a member needs a newer snapshot.
     pub(super) fn is_snapshot_wanted(&self) -> bool {
         self.wanted.get()
     }
 
-    /// All entries in memory.
+    /// Returns all entries in memory.
     pub(super) fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         self.entries.iter()
     }
@@ -141,8 +141,8 @@ impl raft::Storage for Storage {
         };
         let to = high - self.first();
         let max_size = max_size.into();
-        // Stops where the limit is reached instead of copying all and cutting afterwards; the exact
-        // cut is Raft's own.
+        // Stop copying soon after the limit instead of copying everything. Raft's `limit_size` then
+        // makes the exact cut.
         let mut taken = Vec::new();
         let mut bytes = 0;
         for entry in self.entries.range(from as usize..to as usize) {
@@ -176,7 +176,7 @@ impl raft::Storage for Storage {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // A member throws away a snapshot of a time before it was added.
+        // A member discards a snapshot that was taken before the member was added.
         if self.snapshot.index < request_index
             || !contains(self.snapshot.get_conf_state(), to)
             || self.snapshot.index < self.before.0

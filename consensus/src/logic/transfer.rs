@@ -1,8 +1,8 @@
-//! Snapshots on their way to members that lag too far behind.
+//! Flow control for snapshot transfers to lagging members.
 //!
-//! Responsible for pieces and credits: a sender has a few pieces under way per receiver, each
-//! answered, so that a slow receiver holds nothing up and memory stays bounded. Not for what a
-//! snapshot says, nor for Raft's part, which gets its message once the content is durable.
+//! A snapshot is sent in pieces. The sender keeps only a few unacknowledged pieces in flight per
+//! receiver, so that a slow receiver blocks nothing else and memory stays bounded. Raft gets its
+//! snapshot message only once the content is durable. See `image` for the content.
 
 use std::sync::Arc;
 
@@ -14,20 +14,21 @@ use crate::ids::{Term, TransferId};
 /// Bytes of a piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
-/// Pieces under way to one receiver: enough to keep a disk and a network busy (eyeballed).
+/// The number of pieces in flight to one receiver: an estimate of enough to keep the disk and the
+/// network busy.
 const PIECES_UNDER_WAY: u64 = 4;
 
-/// After this without progress a transfer is given up. Long, because the receiver writes and syncs
-/// the whole snapshot at the end.
+/// A transfer is abandoned after this time without progress. The timeout is long because the
+/// receiver writes and syncs the whole snapshot at the end.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Largest snapshot that is received.
+/// The largest snapshot that a member accepts.
 const SNAPSHOT_BYTES_MAX: u64 = 64 << 30;
 
-/// Memory that is set aside at once on the word of the sender.
+/// The most memory that is preallocated based on the length that the sender claims.
 const TRUSTED_BYTES: u64 = 64 << 20;
 
-/// Which snapshot.
+/// The index, term and size of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SnapshotPlace {
     pub(super) index: LogIndex,
@@ -35,12 +36,12 @@ pub(super) struct SnapshotPlace {
     pub(super) length: u64,
 }
 
-/// A snapshot on its way out.
+/// An outgoing snapshot transfer.
 #[derive(Debug)]
 pub(super) struct Sending {
     pub(super) transfer: TransferId,
     pub(super) place: SnapshotPlace,
-    /// Up to here the disk was asked.
+    /// The offset up to which pieces were requested from the disk.
     asked: u64,
     progress: Instant,
 }
@@ -50,7 +51,8 @@ impl Sending {
         Sending { transfer, place, asked: 0, progress: now }
     }
 
-    /// The receiver has this much: answers which pieces to read now, as offset and length.
+    /// Records that the receiver has `received` bytes. Returns the offsets and lengths of the
+    /// pieces to read next.
     pub(super) fn credit(&mut self, received: u64, now: Instant) -> Vec<(u64, usize)> {
         self.progress = now;
         let window = PIECES_UNDER_WAY * PIECE_BYTES as u64;
@@ -69,13 +71,13 @@ impl Sending {
     }
 }
 
-/// A snapshot on its way in.
+/// An incoming snapshot transfer.
 #[derive(Debug)]
 pub(super) struct Receiving {
     pub(super) transfer: TransferId,
-    /// The snapshot's last entry, as Raft's message says.
+    /// The index of the snapshot's last entry, according to Raft's message.
     pub(super) index: LogIndex,
-    /// Raft's message, which comes into force at the end.
+    /// Raft's message, which is passed to Raft when the snapshot is durable.
     pub(super) raft: Vec<u8>,
     length: u64,
     content: Vec<u8>,
@@ -85,7 +87,7 @@ pub(super) struct Receiving {
 }
 
 impl Receiving {
-    /// Prepares for a snapshot; `None` for one that is too large.
+    /// Starts receiving a snapshot. Returns `None` if it is too large.
     pub(super) fn new(
         transfer: TransferId,
         index: LogIndex,
@@ -105,7 +107,7 @@ impl Receiving {
         })
     }
 
-    /// Takes a piece; `false` where it is not the next one.
+    /// Appends a piece. Returns false if it is not the next piece.
     pub(super) fn add(&mut self, offset: u64, bytes: &[u8], now: Instant) -> bool {
         let have = self.content.len() as u64;
         if offset != have || have + bytes.len() as u64 > self.length || self.complete.is_some() {
@@ -116,12 +118,12 @@ impl Receiving {
         true
     }
 
-    /// Bytes received so far.
+    /// Returns the number of bytes received so far.
     pub(super) fn received(&self) -> u64 {
         self.complete.as_ref().map_or(self.content.len(), |content| content.len()) as u64
     }
 
-    /// The content, once, when all of it is there.
+    /// Returns the content when it is complete, but only on the first such call.
     pub(super) fn finish(&mut self) -> Option<Arc<Vec<u8>>> {
         if self.complete.is_some() || self.content.len() as u64 != self.length {
             return None;
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_asked_for_as_credit_allows() {
+    fn pieces_are_read_as_credit_allows() {
         let piece = PIECE_BYTES as u64;
         let place = SnapshotPlace { index: LogIndex(1), term: Term(1), length: 6 * piece + 10 };
         let mut sending = Sending::new(TransferId(1), place, Instant(0));
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_out_of_place_is_not_taken() {
+    fn an_out_of_order_piece_is_refused() {
         let mut receiving = Receiving::new(TransferId(1), LogIndex(1), 6, b"", Instant(0)).unwrap();
         assert!(receiving.add(0, b"abc", Instant(0)));
         assert!(!receiving.add(4, b"ef", Instant(0)));
