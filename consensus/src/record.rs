@@ -1,7 +1,6 @@
-//! What a record of the log says: one or more batches, as bytes.
+//! Encodes batches as the content of a log record, and replays records to rebuild the log.
 //!
-//! Responsible for the encoding and for putting the batches of all records together again. Not for
-//! where a record lies or whether it is whole: see `log`.
+//! A record holds one or more batches. See `log` for how records are stored and checked.
 
 use bytemuck::{Pod, Zeroable};
 use raft::eraftpb::{Entry, EntryType};
@@ -31,7 +30,7 @@ struct EntryHead {
     length: u32,
 }
 
-/// Kinds of entries; numbers on disk.
+/// The kinds of entries, as stored on disk.
 const NORMAL: u8 = 0;
 const CHANGE: u8 = 1;
 const JOINT_CHANGE: u8 = 2;
@@ -44,10 +43,11 @@ fn kind_number(kind: EntryType) -> u8 {
     }
 }
 
-/// Appends a batch to a record's content and answers the highest entry in it, 0 for none.
+/// Appends a batch to a record's content. Returns the highest entry index in the batch, or 0 for
+/// none.
 ///
 /// # Panics
-/// If an entry has 4 GiB of content; the member refuses such commands.
+/// If an entry has 4 GiB of content or more. The member refuses such commands.
 pub(crate) fn encode(batch: &Batch, record: &mut Vec<u8>) -> u64 {
     let (reset_index, reset_term) = batch.reset.unwrap_or_default();
     let head = BatchHead {
@@ -73,11 +73,11 @@ pub(crate) fn encode(batch: &Batch, record: &mut Vec<u8>) -> u64 {
     batch.entries.last().map_or(reset_index, |entry| entry.index)
 }
 
-/// The log as far as it was read: what all batches together say.
+/// The state of the log after replaying the records read so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replay {
     pub(crate) hard: HardState,
-    /// The last reset, or (0, 0).
+    /// The index and term of the last reset, or (0, 0).
     pub(crate) base: (u64, u64),
     /// Consecutive entries.
     pub(crate) entries: Vec<Entry>,
@@ -90,7 +90,7 @@ fn take<T: Pod>(rest: &mut &[u8]) -> Result<T, String> {
 }
 
 impl Replay {
-    /// Adds a record and answers the highest entry in it, 0 for none.
+    /// Replays a record. Returns the highest entry index in it, or 0 for none.
     pub(crate) fn add(&mut self, mut record: &[u8]) -> Result<u64, String> {
         let rest = &mut record;
         let mut highest = 0;
@@ -118,8 +118,8 @@ impl Replay {
                 Some(_) => {
                     return Err(format!("entry {} does not continue the log", entry.index));
                 }
-                // The oldest file left begins with entries that a later leader's replaced; the
-                // file with those before them was needed no more and is gone.
+                // A later leader overwrote all entries replayed so far. The file with the entries
+                // before them was already compacted.
                 None => self.entries.clear(),
             }
         }
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_was_cut_is_refused() {
+    fn a_truncated_record_is_refused() {
         let mut record = Vec::new();
         encode(&batch(None, vec![entry(4, 1), entry(5, 1)]), &mut record);
         for length in 1..record.len() {

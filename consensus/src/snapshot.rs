@@ -1,7 +1,7 @@
-//! Snapshots on disk: one file each, whole or absent.
+//! Stores snapshots on disk, one file each.
 //!
-//! Responsible for writing one so that a crash leaves it complete or not there, for reading pieces
-//! of it, and for keeping the last two. What the bytes mean is `logic::image`'s.
+//! Writes are atomic: after a crash, a snapshot is either complete or absent. The last two
+//! snapshots are kept. See `logic::image` for their encoding.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,21 +12,22 @@ use proto::ids::LogIndex;
 
 use crate::ids::Term;
 
-/// Snapshots are written in pieces, so that the disk's other work gets in between.
+/// Snapshots are written in pieces of this size, so that other disk work can interleave.
 const PIECE: usize = 1 << 20;
 
-/// How many are kept: the newest, and the one that takes its place should it be damaged.
+/// The number of snapshots to keep: the newest, and a fallback in case it is damaged.
 const KEPT: usize = 2;
 
 const PREFIX: &str = "snapshot-";
 const UNNAMED: &str = "new-snapshot";
 
-/// A file that is given up where a snapshot finds no room, so that the log can be cut on a full
-/// disk. As large as the last snapshot and a quarter more, and at least so large.
+/// A placeholder file that is deleted when a snapshot does not fit, so that the log can still be
+/// compacted on a full disk. It is a quarter larger than the last snapshot, and at least
+/// `RESERVE_BYTES`.
 const RESERVE: &str = "reserve";
 const RESERVE_BYTES: usize = 1 << 20;
 
-/// Which snapshot: its last entry and that one's term.
+/// The id of a snapshot: the index and term of its last entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SnapshotId {
     pub(crate) index: LogIndex,
@@ -44,7 +45,7 @@ impl SnapshotId {
     }
 }
 
-/// The folder in which a member's snapshots are.
+/// The folder that holds a member's snapshots.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     files: Arc<dyn Files>,
@@ -60,7 +61,7 @@ impl Snapshots {
         self.folder.join(id.name())
     }
 
-    /// Makes an empty folder, removing what an interrupted attempt left there.
+    /// Creates an empty folder, removing any files left by an interrupted attempt.
     pub(crate) fn create(&self) -> io::Result<()> {
         self.files.create_dir_all(&self.folder)?;
         for found in self.files.list(&self.folder)? {
@@ -69,7 +70,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// All there are, newest first. Removes one that was being written.
+    /// Lists all snapshots, newest first. Removes an incomplete one.
     pub(crate) fn list(&self) -> io::Result<Vec<SnapshotId>> {
         let mut found = Vec::new();
         for name in self.files.list(&self.folder)? {
@@ -83,8 +84,8 @@ impl Snapshots {
         Ok(found)
     }
 
-    /// Makes the names durable that a process which was killed may have left in the system's
-    /// memory only; the content of a named file is.
+    /// Syncs the directory entries, which a killed process may have left only in the page cache.
+    /// The content of a snapshot is already durable when it gets its name.
     pub(crate) fn settle(&self) -> io::Result<()> {
         self.files.sync_dir(&self.folder)
     }
@@ -93,7 +94,7 @@ impl Snapshots {
         node::files::read_all(self.files.as_ref(), &self.path(id))
     }
 
-    /// Reads a piece; short only where the snapshot ends.
+    /// Reads a piece of a snapshot. The piece is short only at the end of the snapshot.
     pub(crate) fn read_piece(
         &self,
         id: SnapshotId,
@@ -108,8 +109,7 @@ impl Snapshots {
         Ok(piece)
     }
 
-    /// Writes a snapshot; when this returns it survives a power loss, and older ones than the one
-    /// before it are gone.
+    /// Writes a snapshot durably, and deletes the older snapshots except for the previous one.
     pub(crate) fn write(&self, id: SnapshotId, content: &[u8]) -> io::Result<()> {
         let unnamed = self.folder.join(UNNAMED);
         match self.fill(&unnamed, content.chunks(PIECE)) {
@@ -120,7 +120,7 @@ impl Snapshots {
         }
         self.files.rename(&unnamed, &self.path(id))?;
         self.files.sync_dir(&self.folder)?;
-        // Newer ones were received and not yet taken over; they are not this one's to count.
+        // Newer snapshots were received but not yet installed, so they do not count here.
         for old in self.list()?.into_iter().filter(|&other| other <= id).skip(KEPT) {
             self.files.remove(&self.path(old))?;
         }
@@ -128,7 +128,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Makes a file of these pieces durable; where it fails it takes no room.
+    /// Writes the pieces to a file and syncs it. On failure, frees the space again.
     fn fill<'a>(&self, path: &Path, pieces: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
         let file = self.files.open(path, Open::Either)?;
         let write = || {
@@ -142,13 +142,13 @@ impl Snapshots {
         };
         let filled = write();
         if filled.is_err() {
-            // A cut file is removed at the next start; that it may fail changes nothing.
+            // Ignore errors: the next start removes an incomplete file.
             let _ = file.set_len(0);
         }
         filled
     }
 
-    /// Removes the reserve; answers whether there was one.
+    /// Removes the reserve file. Returns true if it existed.
     fn give_reserve_up(&self) -> io::Result<bool> {
         let is_there = self.files.list(&self.folder)?.iter().any(|it| it.as_os_str() == RESERVE);
         if is_there {
@@ -158,8 +158,8 @@ impl Snapshots {
         Ok(is_there)
     }
 
-    /// Sees to it that there is a reserve for a snapshot of this length. Without it snapshots only
-    /// fail earlier on a full disk, and the next one tries again.
+    /// Ensures that the reserve is large enough for a snapshot of this length. Failure is
+    /// tolerated: snapshots then fail earlier on a full disk, and the next snapshot tries again.
     fn keep_reserve(&self, length: usize) {
         let wanted = (length + length / 4).max(RESERVE_BYTES);
         let path = self.folder.join(RESERVE);
@@ -171,7 +171,7 @@ impl Snapshots {
         let pieces = (0..wanted.div_ceil(PIECE)).map(|_| zeros.as_slice());
         if let Err(error) = self.fill(&path, pieces) {
             tracing::debug!(%error, "no reserve for the next snapshot");
-            // An empty one would promise room that is not there.
+            // An empty reserve file would suggest space that does not exist.
             let _ = self.files.remove(&path);
         }
     }

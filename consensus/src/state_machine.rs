@@ -1,63 +1,66 @@
-//! What a user of the crate brings: a state and how commands change it.
+//! The trait that a user of this crate implements: a state and the commands that change it.
 //!
-//! Responsible for the contract between a member and the state that it replicates. Deliberately
-//! not for deduplication: a command that was asked for twice is applied twice unless the state
-//! machine remembers requests.
+//! This crate does not deduplicate commands. A command that is submitted twice is applied twice,
+//! unless the state machine remembers requests.
 
 use proto::ids::LogIndex;
 
 use crate::ids::{LogTime, MemberId};
 
-/// A state that every member of a cluster has, because all apply the same commands in the same
+/// A state that is identical on all members, because they apply the same commands in the same
 /// order.
 pub trait StateMachine: Sized {
-    /// What a command answers. Delivered at the member that was asked; thrown away at others.
+    /// The result of a command. It is delivered on the member that received the request and
+    /// discarded on the others.
     type Output;
 
-    /// The state at one moment, shared with the living one rather than copied.
+    /// A point-in-time view of the state, which shares data with the live state instead of copying
+    /// it.
     type Snapshot: Send + 'static;
 
-    /// Carries out one command. Must depend on the state and the arguments alone, and must not
-    /// fail: a command that makes no sense is one that changes nothing.
+    /// Applies one command. The result must depend only on the state and the arguments. This must
+    /// not fail: an invalid command must leave the state unchanged.
     fn apply(&mut self, at: &Applied, command: &[u8]) -> Self::Output;
 
-    /// Whether a command is carried out even where the disk is nearly full, because it makes room
-    /// or the state machine does not work without it. Such commands are short and few.
+    /// Returns true if the command must be accepted even when the disk is nearly full, because it
+    /// frees space or the state machine cannot work without it. Such commands must be short and
+    /// rare.
     #[must_use]
     fn is_needed_without_room(_command: &[u8]) -> bool {
         false
     }
 
-    /// The state now. Runs between two commands, so it must be cheap: copy on write.
+    /// Captures the current state. This runs between two commands, so it must be cheap, for
+    /// instance by copy-on-write.
     fn snapshot(&self) -> Self::Snapshot;
 
-    /// A snapshot as bytes. Runs on the disk's thread and may take its time.
+    /// Encodes a snapshot. This runs on a disk thread and may be slow.
     fn encode(snapshot: &Self::Snapshot) -> Vec<u8>;
 
-    /// The state that [`StateMachine::encode`] made the bytes from.
+    /// Restores a state from the output of [`StateMachine::encode`].
     ///
     /// # Errors
-    /// Where the bytes are not such a state. Their checksum was right, so this is another version
-    /// of the state machine or a bug; the member stops.
+    /// If the bytes are not a valid state. Their checksum was already verified, so the cause is
+    /// another version of the state machine or a bug. The member then stops.
     fn restore(bytes: &[u8]) -> Result<Self, RestoreError>;
 
-    /// A digest of everything that `apply` reads, over one canonical form. Members that applied
-    /// the same commands must have the same; one that differs is stopped.
+    /// Returns a digest of a canonical form of everything that `apply` reads. Members that applied
+    /// the same commands must have the same digest; a member that differs is stopped.
     fn digest(&self) -> [u8; 32];
 }
 
-/// Where in the log a command stands.
+/// The position and origin of a command in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Its index.
+    /// The log index of the command.
     pub index: LogIndex,
-    /// The log's time when it was proposed, the same at every member.
+    /// The log time at which the command was proposed. It is the same on every member.
     pub log_time: LogTime,
-    /// The member that was asked for it.
+    /// The member that received the request.
     pub origin: MemberId,
 }
 
-/// Bytes that are not a state.
+/// The error for bytes that are not a valid state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a state of this state machine: {0}")]
 pub struct RestoreError(pub String);

@@ -1,9 +1,11 @@
-//! The bank example as a test: real processes, disks and sockets, with kills.
+//! Runs the bank example as a test, with real processes, disks and sockets, and kills some of the
+//! processes.
 
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Examples lie in a folder beside that of the tests.
+/// Returns the path of the bank example. Cargo puts examples in a sibling folder of the test
+/// binaries.
 fn example() -> PathBuf {
     let test = std::env::current_exe().expect("a test has a path");
     test.parent()

@@ -1,4 +1,4 @@
-//! A cluster of members in one thread: virtual time, links that keep order, disks in memory.
+//! A single-threaded test cluster with virtual time, ordered links and in-memory disks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -23,7 +23,7 @@ use crate::state_machine::StateMachine;
 /// Latency of a message and of a disk job.
 const STEP: Duration = Duration::from_millis(1);
 
-/// How a request ended.
+/// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Completed(LogIndex, usize),
@@ -38,11 +38,11 @@ pub(super) struct Node {
     disk: Option<Disk>,
     jobs: Vec<Job<<Ledger as StateMachine>::Snapshot>>,
     incarnation: u64,
-    /// The disk does nothing while it is set.
+    /// True while the disk is stalled and runs no jobs.
     pub(super) disk_stands: bool,
     pub(super) halted: Option<HaltReason>,
     pub(super) installed: usize,
-    /// The members as the effects named them.
+    /// The membership as reported by the effects.
     told: BTreeMap<MemberId, MemberInfo>,
 }
 
@@ -75,7 +75,7 @@ pub(super) fn folder() -> &'static Path {
 }
 
 impl Cluster {
-    /// Member 1, bootstrapped and leading.
+    /// Returns a cluster with only member 1, bootstrapped and leading.
     pub(super) fn of_one() -> Cluster {
         Cluster::with(Config::default())
     }
@@ -102,7 +102,7 @@ impl Cluster {
         cluster
     }
 
-    /// Three voters; member 1 leads.
+    /// Returns a cluster of three voters, led by member 1.
     pub(super) fn of_three() -> Cluster {
         Cluster::three_with(Config::default())
     }
@@ -114,7 +114,7 @@ impl Cluster {
         let promote = MemberChange::Promote { voters: vec![id(2), id(3)], removed: vec![] };
         let outcome = cluster.change_until_taken(id(1), &promote);
         assert!(matches!(outcome, Outcome::Changed(_)), "{outcome:?}");
-        // Until the others know that the second step is committed, they need the first member.
+        // The others depend on the first member until they know that the second step is committed.
         cluster.agree();
         cluster
     }
@@ -134,7 +134,7 @@ impl Cluster {
         self.nodes.insert(member, node);
     }
 
-    /// Starts a member that nobody has added.
+    /// Starts a new member without adding it to the cluster.
     pub(super) fn prepare(&mut self, member: MemberId) {
         let files = MemoryFiles::default();
         let shared: Arc<dyn Files> = Arc::new(files.clone());
@@ -173,7 +173,7 @@ impl Cluster {
         self.give(member, Event::Tick);
     }
 
-    /// Kills a member; its disk loses what was not synced, the others notice.
+    /// Kills a member. Its disk loses unsynced data, and the other members are notified.
     pub(super) fn kill(&mut self, member: MemberId) {
         let node = self.nodes.get_mut(&member).unwrap();
         (node.member, node.disk) = (None, None);
@@ -189,7 +189,7 @@ impl Cluster {
         self.nodes[&member].member.as_ref().expect("the member runs")
     }
 
-    /// The leader that a majority of the living follows.
+    /// Returns the running, connected leader with the highest term.
     pub(super) fn leader(&self) -> Option<MemberId> {
         let running = self.nodes.iter().filter_map(|(&id, node)| Some((id, node.member.as_ref()?)));
         let leading =
@@ -197,7 +197,7 @@ impl Cluster {
         leading.max_by_key(|(_, member)| member.term()).map(|(id, _)| id)
     }
 
-    /// Hands a member an event and carries out what it wants.
+    /// Passes an event to a member and executes the effects.
     pub(super) fn give(&mut self, member: MemberId, event: Event) {
         self.give_all(member, vec![event]);
     }
@@ -253,7 +253,7 @@ impl Cluster {
         assert_eq!(before, None, "a request ends once");
     }
 
-    /// One millisecond: messages arrive, disks do what they were given, deadlines come.
+    /// Advances time by one millisecond: delivers messages, runs disk jobs and fires deadlines.
     pub(super) fn step(&mut self) {
         self.now += STEP;
         let mut arriving: BTreeMap<MemberId, Vec<Event>> = BTreeMap::new();
@@ -293,7 +293,7 @@ impl Cluster {
         }
     }
 
-    /// Runs until something holds, at most twenty virtual seconds.
+    /// Runs until a condition holds, for at most twenty virtual seconds.
     pub(super) fn run_until(&mut self, what: &str, holds: impl Fn(&Cluster) -> bool) {
         let end = self.now + Duration::from_secs(20);
         while !holds(self) {
@@ -312,7 +312,7 @@ impl Cluster {
         Ticket(self.next_ticket)
     }
 
-    /// Asks a member for a command; the end comes later.
+    /// Submits a command to a member without waiting for the result.
     pub(super) fn ask(&mut self, member: MemberId, command: &[u8]) -> Ticket {
         let ticket = self.ticket();
         self.give(member, Event::Invoke { ticket, command: command.to_vec() });
@@ -328,13 +328,13 @@ impl Cluster {
         self.outcome(ticket).unwrap()
     }
 
-    /// Asks a member for a command and waits for the end.
+    /// Submits a command to a member and waits for the result.
     pub(super) fn invoke(&mut self, member: MemberId, command: &[u8]) -> Outcome {
         let ticket = self.ask(member, command);
         self.end(ticket)
     }
 
-    /// As [`Cluster::invoke`], which must succeed.
+    /// Like [`Cluster::invoke`], but panics unless the command succeeds.
     pub(super) fn commit(&mut self, member: MemberId, command: &[u8]) -> LogIndex {
         match self.invoke(member, command) {
             Outcome::Completed(index, _) => index,
@@ -354,7 +354,7 @@ impl Cluster {
         self.end(ticket)
     }
 
-    /// Repeats a change while the cluster has something else to do.
+    /// Retries a membership change for as long as it fails temporarily.
     pub(super) fn change_until_taken(
         &mut self,
         member: MemberId,
@@ -374,7 +374,7 @@ impl Cluster {
         self.member(member).state().lines.iter().map(|line| line.command.clone()).collect()
     }
 
-    /// All running members get to the same state.
+    /// Runs until all running members have the same state.
     pub(super) fn agree(&mut self) {
         self.run_until("all agree", |cluster| {
             let running = cluster.nodes.values().filter_map(|node| node.member.as_ref());

@@ -1,4 +1,4 @@
-//! The folder: making it, opening it, and the threads around it.
+//! Tests of creating and opening a member's folder, and of the disk threads.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -22,7 +22,7 @@ fn batch(number: u64, index: u64) -> Batch {
 }
 
 #[test]
-fn a_folder_is_made_once_and_an_interrupted_attempt_can_be_repeated() {
+fn a_folder_is_created_once_and_an_interrupted_attempt_can_be_repeated() {
     let memory = MemoryFiles::default();
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     let first = Ledger::default();
@@ -71,7 +71,7 @@ fn a_log_without_its_snapshot_is_refused() {
 }
 
 #[test]
-fn threads_do_what_they_are_given_in_order_on_a_real_disk() {
+fn disk_threads_run_jobs_in_order_on_a_real_disk() {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().join("member");
     let files: Arc<dyn Files> = Arc::new(RealFiles);

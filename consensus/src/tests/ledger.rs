@@ -1,4 +1,4 @@
-//! A state machine for tests: writes down every command with its place and time.
+//! A state machine for tests that records every command with its log index and log time.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ pub(super) struct Line {
     pub(super) command: Vec<u8>,
 }
 
-/// All commands.
+/// All applied commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     pub(super) lines: Arc<Vec<Line>>,
 }
 
 impl StateMachine for Ledger {
-    /// The number of the line.
+    /// The number of commands applied so far.
     type Output = usize;
     type Snapshot = Arc<Vec<Line>>;
 

@@ -1,4 +1,4 @@
-//! The log under crashes and damage.
+//! Tests of the log under crashes and damage.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn record(number: usize) -> Vec<u8> {
     vec![number as u8 + 1; 10 + number * 37 % 150]
 }
 
-/// A disk with so many records, and them.
+/// Returns a disk whose log has `count` records, and those records.
 fn filled(count: usize) -> (MemoryFiles, Vec<Vec<u8>>) {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
@@ -46,7 +46,7 @@ fn filled(count: usize) -> (MemoryFiles, Vec<Vec<u8>>) {
 }
 
 #[test]
-fn what_was_appended_survives_a_crash_and_costs_one_sync() {
+fn an_appended_record_survives_a_crash_and_costs_one_sync() {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
     let before = files.sync_count();
@@ -58,7 +58,7 @@ fn what_was_appended_survives_a_crash_and_costs_one_sync() {
 }
 
 #[test]
-fn a_log_goes_on_over_many_files_and_restarts() {
+fn a_log_spans_many_files_and_restarts() {
     let (files, mut records) = filled(20);
     for number in 20..60 {
         files.crash();
@@ -74,10 +74,10 @@ fn a_log_goes_on_over_many_files_and_restarts() {
     assert!(open(&files).unwrap().0.file_count() > 5);
 }
 
-/// Found by the simulator: a record that a killed process wrote and did not sync is read back from
-/// the system's memory, others build on it, and then the power fails.
+/// A killed process leaves an unsynced record, which the next start reads from the page cache.
+/// Later records build on it, and then the power fails. The simulator found this case.
 #[test]
-fn what_was_read_at_the_start_is_durable() {
+fn records_read_at_startup_are_durable() {
     for count in 1..12 {
         let (files, mut records) = filled(count);
         let (mut log, _) = open(&files).unwrap();
@@ -88,7 +88,7 @@ fn what_was_read_at_the_start_is_durable() {
         records.push(record(count));
         let (mut log, found) = open(&files).unwrap();
         assert_eq!(found, records);
-        // Large enough for the next file.
+        // This record is large enough to go into the next file.
         log.append(&[9; 450], LogIndex(2)).unwrap();
         records.push(vec![9; 450]);
         files.crash();
@@ -97,7 +97,7 @@ fn what_was_read_at_the_start_is_durable() {
 }
 
 #[test]
-fn compaction_uses_old_files_again_and_old_records_never_come_back() {
+fn compaction_reuses_files_and_old_records_never_reappear() {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
     for number in 0..200 {
@@ -110,12 +110,12 @@ fn compaction_uses_old_files_again_and_old_records_never_come_back() {
         let last = found.len();
         assert!(last >= 1);
         assert_eq!(found, (number + 1 - last..=number).map(record).collect::<Vec<_>>());
-        // Reopening numbers the entries anew in this test, so it begins with a fresh log.
+        // `open` numbers the records from 1, so reopen the log with the true indices.
         log = replaced(&files, log, number);
     }
 }
 
-/// The same log, knowing the true indexes of what it holds.
+/// Reopens the log with the true indices of its records.
 fn replaced(files: &MemoryFiles, log: Log, last: usize) -> Log {
     drop(log);
     let count = open(files).unwrap().1.len();
@@ -128,7 +128,7 @@ fn replaced(files: &MemoryFiles, log: Log, last: usize) -> Log {
 }
 
 #[test]
-fn a_record_larger_than_a_file_gets_a_longer_one() {
+fn a_record_larger_than_a_file_extends_its_file() {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
     let large = vec![7; 5_000];
@@ -141,7 +141,7 @@ fn a_record_larger_than_a_file_gets_a_longer_one() {
 }
 
 #[test]
-fn the_last_record_is_kept_where_the_next_file_has_no_room_for_its_first() {
+fn compaction_keeps_the_last_record_if_the_next_does_not_fit_on_disk() {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
     log.append(b"a vote", LogIndex(0)).unwrap();
@@ -162,7 +162,7 @@ fn the_last_record_is_kept_where_the_next_file_has_no_room_for_its_first() {
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn the_error_for_a_missing_file_names_it() {
     let (files, _) = filled(20);
     let paths = files.paths();
     node::files::Files::remove(&files, &paths[1]).unwrap();
@@ -183,9 +183,10 @@ fn a_log_is_not_used_after_a_failed_sync() {
 }
 
 proptest! {
-    /// One flipped bit anywhere: all records, or all but the last (which looks torn), or a refusal.
+    /// After one flipped bit anywhere, the log has all records, or all but the last (which looks
+    /// torn), or refuses to open.
     #[test]
-    fn a_flipped_bit_never_takes_a_record_silently(
+    fn a_flipped_bit_never_silently_loses_an_earlier_record(
         count in 1_usize..25, at in any::<prop::sample::Index>(), bit in 0_u8..8,
     ) {
         let (files, records) = filled(count);
@@ -202,9 +203,9 @@ proptest! {
         }
     }
 
-    /// A file cut anywhere is refused by name.
+    /// A file that is truncated anywhere is refused, and the error names it.
     #[test]
-    fn a_cut_file_is_refused(count in 1_usize..25, at in any::<prop::sample::Index>()) {
+    fn a_truncated_file_is_refused(count in 1_usize..25, at in any::<prop::sample::Index>()) {
         let (files, _) = filled(count);
         let paths = files.paths();
         let at = at.index(paths.len() * 512);
@@ -215,8 +216,8 @@ proptest! {
         prop_assert!(is_named);
     }
 
-    /// The last record written only in part, at any byte, and other bytes after it: it is gone, all
-    /// others are there, and the log goes on.
+    /// The last record is torn at any byte and followed by garbage. Recovery drops it and keeps all
+    /// other records, and the log stays usable.
     #[test]
     fn a_torn_last_record_is_dropped(
         count in 1_usize..25, kept in any::<prop::sample::Index>(), noise in any::<u8>(),
@@ -225,7 +226,7 @@ proptest! {
         let before = files.copy();
         let (mut log, _) = open(&files).unwrap();
         log.append(&record(count), LogIndex(count as u64)).unwrap();
-        // Where the two disks differ is what the last append wrote.
+        // The last append wrote exactly the bytes in which the two disks differ.
         let last = files.paths().pop().unwrap();
         if before.paths().contains(&last) {
             let old = node::files::read_all(&before, &last).unwrap();
@@ -236,7 +237,8 @@ proptest! {
                 for &at in &changed[kept..] {
                     content[at] = if at % 3 == 0 { noise } else { old[at] };
                 }
-                // Chance may have written the same byte; then the record would be whole.
+                // The noise may happen to equal the written bytes, which would leave the record
+                // intact.
                 content[changed[kept]] = !content[changed[kept]] & 1 | old[changed[kept]] & 0xfe;
             });
         }
@@ -252,7 +254,7 @@ proptest! {
 }
 
 #[test]
-fn a_record_whose_sync_failed_is_durable_once_a_start_has_read_it() {
+fn a_record_whose_sync_failed_is_durable_after_the_log_is_reopened() {
     let (files, _) = filled(2);
     let (mut log, _) = open(&files).unwrap();
     files.fail();
@@ -264,7 +266,7 @@ fn a_record_whose_sync_failed_is_durable_once_a_start_has_read_it() {
     assert_eq!(open(&files).unwrap().1, read);
 }
 
-/// A log whose first file holds one record that is longer than a file.
+/// Returns a log whose first file holds one oversized record.
 fn with_a_long_record() -> (MemoryFiles, Log) {
     let files = created();
     let (mut log, _) = open(&files).unwrap();
@@ -274,7 +276,7 @@ fn with_a_long_record() -> (MemoryFiles, Log) {
 }
 
 #[test]
-fn a_crash_while_a_long_file_is_cut_for_reuse_loses_nothing() {
+fn a_crash_while_a_long_file_is_truncated_for_reuse_loses_nothing() {
     let (files, mut log) = with_a_long_record();
     files.fail();
     log.compact(LogIndex(1)).unwrap_err();
@@ -283,7 +285,7 @@ fn a_crash_while_a_long_file_is_cut_for_reuse_loses_nothing() {
 }
 
 #[test]
-fn a_log_opens_whose_oldest_file_the_first_release_cut_and_did_not_rename() {
+fn a_file_that_version_0_1_0_truncated_but_did_not_rename_is_accepted() {
     let (files, _) = with_a_long_record();
     files.change(&files.paths()[0], |bytes| bytes.truncate(SHAPE.file_bytes as usize));
     assert_eq!(open(&files).unwrap().1, [b"next"]);

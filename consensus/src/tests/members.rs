@@ -1,4 +1,4 @@
-//! Joining, promotion, removal.
+//! Tests of adding, promoting and removing members.
 
 use proto::time::Duration;
 
@@ -78,7 +78,7 @@ fn a_leader_can_be_removed() {
 }
 
 #[test]
-fn changes_that_make_no_sense_are_refused_and_repeated_ones_are_answered() {
+fn invalid_changes_are_refused_and_repeated_ones_succeed() {
     let mut cluster = Cluster::of_one();
     let refused = Outcome::Failed(Failure::Refused);
     cluster.run(Duration::from_millis(10));
@@ -87,28 +87,28 @@ fn changes_that_make_no_sense_are_refused_and_repeated_ones_are_answered() {
     let add = MemberChange::AddLearner { member: id(2), address: "address 2".to_owned() };
     assert!(matches!(cluster.change(id(1), &add), Outcome::Changed(_)));
     assert!(matches!(cluster.change(id(1), &add), Outcome::Changed(_)));
-    // It is not even running, so it must not get a vote.
+    // Member 2 is not running, so it must not become a voter.
     assert_eq!(cluster.change(id(1), &promote(&[2], &[])), Outcome::Failed(Failure::Behind));
 }
 
 #[test]
-fn a_change_survives_the_restart_of_everybody() {
+fn a_change_survives_the_restart_of_all_members() {
     let mut cluster = Cluster::of_three();
     for member in 1..=3 {
         cluster.kill(id(member));
     }
     cluster.start(id(1));
-    // Alone it must not lead: it knows from its log that it is one of three.
+    // Member 1 must not lead alone, because its log shows that it is one of three voters.
     cluster.run(Duration::from_secs(5));
     assert_eq!(cluster.leader(), None);
     cluster.start(id(3));
     cluster.run_until("somebody leads", |cluster| cluster.leader().is_some());
 }
 
-/// Found by the simulator: nothing but the change itself was ever written, all members stop, and
-/// the one that the configuration before it needs is gone for good.
+/// Nothing is written after the change. All members then stop, and the member that the previous
+/// configuration needs never returns. The simulator found this case.
 #[test]
-fn a_change_that_was_answered_does_not_need_the_members_before_it() {
+fn an_acknowledged_change_does_not_need_the_previous_voters() {
     let mut cluster = Cluster::of_three();
     cluster.run(Duration::from_millis(5));
     for member in 1..=3 {
@@ -120,7 +120,7 @@ fn a_change_that_was_answered_does_not_need_the_members_before_it() {
 }
 
 #[test]
-fn a_read_that_is_passed_on_for_a_member_that_has_left_is_dropped_without_a_warning() {
+fn a_forwarded_read_of_a_removed_member_is_dropped_without_a_warning() {
     use protobuf::Message as _;
     use raft::eraftpb::{Entry, Message, MessageType};
 

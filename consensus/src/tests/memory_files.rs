@@ -1,4 +1,4 @@
-//! Files in memory that lose what was not synced.
+//! An in-memory file system that loses unsynced data in a crash.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -22,7 +22,7 @@ struct State {
     contents: Vec<Content>,
     sync_count: usize,
     fails: bool,
-    /// Bytes of all files that there is room for; `None` for any number.
+    /// The total capacity in bytes; `None` for unlimited.
     capacity: Option<usize>,
 }
 
@@ -36,7 +36,7 @@ impl State {
     }
 }
 
-/// A disk. Clones are the same disk.
+/// An in-memory disk. Clones share the same disk.
 #[derive(Clone, Default)]
 pub(super) struct MemoryFiles(Arc<Mutex<State>>);
 
@@ -46,7 +46,7 @@ struct MemoryFile {
 }
 
 impl MemoryFiles {
-    /// Takes back all that was not synced.
+    /// Discards all unsynced changes.
     pub(super) fn crash(&self) {
         let mut state = self.0.lock().unwrap();
         state.names = state.durable_names.clone();
@@ -55,28 +55,28 @@ impl MemoryFiles {
         }
     }
 
-    /// From now on syncs fail.
+    /// Makes all further syncs fail.
     pub(super) fn fail(&self) {
         self.0.lock().unwrap().fails = true;
     }
 
-    /// From now on they succeed again.
+    /// Makes syncs succeed again.
     pub(super) fn mend(&self) {
         self.0.lock().unwrap().fails = false;
     }
 
-    /// From now on so many bytes are free.
+    /// Sets the number of free bytes; `None` removes the limit.
     pub(super) fn leave_free(&self, free: Option<usize>) {
         let mut state = self.0.lock().unwrap();
         state.capacity = free.map(|free| state.used() + free);
     }
 
-    /// Syncs of files so far.
+    /// Returns the number of successful file syncs so far.
     pub(super) fn sync_count(&self) -> usize {
         self.0.lock().unwrap().sync_count
     }
 
-    /// Paths of all files.
+    /// Returns the paths of all files.
     pub(super) fn paths(&self) -> Vec<PathBuf> {
         self.0.lock().unwrap().names.keys().cloned().collect()
     }
@@ -90,7 +90,7 @@ impl MemoryFiles {
         content.durable = content.present.clone();
     }
 
-    /// A disk with the same content.
+    /// Returns an independent disk with the same content.
     pub(super) fn copy(&self) -> MemoryFiles {
         let state = self.0.lock().unwrap();
         MemoryFiles(Arc::new(Mutex::new(State {

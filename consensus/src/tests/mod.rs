@@ -1,4 +1,8 @@
-//! Tests of several parts together: the log under damage, and clusters of members in one thread.
+//! Tests that combine several parts of the crate.
+//!
+//! `cluster` runs members on one thread, with the disks of `memory_files` and the state machine of
+//! `ledger`. `replication`, `members`, `snapshots` and `room` test such clusters. `log` and `disk`
+//! test the on-disk state under crashes and damage.
 
 mod cluster;
 mod disk;

@@ -1,4 +1,4 @@
-//! Elections, commits, restarts, reads, log time.
+//! Tests of elections, commits, restarts, reads and log time.
 
 use proto::time::Duration;
 
@@ -16,7 +16,7 @@ fn a_single_voter_leads_at_once_and_commits() {
 }
 
 #[test]
-fn every_member_takes_commands_and_all_apply_the_same() {
+fn every_member_accepts_commands_and_all_apply_the_same() {
     let mut cluster = Cluster::of_three();
     for round in 0..10_u8 {
         for member in 1..=3 {
@@ -48,24 +48,24 @@ fn a_commit_waits_for_no_timer() {
     let mut cluster = Cluster::of_three();
     let begin = cluster.now;
     cluster.commit(id(2), b"through a follower");
-    // Forward, append, sync, answer, commit index: each 1 ms here.
+    // Forward, append, sync, reply and commit index take 1 ms each.
     assert!(cluster.now.since(begin) <= Duration::from_millis(7));
 }
 
 #[test]
-fn an_idle_cluster_writes_nothing_but_a_digest_once() {
+fn an_idle_cluster_writes_only_one_digest_check() {
     let config = Config { digest_every: Duration::from_secs(2), ..Config::default() };
     let mut cluster = Cluster::three_with(config);
     cluster.commit(id(1), b"one");
     let index = cluster.member(id(1)).last_index();
     cluster.run(Duration::from_secs(10));
-    // A mark and a verdict.
+    // One digest check and its verdict.
     assert_eq!(cluster.member(id(1)).last_index().0, index.0 + 2);
     assert!(cluster.nodes.values().all(|node| node.halted.is_none()));
 }
 
 #[test]
-fn a_member_whose_state_differs_stops_and_the_others_go_on() {
+fn a_member_whose_state_differs_stops_and_the_others_continue() {
     let config = Config { digest_every: Duration::from_secs(2), ..Config::default() };
     for broken in 1..=3 {
         let mut cluster = Cluster::three_with(config.clone());
@@ -126,7 +126,7 @@ fn a_whole_cluster_restarts_from_its_disks() {
 }
 
 #[test]
-fn what_a_deposed_leader_could_not_commit_ends_as_dropped() {
+fn an_uncommitted_command_of_a_deposed_leader_fails_as_dropped() {
     let mut cluster = Cluster::of_three();
     cluster.commit(id(1), b"one");
     cluster.cut.insert(id(1));
@@ -143,7 +143,7 @@ fn what_a_deposed_leader_could_not_commit_ends_as_dropped() {
 }
 
 #[test]
-fn a_request_whose_fate_stays_unknown_ends_as_that() {
+fn a_request_with_an_unknown_outcome_fails_after_the_timeout() {
     let mut cluster = Cluster::of_three();
     cluster.cut.extend([id(2), id(3)]);
     let begin = cluster.now;
@@ -156,7 +156,7 @@ fn a_request_whose_fate_stays_unknown_ends_as_that() {
 }
 
 #[test]
-fn what_waits_is_bounded() {
+fn pending_requests_are_bounded() {
     let config = Config { pending_max: 4, pending_bytes_max: 100, ..Config::default() };
     let mut cluster = Cluster::with(config);
     assert_eq!(cluster.invoke(id(1), &[0; 101]), Outcome::Failed(Failure::Busy));
@@ -168,7 +168,7 @@ fn what_waits_is_bounded() {
 }
 
 #[test]
-fn a_read_sees_what_was_acknowledged_elsewhere() {
+fn a_read_sees_commands_acknowledged_by_another_member() {
     let mut cluster = Cluster::of_three();
     let begin = cluster.now;
     for number in 0..5 {
@@ -182,7 +182,7 @@ fn a_read_sees_what_was_acknowledged_elsewhere() {
 }
 
 #[test]
-fn a_read_is_passed_on_by_whoever_leads_no_longer() {
+fn a_former_leader_forwards_a_read() {
     let mut cluster = Cluster::of_three();
     cluster.cut.insert(id(3));
     cluster.give(id(1), Event::Transfer { to: Some(id(2)) });
@@ -195,7 +195,7 @@ fn a_read_is_passed_on_by_whoever_leads_no_longer() {
 }
 
 #[test]
-fn a_member_that_missed_messages_is_told_them_at_once() {
+fn a_member_that_missed_messages_catches_up_at_once() {
     let mut cluster = Cluster::of_three();
     let ask_for = |cluster: &mut Cluster, count: u8| {
         for number in 0..count {
@@ -207,13 +207,13 @@ fn a_member_that_missed_messages_is_told_them_at_once() {
     ask_for(&mut cluster, 5);
     cluster.cut.clear();
     let begin = cluster.now;
-    // It refuses what it is sent first, while others confirm what comes after that.
+    // Member 3 rejects the first append, while the others acknowledge later entries.
     ask_for(&mut cluster, 15);
     cluster.agree();
     assert!(cluster.now.since(begin) < Duration::from_millis(30), "it waits for no timer");
 }
 
-/// Three members, just after a heartbeat, with no message counted.
+/// Returns three members just after a heartbeat, with the message count reset.
 fn after_a_heartbeat() -> Cluster {
     let mut cluster = Cluster::of_three();
     cluster.agree();
@@ -307,12 +307,13 @@ fn a_member_whose_disk_fails_stops_and_does_not_try_again() {
 }
 
 #[test]
-fn a_member_with_a_standing_disk_is_heard_but_acknowledges_nothing() {
+fn a_member_with_a_stalled_disk_answers_heartbeats_but_not_appends() {
     let mut cluster = Cluster::of_three();
     cluster.nodes.get_mut(&id(2)).unwrap().disk_stands = true;
     cluster.cut.insert(id(3));
     let ticket = cluster.ask(id(1), b"one");
-    // Its heartbeats keep the leader in office, but there is no majority of disks.
+    // Member 2's heartbeat replies keep the leader in place, but the entry is not durable on a
+    // majority.
     cluster.run(Duration::from_secs(3));
     assert_eq!(cluster.leader(), Some(id(1)));
     assert!(matches!(cluster.outcome(ticket), None | Some(Outcome::Completed(..))));
@@ -323,7 +324,7 @@ fn a_member_with_a_standing_disk_is_heard_but_acknowledges_nothing() {
 }
 
 #[test]
-fn a_leader_with_a_standing_disk_hands_over() {
+fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let mut cluster = Cluster::of_three();
     cluster.nodes.get_mut(&id(1)).unwrap().disk_stands = true;
     let ticket = cluster.ask(id(2), b"one");
@@ -335,13 +336,13 @@ fn a_leader_with_a_standing_disk_hands_over() {
 }
 
 #[test]
-fn nonsense_from_a_member_does_no_harm() {
+fn malformed_messages_from_a_member_do_no_harm() {
     let mut cluster = Cluster::of_three();
     let mut rng = fastrand::Rng::with_seed(3);
     for _ in 0..2_000 {
         let mut bytes: Vec<u8> = (0..rng.usize(0..80)).map(|_| rng.u8(..)).collect();
         if let Some(kind) = bytes.first_mut() {
-            // Raft's own messages are of members that are trusted to speak Raft.
+            // Skip the kind for Raft's own messages: members are trusted to send valid ones.
             *kind = rng.u8(2..10);
         }
         cluster.give(id(1), Event::Message { from: id(2), bytes });
@@ -350,7 +351,7 @@ fn nonsense_from_a_member_does_no_harm() {
 }
 
 #[test]
-fn a_follower_gets_a_long_backlog_in_portions() {
+fn a_follower_gets_a_long_backlog_in_bounded_messages() {
     let mut cluster = Cluster::of_three();
     cluster.kill(id(3));
     for number in 0..40 {
@@ -364,7 +365,7 @@ fn a_follower_gets_a_long_backlog_in_portions() {
 }
 
 #[test]
-fn a_single_voter_tells_a_learner_nothing_before_its_term_is_durable() {
+fn a_single_voter_sends_a_learner_nothing_before_its_term_is_durable() {
     let mut cluster = Cluster::of_one();
     cluster.join(id(2));
     cluster.kill(id(1));

@@ -1,4 +1,4 @@
-//! A full disk: what is refused, what goes on, and that nothing is lost by it.
+//! Tests of a full disk: some requests are refused, others continue, and no data is lost.
 
 use std::sync::{Arc, mpsc};
 
@@ -20,7 +20,7 @@ use crate::snapshot::{SnapshotId, Snapshots};
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// A batch with one entry of so many bytes.
+/// Returns a batch with one entry of `length` bytes.
 fn batch(number: u64, length: usize) -> Batch {
     let index = number + 1;
     let entry = Entry { index, term: 1, data: vec![7; length].into(), ..Entry::default() };
@@ -33,7 +33,7 @@ fn no_room(cluster: &mut Cluster, member: MemberId, room: Room) {
 }
 
 #[test]
-fn what_finds_no_room_waits_for_it_and_is_durable_then() {
+fn a_batch_waits_for_disk_space_and_then_becomes_durable() {
     let memory = MemoryFiles::default();
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &Ledger::default()).unwrap();
@@ -59,7 +59,7 @@ fn what_finds_no_room_waits_for_it_and_is_durable_then() {
 }
 
 #[test]
-fn a_snapshot_finds_room_in_its_reserve() {
+fn a_snapshot_uses_the_reserve_on_a_full_disk() {
     let memory = MemoryFiles::default();
     let snapshots = Snapshots::new(Arc::new(memory.clone()), folder().join("snapshots"));
     let snapshot = |index| SnapshotId { index: LogIndex(index), term: Term(1) };
@@ -68,7 +68,7 @@ fn a_snapshot_finds_room_in_its_reserve() {
     snapshots.write(snapshot(2), &vec![2; 3 * MIB]).unwrap();
     memory.crash();
     assert_eq!(snapshots.read(snapshot(2)).unwrap(), vec![2; 3 * MIB]);
-    // The reserve is used up and does not come back by itself.
+    // The reserve is used up, and only a later successful snapshot restores it.
     memory.leave_free(Some(MIB));
     assert!(snapshots.write(snapshot(3), &vec![3; 3 * MIB]).is_err());
     assert_eq!(snapshots.list().unwrap(), [snapshot(2), snapshot(1)]);
@@ -79,7 +79,7 @@ fn a_snapshot_finds_room_in_its_reserve() {
 }
 
 #[test]
-fn a_leader_without_room_hands_over_and_work_goes_on() {
+fn a_leader_without_space_transfers_leadership_and_work_continues() {
     let mut cluster = Cluster::of_three();
     cluster.commit(id(1), b"one");
     no_room(&mut cluster, id(1), Room::Short);
@@ -98,25 +98,25 @@ fn a_leader_without_room_hands_over_and_work_goes_on() {
 }
 
 #[test]
-fn a_leader_that_waits_for_room_asks_all_others_in_turn() {
+fn a_leader_waiting_for_space_offers_leadership_to_all_in_turn() {
     let mut cluster = Cluster::of_three();
     no_room(&mut cluster, id(3), Room::Short);
     cluster.nodes.get_mut(&id(1)).unwrap().disk_stands = true;
     cluster.ask(id(1), b"one");
-    // Long enough for a leader to give up on its disk.
+    // Wait long enough for the leader to consider its disk stalled.
     cluster.run(Duration::from_secs(3));
     no_room(&mut cluster, id(1), Room::Gone);
     cluster.run_until("the one with room leads", |cluster| cluster.leader() == Some(id(2)));
 }
 
 #[test]
-fn several_members_without_room_do_not_hide_the_one_that_has_some() {
+fn leadership_reaches_the_only_member_with_disk_space() {
     let mut cluster = Cluster::of_three();
     cluster.join(id(4));
     let promote = MemberChange::Promote { voters: vec![id(4)], removed: vec![] };
     assert!(matches!(cluster.change_until_taken(id(1), &promote), Outcome::Changed(_)));
     cluster.agree();
-    // Of equals the last is asked first.
+    // Among equal candidates, the one with the highest id gets the first offer.
     for member in [3, 4, 1] {
         no_room(&mut cluster, id(member), Room::Short);
     }
@@ -124,7 +124,7 @@ fn several_members_without_room_do_not_hide_the_one_that_has_some() {
 }
 
 #[test]
-fn a_follower_that_waits_long_for_room_goes_on_answering() {
+fn a_follower_that_waits_long_for_space_keeps_answering_heartbeats() {
     let config = Config { tick: Duration::from_millis(5), ..Config::default() };
     let mut cluster = Cluster::three_with(config);
     cluster.nodes.get_mut(&id(2)).unwrap().disk_stands = true;
@@ -142,7 +142,7 @@ fn a_follower_that_waits_long_for_room_goes_on_answering() {
 }
 
 #[test]
-fn without_room_anywhere_only_what_makes_room_is_taken() {
+fn if_all_disks_are_full_only_commands_that_free_space_are_accepted() {
     let mut cluster = Cluster::of_three();
     for member in 1..=3 {
         no_room(&mut cluster, id(member), Room::Short);
@@ -167,7 +167,7 @@ fn without_room_anywhere_only_what_makes_room_is_taken() {
 }
 
 #[test]
-fn a_follower_without_room_keeps_no_entries_in_memory_and_catches_up() {
+fn a_follower_without_space_buffers_no_entries_and_catches_up_later() {
     let mut cluster = Cluster::of_three();
     no_room(&mut cluster, id(2), Room::Gone);
     let before = cluster.member(id(2)).last_index();

@@ -1,4 +1,4 @@
-//! Snapshots taken, written, sent and installed.
+//! Tests of taking, writing, sending and installing snapshots.
 
 use proto::time::Duration;
 
@@ -19,7 +19,7 @@ fn fill(cluster: &mut Cluster, count: usize) {
 }
 
 #[test]
-fn the_log_does_not_grow_without_end() {
+fn the_log_size_is_bounded() {
     let mut cluster = Cluster::with(small());
     fill(&mut cluster, 600);
     let paths = cluster.nodes[&id(1)].files.paths();
@@ -35,7 +35,7 @@ fn the_log_does_not_grow_without_end() {
 }
 
 #[test]
-fn a_member_that_was_away_for_long_catches_up_by_snapshot() {
+fn a_member_that_was_down_for_long_catches_up_by_snapshot() {
     let mut cluster = Cluster::three_with(small());
     cluster.kill(id(3));
     fill(&mut cluster, 120);
@@ -44,7 +44,7 @@ fn a_member_that_was_away_for_long_catches_up_by_snapshot() {
     cluster.agree();
     assert_eq!(cluster.nodes[&id(3)].installed, before + 1);
     assert_eq!(cluster.commands(id(3)).len(), 120);
-    // And what it installed is on its disk.
+    // The installed snapshot is also durable.
     cluster.kill(id(3));
     cluster.start(id(3));
     assert!(cluster.commands(id(3)).len() >= 60);
@@ -52,7 +52,7 @@ fn a_member_that_was_away_for_long_catches_up_by_snapshot() {
 }
 
 #[test]
-fn a_member_that_was_away_for_a_moment_catches_up_by_log() {
+fn a_member_that_was_down_briefly_catches_up_by_log() {
     let mut cluster = Cluster::of_three();
     cluster.kill(id(3));
     fill(&mut cluster, 50);
@@ -63,7 +63,7 @@ fn a_member_that_was_away_for_a_moment_catches_up_by_log() {
 }
 
 #[test]
-fn a_crash_at_any_moment_of_an_installation_is_survived() {
+fn a_member_survives_a_crash_at_any_point_of_a_snapshot_install() {
     for moment in 0..40 {
         let mut cluster = Cluster::three_with(small());
         cluster.kill(id(3));
@@ -79,7 +79,7 @@ fn a_crash_at_any_moment_of_an_installation_is_survived() {
 }
 
 #[test]
-fn a_large_snapshot_travels_in_pieces() {
+fn a_large_snapshot_is_sent_in_pieces() {
     let mut cluster = Cluster::with(Config { trailing_bytes: 0, ..Config::default() });
     for number in 0..40 {
         cluster.commit(id(1), &vec![number; 200_000]);
@@ -90,7 +90,7 @@ fn a_large_snapshot_travels_in_pieces() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_passed_over_for_the_one_before() {
+fn recovery_falls_back_to_the_previous_snapshot_if_one_is_damaged() {
     let mut cluster = Cluster::with(small());
     fill(&mut cluster, 200);
     cluster.kill(id(1));
