@@ -9,32 +9,34 @@ use std::process::Command;
 
 /// A text file that git tracks or would track.
 pub(crate) struct Source {
-    /// Relative to the repository, with `/`.
+    /// The path relative to the repository, separated by `/`.
     pub(crate) path: String,
-    /// As on disk.
+    /// The content of the file.
     pub(crate) text: String,
-    /// For Rust files the text with comments and literals blanked out, line for line; else empty.
+    /// For a Rust file, the text with comments and literals blanked out and line numbers preserved.
+    /// Empty for other files.
     pub(crate) code: String,
 }
 
 impl Source {
-    /// A source that is not on disk, for tests of the rules themselves.
+    /// Creates a source from its text. Tests of the rules use this for files that are not on disk.
     pub(crate) fn planted(path: &str, text: &str) -> Source {
         let code = if path.ends_with(".rs") { blank(text) } else { String::new() };
         Source { path: path.to_owned(), text: text.to_owned(), code }
     }
 
-    /// True for Rust files.
+    /// Returns true for a Rust file.
     pub(crate) fn is_rust(&self) -> bool {
         self.path.ends_with(".rs")
     }
 
-    /// True for the pure part of a tier.
+    /// Returns true for a file in the I/O-free `logic` module of a tier.
     pub(crate) fn is_logic(&self) -> bool {
         self.path.contains("/src/logic/") || self.path.ends_with("/src/logic.rs")
     }
 
-    /// Lines of code (imports written out) in which one of `words` occurs, as `path:line: word`.
+    /// Finds `words` in the code and in the expanded imports. Returns each hit as `path:line:
+    /// word`.
     pub(crate) fn uses_of(&self, words: &[&str]) -> Vec<String> {
         let mut lines: Vec<(usize, String)> =
             self.code.lines().enumerate().map(|(at, line)| (at + 1, line.to_owned())).collect();
@@ -51,13 +53,13 @@ impl Source {
     }
 }
 
-/// The folder of the workspace.
+/// Returns the root folder of the workspace.
 pub(crate) fn root() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     tests.parent().expect("the tests are a folder of the workspace").to_owned()
 }
 
-/// Every text file that is tracked, or untracked and not ignored.
+/// Reads every text file that is tracked, or untracked and not ignored.
 pub(crate) fn tree() -> Vec<Source> {
     let output = Command::new("git")
         .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
@@ -68,10 +70,10 @@ pub(crate) fn tree() -> Vec<Source> {
     let names = String::from_utf8(output.stdout).expect("paths are UTF-8");
     let sources: Vec<Source> = names
         .split_terminator('\0')
-        // Earlier versions printed these, byte for byte.
+        // Skip the recorded output of released versions, which must stay byte for byte.
         .filter(|path| !(path.starts_with("tests/released/") && path.contains("/expected/")))
         .filter_map(|path| {
-            // Deleted but not yet committed files are listed; binary files are not text.
+            // Skip binary files, and files that git still lists although they were deleted.
             let bytes = std::fs::read(root().join(path)).ok()?;
             let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))?;
             Some(Source::planted(path, &text))
@@ -85,7 +87,7 @@ fn is_name(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// True if `word` occurs in `line` and is not part of a longer name.
+/// Returns true if `word` occurs in `line` and is not part of a longer name.
 pub(crate) fn has_word(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();
@@ -96,7 +98,7 @@ pub(crate) fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Replaces comments and literals by spaces; line breaks stay.
+/// Replaces comments and literals with spaces, keeping line breaks.
 pub(crate) fn blank(text: &str) -> String {
     let letters: Vec<char> = text.chars().collect();
     let mut code = String::with_capacity(text.len());
@@ -172,18 +174,18 @@ fn quoted_length(letters: &[char], at: usize) -> Option<usize> {
     Some(length + 1)
 }
 
-/// One imported path, with groups written out.
+/// One imported path, with groups expanded.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Import {
-    /// Where its `use` stands, from 1.
+    /// The line of the `use` statement, from 1.
     pub(crate) line: usize,
-    /// `a::b::c`, `a::b::*` for a glob.
+    /// The full path, such as `a::b::c`, or `a::b::*` for a glob.
     pub(crate) path: String,
-    /// The name by which the file knows it.
+    /// The name under which the file imports the path.
     pub(crate) name: String,
 }
 
-/// All imports of a Rust file, given its code.
+/// Returns all imports in the code of a Rust file.
 pub(crate) fn imports(code: &str) -> Vec<Import> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices("use ") {
@@ -232,9 +234,11 @@ fn split_outside_braces(tree: &str) -> Vec<&str> {
     parts
 }
 
-/// What a Rust file shows to other crates, as (line, text): signatures, public fields, and whole
-/// enums and traits. What is `pub(crate)` is not shown, and the compiler's `unreachable_pub`
-/// sees to it that a plain `pub` means what it says.
+/// Returns the public items of a Rust file as (line, text): signatures, public fields, and whole
+/// enums and traits.
+///
+/// `pub(crate)` items are excluded. The `unreachable_pub` lint ensures that every plain `pub` item
+/// is visible to other crates.
 pub(crate) fn public_items(code: &str) -> Vec<(usize, &str)> {
     let mut items = Vec::new();
     for (at, _) in code.match_indices("pub ") {
@@ -260,7 +264,7 @@ pub(crate) fn public_items(code: &str) -> Vec<(usize, &str)> {
     items
 }
 
-/// Where the signature that begins at `code` ends: at its body or its semicolon.
+/// Returns the offset of the body or semicolon that ends the signature at the start of `code`.
 fn signature_end(code: &str) -> Option<usize> {
     let mut depth = 0_usize;
     code.char_indices().find_map(|(at, letter)| {
@@ -274,7 +278,7 @@ fn signature_end(code: &str) -> Option<usize> {
     })
 }
 
-/// Length of the bracketed text that begins at `code`, brackets included.
+/// Returns the length of the braced block at the start of `code`, including the braces.
 fn braces_length(code: &str) -> usize {
     let mut depth = 0_usize;
     for (at, letter) in code.char_indices() {
@@ -288,7 +292,7 @@ fn braces_length(code: &str) -> usize {
     code.len()
 }
 
-/// Functions of a Rust file as (line, name, number of lines).
+/// Returns the functions of a Rust file as (line, name, number of lines).
 pub(crate) fn functions(code: &str) -> Vec<(usize, &str, usize)> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices("fn ") {
@@ -308,7 +312,7 @@ pub(crate) fn functions(code: &str) -> Vec<(usize, &str, usize)> {
 }
 
 #[test]
-fn comments_and_literals_are_no_code() {
+fn comments_and_literals_are_blanked() {
     let text = "a(\"x // y\", 'c', '\\'', r#\"q\"r\"#) // HashMap\n/* b /* c */ d */ e::<'l>()";
     let code = blank(text);
     assert_eq!(code.lines().count(), 2);
@@ -317,7 +321,7 @@ fn comments_and_literals_are_no_code() {
 }
 
 #[test]
-fn grouped_imports_are_written_out() {
+fn grouped_imports_are_expanded() {
     let code = "pub use std::{\n    fs,\n    io::{self, Read as R},\n};\nuse raft::prelude::*;";
     let paths: Vec<String> =
         imports(code).into_iter().map(|i| format!("{} {} {}", i.line, i.path, i.name)).collect();
@@ -326,7 +330,7 @@ fn grouped_imports_are_written_out() {
 }
 
 #[test]
-fn words_are_whole() {
+fn only_whole_words_match() {
     assert!(has_word("a std::net::X", "std::net"));
     assert!(!has_word("mystd::network", "std::net"));
     assert!(!has_word("abcabc", "abc"));
@@ -350,7 +354,7 @@ fn public_items_are_signatures_fields_and_whole_enums() {
 }
 
 #[test]
-fn functions_have_a_length() {
+fn functions_are_listed_with_their_length() {
     let code = "fn a(z: [u8; 2]) {\n    if b {\n    }\n}\ntrait T {\n    fn c(&self);\n}\n";
     assert_eq!(functions(code), [(1, "a", 4)]);
 }
