@@ -1,8 +1,9 @@
-//! The text of the repository as the rules read it: which files are ours, what of a Rust file is
-//! code rather than comment or literal, which paths it imports, what it makes public.
+//! Scans the repository's source text for the tidy rules.
 //!
-//! This is a scanner, not a parser: it knows where comments, literals and brackets end and
-//! nothing of types. Macros can fool it; it is a fence against slips, not against intent.
+//! It lists the files, separates Rust code from comments and literals, and finds imports, public
+//! items and functions. It is a scanner, not a parser: it knows where comments, literals and
+//! brackets end, but nothing about types. Macros can fool it, so it catches mistakes but not
+//! deliberate evasion.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
