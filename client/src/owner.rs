@@ -1,13 +1,14 @@
-//! Who uses this program: `USER@HOST`. Listings show it, and retention counts jobs by it.
+//! Identifies the user of this process as `USER@HOST`. Listings show this owner, and retention
+//! counts jobs per owner.
 
 use std::fs;
 
-/// The user of this process and this machine, as far as they can be told.
+/// Returns `USER@HOST` for this process, as far as the names can be determined.
 #[must_use]
 pub fn of_this_process() -> String {
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let uid = rustix::process::getuid().as_raw();
-    // Users that a directory service knows are in no file.
+    // Users from a directory service are not in `/etc/passwd`.
     let user = name_of(&users, uid).or_else(|| std::env::var("USER").ok());
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     owner(&user.unwrap_or_else(|| uid.to_string()), host.trim())
@@ -20,7 +21,7 @@ fn owner(user: &str, host: &str) -> String {
     text
 }
 
-/// The name that a file like `/etc/passwd` has for a user.
+/// Looks up the name of a user in text with the format of `/etc/passwd`.
 fn name_of(users: &str, uid: u32) -> Option<String> {
     users.lines().find_map(|line| {
         let mut fields = line.split(':');
@@ -29,7 +30,8 @@ fn name_of(users: &str, uid: u32) -> Option<String> {
     })
 }
 
-/// The umask of this process. Asking the system call for it would change it for a moment.
+/// Returns the umask of this process. Reads `/proc`, because the system call would change the mask
+/// for a moment.
 #[must_use]
 pub fn umask() -> u32 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -43,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_named_as_the_machine_names_him() {
+    fn the_owner_is_the_user_name_at_the_host_name() {
         let users = "root:x:0:0:root:/root:/bin/sh\n\nodd line\nann:x:1000:1000::/home/ann:\n";
         assert_eq!(name_of(users, 0).as_deref(), Some("root"));
         assert_eq!(name_of(users, 1000).as_deref(), Some("ann"));

@@ -1,5 +1,7 @@
-//! A download that is not whole yet. It lies next to its target as `.remuda-` and eight letters, locked
-//! by its writer, and gets the target's name in one step.
+//! Manages incomplete downloads.
+//!
+//! A partial download is created next to its target, named `.remuda-` plus eight letters, and
+//! locked by its writer. It is renamed to the target atomically.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,19 +27,19 @@ fn open_paths() -> MutexGuard<'static, Vec<PathBuf>> {
 #[derive(Debug)]
 pub(crate) struct Partial {
     pub(crate) path: PathBuf,
-    /// Holds the lock. A file is open for writing.
+    /// The handle that holds the lock. A regular file is open for writing.
     pub(crate) file: File,
 }
 
 impl Partial {
-    /// Makes an empty file with these permissions, less the umask.
+    /// Creates an empty file with these permissions minus the umask.
     pub(crate) fn file(target: &Path, mode: u32) -> Result<Partial, ClientError> {
         Partial::make(target, |path| {
             File::options().write(true).create_new(true).mode(mode).open(path)
         })
     }
 
-    /// Makes an empty folder.
+    /// Creates an empty folder.
     pub(crate) fn folder(target: &Path) -> Result<Partial, ClientError> {
         Partial::make(target, |path| fs::create_dir(path).and_then(|()| File::open(path)))
     }
@@ -52,7 +54,8 @@ impl Partial {
             let letters: String = (0..LETTERS).map(|_| random.lowercase()).collect();
             let path = target.with_file_name(format!("{PREFIX}{letters}"));
             let file = create(&path).map_err(|it| ClientError::file("create", target, it))?;
-            // Without locks on this file system, nobody can take it for a leftover either.
+            // Ignore errors: if the file system has no locks, `remove_leftovers` cannot lock and
+            // remove the file either.
             let _ = flock(&file, FlockOperation::LockExclusive);
             // Another download may have removed it before it was locked.
             if path.exists() {
@@ -73,13 +76,13 @@ impl Partial {
 impl Drop for Partial {
     fn drop(&mut self) {
         open_paths().retain(|path| *path != self.path);
-        // The error that led here is the one to report.
+        // Ignore errors here, so that the original error is reported.
         let _ = remove(&self.path);
     }
 }
 
-/// Removes the partial downloads of this process and stops their threads for good. Call it on a signal,
-/// right before the process ends.
+/// Removes the partial downloads of this process and blocks their threads forever. Call it on a
+/// signal, right before the process ends.
 pub fn abandon_downloads() {
     let open = open_paths();
     for path in open.iter() {
@@ -89,7 +92,7 @@ pub fn abandon_downloads() {
     std::mem::forget(open);
 }
 
-/// Removes this user's partial downloads in a folder that no process has locked. Returns their paths.
+/// Removes this user's unlocked partial downloads from a folder and returns their paths.
 #[must_use]
 pub fn remove_leftovers(folder: &Path) -> Vec<PathBuf> {
     let is_partial = |name: &str| {

@@ -1,7 +1,8 @@
-//! Which blocks a file refers to: its own, and those of all that it names.
+//! Finds the blocks that a file refers to: its own, and those of all files that it names.
 //!
-//! For whoever has to know what is still needed. Something that is not on storage refers to nothing;
-//! something that cannot be read at present is an error, since what it names may be needed.
+//! Callers use this to learn which blocks are still needed. A file that is missing from storage
+//! refers to nothing. A temporarily unreadable file is an error, because the files that it names
+//! may be needed.
 
 use std::collections::BTreeSet;
 
@@ -19,18 +20,20 @@ use crate::error::ClientError;
 use crate::logic::transfer::TransferError;
 use crate::sections::fetch_index;
 
-/// Outputs of a segment whose entries are read at once: 3 MiB.
+/// The number of output entries that are read from a segment at once (3 MiB).
 const OUTPUTS: u64 = 1 << 15;
 
-/// Blocks that are asked for with one call of the transfer: a few requests to each node.
+/// The number of blocks per search, which takes a few requests to each node.
 const FOUND_AT_ONCE: usize = 1 << 16;
 
 impl Client {
-    /// Has storage keep all that a file refers to as if it were stored now. For whoever is about to
-    /// have the masters refer to what was stored before: nothing may refer to it any more by then.
+    /// Stamps all blocks that a file refers to, as if they were stored now.
+    ///
+    /// Call this before asking the masters to refer to data that was stored earlier. All other
+    /// references to it may be gone by then.
     ///
     /// # Errors
-    /// [`ClientError`]; among them that some of it is gone.
+    /// [`ClientError`], for example if some of the data is gone.
     pub fn keep(&self, root: &NamedFile) -> Result<(), ClientError> {
         let mut blocks = Vec::new();
         let mut visit = |block| blocks.push(block);
@@ -44,24 +47,24 @@ impl Client {
     }
 }
 
-/// Walks through what files refer to.
+/// A walker over the blocks that files refer to.
 pub struct Referred<'a> {
     client: &'a Client,
-    /// Trees that were walked through: many jobs have the same inputs.
+    /// The trees that were already visited. Many jobs share their inputs.
     trees: BTreeSet<FileId>,
     visit: &'a mut dyn FnMut(BlockId),
 }
 
 impl<'a> Referred<'a> {
-    /// `visit` is called for each block, for some of them several times.
+    /// Creates a walker that calls `visit` for each block, possibly more than once.
     pub fn new(client: &'a Client, visit: &'a mut dyn FnMut(BlockId)) -> Referred<'a> {
         Referred { client, trees: BTreeSet::new(), visit }
     }
 
-    /// Walks through one file. Its blocks are visited, and those of whatever it names.
+    /// Visits the blocks of one file and of all files that it names.
     ///
     /// # Errors
-    /// [`ClientError`] where something cannot be read, or is not what it is said to be.
+    /// [`ClientError`] if a file cannot be read or is not of the expected kind.
     pub fn walk(&mut self, root: &NamedFile) -> Result<(), ClientError> {
         match self.look_into(root) {
             Err(ClientError::Transfer(TransferError::NotFound { block })) => {
@@ -93,7 +96,7 @@ impl<'a> Referred<'a> {
         }
     }
 
-    /// The blocks of a file itself.
+    /// Visits the file's own blocks.
     fn file(&mut self, file: FileId, length: u64) -> Result<(), ClientError> {
         let head = BlockId(file.0);
         (self.visit)(head);
@@ -117,7 +120,7 @@ impl<'a> Referred<'a> {
     fn folder(&mut self, folder: &Folder) -> Result<(), ClientError> {
         for entry in folder.entries() {
             match &entry.node {
-                // Most are of one block, about which nothing is to be asked.
+                // Most files have a single block, which needs no request.
                 Node::File { file, length } if *length <= limits::BLOCK_BYTES as u64 => {
                     (self.visit)(BlockId(file.0));
                 }
@@ -134,7 +137,8 @@ impl<'a> Referred<'a> {
         Ok(())
     }
 
-    /// A segment, and the large files that its tasks wrote. What is packed in it is not read.
+    /// Visits a segment and the large files that its tasks wrote. Does not read the packed
+    /// contents.
     fn segment(&mut self, segment: FileId) -> Result<(), ClientError> {
         (self.visit)(BlockId(segment.0));
         let length = self.client.file_length(segment)?;
@@ -146,7 +150,7 @@ impl<'a> Referred<'a> {
     }
 
     fn outputs(&mut self, segment: FileId, section: &SegmentSection) -> Result<(), ClientError> {
-        // A section whose parts do not fit together is refused before any of it is asked for.
+        // Reject an inconsistent section before fetching any of it.
         section.bytes().ok_or(SegmentError::Index)?;
         let begin = section.offset + section.entry_count * ENTRY_BYTES as u64;
         let (mut next, count) = (0, section.output_count);

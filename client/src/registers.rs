@@ -1,9 +1,9 @@
-//! Registers: shared memory of a cluster that any client reads and writes, each read and write as if
-//! it happened at one moment between its beginning and its end.
+//! Registers, the shared memory of a cluster.
 //!
-//! The storage nodes keep them; a majority of a register's three is enough. Deliberately without a
-//! compare-and-set: that needs consensus, which the keyspace of the masters has
-//! ([`Client::transact`]).
+//! Any client can read and write a register. Operations are linearizable: each takes effect at one
+//! instant between its start and its end. The storage nodes keep three replicas of a register, and
+//! a majority is enough. Registers have no compare-and-set, because that needs consensus; use the
+//! keyspace of the masters instead ([`Client::transact`]).
 
 use proto::ids::NodeId;
 
@@ -12,33 +12,35 @@ use crate::error::ClientError;
 use crate::logic::registers::{Found, RegisterRequest};
 
 impl Client {
-    /// Begins to read a register.
+    /// Starts reading a register.
     pub fn begin_register_read(&self, address: u64) -> Begun<Found> {
         self.begin_register(address, RegisterRequest::Read)
     }
 
-    /// Begins to write a register; what was found then is what was stored.
+    /// Starts writing a register. The result is the stored value with its tag.
     pub fn begin_register_write(&self, address: u64, value: impl Into<Vec<u8>>) -> Begun<Found> {
         let (writer, value) = (self.writer(), value.into());
         self.begin_register(address, RegisterRequest::Write { writer, value })
     }
 
-    /// What a register holds; `None` where nobody wrote it.
+    /// Reads a register. Returns `None` if it was never written.
     ///
     /// # Errors
-    /// [`ClientError`]; `Register(Unavailable)` where no majority of its replicas answered in time.
+    /// [`ClientError`]. `Register(Unavailable)` means that no majority of the replicas answered in
+    /// time.
     pub fn register_read(&self, address: u64) -> Result<Option<Vec<u8>>, ClientError> {
         let found = self.begin_register_read(address).wait()??;
         Ok(found.is_written().then_some(found.value))
     }
 
-    /// Puts a value, of at most [`proto::limits::REGISTER_VALUE_BYTES`], into a register. When this
-    /// returns, a majority of its replicas has it durably, and no read that begins later returns an
-    /// older one.
+    /// Writes a value of at most [`proto::limits::REGISTER_VALUE_BYTES`] to a register. When this
+    /// returns, the value is durable on a majority of the replicas, and no later read returns an
+    /// older value.
     ///
     /// # Errors
-    /// [`ClientError`]. `Register(Unavailable)`: it was not written. `Register(OutcomeUnknown)`: it
-    /// may be written now, or become so when somebody reads it.
+    /// [`ClientError`]. After `Register(Unavailable)`, the value was not written. After
+    /// `Register(OutcomeUnknown)`, it may have been written, or a later read may complete the
+    /// write.
     pub fn register_write(
         &self,
         address: u64,
@@ -48,11 +50,11 @@ impl Client {
         Ok(())
     }
 
-    /// The copy of a register that one storage node has, which may be an older one, or none; for
-    /// looking how registers are spread, not for deciding.
+    /// Returns one storage node's replica of a register, which may be stale or absent. Use it only
+    /// to inspect how registers are distributed.
     ///
     /// # Errors
-    /// [`ClientError`]; `Register(NoNode)` where the ring does not have the node.
+    /// [`ClientError`]. `Register(NoNode)` means that the node is not in the ring.
     pub fn register_local(&self, address: u64, node: NodeId) -> Result<Option<Found>, ClientError> {
         let found = self.begin_register(address, RegisterRequest::Local(node)).wait()??;
         Ok(found.is_written().then_some(found))

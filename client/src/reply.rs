@@ -1,4 +1,4 @@
-//! Any request of the catalogue, asked as its wire record.
+//! Sends any request of the catalogue as its wire record.
 
 use std::marker::PhantomData;
 
@@ -20,7 +20,7 @@ pub struct Reply<M> {
 }
 
 impl<M: Message> Reply<M> {
-    /// Each record's fixed part and its `N` variable parts.
+    /// Returns the fixed part and the `N` variable parts of each record.
     pub fn open<const N: usize>(
         &self,
     ) -> impl Iterator<Item = Result<(M, [&[u8]; N]), ClientError>> {
@@ -33,14 +33,14 @@ pub(crate) fn unreadable(error: RecordError) -> ClientError {
 }
 
 impl Client {
-    /// Asks the masters. The client fills in `session_index` and `seen_index`, and repeats the request
-    /// as its rule in the catalogue allows.
+    /// Sends a request to the masters and waits for the reply. The client fills in `session_index`
+    /// and `seen_index`, and retries as the request's rule in the catalogue allows.
     ///
     /// # Errors
-    /// [`ClientError`]; a refusal `unknown_type` from a master that is older than the request.
+    /// [`ClientError`]. A master that is too old for the request refuses it with `unknown_type`.
     ///
     /// # Panics
-    /// If `parts` are not those of the message.
+    /// If `parts` do not match the message.
     pub fn ask<Q: Question>(
         &self,
         question: &Q,
@@ -49,7 +49,7 @@ impl Client {
         self.begin_ask(question, parts).wait()?
     }
 
-    /// Begins [`Client::ask`].
+    /// Starts [`Client::ask`] without waiting for the reply.
     pub fn begin_ask<Q: Question>(&self, question: &Q, parts: &[&[u8]]) -> Begun<Reply<Q::Reply>> {
         self.begin_exchange(encode(question, parts), None)
     }

@@ -1,7 +1,7 @@
 //! Reads the outputs of tasks as they end, for any number of jobs and with bounded memory.
 //!
-//! This file keeps the `job_watch` requests open. `results/followed.rs` knows which tasks of one job
-//! are still to come, and reads their segments.
+//! This file keeps the `job_watch` requests open. `results/followed.rs` tracks the remaining tasks
+//! of one job and reads their segments.
 
 mod followed;
 
@@ -27,16 +27,17 @@ use crate::logic::jobs::Request;
 use crate::reply::Reply;
 use followed::Followed;
 
-/// Open requests; a master keeps 32 of each client.
+/// The maximum number of open requests. A master holds 32 per client.
 const REQUESTS: usize = 12;
 
-/// With this many open requests, a new one gets the short patience, and its jobs soon join others.
+/// The number of open requests from which a new one gets the short timeout, so that its jobs are
+/// soon batched with others.
 const FEW: usize = 4;
 
 const LONG_PATIENCE: Duration = Duration::from_secs(2);
 const SHORT_PATIENCE: Duration = Duration::from_millis(50);
 
-/// After this long without a reply, the reader checks that the masters are there.
+/// The time without a reply after which the reader probes the masters.
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// Consecutive tasks that have ended, or whose job has ended without them.
@@ -47,11 +48,12 @@ pub struct Arrival {
     pub job: JobId,
     /// The tasks.
     pub tasks: Range<u64>,
-    /// The outputs of those that have some. [`Client::outcomes`] says how each task ended.
+    /// The outputs of the tasks that have any. See [`Client::outcomes`] for how each task ended.
     pub outputs: Vec<TaskOutputs>,
 }
 
-/// A reader. One thread calls [`Results::next`], and any thread may add jobs meanwhile.
+/// A reader of task results. One thread calls [`Results::next`], and any thread may add jobs
+/// meanwhile.
 #[derive(Debug)]
 pub struct Results {
     inbox: Arc<Inbox>,
@@ -61,7 +63,7 @@ pub struct Results {
 
 #[derive(Debug, Default)]
 struct Inbox {
-    /// New jobs, and whether the reader has something to look at.
+    /// The new jobs, and a flag that is true if the reader has work to do.
     added: Mutex<(Vec<Followed>, bool)>,
     changed: Condvar,
 }
@@ -71,7 +73,7 @@ struct State {
     jobs: BTreeMap<JobId, Followed>,
     unasked: VecDeque<JobId>,
     asked: Vec<(Vec<JobId>, Begun<Reply<JobNews>>)>,
-    /// Jobs with news that may not have been read yet.
+    /// The jobs with updates that may not have been read yet.
     ready: BTreeSet<JobId>,
     heard_at: Instant,
     probe: Option<Begun<Answer>>,
@@ -84,7 +86,7 @@ impl Wake for Inbox {
     }
 }
 
-/// A holder that panics leaves nothing half done.
+/// Locks a mutex and ignores poisoning: a panic cannot leave the state half updated.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -96,8 +98,8 @@ impl Default for Results {
 }
 
 impl Results {
-    /// Adds tasks of an accepted job, as ascending runs. Each task arrives once: in order if `in_order`,
-    /// else as soon as it has ended. A reader takes each job once.
+    /// Adds tasks of an accepted job, as ascending runs. Each task arrives once: in order if
+    /// `in_order` is true, and otherwise as soon as it has ended. Add each job only once.
     pub fn add(&self, job: JobId, tasks: &[Range<u64>], in_order: bool) {
         lock(&self.inbox.added).0.push(Followed::new(job, tasks, in_order));
         self.inbox.clone().wake();
@@ -106,8 +108,8 @@ impl Results {
     /// Waits up to `longest` for tasks.
     ///
     /// # Errors
-    /// The error, with the job if only that one cannot be read. The reader drops the job, or all jobs
-    /// if the masters were silent for the client's patience.
+    /// Returns the error with the affected jobs, which the reader drops. That is one job if it
+    /// cannot be read, or all jobs if the masters did not reply within the client's timeout.
     pub fn next(
         &self,
         client: &Client,
@@ -145,7 +147,7 @@ impl Results {
 }
 
 impl State {
-    /// Takes the replies that have come, and asks about the jobs without an open request.
+    /// Processes the received replies, and sends requests for the jobs that have none open.
     fn exchange(
         &mut self,
         client: &Client,
@@ -195,7 +197,7 @@ impl State {
         Ok(())
     }
 
-    /// Sends one request, if there is room and need for it.
+    /// Sends one request if one is needed and there is room. Returns true if it did.
     fn ask(&mut self, client: &Client) -> bool {
         let mut watched = Vec::new();
         while self.asked.len() < REQUESTS

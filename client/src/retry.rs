@@ -1,7 +1,7 @@
-//! Trying tasks of a job again: a new job of these tasks, alike in all else.
+//! Builds a retry: a new job with selected tasks of another job and the same settings.
 //!
-//! What `{index}` and `{line}` stand for comes from the job that the tasks were first submitted
-//! with, so a retry of a retry names that one. Deliberately not here: submitting it.
+//! The values of `{index}` and `{line}` come from the original job, so a retry of a retry refers to
+//! that original. The caller submits the result.
 
 use std::ops::Range;
 
@@ -15,28 +15,30 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::{JobSelector, Submission};
 
-/// Runs of tasks asked for at once.
+/// The number of runs of tasks per request.
 const PAGE: u32 = 1_000;
 
-/// Runs of tasks that a job may try again: with up to ten bytes for each they fit into the file of
-/// a description.
+/// The maximum number of runs in a retry. At up to ten bytes each, they fit into a description
+/// file.
 const RUNS: usize = 400_000;
 
 const _: () = assert!(10 * RUNS < limits::DESCRIPTION_FILE_BYTES);
 
-/// A job that tries tasks of another one again.
+/// A job that retries tasks of another job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retried {
-    /// The job whose tasks they were first.
+    /// The original job of the tasks.
     pub of: JobId,
-    /// What is submitted.
+    /// The submission of the retry.
     pub submission: Submission,
 }
 
 impl Client {
-    /// Makes a submission under the UUID `job` of those tasks of another job that are in one of
-    /// these states. `change` may change anything of its settings. What it needs is on storage
-    /// already. `None` where there is no such task.
+    /// Builds a submission with the UUID `job` from the tasks of `other` that are in one of these
+    /// states. Returns `None` if there are no such tasks.
+    ///
+    /// `change` may modify any setting. Nothing is uploaded, because the job's files are already on
+    /// storage.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -50,7 +52,7 @@ impl Client {
         self.retry_with(other, states, job, |description, _| change(description))
     }
 
-    /// As [`Client::retry`]; `change` may change the options too.
+    /// Works like [`Client::retry`], but `change` may also modify the options.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -74,7 +76,7 @@ impl Client {
         }
         let original = description.retry.as_ref().map(|it| it.job).filter(|it| !it.is_nil());
         options.made_from = original.map(|_| other);
-        // A job that has begun waits no more.
+        // A job that has started no longer waits for its dependencies.
         let before = self.status(JobSelector::Id(other))?;
         if before.done_count + before.failed_count > 0 {
             options.after.clear();
@@ -92,7 +94,7 @@ impl Client {
         description.retry = Some(retry);
         description.is_held = false;
         change(&mut description, &mut options);
-        // Only the description of a program may be a file.
+        // Only a job that runs a program can store its description as a file.
         if matches!(description.runtime, Runtime::Noop(_))
             && description.encode().is_ok_and(|it| it.len() > limits::DESCRIPTION_BYTES)
         {
@@ -104,7 +106,7 @@ impl Client {
         Ok(Some(Retried { of, submission }))
     }
 
-    /// The description of a job with its settings, and the script that travels with it.
+    /// Returns the description of a job with its options, and its inline script.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -117,7 +119,8 @@ impl Client {
         Ok((full.ok_or(ClientError::OtherAnswer)?, program.to_vec()))
     }
 
-    /// The tasks of a job in one of these states, as at most `most` runs.
+    /// Returns the tasks of a job that are in one of these states. Fails if they form more than
+    /// `most` runs.
     pub(crate) fn tasks_in(
         &self,
         job: JobId,
@@ -140,7 +143,7 @@ impl Client {
     }
 }
 
-/// Adds a run behind others, joined with the last where it touches it.
+/// Appends a run, merging it with the last one if they are adjacent.
 fn push(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
     match runs.last_mut().filter(|last| last.end == run.start) {
         Some(last) => last.end = run.end,
@@ -148,7 +151,8 @@ fn push(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
     }
 }
 
-/// What tasks of a retry are in the job that it tries again: `tasks` counts within `origins`.
+/// Maps tasks of a retry to their indexes in the original job. `tasks` are positions within
+/// `origins`.
 fn through(origins: &[Range<u64>], tasks: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut found = Vec::new();
     let mut origins = origins.iter();
@@ -182,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_of_a_retry_names_the_tasks_of_the_first_job() {
+    fn a_retry_of_a_retry_refers_to_the_tasks_of_the_original_job() {
         let origins = vec![2..5, 70..71, 90..100];
         for tasks in [
             &[(0, 14)][..],

@@ -1,4 +1,4 @@
-//! The ring of storage nodes: how it stands, and changes of it.
+//! Reads the status of the ring of storage nodes, and changes the ring.
 
 use proto::ids::RingVersion;
 
@@ -9,7 +9,7 @@ use crate::logic::jobs::{Request, RingOrder};
 use crate::logic::rings::RingStanding;
 
 impl Client {
-    /// How the ring of storage nodes stands, as the leading master sees it.
+    /// Returns the status of the ring as the leading master sees it.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -20,12 +20,12 @@ impl Client {
         }
     }
 
-    /// Changes the ring of storage nodes and returns its version then; what follows from it goes on
-    /// by itself: see [`Client::ring_status`].
+    /// Changes the ring and returns its new version. The data then moves in the background; see
+    /// [`Client::ring_status`].
     ///
     /// # Errors
-    /// [`ClientError`]; among them that an earlier change is under way, or that no node with a
-    /// weight would be left. After [`CallFailure::OutcomeUnknown`] look before doing it again.
+    /// [`ClientError`], for example if an earlier change is in progress or no node with a weight
+    /// would remain. After [`CallFailure::OutcomeUnknown`], check the ring before retrying.
     ///
     /// [`CallFailure::OutcomeUnknown`]: crate::logic::session::CallFailure::OutcomeUnknown
     pub fn change_ring(&self, order: RingOrder) -> Result<RingVersion, ClientError> {

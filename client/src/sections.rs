@@ -1,12 +1,13 @@
-//! What segments have of a job, section by section, read from storage.
+//! Reads a job's sections from its segments on storage.
 //!
-//! The masters list the segments of a job and which tasks each counts for; a segment may hold more
-//! than that, such as what a superseded attempt wrote. A segment of one block is fetched whole, a
-//! few ahead of whoever reads. A larger one, into which others were folded, is read by ranges: its
-//! index, then the sections that are wanted. A fold may take effect while the list is read: what it
-//! made stands behind what it replaced, so nothing is missed, and tasks that were met are passed
-//! over. Segments that are no longer listed stay on storage. Deliberately not here: what is done
-//! with the outputs.
+//! The masters list the segments of a job and the tasks accepted from each. A segment may hold
+//! more, such as the output of a superseded attempt. Single-block segments are fetched whole, a few
+//! ahead of the reader. A larger, merged segment is read by ranges: first its index, then the
+//! needed sections.
+//!
+//! A merge may take effect while the list is read. The merged segment is listed after those that it
+//! replaces, so nothing is missed, and tasks that were already seen are skipped. Segments that are
+//! no longer listed stay on storage.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -24,21 +25,22 @@ use crate::error::ClientError;
 use crate::listed::add;
 use crate::outputs::accepted;
 
-/// Segments, or sections of a large one, that are fetched ahead: 16 MiB of memory.
+/// The number of segments, or sections of a large segment, to prefetch. They take up to 16 MiB.
 const AHEAD: usize = 4;
 
-/// Bytes at the end of a large segment that are fetched first: the index of most.
+/// The number of bytes to fetch first from the end of a large segment. This covers most indexes.
 const END_BYTES: u64 = 256 << 10;
 
 impl Client {
-    /// What segments have of tasks of a job, in the order in which they are listed.
+    /// Returns a reader of the sections that hold the given tasks of a job, in the order of the
+    /// masters' list.
     #[must_use]
     pub fn sections(&self, job: JobId, tasks: Range<u64>) -> Sections<'_> {
         self.listed_sections(job, tasks, 0)
     }
 
-    /// What the segments of a fold have of its job, in the order in which they are listed; nothing
-    /// where the fold is over.
+    /// Returns a reader of the job's sections in the segments of a merge, in the order of the
+    /// masters' list. It is empty if the merge is over.
     #[must_use]
     pub fn fold_sections(&self, job: JobId, fold: u64) -> Sections<'_> {
         self.listed_sections(job, 0..u64::MAX, fold)
@@ -61,16 +63,16 @@ impl Client {
     }
 }
 
-/// What one segment has of a job, as far as it counts.
+/// A section of a job in one segment, limited to the accepted tasks.
 #[derive(Clone, Debug)]
 pub struct JobSection {
-    /// How many segments were listed before this one.
+    /// The position of the segment in the list, starting at 0.
     pub position: u64,
-    /// The tasks that count, in their order.
+    /// The accepted tasks, in order.
     tasks: Arc<[Range<u64>]>,
     head: SegmentSection,
     bytes: Arc<[u8]>,
-    /// Where the section lies in `bytes`.
+    /// The range of the section in `bytes`.
     place: Range<usize>,
 }
 
@@ -98,7 +100,7 @@ impl JobSection {
         self.tasks.get(behind).is_some_and(|range| range.contains(&task))
     }
 
-    /// What the attempts used that count, in the order of the tasks: one entry for each task.
+    /// Returns the accounting entry of the last attempt of each accepted task, in task order.
     ///
     /// # Errors
     /// [`ClientError::Segment`].
@@ -107,7 +109,7 @@ impl JobSection {
         let mut found: Vec<AccountingEntry> = Vec::new();
         for entry in section.entries.iter().filter(|entry| self.counts(entry.task_index)) {
             match found.last_mut().filter(|last| last.task_index == { entry.task_index }) {
-                // The attempts of a task stand in their order, and the last one counts.
+                // The attempts of a task are in order, and the last one counts.
                 Some(last) => *last = *entry,
                 None => found.push(*entry),
             }
@@ -115,8 +117,8 @@ impl JobSection {
         Ok(found)
     }
 
-    /// What the attempts wrote that count, in the order of the tasks. Tasks that wrote nothing are
-    /// left out.
+    /// Returns the outputs of the last attempt of each accepted task, in task order. Skips tasks
+    /// without outputs.
     ///
     /// # Errors
     /// [`ClientError::Segment`].
@@ -125,27 +127,27 @@ impl JobSection {
     }
 }
 
-/// What segments have of a job, one section after the other.
+/// A reader of a job's sections, one at a time.
 pub struct Sections<'a> {
     client: &'a Client,
     job: JobId,
     tasks: Range<u64>,
-    /// Only what this fold replaces; 0 for everything.
+    /// The merge whose segments are read, or 0 for all segments.
     fold: u64,
-    /// Where the list of segments goes on.
+    /// The position of the next page of the list.
     next_page: Option<u64>,
-    /// Tasks that were listed: beginnings and ends of runs.
+    /// The runs of tasks listed so far, as a map from start to end.
     seen: BTreeMap<u64, u64>,
-    /// Segments to be fetched, with the tasks that they count for.
+    /// The segments to fetch, each with its accepted tasks.
     listed: VecDeque<(FileId, Vec<Range<u64>>)>,
-    /// Segments that were taken from the list.
+    /// The number of segments taken from the list.
     listed_count: u64,
     fetched: VecDeque<Fetched>,
     large: Option<Large>,
     ready: VecDeque<JobSection>,
 }
 
-/// A segment that is under way.
+/// A segment that is being fetched.
 struct Fetched {
     position: u64,
     file: FileId,
@@ -163,7 +165,7 @@ struct Large {
 }
 
 impl Sections<'_> {
-    /// The next section that has tasks which count; `None` where there are no more at present.
+    /// Returns the next section with accepted tasks, or `None` if no more are available now.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -196,7 +198,7 @@ impl Sections<'_> {
         }
     }
 
-    /// How many segments were listed so far; all of them where there is no next section.
+    /// Returns the number of segments listed so far. After the last section, this is the total.
     #[must_use]
     pub fn listed_count(&self) -> u64 {
         self.listed_count + self.listed.len() as u64
@@ -234,7 +236,7 @@ impl Sections<'_> {
         Ok(())
     }
 
-    /// Fetches a page of the list; false where there is none.
+    /// Fetches the next page of the list. Returns false if there is none.
     fn list(&mut self) -> Result<bool, ClientError> {
         let Some(after) = self.next_page else {
             return Ok(false);
@@ -247,14 +249,14 @@ impl Sections<'_> {
                 true => Vec::new(),
                 false => add(&mut self.seen, wanted),
             };
-            // A fold is told how many of its segments were read, whatever is in them.
+            // A merge counts every segment that it reads, even one without new tasks.
             if new.is_empty() && self.fold == 0 {
                 continue;
             }
             match self.listed.back_mut() {
                 Some((segment, ranges)) if *segment == item.segment => {
                     ranges.append(&mut new);
-                    // A file that is listed twice has them in any order.
+                    // If a segment is listed twice, its runs may be out of order.
                     ranges.sort_by_key(|range| range.start);
                 }
                 _ => self.listed.push_back((item.segment, new)),
@@ -280,7 +282,7 @@ impl Large {
     }
 }
 
-/// The sections of a job that have tasks of some ranges, which are in order.
+/// Returns the sections of a job that overlap the given sorted runs of tasks.
 pub(crate) fn wanted<'a>(
     index: &'a [SegmentSection],
     job: JobId,
@@ -293,7 +295,7 @@ pub(crate) fn wanted<'a>(
     })
 }
 
-/// The index of a segment that is in memory.
+/// Parses the index of a segment in memory.
 pub(crate) fn index_of(bytes: &[u8]) -> Result<Vec<SegmentSection>, ClientError> {
     let tail = bytes.last_chunk::<TAIL_BYTES>().filter(|_| bytes.starts_with(&MAGIC));
     let index = read_tail(tail.ok_or(SegmentError::NotASegment)?, bytes.len() as u64)?;
@@ -301,7 +303,7 @@ pub(crate) fn index_of(bytes: &[u8]) -> Result<Vec<SegmentSection>, ClientError>
     Ok(read_index(within.ok_or(SegmentError::Index)?, index.start)?.to_vec())
 }
 
-/// The index of a segment of so many bytes on storage.
+/// Fetches the index of a stored segment of the given length.
 pub(crate) fn fetch_index(
     client: &Client,
     file: FileId,
@@ -324,7 +326,7 @@ pub(crate) fn fetch_index(
     Ok(read_index(&bytes, index.start)?.to_vec())
 }
 
-/// Begins to fetch a section of a large segment.
+/// Starts fetching a section of a large segment.
 pub(crate) fn begin_section(
     client: &Client,
     file: FileId,
@@ -347,7 +349,7 @@ mod tests {
         AccountingEntry { task_index, attempt, ..AccountingEntry::default() }
     }
 
-    /// A segment in which a job has three sections and another one stands between them.
+    /// Returns a segment with three sections of one job and a section of another job between them.
     fn segment() -> Vec<u8> {
         let mut writer = SegmentWriter::default();
         let mut bytes = MAGIC.to_vec();
@@ -375,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_attempt_of_tasks_that_count_has_an_entry() {
+    fn only_the_last_attempt_of_accepted_tasks_has_an_entry() {
         let entries = [entry(1, 5), entry(2, 5), entry(2, 6), entry(3, 7), entry(9, 1)];
         let bytes: Arc<[u8]> = proto::segment::encode(&[NewSection {
             job: JobId(1),

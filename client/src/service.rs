@@ -1,8 +1,8 @@
-//! The one thread of a client: it owns the network and drives [`Client`].
+//! The client's background thread, which owns the network and drives [`Client`].
 //!
-//! Commands come in through a bounded queue, completions go out one by one. It reads the source of
-//! what is stored (a block at a time, into one buffer) and hands fetched bytes on; what requests
-//! mean and when they are repeated is the logic's matter.
+//! Commands arrive through a bounded queue, and each result goes back through its own channel. The
+//! thread reads upload sources, one block at a time into one buffer, and passes fetched bytes on.
+//! See [`crate::logic`] for the meaning of requests and their retries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -31,54 +31,54 @@ use crate::logic::session::{CallId, Exchange};
 use crate::logic::transfer::{GetId, Output, PutId, PutReport, PutTerms, TransferError};
 use crate::source::Source;
 
-/// Commands that wait for the thread; who sends more waits.
+/// The capacity of the command queue. Senders block while it is full.
 const COMMANDS: usize = 1024;
 
-/// Commands that are taken before the network gets its turn.
+/// The maximum number of commands between two polls of the network.
 const COMMANDS_PER_TURN: usize = 256;
 
-/// Requests that wait for room in the window before no more commands are taken.
+/// The number of requests waiting for the window at which the thread stops taking commands.
 const WAITING_CALLS: usize = 1024;
 
-/// Links of a client: two to the masters, the others for as many storage nodes as a ring has.
+/// The link numbers of a client: two for the masters, and the rest for the storage nodes of a ring.
 const LINKS: Range<u32> = 0..8192;
 
-/// Bytes of a fetched file, in the order in which they arrive.
+/// An event of a streamed file, in order of arrival.
 #[derive(Debug)]
 pub(crate) enum StreamItem {
-    /// The file was found and has so many bytes.
+    /// The file was found and has this length.
     Opened(u64),
-    /// Bytes that belong at an offset.
+    /// Bytes at an offset.
     Piece(GetId, u64, Vec<u8>),
-    /// All pieces came, or none will any more.
+    /// The transfer has completed or failed.
     End(Result<u64, TransferError>),
 }
 
-/// Where fetched bytes go.
+/// The destination of fetched bytes.
 #[derive(Debug)]
 pub(crate) enum Sink {
-    /// Into memory.
+    /// A buffer in memory.
     Memory {
-        /// What part of the file is wanted.
+        /// The requested range of the file.
         range: Range<u64>,
-        /// At most this many bytes.
+        /// The maximum number of bytes.
         limit: u64,
         content: Vec<u8>,
         reply: Completer<Result<Vec<u8>, ClientError>>,
     },
-    /// To whoever reads them one after the other, and says when they are used up.
+    /// A reader that takes the pieces one by one and reports when it has consumed them.
     Stream(Sender<StreamItem>),
 }
 
-/// The end that waits for a reply of the masters.
+/// The recipient of a reply from the masters.
 pub(crate) enum Caller {
-    /// Of a `Request`.
+    /// Receives the decoded reply to a `Request`.
     Answer(Completer<Result<Answer, ClientError>>),
-    /// Of a record.
+    /// Receives the reply as records.
     Records(Box<dyn FnOnce(Result<Vec<u8>, ClientError>) + Send>),
 }
 
-/// What the thread is told.
+/// A command to the thread.
 pub(crate) enum Command {
     Call {
         exchange: Exchange,
@@ -109,9 +109,9 @@ pub(crate) enum Command {
         patience: Duration,
         reply: Completer<Result<Found, ClientError>>,
     },
-    /// Bytes of a stream were used up.
+    /// The reader of a stream has consumed this many bytes.
     Consumed(GetId, u64),
-    /// Nobody reads a stream any more.
+    /// The reader of a stream was dropped.
     Abandon(GetId),
     Stop,
 }
@@ -131,11 +131,11 @@ impl std::fmt::Debug for Command {
     }
 }
 
-/// The other threads' end of the service.
+/// The handle through which other threads use the service.
 #[derive(Debug)]
 pub(crate) struct ServiceHandle {
     commands: SyncSender<Command>,
-    /// A client that begins as a new node has another network and so another waker.
+    /// Replaceable, because a client that continues as a new node gets a new network and waker.
     waker: Arc<Mutex<Waker>>,
     sweep_round: Arc<AtomicU64>,
     thread: Option<JoinHandle<()>>,
@@ -176,13 +176,13 @@ impl ServiceHandle {
         Ok(ServiceHandle { commands, waker, sweep_round, thread: Some(thread) })
     }
 
-    /// The newest sweep round that is known; 0 for none.
+    /// Returns the newest known garbage collection round, or 0 if none is known.
     pub(crate) fn sweep_round(&self) -> u64 {
-        // Relaxed: a round that is told late is a lower one, which is as good.
+        // Relaxed is enough: a stale read returns a lower round, which is safe.
         self.sweep_round.load(Ordering::Relaxed)
     }
 
-    /// Tells the thread something; waits where its queue is full.
+    /// Sends a command to the thread. Blocks while the queue is full.
     pub(crate) fn tell(&self, command: Command) -> Result<(), Closed> {
         self.commands.send(command).map_err(|_| Closed)?;
         self.waker.lock().unwrap_or_else(PoisonError::into_inner).wake();
@@ -201,7 +201,7 @@ impl Drop for ServiceHandle {
     }
 }
 
-/// A put whose source may still be asked for.
+/// A put whose source may still be read.
 struct Storing {
     plan: FilePlan,
     source: Box<dyn Source>,
@@ -222,7 +222,7 @@ struct Service {
     commands: Receiver<Command>,
     waker: Arc<Mutex<Waker>>,
     block_files: BlockFiles,
-    /// What the other threads know of it.
+    /// The garbage collection round, shared with the other threads.
     sweep_round: Arc<AtomicU64>,
     calls: BTreeMap<CallId, Caller>,
     /// Calls for which the window has no room.
@@ -235,9 +235,9 @@ struct Service {
     buffer: Vec<u8>,
 }
 
-/// What became of taking commands.
+/// The result of draining the command queue.
 enum Taken {
-    /// There are no more for now.
+    /// No more commands can be taken now.
     All,
     /// There may be more.
     Some,
@@ -266,7 +266,8 @@ impl Service {
                 client.handle(clock.now(), &event, effects);
             });
             let now = self.clock.now();
-            // Only after what came in was heard: a thread that was busy is not a silent node.
+            // Check timeouts only after polling, so that a delay of this thread is not blamed on a
+            // node.
             if self.client.next_deadline(now).is_some_and(|deadline| deadline <= now) {
                 self.client.tick(now, &mut self.effects);
             }
@@ -330,7 +331,7 @@ impl Service {
                 self.client.transfer_mut().cancel_get(get);
                 self.gets.remove(&get);
             }
-            // Taken where commands are taken.
+            // Handled in `take_commands`.
             Command::Stop => {}
         }
     }
@@ -344,7 +345,7 @@ impl Service {
         }
     }
 
-    /// Sends calls that wait, as far as the window has room for their kind.
+    /// Sends the waiting calls for which the window has room.
     fn send_waiting(&mut self, now: Instant) {
         for call in std::mem::take(&mut self.waiting) {
             let WaitingCall { exchange, patience, since, reply } = call;
@@ -361,7 +362,7 @@ impl Service {
         }
     }
 
-    /// Carries out effects and takes what was done, until there is nothing left of either.
+    /// Performs effects and handles results until none of either are left.
     fn settle(&mut self) {
         loop {
             if self.client.wants_new_node() {
@@ -386,7 +387,7 @@ impl Service {
             match done {
                 Done::Call(ended) => {
                     if let Ok(Answer::Ring(ring)) = &ended.result {
-                        // Whoever asked relies on it for what is stored from now on.
+                        // The caller relies on this round for later puts.
                         self.client.transfer_mut().learn_round(ring.sweep_round);
                     }
                     if let Some(Caller::Answer(reply)) = self.calls.remove(&ended.call) {
@@ -459,7 +460,7 @@ impl Service {
                 }
             }
             Some(Sink::Stream(stream)) => {
-                // Whoever does not listen any more has said so, or will.
+                // Ignore the error: a dropped reader abandons the get itself.
                 let _ = stream.send(StreamItem::Opened(length));
             }
             None => {}
@@ -495,8 +496,8 @@ impl Service {
         }
     }
 
-    /// The masters may have forgotten this client: it goes on under another UUID. Where it cannot,
-    /// for want of sockets, its calls stay where they are until it can.
+    /// Switches to a new node UUID, because the masters may have forgotten this client. If no
+    /// socket is available, the calls wait until one is.
     fn begin_as_new_node(&mut self) {
         let fresh = new_network(self.clock);
         let random = random::generator().map_err(ClientError::Start);
@@ -509,7 +510,7 @@ impl Service {
         self.effects.clear();
         let now = self.clock.now();
         self.client.begin_as_new_node(now, random, &mut self.effects);
-        // Who woke the old network in between did so in vain.
+        // A wake-up sent to the old network in the meantime was lost.
         self.network.waker().wake();
     }
 }
@@ -520,7 +521,7 @@ fn end_sink(sink: Sink, result: Result<u64, TransferError>) {
             reply.complete(result.map(|_| content).map_err(ClientError::from));
         }
         Sink::Stream(stream) => {
-            // Nobody listens: nobody misses it.
+            // Ignore the error: a dropped reader does not need the result.
             let _ = stream.send(StreamItem::End(result));
         }
     }

@@ -1,4 +1,4 @@
-//! Where the bytes of what is stored come from.
+//! The sources of the bytes to upload.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -13,9 +13,9 @@ use rustix::fs::SeekFrom;
 use crate::error::ClientError;
 use crate::logic::files::{FilePlan, FilePlanner};
 
-/// Bytes that can be read block by block, a second time where a storage node failed.
+/// Bytes that can be read block by block, and again if a storage node fails.
 pub(crate) trait Source: Send {
-    /// The bytes from `offset` on, `length` of them, or what went wrong. `buffer` may be used.
+    /// Returns `length` bytes from `offset` on, or an error message. May use `buffer` to hold them.
     fn read<'a>(
         &'a mut self,
         offset: u64,
@@ -41,8 +41,8 @@ impl Source for Memory {
     }
 }
 
-/// A file of this machine. It is opened for each block, so that ten thousand waiting files are not
-/// ten thousand open ones.
+/// A local file. It is opened for each block, so that ten thousand queued files do not hold ten
+/// thousand descriptors.
 pub(crate) struct LocalFile(pub(crate) PathBuf);
 
 impl Source for LocalFile {
@@ -60,7 +60,7 @@ impl Source for LocalFile {
     }
 }
 
-/// Names a file of this machine by reading all of it, but for blocks that are holes.
+/// Computes the plan of a local file by reading all of it, except blocks that are holes.
 pub(crate) fn plan_file(path: &Path) -> Result<FilePlan, ClientError> {
     let failed =
         |operation| move |source| ClientError::File { operation, path: path.to_owned(), source };
@@ -89,7 +89,7 @@ pub(crate) fn plan_file(path: &Path) -> Result<FilePlan, ClientError> {
     }
 }
 
-/// Whether a whole block at an offset has no bytes on the disk. False where that is not known.
+/// Returns true if the whole block at an offset is known to be a hole.
 fn is_hole(file: &File, offset: u64, length: u64) -> bool {
     let end = offset + BLOCK_BYTES as u64;
     if !offset.is_multiple_of(BLOCK_BYTES as u64) || end > length {
@@ -97,7 +97,7 @@ fn is_hole(file: &File, offset: u64, length: u64) -> bool {
     }
     match rustix::fs::seek(file, SeekFrom::Data(offset)) {
         Ok(data) => data >= end,
-        // There is a hole up to the end.
+        // `ENXIO` means that the hole extends to the end of the file.
         Err(error) => error == rustix::io::Errno::NXIO,
     }
 }

@@ -1,7 +1,7 @@
-//! Folders of this machine as trees of a cluster, and back; what stands where inside a tree.
+//! Stores local folders as trees, fetches them back, and resolves paths in them.
 //!
-//! Responsible for reading tree files and for finding paths in them. Walking a local folder is
-//! `tree/put.rs`, recreating one `tree/get.rs`. What a tree may contain is [`proto::tree`]'s matter.
+//! This file reads tree files and looks up paths. See `tree/put.rs` for uploads, `tree/get.rs` for
+//! downloads, and [`proto::tree`] for the format.
 
 mod edit;
 pub(crate) mod get;
@@ -21,54 +21,55 @@ pub use walk::{FolderOptions, Links};
 use crate::blocking::{Begun, Client};
 use crate::error::ClientError;
 
-/// Files that are under way together: storage nodes sync what came meanwhile at once, so that fewer
-/// cost more syncs (`remuda bench files`: 17,000 files/s with 128 of them, 27,000 with these).
+/// The maximum number of files in flight. Storage nodes sync in batches, so a smaller window costs
+/// more syncs (`remuda bench files`: 17,000 files/s with 128, and 27,000 with this value).
 const IN_FLIGHT: usize = 2_048;
 
-/// Bytes of them that are kept in memory.
+/// The maximum number of bytes that the files in flight keep in memory.
 const IN_FLIGHT_BYTES: u64 = 32 << 20;
 
-/// Files up to this size are read and written as a whole (eyeballed: below it the round trip costs
-/// more than the bytes).
+/// The size up to which a file is read and written whole. It is an estimate of where the round trip
+/// costs more than the bytes.
 const SMALL_BYTES: u64 = 256 << 10;
 
-/// How far storing or fetching a folder is.
+/// The progress of storing or fetching a folder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TreeProgress {
-    /// Files that are there.
+    /// The number of finished files.
     pub files: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
-/// What is done with times of last change.
+/// How modification times are treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Times {
-    /// They are left out, so that equal folders are one tree.
+    /// Omit them, so that folders with equal content are the same tree.
     Without,
-    /// They are kept.
+    /// Keep them.
     Keep,
 }
 
-/// What stands at a path.
+/// The entry at a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolved {
     /// A file.
     File {
         /// Its content.
         file: FileId,
-        /// Its bytes, where they are known without asking storage.
+        /// Its length, if known without querying storage.
         length: Option<u64>,
-        /// Its permission bits, where it stands in a tree.
+        /// Its permission bits, if it is in a tree.
         mode: Option<u16>,
     },
     /// A folder.
     Folder(Folder),
-    /// A symbolic link with this target; links are shown, not followed.
+    /// A symbolic link with this target. Links are not followed.
     Link(Vec<u8>),
 }
 
-/// Things that were begun, the oldest first, what each is about and its bytes in memory.
+/// The operations in progress, oldest first, each with its context and the bytes that it keeps in
+/// memory.
 pub(crate) struct Window<T, A> {
     begun: VecDeque<(A, Begun<T>, u64)>,
     bytes: u64,
@@ -84,7 +85,8 @@ impl<T, A> Window<T, A> {
         self.bytes += bytes;
     }
 
-    /// The oldest one, to be waited for, where there are more than may be, or where `all` are to end.
+    /// Removes the oldest operation if the window is over its limits or `all` is true. The caller
+    /// waits for it.
     pub(crate) fn pop(&mut self, all: bool) -> Option<(A, Begun<T>)> {
         let is_over = self.begun.len() > IN_FLIGHT || self.bytes > IN_FLIGHT_BYTES;
         let (about, begun, bytes) = self.begun.pop_front_if(|_| all || is_over)?;
@@ -94,22 +96,21 @@ impl<T, A> Window<T, A> {
 }
 
 impl Client {
-    /// Fetches one tree file. Folders that are tree files of their own stand in it as
-    /// [`Node::Tree`].
+    /// Fetches one tree file. Subfolders that are separate tree files appear as [`Node::Tree`].
     ///
     /// # Errors
-    /// [`ClientError`]; [`ClientError::Tree`] where the file is no tree.
+    /// [`ClientError::Tree`] if the file is not a tree, or another [`ClientError`].
     pub fn read_tree(&self, tree: FileId) -> Result<Folder, ClientError> {
         let bytes = self.begin_get(tree, 0..u64::MAX, TREE_BYTES as u64).wait()??;
         Ok(Folder::decode(&bytes)?)
     }
 
-    /// What a pointer and a path inside it lead to: parts divided by slashes, empty ones and a
-    /// trailing slash mean nothing.
+    /// Resolves a path relative to a pointer. Slashes separate the parts; empty parts and a
+    /// trailing slash are ignored.
     ///
     /// # Errors
-    /// [`ClientError::Path`] for a path with `.` or `..`, [`ClientError::NoEntry`] where nothing is
-    /// there, and those of [`Client::read_tree`].
+    /// [`ClientError::Path`] for a path with `.` or `..`, [`ClientError::NoEntry`] if the path does
+    /// not exist, and the errors of [`Client::read_tree`].
     pub fn resolve(&self, from: Pointer, path: &[u8]) -> Result<Resolved, ClientError> {
         let mut found = if from.is_tree {
             Resolved::Folder(self.read_tree(from.file)?)
@@ -135,11 +136,10 @@ impl Client {
         Ok(found)
     }
 
-    /// As [`Client::resolve`], from a file of which nobody said whether it is a tree: it is one
-    /// where its bytes are.
+    /// Works like [`Client::resolve`], but detects from the file's content whether it is a tree.
     ///
     /// # Errors
-    /// As [`Client::resolve`].
+    /// See [`Client::resolve`].
     pub fn resolve_file(&self, file: FileId, path: &[u8]) -> Result<Resolved, ClientError> {
         let is_inside = parts(path)?.next().is_some();
         let begins_as_tree = || -> Result<bool, ClientError> {
@@ -148,7 +148,7 @@ impl Client {
         };
         if is_inside || begins_as_tree()? {
             match self.resolve(Pointer { is_tree: true, file, length: 0 }, path) {
-                // A file may begin like a tree and be none, or be larger than one may be.
+                // An ordinary file may start like a tree, yet be invalid or too large as one.
                 Err(ClientError::Tree(_) | ClientError::TooLarge { .. }) if !is_inside => {}
                 resolved => return resolved,
             }
@@ -157,7 +157,7 @@ impl Client {
     }
 }
 
-/// The parts of a path inside a tree.
+/// Splits a path inside a tree into its parts.
 fn parts(path: &[u8]) -> Result<impl Iterator<Item = &[u8]>, ClientError> {
     let parts = path.split(|byte| *byte == b'/').filter(|part| !part.is_empty());
     if parts.clone().any(|part| part == b"." || part == b"..") {
@@ -170,7 +170,7 @@ fn lossy(path: &[u8]) -> String {
     String::from_utf8_lossy(path).into_owned()
 }
 
-/// The depth of a folder inside one of depth `outer`.
+/// Returns the depth of a folder inside one of depth `outer`, or an error if that is too deep.
 pub(crate) fn deeper(outer: usize) -> Result<usize, TreeError> {
     if outer < TREE_DEPTH { Ok(outer + 1) } else { Err(TreeError::Depth) }
 }
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_never_climb() {
+    fn paths_with_dot_or_dot_dot_are_refused() {
         let split = |path: &'static [u8]| parts(path).map(|it| it.collect::<Vec<_>>());
         assert_eq!(split(b"/a//b/").unwrap(), [b"a", b"b"]);
         assert!(split(b"").unwrap().is_empty());

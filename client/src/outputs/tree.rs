@@ -14,10 +14,11 @@ use crate::error::ClientError;
 use crate::logic::transfer::PutReport;
 use crate::tree::{Window, deeper};
 
-/// The most outputs that one tree is expanded to. A tree can name another one again and again.
+/// The maximum number of outputs that one tree expands to. A tree can refer to the same subtree
+/// many times.
 const OUTPUTS: usize = 4_000_000;
 
-/// Stores the small contents of outputs, and makes their folders.
+/// A builder of folders from outputs. It stores their packed contents as files.
 pub(crate) struct TreeWriter<'a> {
     client: &'a Client,
     window: Window<PutReport, ()>,
@@ -28,12 +29,12 @@ impl<'a> TreeWriter<'a> {
         TreeWriter { client, window: Window::new() }
     }
 
-    /// The folder of one task's outputs.
+    /// Builds the folder of one task's outputs.
     pub(crate) fn folder(&mut self, outputs: &[Output]) -> Result<Folder, ClientError> {
         self.folder_of(outputs.iter().map(|it| (output_path(it), it)).collect(), 1)
     }
 
-    /// Stores the outermost folder, once all that is in it is durable.
+    /// Stores the root folder after all of its content is durable.
     pub(crate) fn finish(mut self, folder: &Folder) -> Result<Pointer, ClientError> {
         self.wait(true)?;
         self.client.put_folder(folder)
@@ -107,7 +108,7 @@ impl Client {
         writer.finish(&folder)
     }
 
-    /// Replaces [`TREE_OUTPUT`] by the outputs in it.
+    /// Replaces [`TREE_OUTPUT`] with the outputs that it contains.
     pub(crate) fn expand(&self, outputs: &mut Vec<Output>) -> Result<(), ClientError> {
         let Some(at) = outputs.iter().position(|it| it.name == TREE_OUTPUT) else { return Ok(()) };
         if let OutputContent::File { file, .. } = outputs.remove(at).content {

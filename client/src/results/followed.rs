@@ -1,4 +1,4 @@
-//! The tasks of one job that a reader has not handed out yet, and the segments that hold them.
+//! Tracks the tasks of one job that a reader has not returned yet, and their segments.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::outputs::accepted;
 use crate::reply::unreadable;
 use crate::watch::{Interest, ranges_of, watched};
 
-/// The most tasks of an [`Arrival`].
+/// The maximum number of tasks in an [`Arrival`].
 const ARRIVAL_TASKS: u64 = 4_096;
 
 /// One job of a reader. Both maps are keyed by the first task of a run.
@@ -53,7 +53,7 @@ impl Followed {
         self.known.job_uuid.into()
     }
 
-    /// The entry for a `job_watch`; `None` if no more news is needed.
+    /// Returns the entry for a `job_watch`, or `None` if no more updates are needed.
     pub(super) fn watched(&self) -> Option<WatchedJob> {
         (!self.has_ended && !self.open.is_empty()).then_some(self.known)
     }
@@ -89,10 +89,10 @@ impl Followed {
         }
     }
 
-    /// The next tasks; `None` if they have not ended.
+    /// Returns the next tasks, or `None` if they have not ended.
     pub(super) fn read(&mut self, client: &Client) -> Result<Option<Arrival>, ClientError> {
         match self.read_listed(client) {
-            // The masters folded the segment into another one, and a sweep deleted it.
+            // The segment was merged into another one and then garbage collected.
             Err(ClientError::Transfer(TransferError::NotFound { .. })) => {
                 let listed = Listed::new(self.id()).read_new(client)?;
                 let found = std::mem::take(&mut self.found);

@@ -1,4 +1,5 @@
-//! Makes a new version of a tree with some entries replaced or removed. The old one stays as it is.
+//! Creates a new version of a tree with some entries replaced or removed. The old tree is
+//! unchanged.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +14,21 @@ use crate::error::ClientError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TreeEdit {
-    /// Puts a stored file or tree there. Folders on the way are made.
+    /// Puts a stored file or tree at the path. Creates missing parent folders.
     Put {
         /// The content.
         pointer: Pointer,
         /// Permission bits.
         mode: u16,
     },
-    /// Makes a folder there unless there is one.
+    /// Creates a folder at the path unless one exists.
     MakeFolder,
-    /// Removes the entry, with all that is in it.
+    /// Removes the entry and its content.
     Remove,
 }
 
 impl Client {
-    /// Applies changes in their order to a tree, or to an empty one, and stores the result.
+    /// Applies changes in order to a tree, or to an empty tree, and stores the result.
     ///
     /// # Errors
     /// [`ClientError::NoEntry`] if a path leads through a file, and [`ClientError`].
@@ -55,7 +56,7 @@ impl Client {
 #[derive(Default)]
 struct Open {
     entries: BTreeMap<Vec<u8>, Entry>,
-    /// The folders that changes have entered, with their modes.
+    /// The subfolders that a change has opened, with their modes.
     folders: BTreeMap<Vec<u8>, (u16, Open)>,
 }
 
@@ -79,7 +80,7 @@ impl Open {
             self.folders.remove(name);
             self.entries.remove(name);
             if let TreeEdit::Put { pointer: Pointer { is_tree, file, length }, mode } = *edit {
-                // The encoding decides which folders are tree files of their own.
+                // The encoding decides which folders become separate tree files.
                 let node = if is_tree {
                     Node::Folder(client.read_tree(file)?)
                 } else {
