@@ -38,8 +38,8 @@ const TOGETHER: usize = 32;
 /// The largest block that shares a cache file with others from the same fetch, so that a tree of
 /// small files needs few cache files.
 ///
-/// It is no higher because a file is evicted as a whole. [`TOGETHER`] such blocks are half the size
-/// of the largest block.
+/// The limit is low because a file is evicted as a whole. [`TOGETHER`] such blocks are half the
+/// size of the largest block.
 const SHARED_BYTES: usize = 64 << 10;
 
 type Then = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
