@@ -1,4 +1,4 @@
-//! A mount from its start to its end, as `remuda mount` and a worker have it.
+//! Starts, owns and ends a mount, for `remuda mount` and for workers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,53 +23,52 @@ use crate::serving::Serving;
 use crate::view::View;
 use crate::workers::Workers;
 
-/// Threads that hear the kernel, where nothing else is said.
+/// The default number of threads that receive kernel requests.
 pub const THREADS: usize = 4;
 
-/// Threads that fetch blocks (eyeballed: as many as keep several storage nodes busy; each holds at
-/// most one block).
+/// The number of threads that fetch blocks, estimated to keep several storage nodes busy.
 const FETCHERS: usize = 16;
 
-/// Threads that look things up.
+/// The number of threads that resolve lookups.
 const RESOLVERS: usize = 8;
 
-/// Fetches, and lookups, that wait for a thread. The kernel has at most one request for each thread
-/// that is blocked, so this bounds what a broken one could do.
+/// The maximum number of queued fetches, and of queued lookups. The kernel sends at most one
+/// request per blocked thread, so this only guards against a faulty kernel.
 const QUEUED: usize = 16_384;
 
-/// What the kernel reads ahead of one who reads on, in KiB: its largest request.
+/// The kernel's read-ahead for sequential readers in KiB, equal to its largest request.
 const READ_AHEAD_KIB: u32 = 1_024;
 
-/// Name of the folder in the cache's below which trees are mounted.
+/// The subfolder of the cache below which trees are mounted.
 const TREES: &str = "trees";
 
-/// As above for their images.
+/// The subfolder of the cache for the trees' image files.
 const IMAGES: &str = "images";
 
-/// How often it is looked for trees that nobody uses any more.
+/// The interval between checks for unused trees.
 const IDLE_LOOK: Duration = Duration::from_secs(60);
 
-/// How a mount is to be.
+/// The settings of a mount.
 #[derive(Clone, Copy, Debug)]
 pub struct MountConfig<'a> {
-    /// Where: an empty folder. What a dead mount of ours left there is cleaned away.
+    /// The mount point, an empty folder. A dead Remuda mount there is removed first.
     pub at: &'a Path,
-    /// Folder for blocks that were fetched, which no other process uses; it is made where it is not
-    /// there, and not inside the mount.
+    /// The folder for cached blocks, created if missing. It must not be inside the mount or used by
+    /// another process.
     pub cache: &'a Path,
-    /// Bytes that they may take there.
+    /// The size limit of the cache folder in bytes.
     pub cache_bytes: u64,
-    /// Threads that hear the kernel; see [`THREADS`].
+    /// The number of threads that receive kernel requests; see [`THREADS`].
     pub threads: usize,
 }
 
-/// Why nothing is mounted.
+/// An error in starting a mount.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    /// The folder, the kernel or the user's rights.
+    /// Mounting failed because of the folder, the kernel or the user's privileges.
     #[error(transparent)]
     Mounting(#[from] MountingError),
-    /// The cache's folder.
+    /// The cache folder cannot be used.
     #[error(transparent)]
     Cache(#[from] CacheError),
     /// The cache would be hidden by the mount.
@@ -78,25 +77,27 @@ pub enum MountError {
         /// The folder.
         path: PathBuf,
     },
-    /// The kernel does not begin to talk.
+    /// The FUSE handshake with the kernel failed.
     #[error("begin to talk to the kernel")]
     Session(#[source] io::Error),
-    /// No thread is to be had.
+    /// A thread cannot be spawned.
     #[error("start a thread")]
     Thread(#[source] io::Error),
 }
 
-/// A mounted tree of files. Dropped, it is unmounted: whoever is in it stays in it, and gets errors
-/// for what is not cached when this process ends.
+/// A mounted file system.
+///
+/// Dropping it unmounts it. Processes inside keep their access until this process exits, and then
+/// get errors for uncached data.
 pub struct Mount {
     view: Arc<View>,
-    /// What mounts trees, and the end of whoever looks after it.
+    /// The mounted trees, and a sender whose drop stops the thread that unmounts idle ones.
     trees: Option<(Arc<Images>, Sender<()>)>,
     /// Tells the kernel to forget folders of jobs. That blocks until all lookups in `jobs` are
     /// answered, so the threads that answer them must not do it.
     invalidations: Workers,
     serving: Serving,
-    /// Folder of the cache.
+    /// The cache folder.
     cache: PathBuf,
     _cache_lock: CacheLock,
 }
@@ -107,35 +108,35 @@ impl std::fmt::Debug for Mount {
     }
 }
 
-/// What a mount has done since its start.
+/// A mount's totals since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MountCounters {
-    /// Blocks that came from storage.
+    /// Blocks fetched from storage.
     pub fetched: u64,
-    /// Bytes of those.
+    /// Bytes fetched from storage.
     pub fetched_bytes: u64,
-    /// Blocks that came from this machine's disk as a whole.
+    /// Whole blocks read from the disk cache.
     pub from_disk: u64,
-    /// Blocks on this machine's disk that turned out to be damaged.
+    /// Blocks in the disk cache that were found damaged.
     pub damaged: u64,
-    /// Blocks that storage could not give: it did not answer in time.
+    /// Blocks that storage did not deliver in time.
     pub failed: u64,
-    /// Bytes that blocks take on this machine's disk now.
+    /// The current size of the disk cache in bytes.
     pub disk_bytes: u64,
 }
 
 impl Mount {
-    /// Mounts, and answers the kernel from now on.
+    /// Mounts the file system and starts serving it.
     ///
     /// # Errors
-    /// [`MountError`]; nothing is mounted then.
+    /// [`MountError`]. Nothing is mounted on error.
     pub fn start(config: MountConfig<'_>, client: Arc<Client>) -> Result<Mount, MountError> {
         let at = mounting::prepare(config.at)?;
         if lies_inside(config.cache, &at) {
             return Err(MountError::CacheInside { path: config.cache.to_owned() });
         }
         let (cache, cache_lock, found) = Cache::open(config.cache)?;
-        // A dead process that used the cache may have had trees mounted in it.
+        // A dead process may have left trees mounted in the cache folder.
         clean_trees(&config.cache.join(TREES));
         if let Err(error) = mounting::clean(&config.cache.join(IMAGES)) {
             let error = node::log::chain(&error);
@@ -157,11 +158,11 @@ impl Mount {
         Ok(Mount { view, trees: None, invalidations, serving, cache, _cache_lock: cache_lock })
     }
 
-    /// Has the kernel mount what is looked up in `trees`, from images in the cache's folder. Without
-    /// this, `trees` leads to the plain folders.
+    /// Makes lookups in `trees` mount EROFS images in the cache folder. Without this call, `trees`
+    /// links to the plain folders.
     ///
     /// # Errors
-    /// [`ImagesError`] where it is not possible here.
+    /// [`ImagesError`] if this system does not allow it.
     pub fn mount_trees(&mut self) -> Result<(), ImagesError> {
         let (hidden, folder) = (self.cache.join(IMAGES), self.cache.join(TREES));
         let images = Arc::new(Images::start(self, &hidden, &folder, None)?);
@@ -179,22 +180,23 @@ impl Mount {
         Ok(())
     }
 
-    /// Where its connections are mounted, for a [`Watchdog`](crate::Watchdog).
+    /// Returns the mount points of the FUSE connections, for a [`Watchdog`](crate::Watchdog).
     #[must_use]
     pub fn connections(&self) -> Vec<PathBuf> {
         let trees = self.trees.iter().map(|(images, _)| images.connection());
         std::iter::once(self.at()).chain(trees).map(Path::to_owned).collect()
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     #[must_use]
     pub fn at(&self) -> &Path {
         self.serving.at()
     }
 
-    /// Shows `jobs/<job>/inputs` until [`Mount::remove_job`]. Again with the same inputs it changes
-    /// nothing; with others, the folder is another one. Of a job that was not added, the inputs that
-    /// the masters tell are shown.
+    /// Serves `inputs` at `jobs/<job>/inputs` until [`Mount::remove_job`].
+    ///
+    /// Another call with the same inputs has no effect; different inputs replace the folder. For a
+    /// job that was not added, the mount gets the inputs from the masters.
     ///
     /// # Errors
     /// [`NotShowable`].
@@ -205,38 +207,40 @@ impl Mount {
         Ok(())
     }
 
-    /// Ends [`Mount::add_job`]. Whoever is in the folder can stay.
+    /// Undoes [`Mount::add_job`]. Processes inside the folder keep their access.
     pub fn remove_job(&self, job: JobId) {
         if self.view.remove_job(job) {
-            // The kernel may be in the midst of asking for something in that folder.
+            // The kernel may have a request pending in that folder.
             let notifier = self.serving.notifier().clone();
-            // Where the queue is full, the kernel forgets the name by itself in a second.
+            // If the queue is full, the kernel's entry expires after a second anyway.
             let _ = self.invalidations.submit(move |_| forget_job(&notifier, job));
         }
     }
 
-    /// How often a reader of a job's inputs got an error that was no fault of his, since
-    /// [`Mount::add_job`]. What storage does not have, or what does not fit what names it, does not
-    /// count: another attempt would get the same.
+    /// Returns how many reads of a job's inputs failed since [`Mount::add_job`], through no fault
+    /// of the reader.
+    ///
+    /// Data that is missing from storage or does not match its reference is not counted, because
+    /// another attempt would fail the same way.
     #[must_use]
     pub fn failure_count(&self, job: JobId) -> u64 {
         self.view.failure_count(job)
     }
 
-    /// Where a job's inputs are shown.
+    /// Returns the path of a job's inputs.
     #[must_use]
     pub fn path_of_inputs(&self, job: JobId) -> PathBuf {
         self.at().join("jobs").join(job.to_string()).join(INPUTS)
     }
 
-    /// False once nobody answers the kernel any more, or the mount was taken away.
+    /// Returns false once the mount is no longer served or was unmounted.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.serving.is_alive()
     }
 
-    /// Runs something when the kernel ends the connection: after somebody unmounted it, and nobody
-    /// is in it any more.
+    /// Calls `run` when the kernel closes the connection, which happens once the mount is unmounted
+    /// and no longer in use.
     pub fn on_end(&self, run: impl FnOnce() + Send + 'static) {
         self.serving.on_end(run);
     }
@@ -245,23 +249,23 @@ impl Mount {
         self.view.files()
     }
 
-    /// What was done since the start.
+    /// Returns the totals since the start.
     #[must_use]
     pub fn counters(&self) -> MountCounters {
         self.view.files().blocks().counters()
     }
 }
 
-/// What the kernel knows of a job's folder is not to outlive a change of it.
+/// Invalidates the kernel's cached entry for a job's folder after a change.
 fn forget_job(notifier: &Notifier, job: JobId) {
     let name = job.to_string();
     if let Err(error) = notifier.inval_entry(INodeNo(Inode::JOBS.0), name.as_ref()) {
-        // It forgets by itself in a second.
+        // The entry expires after a second anyway.
         tracing::debug!(%job, %error, "the kernel does not forget a job's folder");
     }
 }
 
-/// Whether a path, which need not be there yet, lies inside a folder that has no links in its own.
+/// Returns true if `path`, which need not exist, is inside the canonical path `folder`.
 fn lies_inside(path: &Path, folder: &Path) -> bool {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let there = absolute.ancestors().find_map(|it| it.canonicalize().ok());
@@ -273,15 +277,16 @@ impl Drop for Mount {
         if let Some((images, _)) = &self.trees {
             images.end();
         }
-        // Whoever is still in it keeps the rest alive, while another mount may use the folder.
+        // Processes still inside keep the view alive, but another mount may take over the cache
+        // folder.
         self.view.files().blocks().leave_disk();
     }
 }
 
-/// Whether this process can mount: it tries, in a folder of its own.
+/// Checks that this process can mount, by trying it in a temporary folder.
 ///
 /// # Errors
-/// Why it cannot, for people.
+/// A human-readable reason.
 pub fn can_mount() -> Result<(), String> {
     let bits = node::random::bits().map_err(|error| node::log::chain(&error))?;
     let folder = std::env::temp_dir().join(format!("remuda-mount-{bits:032x}"));
@@ -291,7 +296,7 @@ pub fn can_mount() -> Result<(), String> {
         Ok(_kernel) => mounting::unmount(&folder).map_err(|error| node::log::chain(&error)),
         Err(error) => Err(node::log::chain(&error)),
     };
-    // Empty again, or somebody else's matter.
+    // Ignore a failure: the folder is either empty again or not ours to clean.
     let _ = std::fs::remove_dir(&folder);
     tried
 }

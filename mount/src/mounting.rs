@@ -1,7 +1,7 @@
-//! The system calls of mounting: a connection at a path, its end, and what is left of dead ones.
+//! The system calls that mount and unmount FUSE connections and clean up dead ones.
 //!
-//! Done here and not by `fuser`, whose own end of a mount fails where it is busy and can hit a newer
-//! mount at the same path. Who may not mount asks `fusermount3`, as every user's mount does.
+//! We do not let `fuser` do this, because its unmount fails on a busy mount and can hit a newer
+//! mount at the same path. Unprivileged processes use `fusermount3`.
 
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
@@ -17,59 +17,59 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 
 use crate::logic::mounts::{self, Mounted};
 
-/// What the kernel calls our mounts.
+/// The file system type of our mounts.
 const KIND: &str = "fuse.remuda";
 
 const DEVICE: &str = "/dev/fuse";
 
-/// Dead mounts over each other that are cleaned away at once.
+/// The maximum number of stacked dead mounts removed in one call.
 const STALE: usize = 16;
 
-/// Why nothing can be mounted.
+/// An error in mounting or unmounting.
 #[derive(Debug, thiserror::Error)]
 pub enum MountingError {
-    /// The kernel's end is not there.
+    /// The FUSE device does not exist.
     #[error(
         "{DEVICE} is missing: load the kernel module (modprobe fuse); a container needs \
          --device {DEVICE} --cap-add SYS_ADMIN"
     )]
     NoDevice,
-    /// The kernel's end cannot be opened.
+    /// The FUSE device cannot be opened.
     #[error("open {DEVICE}")]
     Device(#[source] io::Error),
-    /// The kernel refuses, and so does `fusermount3`.
+    /// The kernel or `fusermount3` refused the mount.
     #[error("mount at {}: {why}", at.display())]
     Refused {
-        /// Where.
+        /// The mount point.
         at: PathBuf,
-        /// What was said.
+        /// The reported reason.
         why: String,
     },
     /// The folder cannot be used.
     #[error("{operation} {}", path.display())]
     Folder {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// With what.
+        /// The folder.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Something else is mounted there.
+    /// Another file system is mounted there.
     #[error("{} is a mount already ({kind})", at.display())]
     Taken {
-        /// Where.
+        /// The mount point.
         at: PathBuf,
-        /// What stands there.
+        /// The type of the existing mount.
         kind: String,
     },
-    /// There are files in the folder, which a mount would hide.
+    /// The folder has files, which a mount would hide.
     #[error("{} is not empty", at.display())]
     NotEmpty {
         /// The folder.
         at: PathBuf,
     },
-    /// It is no folder.
+    /// The path is not a folder.
     #[error("{} is no folder", at.display())]
     NotAFolder {
         /// The path.
@@ -81,47 +81,48 @@ fn folder_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) 
     move |source| MountingError::Folder { operation, path: path.to_owned(), source }
 }
 
-/// Who may look into a mount.
+/// The users who may access a mount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Visible {
     /// Every user of the machine.
     ToAll,
-    /// Only who mounted it.
+    /// Only the user who mounted it.
     ToOwner,
 }
 
 impl Visible {
-    /// Root may show a mount to all, as tasks of other users need it; others only if the machine's
-    /// configuration says so, so they do not ask.
+    /// Returns the visibility that this process may use. Root allows all users, as tasks of other
+    /// users require. Other users would need the machine's configuration to permit that, so they do
+    /// not try.
     pub(crate) fn by_rights() -> Visible {
         if rustix::process::geteuid().is_root() { Visible::ToAll } else { Visible::ToOwner }
     }
 }
 
-/// All mounts that this process sees.
+/// Returns all mounts that this process sees.
 fn list() -> io::Result<Vec<Mounted>> {
     Ok(mounts::read(&fs::read("/proc/self/mountinfo")?))
 }
 
-/// Where file systems of a kind are mounted, the oldest first.
+/// Returns the mount points of a file system type, oldest first.
 pub(crate) fn list_of_kind(kind: &str) -> Vec<PathBuf> {
     let mounts = list().unwrap_or_default().into_iter();
     mounts.filter(|mounted| mounted.kind == kind).map(|mounted| mounted.at).collect()
 }
 
-/// What is mounted at a path that is absolute and has no links.
+/// Returns the mount at a canonical path.
 pub(crate) fn mounted_at(at: &Path) -> Option<Mounted> {
     mounts::at(&list().ok()?, at).cloned()
 }
 
-/// A mount whose process is gone answers so.
+/// Returns true if `path` is a FUSE mount whose process is gone.
 fn is_dead(path: &Path) -> bool {
     let told = fs::metadata(path).err().and_then(|error| error.raw_os_error());
     matches!(told, Some(libc::ENOTCONN | libc::ECONNABORTED))
 }
 
-/// The folder to mount at, absolute and without links, free and empty. What a dead process of ours
-/// left there is cleaned away.
+/// Checks that `at` is an empty folder without a mount, and returns its canonical path. Dead Remuda
+/// mounts are removed first.
 pub(crate) fn prepare(at: &Path) -> Result<PathBuf, MountingError> {
     let at = absolute(at)?;
     for _ in 0..STALE {
@@ -152,16 +153,16 @@ pub(crate) fn prepare(at: &Path) -> Result<PathBuf, MountingError> {
     Ok(at)
 }
 
-/// Takes away a mount of ours whose process died, so that its folder can be removed. A mount that
-/// is alive stays.
+/// Unmounts a Remuda mount whose process died, so that its folder can be removed. A live mount
+/// stays.
 ///
 /// # Errors
-/// [`MountingError`] where it cannot be taken away.
+/// [`MountingError`] if it cannot be unmounted.
 pub fn clean(at: &Path) -> Result<(), MountingError> {
     if is_dead(at) { prepare(at).map(|_| ()) } else { Ok(()) }
 }
 
-/// A dead mount cannot be looked at, so only its folder is resolved.
+/// Canonicalizes `at`. A dead mount cannot be inspected, so only its parent is resolved.
 fn absolute(at: &Path) -> Result<PathBuf, MountingError> {
     match at.canonicalize() {
         Ok(path) => Ok(path),
@@ -178,12 +179,12 @@ fn absolute(at: &Path) -> Result<PathBuf, MountingError> {
     }
 }
 
-/// Mounts a connection, which nobody serves yet; the kernel's end of it.
+/// Mounts a FUSE connection and returns its descriptor. The caller must serve it.
 pub(crate) fn mount(at: &Path, visible: Visible) -> Result<OwnedFd, MountingError> {
     let device = match OpenOptions::new().read(true).write(true).open(DEVICE) {
         Ok(device) => device,
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(MountingError::NoDevice),
-        // Without rights to it, fusermount3 opens it.
+        // If we may not open the device, `fusermount3` opens it.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             return mount_by_helper(at, visible);
         }
@@ -209,7 +210,7 @@ fn mount_ourselves(device: &File, at: &Path, visible: Visible) -> rustix::io::Re
     rustix::mount::mount("remuda", at, "fuse", flags, options.as_c_str())
 }
 
-/// `fusermount3` mounts and sends the kernel's end over a socket, whose number it is told.
+/// Mounts through `fusermount3`, which passes the connection's descriptor back over a socket.
 fn mount_by_helper(at: &Path, visible: Visible) -> Result<OwnedFd, MountingError> {
     let refused = |why: String| MountingError::Refused { at: at.to_owned(), why };
     let all = if visible == Visible::ToAll { ",allow_other" } else { "" };
@@ -218,7 +219,7 @@ fn mount_by_helper(at: &Path, visible: Visible) -> Result<OwnedFd, MountingError
     let child = Command::new("fusermount3")
         .args(["-o", &options, "--"])
         .arg(at)
-        // Standard input is the one number that a child has for sure.
+        // Pass the socket as standard input, so that its number in the child is known.
         .stdin(OwnedFd::from(its))
         .env("_FUSE_COMMFD", "0")
         .stdout(Stdio::null())
@@ -251,7 +252,7 @@ fn receive(socket: &UnixStream) -> Option<OwnedFd> {
     })
 }
 
-/// Takes the newest mount at a path away from it. Whoever is in it stays in it until he leaves.
+/// Lazily unmounts the newest mount at a path. Processes inside keep their access until they leave.
 pub(crate) fn unmount(at: &Path) -> Result<(), MountingError> {
     match rustix::mount::unmount(at, UnmountFlags::DETACH) {
         Ok(()) => Ok(()),
@@ -268,7 +269,7 @@ pub(crate) fn unmount(at: &Path) -> Result<(), MountingError> {
     }
 }
 
-/// Takes away what is mounted at a path if it is still this mount.
+/// Unmounts `at` if the mount there still has the number `device`.
 pub(crate) fn unmount_own(at: &Path, device: (u32, u32)) {
     if mounted_at(at).is_some_and(|mounted| mounted.device == device)
         && let Err(error) = unmount(at)
@@ -277,30 +278,29 @@ pub(crate) fn unmount_own(at: &Path, device: (u32, u32)) {
     }
 }
 
-/// Takes a mount away that nobody used since this was last asked; true where it is gone.
+/// Unmounts `at` if it was unused since the previous call. Returns true if the mount is gone.
 pub(crate) fn take_unused(at: &Path, device: (u32, u32)) -> bool {
     let stands = mounted_at(at).is_some_and(|mounted| mounted.device == device);
-    // The first time the kernel only makes a mark, which whoever uses the mount wipes away.
+    // The first call only marks the mount as expired, and any use clears the mark.
     !stands || rustix::mount::unmount(at, UnmountFlags::EXPIRE).is_ok()
 }
 
-/// Ends the connection that is mounted at a path, whoever waits for its answers. Nothing is asked of
-/// the process that serves it.
+/// Aborts the connection mounted at `at`, even if requests are pending. The serving process need
+/// not respond.
 pub(crate) fn break_off(at: &Path) {
     let Some(mounted) = mounted_at(at).filter(|mounted| mounted.kind == KIND) else {
         return;
     };
-    // Where somebody is in it the mount stays, and the connection ends all the same.
+    // If the mount is in use it stays, but the connection is still aborted.
     if rustix::mount::unmount(at, UnmountFlags::FORCE) == Err(rustix::io::Errno::PERM) {
-        // A user may end his own in the kernel's list of connections; where that is not mounted,
-        // nobody but root can do anything.
+        // A user can abort their own connection through the kernel's FUSE control file system. If
+        // that is not mounted, only root can abort it.
         let path = format!("/sys/fs/fuse/connections/{}/abort", mounted.device.1);
         let _ = fs::write(path, "1");
     }
 }
 
-/// Lets the kernel read more at once than it does by itself, of what it lists under this name; that is
-/// no loss where it may not be set.
+/// Sets the kernel's read-ahead for the backing device `name`. A failure is harmless.
 pub(crate) fn set_read_ahead(name: &str, kib: u32) {
     let path = format!("/sys/class/bdi/{name}/read_ahead_kb");
     if let Err(error) = fs::write(&path, kib.to_string()) {

@@ -1,8 +1,8 @@
-//! Where everything comes from that is not on this machine: the client library, behind a trait so
-//! that what the mount does with it can be tested without a cluster.
+//! The mount's access to the cluster: the client library behind a trait, so that tests need no
+//! cluster.
 //!
-//! Every call blocks for a bounded time: a transfer gives up half a minute after its first failure,
-//! a question to the masters after the client's patience.
+//! Every call blocks for a bounded time. A transfer gives up half a minute after its first failure,
+//! and a request to the masters after the client's timeout.
 
 use std::collections::VecDeque;
 
@@ -19,42 +19,43 @@ use proto::time::Duration;
 use crate::logic::disk::BlockName;
 use crate::logic::inputs::InputShown;
 
-/// Names that are asked for together.
+/// The number of names per request.
 const PAGE: u32 = 1_000;
 
-/// How long one block is waited for before the others that were asked for with it have their turn.
+/// The time to wait for one block before checking the others of its batch.
 const TURN: Duration = Duration::from_millis(20);
 
-/// Why something did not come.
+/// An error in fetching from the cluster.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OriginError {
-    /// It does not exist.
+    /// The item does not exist.
     #[error("it does not exist")]
     Absent,
-    /// It may exist, but did not come.
+    /// The item may exist, but fetching it failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Who takes blocks one after the other.
+/// A callback that receives blocks one by one.
 pub(crate) type Give<'a> = &'a mut dyn FnMut(BlockName, Result<Bytes, OriginError>);
 
-/// Gives what is not here.
+/// The source of all data that is not cached locally.
 pub(crate) trait Origin: Send + Sync {
-    /// Whole blocks, verified: all are asked for at once, and each is handed on soon after it came,
-    /// however long others take.
+    /// Fetches whole, verified blocks concurrently. Passes each to `give` soon after it arrives,
+    /// without waiting for the others.
     fn blocks(&self, names: &[BlockName], give: Give<'_>);
 
-    /// Bytes of a file.
+    /// Returns a file's length.
     fn length(&self, file: FileId) -> Result<u64, OriginError>;
 
-    /// What a name points to.
+    /// Resolves a name.
     fn name(&self, name: &str) -> Result<Named, OriginError>;
 
-    /// Names behind another one (empty for the first), in order, and whether there are more.
+    /// Returns the names that follow `after` (empty to start), in order, and whether there are
+    /// more.
     fn names(&self, after: &str) -> Result<(Vec<Named>, bool), OriginError>;
 
-    /// The inputs of a job.
+    /// Returns a job's inputs.
     fn inputs(&self, job: JobId) -> Result<Vec<(String, InputShown)>, OriginError>;
 }
 
@@ -76,7 +77,7 @@ impl Origin for Client {
     }
 
     fn length(&self, file: FileId) -> Result<u64, OriginError> {
-        // No bytes are wanted, so only the block comes that tells what the file is.
+        // An empty range fetches only the block that describes the file.
         let mut pieces = self.stream(file, 0..0);
         while pieces.next_piece()?.is_some() {}
         let unknown = || OriginError::Failed("its length was not told".to_owned());

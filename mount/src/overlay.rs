@@ -1,5 +1,4 @@
-//! A folder that can be written over: a layer of the kernel (overlayfs) in front of it, in which only
-//! what is changed takes room.
+//! Makes a folder writable with an overlayfs layer, in which only changes take space.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,10 +15,10 @@ use rustix::mount::{
 
 use crate::mounting;
 
-/// What the kernel calls such a mount.
+/// The kernel's name for the file system type.
 const KIND: &str = "overlay";
 
-/// A layer that is mounted. Dropped, it is unmounted; what was changed stays in its folder.
+/// A mounted overlay. Dropping it unmounts it; the changes stay in its upper folder.
 #[derive(Debug)]
 pub struct Overlay {
     at: PathBuf,
@@ -27,17 +26,18 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// Shows at a folder what is in `lower`, and what is changed there in `upper`. The kernel uses
-    /// `work`, an empty folder on the same disk as that.
+    /// Mounts an overlay of `lower` at `at`, with changes stored in `upper`. `work` is an empty
+    /// folder for the kernel on the same disk as `upper`.
     ///
     /// # Errors
-    /// Where the kernel refuses it: it takes CAP_SYS_ADMIN, and Linux 6.8.
+    /// Fails if the kernel refuses. It requires `CAP_SYS_ADMIN` and Linux 6.8.
     pub fn mount(lower: &Path, upper: &Path, work: &Path, at: &Path) -> io::Result<Overlay> {
         let context = fsopen(KIND, FsOpenFlags::FSOPEN_CLOEXEC)?;
         let mut open = Vec::new();
         for (option, folder) in [("lowerdir+", lower), ("upperdir", upper), ("workdir", work)] {
             let folder = open_folder(folder)?;
-            // Options are short and have escapes, paths are long and have none.
+            // Pass a descriptor's path: options have a length limit and escapes, which real paths
+            // could violate.
             let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
             fsconfig_set_string(context.as_fd(), option, path)?;
             open.push(folder);
@@ -63,8 +63,7 @@ fn open_folder(folder: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(flags).open(folder)
 }
 
-/// Takes away the layers that a dead process left mounted anywhere below a folder, whose path is
-/// absolute and without links.
+/// Unmounts the overlays that a dead process left anywhere below `folder`, which must be canonical.
 pub fn clean_overlays(folder: &Path) {
     for at in mounting::list_of_kind(KIND).into_iter().filter(|at| at.starts_with(folder)) {
         if let Err(error) = mounting::unmount(&at) {

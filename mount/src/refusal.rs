@@ -1,32 +1,32 @@
-//! What an operation is refused with: one list, so that each has one errno.
+//! The errors of file system operations, each mapped to one errno.
 //!
-//! Deliberately without texts: the kernel passes on a number only. What is worth telling people is
-//! logged where it happens.
+//! They have no text, because the kernel passes on only a number. Details are logged at the point
+//! of failure.
 
 use fuser::Errno;
 
-/// Why an operation has no answer.
+/// The reason why an operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Nothing has that name.
+    /// The name does not exist.
     NoEntry,
-    /// Something is looked for inside of what is no folder.
+    /// The operation needs a folder, but the inode is not one.
     NotAFolder,
-    /// A folder is read as a file.
+    /// A folder was read as a file.
     IsAFolder,
-    /// What is no link is read as one.
+    /// The inode is not a link.
     NotALink,
-    /// A name that nothing can have.
+    /// The name is too long.
     NameTooLong,
-    /// It has no extended attribute of that name.
+    /// The extended attribute does not exist.
     NoAttribute,
-    /// Everything that would change something.
+    /// The operation would modify the file system.
     ReadOnly,
-    /// The kernel names an inode that it was not told of, or has forgotten.
+    /// The inode is unknown or was forgotten.
     Unknown,
-    /// Storage, the masters or this machine do not give it at present; the log says what.
+    /// Storage, the masters or this machine cannot provide the data right now. The log has details.
     Unavailable,
-    /// It is not what it should be, or what names it should not; the log says what.
+    /// The data, or the reference to it, is wrong. The log has details.
     Failed,
 }
 

@@ -1,10 +1,11 @@
-//! Inodes: which number means which place, and when it may be forgotten.
+//! Maps inode numbers to entries and tracks their lifetime.
 //!
-//! Every root that is shown (a file or tree by UUID, a version of a name, a job) and every tree file
-//! inside one is a *part*: a number that is never used again, and a source of entries. An inode is
-//! part and entry in one number, so nothing is kept for a single file, however many the kernel
-//! knows: only how many of a part's it holds. A part that it holds nothing of is forgotten.
-//! The same tree at two places is two parts: a folder of Linux stands at one place.
+//! Every visible root (a file or tree by UUID, a version of a name, a job) and every nested tree
+//! file is a *part*. A part has a number that is never reused and a source of entries. An inode
+//! number combines a part number and an entry number, so there is no state per file, only a lookup
+//! count per part. A part is dropped once the kernel holds none of its inodes.
+//!
+//! The same tree at two paths is two parts, because Linux allows a folder only one path.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +15,16 @@ use proto::tree::ModificationTime;
 
 use super::tree::Tree;
 
-/// Bits of an inode that are the entry: more than the largest tree file has room for.
+/// The bits of an inode number that hold the entry, enough for the largest tree file.
 const ENTRY_BITS: u32 = 28;
 
 const _: () = assert!(proto::limits::TREE_BYTES <= 1 << ENTRY_BITS);
 
-/// What the kernel calls a place.
+/// An inode number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Inode(pub u64);
 
-/// A part of what is shown.
+/// The number of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartId(u64);
 
@@ -45,7 +46,7 @@ impl Inode {
     /// `trees/names`.
     pub const TREE_NAMES: Inode = Inode(8);
 
-    /// The folders that stand in one of the mount itself.
+    /// Returns the fixed subfolders of one of the mount's own folders.
     #[must_use]
     pub fn folders(self) -> &'static [(&'static str, Inode)] {
         const IN_ROOT: &[(&str, Inode)] = &[
@@ -66,13 +67,13 @@ impl Inode {
         }
     }
 
-    /// An entry of a part.
+    /// Returns the inode of an entry of a part.
     #[must_use]
     pub fn of(part: PartId, entry: u32) -> Inode {
         Inode(part.0 << ENTRY_BITS | u64::from(entry))
     }
 
-    /// Which entry of which part it is; `None` for the folders of the mount itself.
+    /// Returns the inode's part and entry, or `None` for the mount's own folders.
     #[must_use]
     pub fn place(self) -> Option<(PartId, u32)> {
         let entry = self.0 & ((1 << ENTRY_BITS) - 1);
@@ -81,45 +82,45 @@ impl Inode {
     }
 }
 
-/// Why a part is shown: one part for each of these at a time.
+/// The path that a part represents. Each origin maps to at most one part at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// `files/<uuid>`.
     File(FileId),
-    /// `names/<name>`, as it was set by this log entry: each version is another folder.
+    /// `names/<name>` as set by this log entry. Each version is a separate folder.
     Name(String, LogIndex),
     /// `jobs/<job>`.
     Job(JobId),
-    /// A tree file inside another part, where it stands there.
+    /// A tree file nested in another part, at this inode.
     Inside(Inode),
-    /// A link in `trees`, by its target.
+    /// A link in `trees`, identified by its target.
     Link(Vec<u8>),
 }
 
-/// Where a part's entries come from.
+/// The source of a part's entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A tree file.
     Stored {
-        /// Which.
+        /// The file's UUID.
         tree: FileId,
-        /// Its bytes, where they are known.
+        /// The file's length, if known.
         length: Option<u64>,
     },
-    /// Entries that were made here.
+    /// Entries built in memory.
     Given(Arc<Tree>),
 }
 
-/// A part and what its root is.
+/// A part and the attributes of its root.
 #[derive(Clone, Debug)]
 pub struct Part {
-    /// Where its entries come from.
+    /// The source of its entries.
     pub source: Source,
-    /// The folder that it stands in.
+    /// The parent folder.
     pub parent: Inode,
-    /// Permission bits of its root.
+    /// The permission bits of its root.
     pub mode: u16,
-    /// When its root was last changed, where that is kept.
+    /// The modification time of its root, if stored.
     pub modified: Option<ModificationTime>,
 }
 
@@ -129,11 +130,11 @@ struct Known {
     origin: Origin,
     /// Lookups that the kernel has not forgotten.
     lookups: u64,
-    /// Stays although the kernel holds nothing of it.
+    /// True if the part stays even when the kernel holds none of its inodes.
     is_kept: bool,
 }
 
-/// All parts.
+/// The table of all parts.
 #[derive(Debug, Default)]
 pub struct Inodes {
     parts: BTreeMap<PartId, Known>,
@@ -142,14 +143,16 @@ pub struct Inodes {
 }
 
 impl Inodes {
-    /// The part of an origin, where there is one.
+    /// Returns the part of an origin, if any.
     #[must_use]
     pub fn find(&self, origin: &Origin) -> Option<PartId> {
         self.by_origin.get(origin).copied()
     }
 
-    /// The part of an origin; the first time it is made. Whoever tells the kernel of it calls
-    /// [`Inodes::looked_up`] before anybody else can change anything.
+    /// Returns the part of an origin, creating it if needed.
+    ///
+    /// A caller that reports the part to the kernel must call [`Inodes::looked_up`] before any
+    /// other change to the table.
     pub fn enter(&mut self, origin: Origin, make: impl FnOnce() -> Part) -> PartId {
         if let Some(part) = self.find(&origin) {
             return part;
@@ -161,34 +164,34 @@ impl Inodes {
         id
     }
 
-    /// A part that is known.
+    /// Returns a part by its number.
     #[must_use]
     pub fn part(&self, part: PartId) -> Option<&Part> {
         self.parts.get(&part).map(|known| &known.part)
     }
 
-    /// The job of whose inputs a part is one, or lies in one; `None` where it is of none.
+    /// Returns the job whose inputs contain the part, if any.
     #[must_use]
     pub fn job_of(&self, part: PartId) -> Option<JobId> {
         let mut at = part;
         loop {
             match self.parts.get(&at)?.origin {
                 Origin::Job(job) => return Some(job),
-                // What it lies in is older, so this ends.
+                // The enclosing part is older, so the loop terminates.
                 Origin::Inside(inode) => at = inode.place()?.0,
                 Origin::File(_) | Origin::Name(..) | Origin::Link(_) => return None,
             }
         }
     }
 
-    /// The kernel is told of an inode.
+    /// Counts one lookup of an inode by the kernel.
     pub fn looked_up(&mut self, inode: Inode) {
         if let Some(known) = inode.place().and_then(|(part, _)| self.parts.get_mut(&part)) {
             known.lookups += 1;
         }
     }
 
-    /// The kernel forgot an inode as often as it was told of it.
+    /// Subtracts `times` lookups of an inode, and drops its part if it is unused.
     pub fn forget(&mut self, inode: Inode, times: u64) {
         let Some((part, _)) = inode.place() else {
             return;
@@ -199,15 +202,15 @@ impl Inodes {
         }
     }
 
-    /// Keeps a part until [`Inodes::release`], whatever the kernel forgets.
+    /// Keeps a part until [`Inodes::release`], even if the kernel forgets it.
     pub fn keep(&mut self, part: PartId) {
         if let Some(known) = self.parts.get_mut(&part) {
             known.is_kept = true;
         }
     }
 
-    /// Ends [`Inodes::keep`]. Nobody finds the part by its origin any more; what the kernel holds
-    /// of it stays good until it forgets it.
+    /// Undoes [`Inodes::keep`] and detaches the part from its origin. Inodes that the kernel holds
+    /// stay valid until it forgets them.
     pub fn release(&mut self, origin: &Origin) -> Option<PartId> {
         let part = self.by_origin.remove(origin)?;
         if let Some(known) = self.parts.get_mut(&part) {
@@ -227,19 +230,19 @@ impl Inodes {
         }
     }
 
-    /// Origins and parts that are kept, in order.
+    /// Returns the kept parts and their origins, sorted by origin.
     pub fn kept(&self) -> impl Iterator<Item = (&Origin, PartId)> {
         let all = self.by_origin.iter().map(|(origin, part)| (origin, *part));
         all.filter(|(_, part)| self.parts.get(part).is_some_and(|known| known.is_kept))
     }
 
-    /// How many parts are known.
+    /// Returns the number of parts.
     #[must_use]
     pub fn len(&self) -> usize {
         self.parts.len()
     }
 
-    /// True where none is known.
+    /// Returns true if there are no parts.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
@@ -270,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inode_is_part_and_entry() {
+    fn an_inode_number_encodes_part_and_entry() {
         let own = [Inode::ROOT, Inode::TREES].map(Inode::folders).concat();
         assert_eq!(own.len(), 7);
         assert!(own.iter().all(|(_, own)| own.place().is_none()));
@@ -294,14 +297,14 @@ mod tests {
         assert!(inodes.is_empty() && inodes.find(&origin).is_none());
         let second = inodes.enter(origin, part);
         assert_ne!(first, second, "a number is never used again");
-        // What is not known any more is forgotten in vain.
+        // Forgetting an unknown inode has no effect.
         inodes.forget(Inode::of(first, 7), 1);
         inodes.forget(Inode::ROOT, 1);
         assert_eq!(inodes.len(), 1);
     }
 
     #[test]
-    fn a_part_is_of_the_job_in_whose_inputs_it_lies() {
+    fn a_part_belongs_to_the_job_whose_inputs_contain_it() {
         let mut inodes = Inodes::default();
         let job = inodes.enter(Origin::Job(JobId(5)), part);
         let name = inodes.enter(Origin::Name("data".to_owned(), LogIndex(3)), part);
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_part_is_found_no_more_but_serves_those_who_hold_it() {
+    fn a_released_part_is_hidden_but_its_inodes_stay_valid() {
         let mut inodes = Inodes::default();
         let origin = Origin::Job(JobId(5));
         let first = inodes.enter(origin.clone(), part);
@@ -334,7 +337,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_happens_the_table_is_whole(
+        fn random_operations_keep_the_table_consistent(
             steps in proptest::collection::vec((0u8..5, 0u128..4, 0u64..3), 0..200),
         ) {
             let mut inodes = Inodes::default();

@@ -1,4 +1,4 @@
-//! The inputs of a job as a tree: `inputs/NAME`, where a name may have slashes.
+//! Arranges a job's inputs as a tree, `inputs/NAME`. A name may contain slashes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,39 +8,39 @@ use proto::limits::NAME_BYTES;
 
 use super::tree::{Entry, FILE_MODE, FOLDER_MODE, Part, Tree, What};
 
-/// Name of the folder in a job's folder that its inputs stand in.
+/// The name of the inputs folder within a job's folder.
 pub const INPUTS: &str = "inputs";
 
-/// Permission bits of a file that is shown as a program.
+/// The permission bits of an executable input.
 const PROGRAM_MODE: u16 = 0o755;
 
-/// What an input is, names in the masters' keyspace resolved.
+/// An input, after any name in the masters' keyspace has been resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InputShown {
     /// A file.
     File {
-        /// Its content.
+        /// The file's UUID.
         file: FileId,
-        /// Its bytes.
+        /// The file's length.
         length: u64,
-        /// Whether it is shown as a program.
+        /// True if the file is executable.
         is_executable: bool,
     },
     /// A folder.
     Tree {
-        /// Its tree file.
+        /// The UUID of its tree file.
         tree: FileId,
-        /// Bytes of the tree file.
+        /// The length of the tree file.
         length: u64,
     },
 }
 
-/// Inputs that cannot stand beside each other, or not at all.
+/// The error for an input whose name is invalid or conflicts with another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotShowable {
     /// The input's name.
     pub name: String,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub problem: &'static str,
 }
 
@@ -52,7 +52,7 @@ impl fmt::Display for NotShowable {
 
 impl std::error::Error for NotShowable {}
 
-/// A folder that only names of inputs make.
+/// A folder implied by the names of inputs.
 type Given = BTreeMap<Box<[u8]>, Place>;
 
 enum Place {
@@ -60,10 +60,10 @@ enum Place {
     Input(InputShown),
 }
 
-/// A job's folder.
+/// Builds the tree of a job's folder.
 ///
 /// # Errors
-/// [`NotShowable`] for a name that would climb, that is there twice, or that stands inside another
+/// [`NotShowable`] if a name is invalid (such as `a/../b`), is a duplicate, or is inside another
 /// input.
 pub fn tree_of(inputs: &[(String, InputShown)]) -> Result<Tree, NotShowable> {
     let mut folder = Given::new();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_climb_or_collide_is_refused() {
+    fn invalid_and_conflicting_names_are_refused() {
         let longest = "n".repeat(NAME_BYTES);
         assert!(tree(&[&longest, "a/a/a", "a/b"]).is_ok());
         for names in [

@@ -1,9 +1,11 @@
-//! The list of a folder whose entries come and go: each keeps a number of its own for as long as it
-//! is there, so that a reader who goes on behind a number misses nothing and sees nothing twice.
+//! Gives the entries of a changing folder stable numbers.
+//!
+//! An entry keeps its number while it exists, so a reader that resumes after a number neither
+//! misses nor repeats entries.
 
 use std::collections::BTreeMap;
 
-/// Names with their numbers.
+/// A folder listing with stable entry numbers.
 #[derive(Debug)]
 pub struct Listing<T> {
     by_name: BTreeMap<String, u64>,
@@ -18,7 +20,7 @@ impl<T> Default for Listing<T> {
 }
 
 impl<T> Listing<T> {
-    /// Takes over what is there now. Names that were there before keep their numbers.
+    /// Replaces all entries. Names that already existed keep their numbers.
     pub fn replace(&mut self, entries: impl IntoIterator<Item = (String, T)>) {
         let before = std::mem::take(&mut self.by_name);
         self.by_number.clear();
@@ -35,7 +37,7 @@ impl<T> Listing<T> {
         }
     }
 
-    /// The entries behind a number (0 for all), in order of their numbers.
+    /// Returns the entries after `number` (0 for all), in order of their numbers.
     pub fn after(&self, number: u64) -> impl Iterator<Item = (u64, &str, &T)> {
         let rest = self.by_number.range(number.saturating_add(1)..);
         rest.map(|(number, (name, value))| (*number, name.as_str(), value))
@@ -55,12 +57,13 @@ mod tests {
     }
 
     #[test]
-    fn numbers_stay_while_a_name_is_there() {
+    fn an_entry_keeps_its_number_while_it_exists() {
         let mut listing = Listing::default();
         replace(&mut listing, &["b", "d"]);
         let first = names(&listing, 0);
         assert_eq!(first, [(1, "b".to_owned()), (2, "d".to_owned())]);
-        // Somebody has read up to `b`; what comes and goes meanwhile changes nothing for the rest.
+        // A reader has read up to `b`. Changes in the meantime do not disturb the remaining
+        // entries.
         replace(&mut listing, &["a", "d", "e"]);
         let rest: Vec<String> = names(&listing, 1).into_iter().map(|it| it.1).collect();
         assert_eq!(rest, ["d", "a", "e"]);
@@ -70,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_told_twice_is_there_once() {
+    fn a_duplicate_name_is_listed_once() {
         let mut listing = Listing::default();
         replace(&mut listing, &["a", "a"]);
         assert_eq!(names(&listing, 0).len(), 1);

@@ -1,4 +1,4 @@
-//! What is kept as long as there is room: the least recently used goes first.
+//! A size-limited cache that evicts the least recently used value first.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ struct Kept<V> {
     used: u64,
 }
 
-/// Values with a size, and a limit of what they take together.
+/// An LRU map with a limit on the total size of its values.
 #[derive(Debug)]
 pub struct Lru<K, V> {
     kept: BTreeMap<K, Kept<V>>,
-    /// Keys by when they were last used, the longest ago first.
+    /// The keys by time of last use, oldest first.
     order: BTreeMap<u64, K>,
     bytes: u64,
     limit: u64,
@@ -21,37 +21,37 @@ pub struct Lru<K, V> {
 }
 
 impl<K: Ord + Clone, V> Lru<K, V> {
-    /// Nothing yet, and room for `limit` bytes.
+    /// Creates an empty cache with room for `limit` bytes.
     #[must_use]
     pub fn new(limit: u64) -> Lru<K, V> {
         Lru { kept: BTreeMap::new(), order: BTreeMap::new(), bytes: 0, limit, uses: 0 }
     }
 
-    /// Bytes of all.
+    /// Returns the total size of the values.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The most that all take together.
+    /// Returns the limit on the total size.
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// How many there are.
+    /// Returns the number of values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.kept.len()
     }
 
-    /// True where there is nothing.
+    /// Returns true if the cache is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.kept.is_empty()
     }
 
-    /// A value, which counts as used now.
+    /// Returns a value and marks it as used.
     pub fn get(&mut self, key: &K) -> Option<&mut V> {
         let kept = self.kept.get_mut(key)?;
         self.order.remove(&kept.used);
@@ -61,20 +61,20 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         Some(&mut kept.value)
     }
 
-    /// A value; that is no use of it.
+    /// Returns a value without marking it as used.
     #[must_use]
     pub fn peek(&self, key: &K) -> Option<&V> {
         self.kept.get(key).map(|kept| &kept.value)
     }
 
-    /// Whether a value is there; that is no use of it.
+    /// Returns true if `key` is present, without marking it as used.
     #[must_use]
     pub fn contains(&self, key: &K) -> bool {
         self.kept.contains_key(key)
     }
 
-    /// Keeps a value, in place of an older one under the same key. Returns the keys and values
-    /// that had to go for it. The newest one stays even where it is larger than the limit.
+    /// Inserts or replaces a value and returns the evicted entries. The new value stays even if it
+    /// exceeds the limit.
     pub fn insert(&mut self, key: K, value: V, bytes: u64) -> Vec<(K, V)> {
         self.remove(&key);
         self.uses += 1;
@@ -84,7 +84,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         self.shrink(self.limit, 1)
     }
 
-    /// Lets go of the least recently used until all take at most `limit` bytes; returns what went.
+    /// Evicts values until the total size is at most `limit`, and returns them.
     pub fn shrink_to(&mut self, limit: u64) -> Vec<(K, V)> {
         self.shrink(limit, 0)
     }
@@ -103,7 +103,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         gone
     }
 
-    /// Lets go of one.
+    /// Removes a value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let kept = self.kept.remove(key)?;
         self.order.remove(&kept.used);
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_recently_used_goes_first() {
+    fn the_least_recently_used_value_is_evicted_first() {
         let mut lru = Lru::new(10);
         assert!(lru.insert("a", 1, 4).is_empty());
         assert!(lru.insert("b", 2, 4).is_empty());
@@ -144,9 +144,9 @@ mod tests {
     }
 
     proptest! {
-        /// Against a plain list in order of use.
+        /// Compares the cache with a plain list in order of use.
         #[test]
-        fn it_agrees_with_a_list(steps in proptest::collection::vec((0u8..4, 0u8..12, 0u64..9), 0..200)) {
+        fn the_cache_matches_a_naive_list(steps in proptest::collection::vec((0u8..4, 0u8..12, 0u64..9), 0..200)) {
             let limit = 30;
             let mut lru = Lru::new(limit);
             let mut list: Vec<(u8, u64)> = Vec::new();

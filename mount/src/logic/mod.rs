@@ -1,4 +1,10 @@
-//! Decisions without disk, sockets, clock or threads.
+//! The mount's data structures and policies, without disk, sockets, clocks or threads.
+//!
+//! [`tree`] numbers the entries of a tree file, and [`inputs`] builds such a tree for a job.
+//! [`inodes`] maps inode numbers to those entries, and [`listing`] numbers the entries of changing
+//! folders. [`image`] lays out a tree as an EROFS image. [`disk`] indexes the disk cache with an
+//! [`lru`], and [`read_ahead`] chooses what to prefetch. [`mounts`] parses the kernel's mount
+//! table.
 
 pub mod disk;
 pub mod image;

@@ -1,4 +1,4 @@
-//! The kernel's list of mounts (`/proc/self/mountinfo`), as far as a mount needs it.
+//! Parses the needed fields of the kernel's mount table, `/proc/self/mountinfo`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -7,27 +7,27 @@ use std::path::{Path, PathBuf};
 /// One mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mounted {
-    /// Its device number, major and minor: a new one with each mount of a file system in user space.
+    /// The device number, major and minor. Each FUSE mount gets its own.
     pub device: (u32, u32),
-    /// Where it stands.
+    /// The mount point.
     pub at: PathBuf,
-    /// Its type.
+    /// The file system type.
     pub kind: String,
 }
 
-/// What stands at a path: of several mounts over each other the newest.
+/// Returns the mount at `path`, or the newest if several are stacked.
 #[must_use]
 pub fn at<'a>(mounts: &'a [Mounted], path: &Path) -> Option<&'a Mounted> {
     mounts.iter().rfind(|mounted| mounted.at == path)
 }
 
-/// Reads the list, the oldest first. Lines of a form that is not known are passed over.
+/// Parses the mount table, oldest mount first. Lines in an unknown format are skipped.
 #[must_use]
 pub fn read(list: &[u8]) -> Vec<Mounted> {
     list.split(|byte| *byte == b'\n').filter_map(line).collect()
 }
 
-/// `36 35 98:0 /root /at options optional… - type source options`
+/// Parses a line like `36 35 98:0 /root /at options optional… - type source options`.
 fn line(line: &[u8]) -> Option<Mounted> {
     let mut fields = line.split(|byte| *byte == b' ');
     let device = std::str::from_utf8(fields.nth(2)?).ok()?;
@@ -41,7 +41,8 @@ fn line(line: &[u8]) -> Option<Mounted> {
     })
 }
 
-/// The kernel writes blanks, tabs, line feeds and backslashes as a backslash and three octal digits.
+/// Decodes the three-digit octal escapes that the kernel uses for spaces, tabs, line feeds and
+/// backslashes.
 fn unescape(field: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field;
@@ -76,7 +77,7 @@ mod tests {
         42 22 0:37 / /mnt/two rw - fuse.remuda remuda ro\n";
 
     #[test]
-    fn the_newest_mount_at_a_path_counts() {
+    fn the_newest_mount_at_a_path_wins() {
         let mounts = read(LIST);
         assert_eq!(mounts.len(), 4);
         let odd = at(&mounts, Path::new("/mnt/a b\\c")).unwrap();
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_escape_stays() {
+    fn invalid_escapes_are_left_unchanged() {
         assert_eq!(unescape(br"a\1"), br"a\1");
         assert_eq!(unescape(br"\999\040"), br"\999 ");
     }

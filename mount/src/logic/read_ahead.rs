@@ -1,31 +1,31 @@
-//! What is likely to be read next: of one who reads on, more and more; of one who jumps, nothing.
+//! Chooses what to read ahead: a growing window for sequential readers, reset by a jump.
 //!
-//! Counted in pieces (blocks of a file, files of a folder), whatever they are. Several readers of
-//! one thing are told apart by where they are.
+//! The unit is an abstract piece of an object, such as a block of a file or a file of a folder.
+//! Concurrent readers of one object are distinguished by their positions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Readers of one thing that are told apart.
+/// The maximum number of readers tracked per object.
 const READERS: usize = 4;
 
-/// One who reads on.
+/// A sequential reader.
 #[derive(Clone, Copy, Debug)]
 struct Reader {
     /// The piece that was read last.
     at: u32,
-    /// Pieces in front of it that are wanted.
+    /// The number of pieces to fetch ahead.
     window: u32,
-    /// The first piece that was not asked for yet.
+    /// The first piece not yet requested.
     asked: u32,
     used: u64,
 }
 
-/// The readers of many things.
+/// The read positions within many objects.
 #[derive(Debug)]
 pub struct ReadAhead<K> {
     readers: BTreeMap<K, Vec<Reader>>,
-    /// When each thing was last read, the longest ago first.
+    /// The objects by time of last read, oldest first.
     order: BTreeMap<u64, K>,
     first: u32,
     largest: u32,
@@ -34,9 +34,10 @@ pub struct ReadAhead<K> {
 }
 
 impl<K: Ord + Clone> ReadAhead<K> {
-    /// Nothing was read yet. `first` pieces are read ahead of one who begins somewhere, then twice
-    /// as many each time he reads on, up to `largest`. Of at most `things` things it is remembered
-    /// who reads them.
+    /// Creates a tracker for at most `things` objects.
+    ///
+    /// A new reader gets `first` pieces of read-ahead. The window doubles with each sequential
+    /// read, up to `largest`.
     #[must_use]
     pub fn new(first: u32, largest: u32, things: usize) -> ReadAhead<K> {
         ReadAhead {
@@ -49,8 +50,8 @@ impl<K: Ord + Clone> ReadAhead<K> {
         }
     }
 
-    /// A piece of a thing with `count` pieces is read. Returns the pieces to fetch ahead, none of
-    /// which was returned for this reader before.
+    /// Records a read of `piece` in an object of `count` pieces. Returns the pieces to fetch ahead,
+    /// excluding those already returned for this reader.
     pub fn read(&mut self, thing: &K, piece: u32, count: u32) -> Range<u32> {
         self.uses += 1;
         let used = self.uses;
@@ -68,13 +69,13 @@ impl<K: Ord + Clone> ReadAhead<K> {
         if ahead.is_empty() { 0..0 } else { ahead }
     }
 
-    /// How many things are remembered.
+    /// Returns the number of tracked objects.
     #[must_use]
     pub fn len(&self) -> usize {
         self.readers.len()
     }
 
-    /// True where none is.
+    /// Returns true if no object is tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.readers.is_empty()
@@ -89,7 +90,7 @@ fn note(
     used: u64,
 ) -> Range<u32> {
     let behind = piece.saturating_add(1).min(count);
-    // Who reads on is where it was, or within what was fetched for it.
+    // A sequential reader is at its last position or within its window.
     let reads_on =
         |it: &&mut Reader| piece >= it.at && piece <= it.at.saturating_add(it.window + 1);
     let Some(reader) = readers.iter_mut().find(reads_on) else {
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_reads_on_gets_more_and_more() {
+    fn the_window_grows_for_a_sequential_reader() {
         let mut ahead = ReadAhead::new(0, 8, 10);
         assert_eq!(ahead.read(&'f', 0, 100), 0..0);
         assert_eq!(ahead.read(&'f', 0, 100), 0..0, "still the first piece");
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_gets_the_first_ones() {
+    fn a_new_reader_gets_the_initial_window() {
         let mut ahead = ReadAhead::new(3, 8, 10);
         assert_eq!(ahead.read(&'f', 10, 30), 11..14);
         assert_eq!(ahead.read(&'f', 11, 30), 14..18);
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_and_things_are_told_apart() {
+    fn readers_and_objects_are_tracked_separately() {
         let mut ahead = ReadAhead::new(0, 4, 2);
         assert!(ahead.read(&'f', 0, 90).is_empty() && ahead.read(&'f', 50, 90).is_empty());
         assert_eq!(ahead.read(&'f', 1, 90), 2..3);
@@ -160,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_too_much_nor_behind_the_end(
+        fn read_ahead_stays_within_the_window_and_the_object(
             first in 0u32..9,
             reads in proptest::collection::vec((0u8..3, 0u32..30), 0..300),
         ) {

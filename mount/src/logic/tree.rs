@@ -1,8 +1,7 @@
-//! A tree file as a mount needs it: every entry has a number, so that an inode is two numbers.
+//! A tree file with numbered entries, so that a part and an entry number identify an inode.
 //!
-//! Entries stand level by level, so a folder's are beside each other and in order of their names.
-//! Folders that are tree files of their own are leaves here. What a tree file may contain is
-//! [`proto::tree`]'s matter.
+//! Entries are numbered breadth first, so a folder's entries are consecutive and sorted by name. A
+//! folder with its own tree file is a leaf here. See [`proto::tree`] for the format of tree files.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,44 +9,45 @@ use std::ops::Range;
 use proto::ids::FileId;
 use proto::tree::{Folder, ModificationTime, Node};
 
-/// Permission bits of a folder of which nobody said any: a tree's own, and those of the mount.
+/// The permission bits of a folder without a stored mode: a tree's root and the mount's own
+/// folders.
 pub const FOLDER_MODE: u16 = 0o755;
 
-/// Permission bits of a file of which nobody said any.
+/// The permission bits of a file without a stored mode.
 pub const FILE_MODE: u16 = 0o644;
 
-/// Permission bits of a link: those of what it leads to count.
+/// The permission bits of a link. Only those of its target matter.
 pub const LINK_MODE: u16 = 0o777;
 
-/// When what has no time was last changed: long ago for `make`, but behind 1980, before which
-/// archives of some kinds cannot say.
+/// The modification time of entries without one. It is old enough for `make`, but after 1980, the
+/// earliest time that some archive formats support.
 pub const NO_TIME: ModificationTime = ModificationTime { seconds: 1_000_000_000, nanoseconds: 0 };
 
-/// What stands under a name.
+/// The type and content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     /// A file.
     File {
-        /// Its content.
+        /// The file's UUID.
         file: FileId,
-        /// Its bytes.
+        /// The file's length.
         length: u64,
     },
     /// A symbolic link.
     Link {
-        /// Its target as it stands.
+        /// The unresolved target.
         target: Box<[u8]>,
     },
-    /// A folder whose entries stand in the same tree.
+    /// A folder whose entries are in the same tree.
     Folder {
-        /// Their numbers.
+        /// The numbers of its entries.
         children: Range<u32>,
     },
-    /// A folder that is a tree file of its own.
+    /// A folder with its own tree file.
     Tree {
         /// The tree file.
         tree: FileId,
-        /// Its bytes.
+        /// The length of the tree file.
         length: u64,
     },
 }
@@ -55,15 +55,15 @@ pub enum What {
 /// One entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// Its name; empty for the root.
+    /// The name, which is empty for the root.
     pub name: Box<[u8]>,
     /// Permission bits.
     pub mode: u16,
-    /// When it was last changed, where that is kept.
+    /// The modification time, if stored.
     pub modified: Option<ModificationTime>,
-    /// Number of the folder that it stands in; the root's own for the root.
+    /// The number of the parent folder. The root is its own parent.
     pub parent: u32,
-    /// What it is.
+    /// The entry's type and content.
     pub what: What,
 }
 
@@ -73,7 +73,7 @@ pub struct Tree {
     items: Vec<Item>,
 }
 
-/// A folder that is taken apart, and the entries that it gives.
+/// An entry produced by expanding a folder in [`Tree::flatten`].
 pub(super) struct Entry<F> {
     pub(super) name: Box<[u8]>,
     pub(super) mode: u16,
@@ -81,14 +81,14 @@ pub(super) struct Entry<F> {
     pub(super) part: Part<F>,
 }
 
-/// What an entry is before it has a number.
+/// The content of an entry that is not numbered yet.
 pub(super) enum Part<F> {
     Leaf(What),
     Folder(F),
 }
 
 impl Tree {
-    /// A decoded tree file.
+    /// Builds a tree from a decoded tree file.
     #[must_use]
     pub fn of_folder(folder: &Folder) -> Tree {
         Tree::flatten(folder, |folder| {
@@ -113,13 +113,13 @@ impl Tree {
         })
     }
 
-    /// One file as a tree: the root is the file.
+    /// Builds a tree whose root is a single file.
     #[must_use]
     pub fn of_file(file: FileId, length: u64, mode: u16) -> Tree {
         Tree::of_one(What::File { file, length }, mode)
     }
 
-    /// A link as a tree: the root is the link.
+    /// Builds a tree whose root is a single link.
     #[must_use]
     pub fn of_link(target: &[u8]) -> Tree {
         Tree::of_one(What::Link { target: target.into() }, LINK_MODE)
@@ -130,7 +130,7 @@ impl Tree {
         Tree { items: vec![item] }
     }
 
-    /// Numbers entries level by level; `expand` gives those of a folder in order of their names.
+    /// Numbers entries breadth first. `expand` must return a folder's entries sorted by name.
     pub(super) fn flatten<F>(root: F, expand: impl Fn(F) -> Vec<Entry<F>>) -> Tree {
         let root_item = Item {
             name: Box::default(),
@@ -162,25 +162,26 @@ impl Tree {
         Tree { items }
     }
 
-    /// An entry.
+    /// Returns an entry by its number.
     #[must_use]
     pub fn item(&self, number: u32) -> Option<&Item> {
         self.items.get(number as usize)
     }
 
-    /// How many entries there are, the root included.
+    /// Returns the number of entries, including the root.
     #[must_use]
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Never true: the root is an entry.
+    /// Always returns false, because the root is an entry.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Numbers of a folder's entries; `None` where it is no folder of this tree.
+    /// Returns the numbers of a folder's entries, or `None` if `folder` is not a folder of this
+    /// tree.
     #[must_use]
     pub fn children(&self, folder: u32) -> Option<Range<u32>> {
         match &self.item(folder)?.what {
@@ -189,7 +190,7 @@ impl Tree {
         }
     }
 
-    /// Number of a folder's entry of that name.
+    /// Returns the number of the entry `name` in a folder.
     #[must_use]
     pub fn child(&self, folder: u32, name: &[u8]) -> Option<u32> {
         let children = self.children(folder)?;
@@ -199,7 +200,8 @@ impl Tree {
     }
 }
 
-/// Tree files have at most 2^28 bytes, and an entry takes ten at least.
+/// Converts an index to an entry number. It fits because a tree file has at most 2^28 bytes and an
+/// entry takes at least ten.
 fn number(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
@@ -283,7 +285,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_lost_or_added(entries in any_entries()) {
+        fn flattening_preserves_all_entries(entries in any_entries()) {
             let stored = Folder::new(entries).unwrap();
             agrees(&stored, &Tree::of_folder(&stored), 0);
         }

@@ -1,5 +1,5 @@
-//! What an image says of itself, read by a reader of its own; whether the kernel and its tools agree
-//! is tested in `tests/tests/image.rs`.
+//! Checks images with an independent reader. See `tests/tests/image.rs` for checks with the kernel
+//! and its tools.
 
 mod reader;
 
@@ -33,7 +33,7 @@ fn image(nodes: &[Node]) -> Image {
     build(nodes, OWNER, [7; 16]).unwrap()
 }
 
-/// What a reader of the image has to see.
+/// Returns the entries that a reader of the image must see.
 fn expected(nodes: &[Node], image: &Image) -> Vec<Seen> {
     let path = |mut index: usize| {
         let mut path = Vec::new();
@@ -80,7 +80,8 @@ fn agrees(nodes: &[Node]) -> Image {
     image
 }
 
-/// Content lies behind the metadata, in order, aligned, without overlaps, each once, and is found.
+/// Asserts that each content appears once after the metadata, in order, aligned and without
+/// overlaps, and that lookups find it.
 fn check_content(nodes: &[Node], image: &Image) {
     let page = BIG_FILE_BYTES;
     let mut count = 0;
@@ -133,7 +134,7 @@ fn an_empty_folder_is_an_image_of_one_block() {
 }
 
 #[test]
-fn all_kinds_are_where_they_belong() {
+fn every_kind_of_node_is_placed_correctly() {
     let long = vec![b'x'; 4_095];
     let nodes = [
         root(),
@@ -187,7 +188,7 @@ fn a_range_is_cut_into_pieces() {
 }
 
 #[test]
-fn equal_content_lies_there_once_and_of_two_lengths_one_is_wrong() {
+fn equal_content_is_placed_once_per_claimed_length() {
     let nodes = [
         root(),
         file(0, b"a", 1, 100),
@@ -207,7 +208,7 @@ fn equal_content_lies_there_once_and_of_two_lengths_one_is_wrong() {
 }
 
 #[test]
-fn names_are_in_the_order_of_their_bytes_with_the_dots_among_them() {
+fn names_and_dot_entries_are_sorted_bytewise() {
     let mut nodes = vec![root()];
     for name in [&b"!x"[..], b"-", b".!", b"...", b".a", b"..a", b"\x80"] {
         nodes.push(file(0, name, 1, 1));
@@ -215,9 +216,9 @@ fn names_are_in_the_order_of_their_bytes_with_the_dots_among_them() {
     agrees(&nodes);
 }
 
-/// Roots whose last block is filled by every number of bytes near the limits.
+/// Tries every fill level of the root's last block near the limits.
 #[test]
-fn a_root_whose_rest_fits_not_behind_it_moves_on() {
+fn a_root_whose_tail_does_not_fit_moves_to_the_next_block() {
     let mut places = std::collections::BTreeSet::new();
     for length in 1..=255 {
         for count in 9..16 {
@@ -240,7 +241,7 @@ fn a_folder_may_have_many_entries() {
 }
 
 #[test]
-fn a_hundred_thousand_files_take_little() {
+fn a_hundred_thousand_files_need_little_memory() {
     let mut nodes = vec![root()];
     for number in 0..1_000_u32 {
         let parent = nodes.len() as u32;
@@ -259,7 +260,7 @@ fn a_hundred_thousand_files_take_little() {
 }
 
 #[test]
-fn what_is_no_tree_is_refused() {
+fn invalid_nodes_are_refused() {
     let refused = |nodes: &[Node]| build(nodes, OWNER, [0; 16]).unwrap_err();
     for nodes in [&[][..], &[file(0, b"", 1, 1)], &[link(0, b"", b"x")]] {
         assert_eq!(refused(nodes), ImageError::Root);
@@ -294,7 +295,7 @@ fn what_is_no_tree_is_refused() {
 }
 
 #[test]
-fn what_is_too_large_is_refused() {
+fn oversized_trees_are_refused() {
     let refused = |nodes: &[Node]| build(nodes, OWNER, [0; 16]).unwrap_err();
     for length in [u64::MAX, 1 << 44, (1 << 44) - BLOCK_BYTES] {
         assert_eq!(refused(&[root(), file(0, b"a", 1, length)]), ImageError::TooMuchContent);
@@ -312,7 +313,7 @@ fn what_is_too_large_is_refused() {
     assert_eq!(refused(&nodes), ImageError::TooMuchMetadata);
 }
 
-/// Anything, most of which is no tree.
+/// Generates an arbitrary node, which is usually invalid.
 fn any_node() -> impl Strategy<Value = Node> {
     let name = proptest::collection::vec(prop_oneof![Just(b'a'), Just(b'.'), any::<u8>()], 0..4);
     let length = prop_oneof![0..10_000_u64, any::<u64>()];
@@ -326,7 +327,7 @@ fn any_node() -> impl Strategy<Value = Node> {
         .prop_map(|(parent, name, mode, mtime, kind)| Node { parent, name, mode, mtime, kind })
 }
 
-/// Nodes that are a tree: what would not fit is put right.
+/// Generates a valid tree by correcting arbitrary nodes.
 fn any_tree() -> impl Strategy<Value = Vec<Node>> {
     proptest::collection::vec((any::<prop::sample::Index>(), any_node(), 0..300_usize), 0..60)
         .prop_map(|raw| {
@@ -342,7 +343,7 @@ fn any_tree() -> impl Strategy<Value = Vec<Node>> {
                 node.mode &= 0o777;
                 node.mtime.1 %= 1_000_000_000;
                 node.name.retain(|byte| !matches!(byte, b'/' | 0));
-                // So every name is another one, wherever it begins in the alphabet.
+                // A suffix makes names unique without changing how they begin.
                 node.name.extend_from_slice(nodes.len().to_string().as_bytes());
                 node.name.resize((node.name.len() + padding).min(255), b'~');
                 match &mut node.kind {
@@ -365,13 +366,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn whatever_the_tree_is_the_image_shows_it(nodes in any_tree()) {
+    fn any_tree_round_trips_through_an_image(nodes in any_tree()) {
         agrees(&nodes);
     }
 
-    /// Noise is mostly refused at once, a tree with one wrong node only where that is.
+    /// Random nodes are mostly refused at once. A tree with one bad node exercises the later
+    /// checks.
     #[test]
-    fn no_list_of_nodes_does_harm(
+    fn arbitrary_nodes_give_an_error_or_a_correct_image(
         noise in proptest::collection::vec(any_node(), 0..20),
         mut nodes in any_tree(),
         at in any::<prop::sample::Index>(),

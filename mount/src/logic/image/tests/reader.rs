@@ -1,8 +1,8 @@
-//! Reads an image as the kernel does, as plainly as can be, and checks what the kernel relies on.
+//! A minimal EROFS reader that checks the properties that the kernel relies on.
 
 use super::{BLOCK_BYTES, Image};
 
-/// What stands at one place of an image.
+/// An entry found in an image.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Seen {
     pub(super) path: Vec<Vec<u8>>,
@@ -26,12 +26,12 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(all)
 }
 
-/// Where the root's inode is, in bytes.
+/// Returns the byte offset of the root inode.
 pub(super) fn root_at(image: &Image) -> usize {
     32 * number::<2>(image.metadata(), 1_024 + 14) as usize
 }
 
-/// Everything in the image, sorted.
+/// Returns all entries of the image, sorted.
 pub(super) fn walk(image: &Image, count: usize) -> Vec<Seen> {
     let bytes = image.metadata();
     let superblock = &bytes[1_024..1_152];
@@ -110,7 +110,7 @@ impl Inode {
         }
     }
 
-    /// Content of a folder or link.
+    /// Returns the content of a folder or link.
     fn content(&self, bytes: &[u8]) -> Vec<u8> {
         let tail = if self.layout == 2 { self.size % BLOCK_BYTES } else { 0 };
         let from = (self.place * BLOCK_BYTES) as usize;
