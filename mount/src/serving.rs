@@ -1,5 +1,4 @@
-//! A connection to the kernel from its start to its end: mounted, answered by threads of its own,
-//! unmounted when it is dropped.
+//! Mounts a FUSE connection, serves it on its own threads and unmounts it on drop.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,13 +10,14 @@ use node::stop::Stop;
 use crate::mount::MountError;
 use crate::mounting::{self, MountingError, Visible};
 
-/// A mounted connection. Dropped, it ends.
+/// A mounted FUSE connection. Dropping it unmounts it.
 pub(crate) struct Serving {
     at: PathBuf,
     device: (u32, u32),
     notifier: Notifier,
     ended: Stop,
-    /// The kernel gives its device number to another mount as soon as nobody is in this one.
+    /// True once unmounted. The device number cannot show this, because the kernel reuses it as
+    /// soon as the mount is unused.
     is_unmounted: AtomicBool,
 }
 
@@ -28,8 +28,8 @@ impl std::fmt::Debug for Serving {
 }
 
 impl Serving {
-    /// Mounts at a folder that [`mounting::prepare`] gave, and has `filesystem` answer from now on.
-    /// The kernel reads at most `read_ahead_kib` ahead.
+    /// Mounts at a folder returned by [`mounting::prepare`] and starts serving `filesystem`. The
+    /// kernel reads at most `read_ahead_kib` ahead.
     pub(crate) fn start(
         filesystem: impl Filesystem,
         at: PathBuf,
@@ -65,31 +65,31 @@ impl Serving {
         Ok(Serving { at, device, notifier, ended, is_unmounted: AtomicBool::new(false) })
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub(crate) fn at(&self) -> &Path {
         &self.at
     }
 
-    /// Tells the kernel what to forget.
+    /// Returns the handle for invalidating the kernel's caches.
     pub(crate) fn notifier(&self) -> &Notifier {
         &self.notifier
     }
 
-    /// False once nobody answers the kernel any more, or the mount was taken away.
+    /// Returns false once the connection is no longer served or was unmounted.
     pub(crate) fn is_alive(&self) -> bool {
         let stands = || mounting::mounted_at(&self.at).is_some_and(|it| it.device == self.device);
         let has_ended = self.ended.is_requested() || self.is_unmounted.load(Ordering::SeqCst);
         !has_ended && stands()
     }
 
-    /// Unmounts it, the first time: whoever is in it stays in it.
+    /// Unmounts the connection; later calls do nothing. Processes inside keep their access.
     pub(crate) fn end(&self) {
         if !self.is_unmounted.swap(true, Ordering::SeqCst) {
             mounting::unmount_own(&self.at, self.device);
         }
     }
 
-    /// Runs something when the kernel ends the connection.
+    /// Calls `run` when the kernel closes the connection.
     pub(crate) fn on_end(&self, run: impl FnOnce() + Send + 'static) {
         self.ended.on_request(run);
     }
@@ -104,7 +104,7 @@ impl Drop for Serving {
 fn run(session: Session<impl Filesystem>, ended: Stop) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("mount-session".to_owned());
     thread.spawn(move || {
-        // An end by force is an end as well.
+        // An aborted connection also counts as ended.
         if let Err(error) = session.run() {
             tracing::debug!(%error, "the kernel ended the connection");
         }

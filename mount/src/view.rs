@@ -1,9 +1,11 @@
-//! What a path means: the folders of the mount, the parts below them, and their attributes.
+//! Resolves paths in the mount: its fixed folders, the parts below them, and their attributes.
 //!
-//! Every operation hands its answer to a closure: on the caller's thread where all is known, else on
-//! one that may wait. Which inode is what is decided in `logic/inodes.rs`, what a tree contains in
-//! `logic/tree.rs`; bytes are `files.rs`'s. Links are shown as they stand: the kernel follows them,
-//! also out of the mount.
+//! Every operation passes its result to a closure. The closure runs on the caller's thread if the
+//! data is cached, and otherwise on a thread that may block. Links are returned unresolved; the
+//! kernel follows them, even out of the mount.
+//!
+//! See `logic/inodes.rs` for inodes and parts, `logic/tree.rs` for entries and `files.rs` for
+//! content.
 
 mod labels;
 mod trees;
@@ -29,80 +31,81 @@ use crate::logic::tree::{FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree,
 use crate::origin::OriginError;
 use crate::refusal::Refusal;
 
-/// How long the kernel keeps what never changes: a year, which is as good as without end.
+/// The time for which the kernel caches immutable entries: a year, effectively forever.
 pub(crate) const UNCHANGING: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// How long it keeps what somebody may change.
+/// The time for which the kernel caches entries that can change.
 const CHANGING: Duration = Duration::from_secs(1);
 
-/// What folders are said to take, as on most file systems.
+/// The reported size of a folder, as on most file systems.
 const FOLDER_BYTES: u64 = 4_096;
 
-/// Permission bits of a file that is shown by its UUID: nobody knows more of it.
+/// The permission bits of a file accessed by UUID, which has no stored mode.
 const BY_UUID_MODE: u16 = 0o444;
 
-/// Names that are listed; who has more asks for them by name.
+/// The maximum number of names listed. Further names can still be looked up.
 const NAMES: usize = 100_000;
 
-/// Files up to this size are read ahead together with others of their folder (eyeballed: below it
-/// the round trip costs more than the bytes).
+/// The largest file that is read ahead with its siblings. Below this estimated size, the round trip
+/// costs more than the bytes.
 const SMALL_BYTES: u64 = 64 << 10;
 
-/// Small files of a folder that are read ahead of one who begins there: who reads one of them mostly
-/// reads others, and all of them together are less than one block.
+/// The number of small files read ahead for a new reader in a folder. A reader of one file usually
+/// reads others, and together they are less than one block.
 const AHEAD_FIRST: u32 = 16;
 
-/// The same for one who reads one after the other.
+/// The number of small files read ahead for a sequential reader.
 const AHEAD_FILES: u32 = 64;
 
-/// Folders of which it is remembered who reads their files.
+/// The number of folders whose read positions are tracked.
 const AHEAD_FOLDERS: usize = 1_024;
 
-/// An inode with all that is said of it.
+/// A folder entry with its attributes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(crate) attributes: FileAttr,
-    /// How long the name leads there.
+    /// The time for which the kernel may cache the name.
     pub(crate) lives: Duration,
 }
 
-/// What came of a lookup.
+/// The result of a lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Found {
-    /// This.
+    /// The name exists.
     Entry(Entry),
-    /// Nothing, and there never will be.
+    /// The name does not exist and never will.
     Nothing,
 }
 
-/// Takes the entries of a folder.
+/// A receiver of folder entries.
 pub(crate) trait Sink: Send + 'static {
-    /// True where an entry counts as looked up.
+    /// True if listing an entry counts as a lookup.
     const LOOKS_UP: bool;
 
-    /// Takes an entry; true where it had no room for it. `next` is where the list goes on.
+    /// Adds an entry, or returns true if there is no room for it. `next` is the offset at which the
+    /// listing resumes.
     fn add(&mut self, next: u64, name: &[u8], entry: &Entry) -> bool;
 
-    /// There are no more, or no more room.
+    /// Finishes the listing when it is complete, full or failed.
     fn end(self, refused: Result<(), Refusal>);
 }
 
-/// All that is shown.
+/// The state of the mounted file system.
 pub(crate) struct View {
     files: Arc<Files>,
     inodes: Mutex<Inodes>,
     names: Mutex<Listing<Named>>,
     jobs: Mutex<Listing<JobId>>,
     siblings: Mutex<ReadAhead<Inode>>,
-    /// How often a reader did not get what a job that was added has as its input.
+    /// The number of retryable read failures in the inputs of each added job.
     failures: Mutex<BTreeMap<JobId, u64>>,
-    /// Mounts trees, where that is possible.
+    /// The mounter of trees, if the system supports it.
     lending: OnceLock<trees::Lending>,
-    /// To whom everything belongs.
+    /// The user and group that own all files.
     owner: (u32, u32),
 }
 
-// Each change under these locks is whole before anything that could panic.
+// No update under these locks can panic halfway, so ignore poisoning.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -125,8 +128,8 @@ impl View {
         &self.files
     }
 
-    /// Shows the inputs of a job until [`View::remove_job`]. True where others were shown before,
-    /// which the kernel may still know.
+    /// Serves a job's inputs until [`View::remove_job`]. Returns true if they replace different
+    /// inputs, which the kernel may have cached.
     pub(crate) fn add_job(
         &self,
         job: JobId,
@@ -146,19 +149,18 @@ impl View {
         Ok(is_another)
     }
 
-    /// Ends [`View::add_job`]; false where the job was not shown.
+    /// Undoes [`View::add_job`]. Returns false if the job was not present.
     pub(crate) fn remove_job(&self, job: JobId) -> bool {
         lock(&self.failures).remove(&job);
         lock(&self.inodes).release(&Origin::Job(job)).is_some()
     }
 
-    /// How often a reader of a job's inputs was refused what another attempt may get, since the job
-    /// was added.
+    /// Returns the number of retryable read failures in a job's inputs since the job was added.
     pub(crate) fn failure_count(&self, job: JobId) -> u64 {
         lock(&self.failures).get(&job).copied().unwrap_or(0)
     }
 
-    /// Counts a refusal for the job whose inputs a part is of, where it is of any.
+    /// Counts a retryable failure against the job that `part` belongs to, if any.
     fn count<T>(&self, part: PartId, answer: &Result<T, Refusal>) {
         if !matches!(answer, Err(Refusal::Unavailable)) {
             return;
@@ -171,7 +173,7 @@ impl View {
         }
     }
 
-    /// Looks a name up in a folder. What is found counts as told to the kernel.
+    /// Looks up a name in a folder. A found inode counts as held by the kernel.
     pub(crate) fn lookup(
         self: &Arc<View>,
         folder: Inode,
@@ -213,7 +215,7 @@ impl View {
         folder.map_or(Found::Nothing, |(_, inode)| Found::Entry(self.own_entry(*inode)))
     }
 
-    /// An entry that leads to a folder of the mount itself.
+    /// Returns the entry of one of the mount's own folders.
     fn own_entry(&self, inode: Inode) -> Entry {
         let lives = match inode {
             Inode::NAMES | Inode::JOBS => CHANGING,
@@ -225,7 +227,7 @@ impl View {
     fn own_attributes(&self, inode: Inode) -> FileAttr {
         let attributes = self.folder(inode, FOLDER_MODE, None);
         match inode {
-            // The kernel keeps a list for as long as its folder's time is the same.
+            // The kernel caches a listing until the folder's modification time changes.
             Inode::NAMES | Inode::JOBS => {
                 let now = UNIX_EPOCH + node::clock::time_of_day().to_std();
                 FileAttr { atime: now, mtime: now, ctime: now, ..attributes }
@@ -250,7 +252,7 @@ impl View {
         lock(&self.inodes).looked_up(Inode(entry.attributes.ino.0));
     }
 
-    /// An entry of a tree. One that is a tree file of its own is a part from now on.
+    /// Returns an entry of a tree. A nested tree file becomes a part.
     fn entry(&self, part: PartId, tree: &Tree, number: u32) -> Option<Entry> {
         let item = tree.item(number)?;
         let inode = Inode::of(part, number);
@@ -308,12 +310,12 @@ impl View {
             crtime: time,
             kind,
             perm: mode,
-            // For folders it means that their number of folders is not told.
+            // For a folder, 1 means that the number of subfolders is unknown.
             nlink: 1,
             uid: self.owner.0,
             gid: self.owner.1,
             rdev: 0,
-            // Programs that go by it read as much at once.
+            // Programs use this as their read size.
             blksize: 1 << 17,
             flags: 0,
         }
@@ -333,7 +335,7 @@ impl View {
         }
     }
 
-    /// An entry that leads to a part's root.
+    /// Returns the entry for the root of an origin's part, creating the part if needed.
     fn enter(&self, origin: Origin, lives: Duration, make: impl FnOnce() -> Part) -> Option<Entry> {
         let mut inodes = lock(&self.inodes);
         let id = inodes.enter(origin, make);
@@ -341,7 +343,7 @@ impl View {
         Some(Entry { attributes, lives })
     }
 
-    /// As [`View::enter`], for an answer to a lookup.
+    /// Works like [`View::enter`], but also counts a lookup.
     fn found(
         &self,
         origin: Origin,
@@ -356,7 +358,7 @@ impl View {
         Ok(Found::Entry(Entry { attributes, lives }))
     }
 
-    /// What is found where the part is known already.
+    /// Answers a lookup if the origin's part already exists.
     fn known(&self, origin: &Origin, lives: Duration) -> Option<Found> {
         let mut inodes = lock(&self.inodes);
         let id = inodes.find(origin)?;
@@ -434,7 +436,7 @@ impl View {
         });
     }
 
-    /// Hands the tree of a part on: at once where it is known.
+    /// Passes a part's tree to `then`, at once if it is cached.
     fn with_tree(
         self: &Arc<View>,
         part: PartId,
@@ -454,12 +456,12 @@ impl View {
         }
     }
 
-    /// The kernel forgot an inode as often as it was told of it.
+    /// Subtracts `times` kernel lookups of an inode.
     pub(crate) fn forget(&self, inode: Inode, times: u64) {
         lock(&self.inodes).forget(inode, times);
     }
 
-    /// What is said of an inode, and how long that holds.
+    /// Gets an inode's attributes and the time for which they may be cached.
     pub(crate) fn getattr(
         self: &Arc<View>,
         inode: Inode,
@@ -487,7 +489,7 @@ impl View {
         });
     }
 
-    /// The target of a link.
+    /// Gets the target of a link.
     pub(crate) fn readlink(
         self: &Arc<View>,
         inode: Inode,
@@ -541,7 +543,7 @@ impl View {
         });
     }
 
-    /// A small file is read: who reads one after the other soon wants the next.
+    /// Prefetches the small files that follow entry `number` in its folder, for sequential readers.
     fn read_siblings(&self, part: PartId, tree: &Tree, number: u32) {
         let Some(folder) = tree.item(number).map(|item| item.parent) else {
             return;
@@ -559,7 +561,7 @@ impl View {
         self.files.blocks().fetch_ahead(small.map(|file| BlockName::content(BlockId(file.0))));
     }
 
-    /// Lists a folder from `offset` on (0 for all), where the last list ended.
+    /// Lists a folder from `offset`, which is 0 or the point where the previous listing ended.
     pub(crate) fn list<S: Sink>(self: &Arc<View>, inode: Inode, offset: u64, sink: S) {
         let Some((part, number)) = inode.place() else {
             return self.list_own(inode, offset, sink);
@@ -601,7 +603,7 @@ impl View {
         sink.end(Ok(()));
     }
 
-    /// Gives an entry of a list; true where there was no room for it.
+    /// Adds an entry to a listing, or returns true if there is no room for it.
     fn give<S: Sink>(&self, sink: &mut S, next: u64, name: &[u8], entry: &Entry) -> bool {
         let is_full = sink.add(next, name, entry);
         if S::LOOKS_UP && !is_full {
@@ -610,7 +612,7 @@ impl View {
         is_full
     }
 
-    /// `.` and `..`, which count as no lookups; true where there was no room for one of them.
+    /// Lists `.` and `..`, which do not count as lookups. Returns true if either does not fit.
     fn list_dots<S: Sink>(&self, own: Inode, parent: Inode, offset: u64, sink: &mut S) -> bool {
         let dots = [(1, &b"."[..], own), (DOTS, &b".."[..], parent)];
         dots.into_iter().filter(|(next, ..)| *next > offset).any(|(next, name, inode)| {
@@ -620,7 +622,7 @@ impl View {
     }
 
     fn list_own<S: Sink>(self: &Arc<View>, inode: Inode, offset: u64, mut sink: S) {
-        // Who begins sees what is there now; who goes on, what was there when somebody began.
+        // A listing from the start refreshes the names. A resumed listing uses the latest refresh.
         if inode == Inode::NAMES && offset == 0 {
             let view = Arc::clone(self);
             return self.files.resolve(move || match view.all_names() {
@@ -646,7 +648,7 @@ impl View {
                 }
                 sink.end(Ok(()));
             }
-            // Whatever is stored can be looked up there; nobody can list it.
+            // These folders support lookups but cannot be enumerated.
             Inode::FILES | Inode::TREE_FILES | Inode::TREE_JOBS | Inode::TREE_NAMES => {
                 self.list_dots(inode, Inode::ROOT, offset, &mut sink);
                 sink.end(Ok(()));
@@ -690,7 +692,8 @@ impl View {
         sink.end(Ok(()));
     }
 
-    /// A name in a list that says no more than its kind: it has an inode when it is looked up.
+    /// Returns a listing entry that gives only a name's type. The name gets an inode when it is
+    /// looked up.
     fn unentered(&self, named: &Named) -> Entry {
         let part = named_part(named);
         let attributes = if named.pointer.is_tree {
@@ -715,7 +718,7 @@ impl View {
         if !self.list_dots(Inode::JOBS, Inode::ROOT, offset, &mut sink) {
             for (number, name, job) in jobs.after(offset.saturating_sub(DOTS)) {
                 let known = self.known_entry(&Origin::Job(*job));
-                // One that was removed meanwhile is not shown.
+                // Skip a job that was removed meanwhile.
                 let Some(entry) = known else {
                     continue;
                 };
@@ -735,7 +738,7 @@ impl View {
     }
 }
 
-/// Entries of every folder in front of its own.
+/// The number of dot entries that start every listing.
 const DOTS: u64 = 2;
 
 fn job_part(source: Source) -> Part {
@@ -754,7 +757,7 @@ fn named_part(named: &Named) -> Part {
     Part { source, parent: Inode::NAMES, mode, modified: None }
 }
 
-/// A UUID in the one form that names something here, so that nothing has two names.
+/// Parses a UUID in its canonical form only, so that no file has two names.
 fn canonical<Id: std::str::FromStr + ToString>(name: &[u8]) -> Option<Id> {
     let name = std::str::from_utf8(name).ok()?;
     let id: Id = name.parse().ok()?;

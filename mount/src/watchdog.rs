@@ -1,8 +1,8 @@
-//! A process beside this one that ends its connections when it is frozen.
+//! A helper process that aborts this process's FUSE connections if this process freezes.
 //!
-//! Whoever waits for an answer that a stopped process has taken on cannot even be killed: the kernel
-//! waits with him. The end of the connection frees him, with an error. When the process goes on, its
-//! mounts are broken, as after any other end, and are its own matter again.
+//! A process that waits for a request accepted by a stopped server cannot even be killed. Aborting
+//! the connection releases it with an error. If the server resumes, it finds its mounts broken and
+//! handles that like any other lost connection.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -16,37 +16,39 @@ use rustix::io::Errno;
 
 use crate::mounting;
 
-/// The first argument by which a program that mounts knows that it is to be its own watchdog: it
-/// calls [`watchdog_main`] then and nothing else.
+/// The first argument that starts a program as its own watchdog. The program must then call only
+/// [`watchdog_main`].
 pub const WATCHDOG: &str = "--mount-watchdog";
 
-/// How often the process says that it goes on.
+/// The interval between heartbeats.
 const BEAT: Duration = Duration::from_secs(1);
 
-/// How long the watchdog waits at a time: as long.
+/// The timeout of one watchdog poll, equal to the heartbeat interval.
 const LOOK: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
-/// Looks without a word after which the process is frozen (eyeballed: longer than a busy machine lets
-/// a thread wait, and than masters wait for a worker). Counted and not measured, so that a machine or
-/// a session that was suspended as a whole goes on as it was.
+/// The number of polls without a heartbeat after which the process counts as frozen.
+///
+/// It is estimated to exceed both scheduling delays on a busy machine and the masters' worker
+/// timeout. Counting polls instead of measuring time lets a suspended machine or session resume
+/// unharmed.
 const LOOKS: u32 = 10;
 
-/// How long nothing is done after a watchdog died.
+/// The delay before restarting a dead watchdog.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Has a watchdog for as long as it lives.
+/// A guard that keeps a watchdog running until it is dropped.
 #[derive(Debug)]
 pub struct Watchdog {
-    /// Nothing is ever sent: its end is the word.
+    /// Nothing is sent; dropping the sender stops the watchdog.
     _end: Sender<()>,
 }
 
 impl Watchdog {
-    /// Watches over the connections that are or will be mounted at some folders, whose paths are
-    /// absolute. The running program is started again with [`WATCHDOG`].
+    /// Watches the connections that are or will be mounted at `folders`, which must be absolute.
+    /// Runs the current program again with [`WATCHDOG`].
     ///
     /// # Errors
-    /// Where there is no thread to be had.
+    /// Fails if the thread cannot be spawned.
     pub fn start(folders: Vec<PathBuf>) -> io::Result<Watchdog> {
         let (end, ended) = channel();
         let thread = std::thread::Builder::new().name("mount-watchdog".to_owned());
@@ -73,12 +75,12 @@ fn begin(folders: &[PathBuf]) -> io::Result<Child> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .current_dir("/")
-        // What stops or interrupts a whole group is to leave it alone.
+        // Use a separate group, so that signals to our process group do not stop the watchdog.
         .process_group(0)
         .spawn()
 }
 
-/// Tells a watchdog that this process goes on, until either is to end.
+/// Sends heartbeats to a watchdog until it exits or the guard is dropped.
 fn beat(mut child: Child, ended: &Receiver<()>) {
     if let Some(mut ear) = child.stdin.take() {
         while ended.recv_timeout(BEAT) == Err(RecvTimeoutError::Timeout) {
@@ -87,13 +89,13 @@ fn beat(mut child: Child, ended: &Receiver<()>) {
             }
         }
     }
-    // It hears the end of its input.
+    // The watchdog exits because its input is closed.
     if let Err(error) = child.wait() {
         tracing::debug!(%error, "the end of a watchdog is not known");
     }
 }
 
-/// The watchdog: listens to its standard input until that ends, as it does with the process.
+/// Runs the watchdog, reading heartbeats from standard input until the watched process closes it.
 pub fn watchdog_main() -> ExitCode {
     let folders: Vec<PathBuf> = std::env::args_os().skip(2).map(PathBuf::from).collect();
     let input = io::stdin();

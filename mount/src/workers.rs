@@ -1,9 +1,9 @@
-//! Threads for what waits for storage or for a disk, so that a thread that hears the kernel never
-//! does.
+//! A thread pool for work that waits for storage or disk, so that the threads receiving kernel
+//! requests never wait.
 //!
-//! Unlike `node`'s pool, which belongs to one loop, any thread submits here, and what was done is
-//! not taken back: work answers the kernel itself. Dropped, the threads end after what they do; they
-//! are not waited for, since the last owner may be one of them.
+//! Unlike with `node`'s pool, any thread can submit, and no result comes back: the work replies to
+//! the kernel itself. On drop, the threads exit after their current work. They are not joined,
+//! because one of them may be the last owner.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,26 +15,26 @@ use proto::time::{Duration, Instant};
 
 type Work = Box<dyn FnOnce(Begun) + Send>;
 
-/// How long work may wait for a thread. Where storage does not answer, each thread waits for half a
-/// minute; whoever stands far behind is not to wait for all who are in front.
+/// The longest time that work may wait for a thread. If storage is unresponsive, each item blocks a
+/// thread for half a minute, and queued work should not wait for all of those in turn.
 const LONGEST_WAIT: Duration = Duration::from_secs(45);
 
-/// How a piece of work begins.
+/// An indication of whether work waited too long in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Begun {
-    /// In time.
+    /// The work started in time.
     InTime,
-    /// So late that it should be refused.
+    /// The work started so late that it should be refused.
     Late,
 }
 
-/// Pieces of work that can be left out and wait, for each thread (eyeballed: what is read ahead is
-/// to come before its reader, not long before).
+/// The number of optional work items queued per thread. It is a low estimate, because read-ahead
+/// should arrive only shortly before its reader.
 const AHEAD: usize = 4;
 
 struct Queue {
     work: VecDeque<(Instant, Work)>,
-    /// Work that can as well be left out; done where nothing else waits.
+    /// Optional work, which runs only when no other work is queued.
     ahead: VecDeque<(Instant, Work)>,
     is_closed: bool,
 }
@@ -55,8 +55,8 @@ impl Shared {
         while let Some((since, work)) = self.next() {
             let is_late = self.clock.now().since(since) > LONGEST_WAIT;
             let begun = if is_late { Begun::Late } else { Begun::InTime };
-            // A bug in one answer must not stop the others: the kernel gets an error for that one,
-            // since an answer that is dropped says so.
+            // A panic in one operation must not stop the others. Its dropped reply sends the kernel
+            // an error.
             if catch_unwind(AssertUnwindSafe(|| work(begun))).is_err() {
                 tracing::error!("an operation of the mount panicked");
             }
@@ -80,7 +80,7 @@ impl Shared {
     }
 }
 
-/// Some threads and what waits for them.
+/// A pool of threads with a bounded queue.
 pub(crate) struct Workers {
     shared: Arc<Shared>,
     capacity: usize,
@@ -88,7 +88,7 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// Starts threads. At most `capacity` pieces of work wait for them.
+    /// Starts the threads, with room for `capacity` queued work items.
     pub(crate) fn start(name: &str, threads: usize, capacity: usize) -> io::Result<Workers> {
         let queue = Queue { work: VecDeque::new(), ahead: VecDeque::new(), is_closed: false };
         let shared = Arc::new(Shared {
@@ -106,7 +106,7 @@ impl Workers {
         Ok(workers)
     }
 
-    /// Queues work; false where as much waits as may, and the work is dropped.
+    /// Queues work. If the queue is full, drops the work and returns false.
     #[must_use]
     pub(crate) fn submit(&self, work: impl FnOnce(Begun) + Send + 'static) -> bool {
         let now = self.shared.clock.now();
@@ -120,8 +120,8 @@ impl Workers {
         true
     }
 
-    /// Does something in time or not at all: where too much waits already, or for too long, what the
-    /// work owns is dropped, which refuses it.
+    /// Runs `work` in time or not at all. If the queue is full or the work waits too long, it is
+    /// dropped, which fails the reply that it owns.
     pub(crate) fn resolve(&self, work: impl FnOnce() + Send + 'static) {
         let work = move |begun| match begun {
             Begun::InTime => work(),
@@ -132,8 +132,8 @@ impl Workers {
         }
     }
 
-    /// Queues work that can as well be left out, behind all that cannot; false where enough of it
-    /// waits, and the work is dropped.
+    /// Queues optional work at low priority. If that queue is full, drops the work and returns
+    /// false.
     #[must_use]
     pub(crate) fn submit_ahead(&self, work: impl FnOnce(Begun) + Send + 'static) -> bool {
         let now = self.shared.clock.now();
@@ -156,7 +156,7 @@ impl Drop for Workers {
             (std::mem::take(&mut queue.work), std::mem::take(&mut queue.ahead))
         };
         self.shared.came.notify_all();
-        // What the closures own answers the kernel when it is dropped: not under the lock.
+        // Drop the closures outside the lock, because dropping them replies to the kernel.
         drop(dropped);
     }
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_done_and_what_is_too_much_refused() {
+    fn required_work_runs_first_and_excess_work_is_refused() {
         let workers = Workers::start("test", 1, 1).unwrap();
         let (done, all_done) = channel();
         let (go_on, gate) = channel::<()>();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_stops_nobody_else() {
+    fn a_panic_does_not_stop_other_work() {
         let workers = Workers::start("test", 1, 10).unwrap();
         let (done, all_done) = channel();
         assert!(workers.submit(|_| panic!("on purpose")));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_begun_is_dropped_with_the_workers() {
+    fn queued_work_is_dropped_with_the_pool() {
         let workers = Workers::start("test", 1, 10).unwrap();
         let (go_on, gate) = channel::<()>();
         let (begun, has_begun) = channel();

@@ -1,7 +1,7 @@
-//! What a file or folder is in storage, told as extended attributes.
+//! Exposes the UUID and digest of a file or folder as extended attributes.
 //!
-//! They are read by their names and stand in no list: whoever copies a folder with all its attributes
-//! is not to get a copy that differs from what was stored.
+//! The attributes can be read by name but are not listed. A copy of a folder with all its
+//! attributes therefore still equals the stored folder.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use crate::logic::inodes::{Inode, Source};
 use crate::logic::tree::What;
 use crate::refusal::Refusal;
 
-/// The UUID of a file or tree.
+/// The attribute with the UUID of a file or tree.
 const UUID: &[u8] = b"user.remuda.uuid";
 
-/// The whole digest of which the UUID is a part.
+/// The attribute with the full digest, of which the UUID is a part.
 const DIGEST: &[u8] = b"user.remuda.digest";
 
 impl View {
-    /// The value of an attribute. Only what is a file of storage has any: folders that stand in the
-    /// tree file of another one have none.
+    /// Gets the value of an attribute. Only stored files and trees have attributes; a folder inside
+    /// another folder's tree file has none.
     pub(crate) fn label(
         self: &Arc<View>,
         inode: Inode,
@@ -45,7 +45,7 @@ impl View {
         });
     }
 
-    /// The file of storage that an inode shows, and its bytes where they are known.
+    /// Gets the stored file that an inode represents, and its length if known.
     fn stored(
         self: &Arc<View>,
         inode: Inode,

@@ -1,4 +1,4 @@
-//! Whose readers did not get what they asked for: jobs against a storage that gives some of it.
+//! Tests that read failures are counted for the right job when storage is partly unavailable.
 
 use std::sync::mpsc::channel;
 
@@ -12,7 +12,7 @@ use crate::logic::inputs::INPUTS;
 use crate::origin::Give;
 use crate::workers::Workers;
 
-/// Has one block, does not give another one at present, and knows no others.
+/// A fake origin that serves one block, fails for a second and reports all others as absent.
 struct Shelf {
     here: (BlockName, Bytes),
     out: BlockName,
@@ -57,7 +57,7 @@ fn view(folder: &std::path::Path) -> (Arc<View>, FileId) {
     view_with_room(folder, 100)
 }
 
-/// With room for so many operations that wait.
+/// Creates a view that can queue `room` lookups.
 fn view_with_room(folder: &std::path::Path, room: usize) -> (Arc<View>, FileId) {
     let here = Digest::of(BlockKind::Content, CONTENT).block_id();
     let name = |file: FileId| BlockName::content(BlockId(file.0));
@@ -81,7 +81,7 @@ fn look(view: &Arc<View>, folder: Inode, name: &str) -> Result<Inode, Refusal> {
     }
 }
 
-/// Adds a job with one input, and looks for that.
+/// Adds a job with one input and looks up that input.
 fn input(view: &Arc<View>, job: u128, input: InputShown) -> Inode {
     let job = JobId(job);
     view.add_job(job, &[("a".to_owned(), input)]).unwrap();
@@ -96,7 +96,7 @@ fn read(view: &Arc<View>, inode: Inode) -> Result<Bytes, Refusal> {
 }
 
 #[test]
-fn what_storage_does_not_give_counts_for_the_job_whose_input_it_is() {
+fn an_unavailable_input_counts_as_a_failure_of_its_job() {
     let place = tempfile::tempdir().unwrap();
     let (view, here) = view(place.path());
     let file = |file| InputShown::File { file, length: 7, is_executable: false };
@@ -115,10 +115,10 @@ fn what_storage_does_not_give_counts_for_the_job_whose_input_it_is() {
 }
 
 #[test]
-fn who_is_refused_for_want_of_room_is_told_and_counted() {
+fn a_read_refused_by_a_full_queue_fails_and_is_counted() {
     let place = tempfile::tempdir().unwrap();
     let (view, _) = view_with_room(place.path(), 0);
-    // Of two blocks: its manifest has to be brought first.
+    // The file has two blocks, so its manifest must be fetched first.
     let length = proto::limits::BLOCK_BYTES as u64 + 1;
     let large = input(&view, 1, InputShown::File { file: OUT, length, is_executable: false });
     assert_eq!(read(&view, large), Err(Refusal::Unavailable));

@@ -1,8 +1,9 @@
-//! `trees`: the same trees as in the other folders, as links to where the kernel mounts them.
+//! The `trees` folder, whose entries are links to trees mounted as EROFS.
 //!
-//! `trees/names/NAME` leads to what `names/NAME` shows, as a file system of its own ([`Images`]); where
-//! that is not to be had it leads to the plain folder, so that the path is good everywhere. A tree is
-//! mounted when it is looked up, so nothing is listed: a look at all names would mount all trees.
+//! `trees/names/NAME` has the same content as `names/NAME`, but as its own file system
+//! ([`Images`]). Without EROFS it links to the plain folder, so the path works everywhere. A lookup
+//! mounts the tree. These folders therefore list nothing, since inspecting all names would mount
+//! all trees.
 
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -20,29 +21,29 @@ use crate::logic::tree::{LINK_MODE, Tree};
 use crate::refusal::Refusal;
 use crate::workers::Workers;
 
-/// Threads that wait until a tree is mounted. They are others than those that look things up, for
-/// which they wait.
+/// The number of threads that mount trees. They wait for the lookup threads and so must be separate
+/// from them.
 const THREADS: usize = 4;
 
-/// Lookups that wait for them.
+/// The maximum number of lookups queued for these threads.
 const QUEUED: usize = 1_024;
 
-/// What mounts trees.
+/// The images and threads that mount trees on lookup.
 pub(super) struct Lending {
     images: Arc<Images>,
     workers: Workers,
 }
 
 impl View {
-    /// Has trees mounted from now on.
+    /// Enables mounting trees on lookup.
     pub(crate) fn mount_trees(&self, images: Arc<Images>) -> io::Result<()> {
         let workers = Workers::start("mount-trees", THREADS, QUEUED)?;
-        // A second one would lead to the same.
+        // Ignore a second call, which would give the same paths.
         let _ = self.lending.set(Lending { images, workers });
         Ok(())
     }
 
-    /// Looks up what stands in a folder of `trees`.
+    /// Looks up a name in a subfolder of `trees`.
     pub(super) fn lookup_tree(
         self: &Arc<View>,
         folder: Inode,
@@ -96,7 +97,7 @@ impl View {
         Ok(self.target(|images| images.lend(&inputs), plain))
     }
 
-    /// Where a tree is mounted, else where it stands plainly.
+    /// Mounts a tree and returns its mount point, or `plain` if that fails.
     fn target(
         &self,
         lend: impl FnOnce(&Images) -> Result<PathBuf, NotShown>,
@@ -114,7 +115,8 @@ impl View {
         }
     }
 
-    /// A link; each target has an inode of its own, since the kernel keeps what a link says.
+    /// Returns a link entry. Each target gets its own inode, because the kernel caches link
+    /// targets.
     fn link(&self, target: &[u8]) -> Result<Found, Refusal> {
         self.found(Origin::Link(target.to_owned()), CHANGING, || Part {
             source: Source::Given(Arc::new(Tree::of_link(target))),
