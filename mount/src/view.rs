@@ -692,8 +692,7 @@ impl View {
         sink.end(Ok(()));
     }
 
-    /// Returns a listing entry that gives only a name's type. The name gets an inode when it is
-    /// looked up.
+    /// Returns a listing entry that gives only a name's type. A later lookup assigns its inode.
     fn unentered(&self, named: &Named) -> Entry {
         let part = named_part(named);
         let attributes = if named.pointer.is_tree {
