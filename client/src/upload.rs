@@ -1,8 +1,8 @@
-//! A job whose program, inputs and lines are on this machine: looked at, stored, described.
+//! Turns a job with local program, inputs and lines into a submission.
 //!
-//! [`Draft::check`] finds every mistake that this machine can see; [`Client::upload`] then stores
-//! what is not on the cluster yet and makes the [`Submission`]. Deliberately not here: how a job is
-//! written down by its user, and submitting it.
+//! [`Draft::check`] finds every mistake that is detectable locally. [`Client::upload`] then stores
+//! the files that the cluster lacks and builds the [`Submission`]. The caller parses the user's job
+//! and submits the result.
 
 mod draft;
 mod lines;
@@ -41,21 +41,21 @@ use lines::LineIndex;
 pub use program::{check_program, check_script};
 pub use survey::{Extent, Survey};
 
-/// A UUID for a new job.
+/// Generates a UUID for a new job.
 ///
 /// # Errors
-/// [`ClientError::Start`] where the operating system gives no randomness.
+/// [`ClientError::Start`] if the operating system cannot provide random numbers.
 pub fn new_job_id() -> Result<JobId, ClientError> {
     Ok(JobId::from_random(node::random::bits().map_err(ClientError::Start)?))
 }
 
 impl Client {
-    /// Stores the program, the inputs and the lines of a job, and a description that is too long to
-    /// travel inline; what is on storage already costs a question. When this returns, all of it is
-    /// durable. `progress` hears of files of the inputs.
+    /// Stores the program, inputs and lines of a job, and its description if that is too long to
+    /// send inline. Returns when all of it is durable. Data that is already on storage costs only a
+    /// query. `progress` reports on the input files.
     ///
-    /// Names stay names, so that they are looked up when the job is accepted, except where a path
-    /// behind one is meant or the description has become a file.
+    /// The masters resolve names when they accept the job. This method resolves a name itself if
+    /// the input is a path inside it, or if the description is stored as a file.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -68,7 +68,8 @@ impl Client {
         Ok(self.upload_with_notes(draft, job, progress)?.0)
     }
 
-    /// As [`Client::upload`]. Also returns notes for the user about links and left-out entries of folders.
+    /// Works like [`Client::upload`]. Also returns notes for the user about links and skipped
+    /// entries of folders.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -80,7 +81,7 @@ impl Client {
     ) -> Result<(Submission, Vec<String>), ClientError> {
         let task_count = draft.task_count();
         let CheckedDraft { draft, lines, extras, .. } = draft;
-        // Before anything is stored. A job that needs no files costs no question.
+        // Read the round before storing anything. A job without files skips the request.
         let stored_round = if draft.names_files() { self.sweep_round()? } else { 0 };
         let Draft { settings, work, inputs, tasks } = draft;
         let (runtime, script) = self.runtime(work)?;
@@ -89,7 +90,7 @@ impl Client {
                 (Some(self.lines(from, index)?), Array::default())
             }
             (Tasks::Array { array, .. }, _) => (None, array),
-            // Checking made an index.
+            // Unreachable: checking the draft built an index.
             (Tasks::EachLine(_), None) => return Err(ClientError::OtherAnswer),
         };
         let mut so_far = (TreeProgress::default(), Vec::new());
@@ -107,8 +108,8 @@ impl Client {
         Ok((Submission { stored_round, ..submission }, so_far.1))
     }
 
-    /// Uploads and submits a job. Where that took so long that some of what was stored may have been
-    /// deleted before the masters refer to it, it is done again: what is there still is not sent.
+    /// Uploads and submits a job. If that took so long that garbage collection may have deleted
+    /// some of the data, starts over. Blocks that are still stored are not sent again.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -127,7 +128,7 @@ impl Client {
         }
     }
 
-    /// The runtime, and the script where one is to travel along.
+    /// Returns the runtime, and the script if it is to be sent inline.
     fn runtime(&self, work: Work) -> Result<(Runtime, Vec<u8>), ClientError> {
         let (program, arguments) = match work {
             Work::Noop(noop) => return Ok((Runtime::Noop(noop), Vec::new())),
@@ -168,7 +169,8 @@ impl Client {
         match from {
             InputFrom::Local(path) => self.local_input(&path, options, so_far, progress),
             InputFrom::Name { name, path } if path.is_empty() => match self.name(&name) {
-                // The masters know nothing of permissions.
+                // The masters do not know the permissions, so resolve the name of an executable
+                // here.
                 Ok(named)
                     if let Some(mode) = self.mode_of(&named)?.filter(|it| it & 0o111 != 0) =>
                 {
@@ -220,8 +222,8 @@ impl Client {
         Ok(InputSource::File { file, length, is_executable })
     }
 
-    /// An input that is on storage already, and that nothing may refer to by the time at which the job
-    /// is accepted.
+    /// Converts an input that is already on storage, and stamps its blocks. All other references to
+    /// it may be gone before the job is accepted.
     fn found_input(&self, found: Resolved) -> Result<InputSource, ClientError> {
         let source = self.resolved_input(found)?;
         match source {
@@ -236,7 +238,7 @@ impl Client {
         Ok(source)
     }
 
-    /// An input that is on storage already.
+    /// Converts an input that is already on storage.
     fn resolved_input(&self, found: Resolved) -> Result<InputSource, ClientError> {
         match found {
             Resolved::File { file, length, mode } => {
@@ -258,8 +260,8 @@ impl Client {
         }
     }
 
-    /// Stores the list of a folder whose files are on storage: a folder inside a tree becomes a
-    /// tree of its own.
+    /// Stores the listing of a folder whose files are on storage. This turns a folder inside a tree
+    /// into a tree of its own.
     pub(crate) fn put_folder(&self, folder: &Folder) -> Result<Pointer, ClientError> {
         let encoded = folder.encode()?;
         let mut begun = Vec::with_capacity(encoded.folders.len());
@@ -274,7 +276,7 @@ impl Client {
         Ok(Pointer { is_tree: true, file, length })
     }
 
-    /// Bytes of a file on storage.
+    /// Returns the length of a stored file in bytes.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -284,8 +286,8 @@ impl Client {
         pieces.length().ok_or(ClientError::OtherAnswer)
     }
 
-    /// Makes the submission of a description whose files are stored. A long script or description
-    /// becomes a file.
+    /// Builds a submission from a description whose files are stored. A long script or description
+    /// is stored as a file.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -307,7 +309,7 @@ impl Client {
         mut script: Vec<u8>,
     ) -> Result<Submission, ClientError> {
         let fit = fit(&description, options, script.len())?;
-        // Calls keep their program, which is short enough to travel next to any description.
+        // Calls keep their inline program, which is short enough to fit next to any description.
         if let Runtime::Command { program: program @ Program::Inline, .. } =
             &mut description.runtime
             && fit != Fit::AllTravels
@@ -323,7 +325,7 @@ impl Client {
         Ok(Submission { description, ..submission })
     }
 
-    /// A short description that names the long one.
+    /// Stores a long description as a file and returns a short one that refers to it.
     fn stored(&self, mut long: JobDescription) -> Result<JobDescription, ClientError> {
         for input in &mut long.inputs {
             if let InputSource::Name(name) = &input.source {
@@ -337,10 +339,10 @@ impl Client {
             inputs: std::mem::take(&mut long.inputs),
             outputs: std::mem::take(&mut long.outputs),
             retry: long.retry.clone(),
-            // All else is said by the description that names it.
+            // The short description holds all other fields.
             ..JobDescription::new(Runtime::Noop(proto::description::Noop::default()))
         };
-        // The masters want to know the job, and no more.
+        // The masters need only the original job of a retry, not its tasks.
         if let Some(retry) = &mut long.retry {
             retry.tasks.clear();
         }
@@ -350,10 +352,11 @@ impl Client {
         Ok(JobDescription { runtime: Runtime::Stored { file, length }, ..long })
     }
 
-    /// A job's description with what of it is a file: a long one names a file that has the rest.
+    /// Returns the complete description of a job, fetching the part that is stored as a file, if
+    /// any.
     ///
     /// # Errors
-    /// [`ClientError`]; `Description` where the file is none of a description.
+    /// [`ClientError`]. `Description` means that the file is not a description.
     pub fn whole_description(
         &self,
         description: JobDescription,
@@ -378,12 +381,12 @@ fn of_pointer(pointer: Pointer) -> InputSource {
     }
 }
 
-/// What of a job travels inside its submission.
+/// The parts of a job that fit inline in its submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fit {
-    /// Script and description.
+    /// Both the script and the description.
     AllTravels,
-    /// The description; the script is a file.
+    /// Only the description. The script is stored as a file.
     ScriptIsStored,
     /// Neither.
     DescriptionIsStored,
@@ -394,13 +397,13 @@ fn fit(
     options: &Options,
     script_bytes: usize,
 ) -> Result<Fit, NotSendable> {
-    // The masters replace names by what they point to, which may be longer.
+    // The masters replace names with their targets, which may take more bytes.
     let mut longest = description.clone();
     for input in &mut longest.inputs {
         if let InputSource::Name(name) = &input.source {
             let unknown = Pointer { is_tree: false, file: FileId(u128::MAX), length: u64::MAX };
             let resolved = of_pointer(unknown);
-            // A short name takes less than a UUID, a long one more: what counts is the longer.
+            // A name may be shorter or longer than its resolved form, so count the longer one.
             if name.len() < LONGEST_POINTER_BYTES {
                 input.source = resolved;
             }
@@ -417,7 +420,7 @@ fn fit(
     Ok(Fit::AllTravels)
 }
 
-/// Bytes of an encoded UUID and length: what a name becomes takes no more.
+/// The maximum size in bytes of a resolved name: an encoded UUID and length.
 const LONGEST_POINTER_BYTES: usize = 32;
 
 #[cfg(test)]
@@ -429,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_short_travels_along() {
+    fn short_scripts_and_descriptions_are_sent_inline() {
         let short = command(Vec::new());
         assert_eq!(fit(&short, &Options::default(), 1000), Ok(Fit::AllTravels));
         assert_eq!(
@@ -442,9 +445,9 @@ mod tests {
         assert_eq!(fit(&too_long, &Options::default(), 10), Err(TOO_LONG));
     }
 
-    /// A submission that travels whole is one that can be sent, to the byte.
+    /// `fit` agrees with the size limit of a submission to the byte.
     #[test]
-    fn the_longest_script_that_travels_can_be_sent() {
+    fn the_longest_inline_script_can_be_sent() {
         use crate::logic::jobs::Request;
         use proto::ids::LogIndex;
 
@@ -467,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn names_leave_room_for_what_they_point_to() {
+    fn names_leave_room_for_their_targets() {
         let with = |name: &str, count: usize| {
             let mut description = command(Vec::new());
             for at in 0..count {
@@ -484,7 +487,7 @@ mod tests {
             input.source = InputSource::Tree { tree, length };
         }
         assert!(last.encode().unwrap().len() <= limits::DESCRIPTION_BYTES);
-        // Names that are long themselves are measured as they are.
+        // Long names count with their own length.
         let name = "n".repeat(limits::NAME_BYTES);
         assert_eq!(fit(&with(&name, 16), &Options::default(), 0), Ok(Fit::DescriptionIsStored));
     }

@@ -1,8 +1,8 @@
-//! A tree to a local folder.
+//! Downloads a tree to a local folder.
 //!
-//! Everything is made inside one new folder that gets its name when it is complete. A tree's names
-//! lead nowhere else (decoding refuses those that would), and no link is followed, since each name
-//! is there once and what is written into is made here.
+//! Everything is created inside a new folder that is renamed when it is complete. No write can
+//! escape that folder. Decoding rejects names that would lead outside. No link is followed, because
+//! each name occurs once and this module creates every folder that it writes into.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions, Permissions};
@@ -21,11 +21,11 @@ use crate::error::ClientError;
 use crate::partial::Partial;
 
 impl Client {
-    /// Recreates a tree as the folder `to`, which is absent or an empty folder; see
+    /// Recreates a tree as the folder `to`, which must be absent or empty; see
     /// [`Client::get_folder`].
     ///
     /// # Errors
-    /// As [`Client::get_folder`].
+    /// See [`Client::get_folder`].
     pub fn get_tree(
         &self,
         tree: FileId,
@@ -35,11 +35,12 @@ impl Client {
         self.get_folder(&self.read_tree(tree)?, to, progress)
     }
 
-    /// Recreates a folder of a tree as the folder `to`, which is absent or an empty folder: files
-    /// with content and mode, links, empty folders, times where the tree has them.
+    /// Recreates a folder of a tree as the folder `to`, which must be absent or empty. Restores
+    /// files with their modes, links, empty folders, and any modification times in the tree.
     ///
     /// # Errors
-    /// [`ClientError`], with the path of what could not be made; nothing of it is left then.
+    /// [`ClientError`], with the path that could not be created. A failed download leaves nothing
+    /// behind.
     pub fn get_folder(
         &self,
         folder: &Folder,
@@ -54,8 +55,8 @@ impl Client {
     }
 }
 
-/// Fills a new folder beside `to`, which is absent or an empty folder, and gives it that name when
-/// it is complete. Nothing of it is left after an error.
+/// Fills a new folder next to `to` and renames it to `to` when it is complete. `to` must be absent
+/// or empty. An error leaves nothing behind.
 pub(crate) fn fill_new_folder<T>(
     to: &Path,
     fill: impl FnOnce(&Path) -> Result<T, ClientError>,
@@ -67,7 +68,8 @@ pub(crate) fn fill_new_folder<T>(
     Ok(filled)
 }
 
-/// A rename replaces an empty folder and fails for anything else, but only at the end.
+/// Fails early unless `to` is absent or an empty folder. Otherwise only the final rename would
+/// fail.
 fn refuse_used(to: &Path) -> Result<(), ClientError> {
     let is_free = match std::fs::read_dir(to) {
         Ok(mut entries) => entries.next().is_none(),
@@ -83,11 +85,11 @@ fn refuse_used(to: &Path) -> Result<(), ClientError> {
 /// The permissions that downloads get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Modes {
-    /// The stored ones.
+    /// The stored permissions.
     Exact,
-    /// The stored ones without the bits of this umask.
+    /// The stored permissions minus this umask.
     Masked(u16),
-    /// Everybody may read, and execute what the owner may.
+    /// Readable by all, and executable by all if the owner may execute it.
     ReadOnly,
 }
 
@@ -101,13 +103,14 @@ impl Modes {
         }
     }
 
-    /// The mode of something that was stored without one, before [`Modes::of`].
+    /// Returns the mode for an entry that was stored without one. [`Modes::of`] is applied
+    /// afterwards.
     pub(crate) fn unstored(self, full: u16) -> u16 {
         if self == Modes::Exact { full & !0o022 } else { full }
     }
 }
 
-/// How a file or folder is to be left.
+/// The final mode and modification time of a file or folder.
 pub(crate) struct Finish {
     pub(crate) path: PathBuf,
     pub(crate) mode: u16,
@@ -127,15 +130,16 @@ impl Finish {
     }
 }
 
-/// Files and folders on their way into a new folder.
+/// A download of files and folders into a new folder.
 pub(crate) struct Fetching<'a> {
     client: &'a Client,
     pub(crate) modes: Modes,
     progress: &'a mut dyn FnMut(TreeProgress),
     so_far: TreeProgress,
-    /// Small files with their lengths.
+    /// The small files in flight, with their lengths.
     window: Window<Vec<u8>, (Finish, u64)>,
-    /// Folders keep their owner's rights until all is inside; outer ones stand first.
+    /// The folders whose modes are set last, so that they stay writable while they are filled.
+    /// Parents come first.
     folders: Vec<Finish>,
 }
 
@@ -149,7 +153,7 @@ impl<'a> Fetching<'a> {
         Fetching { client, modes, progress, so_far, window, folders }
     }
 
-    /// Waits for everything that is under way; how much it was.
+    /// Waits for all files, sets the modes of the folders, and returns the totals.
     pub(crate) fn finish(mut self) -> Result<TreeProgress, ClientError> {
         self.wait(true)?;
         self.folders.iter().rev().try_for_each(|it| it.apply(self.modes))?;
@@ -190,7 +194,7 @@ impl<'a> Fetching<'a> {
         self.folder(folder, path, depth)
     }
 
-    /// Makes an empty folder.
+    /// Creates an empty folder.
     pub(crate) fn make_folder(&mut self, finish: Finish) -> Result<(), ClientError> {
         std::fs::create_dir(&finish.path)
             .map_err(|it| ClientError::file("make", &finish.path, it))?;
@@ -198,12 +202,12 @@ impl<'a> Fetching<'a> {
         Ok(())
     }
 
-    /// Sets the mode of a folder once all is inside.
+    /// Defers setting the mode of a folder until it is filled.
     pub(crate) fn finish_later(&mut self, finish: Finish) {
         self.folders.push(finish);
     }
 
-    /// Makes a file of bytes that are here.
+    /// Creates a file from bytes in memory.
     pub(crate) fn packed(&mut self, bytes: &[u8], finish: &Finish) -> Result<(), ClientError> {
         let written = new_file(&finish.path)?.write_all(bytes);
         written.map_err(|it| ClientError::file("write", &finish.path, it))?;
@@ -218,7 +222,7 @@ impl<'a> Fetching<'a> {
         finish: Finish,
     ) -> Result<(), ClientError> {
         if length <= SMALL_BYTES {
-            // One byte more, so that a file that is longer than the tree says is noticed.
+            // Request one more byte, to detect a file that is longer than its tree entry claims.
             let begun = self.client.begin_get(file, 0..length + 1, length + 1);
             self.window.push((finish, length), begun, length);
             return self.wait(false);
@@ -229,7 +233,8 @@ impl<'a> Fetching<'a> {
         self.finish_file(&finish, length, found)
     }
 
-    /// Waits until no more are under way than may be, or until `all` have ended, and writes what came.
+    /// Waits for files and writes them until the window is within its limits, or empty if `all` is
+    /// true.
     fn wait(&mut self, all: bool) -> Result<(), ClientError> {
         while let Some(((finish, length), begun)) = self.window.pop(all) {
             let content = begun.wait()?.map_err(|it| it.at(&finish.path))?;

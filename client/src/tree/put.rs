@@ -1,7 +1,8 @@
-//! A local folder to a tree: its files are stored while it is walked, its tree files behind them.
+//! Uploads a local folder as a tree.
 //!
-//! In memory are the lists of the folders on the way down, as far as they are not tree files yet,
-//! and a bounded number of files. See `walk.rs` for links.
+//! Files are stored during the walk, and tree files after them. Memory holds a bounded number of
+//! files, plus the listings of the folders on the current path that are not tree files yet. See
+//! `walk.rs` for links.
 
 use std::path::{Path, PathBuf};
 
@@ -17,16 +18,16 @@ use crate::error::ClientError;
 use crate::local::Stored;
 use crate::logic::transfer::PutReport;
 
-/// Entries of a flat folder from which on its encoding is looked at.
+/// The number of entries from which a flat folder is encoded to check its size.
 const MANY_ENTRIES: usize = 2_048;
 
 impl Client {
-    /// Stores a folder of this machine as a tree. When this returns, as many nodes as there are
-    /// replicas have all of it durably. The folder must not change meanwhile.
+    /// Stores a local folder as a tree. Returns when all replicas are durable. The folder must not
+    /// change meanwhile.
     ///
     /// # Errors
-    /// [`ClientError`], with the path of what could not be stored: also for sockets, devices and
-    /// pipes, which a tree does not hold.
+    /// [`ClientError`], with the path that could not be stored. Sockets, devices and pipes are
+    /// errors, because a tree cannot hold them.
     pub fn put_tree(
         &self,
         path: &Path,
@@ -42,8 +43,8 @@ impl Client {
         Ok(self.put_tree_with(path, options, progress)?.0)
     }
 
-    /// As [`Client::put_tree`], which keeps all links. Also returns notes for the user about links and
-    /// about entries that were left out.
+    /// Works like [`Client::put_tree`], which keeps all links, but takes options. Also returns
+    /// notes for the user about links and skipped entries.
     ///
     /// # Errors
     /// [`ClientError`], with the path that could not be stored.
@@ -69,7 +70,7 @@ impl Client {
     }
 }
 
-/// What is under way: `length` bytes of the file at a path, `None` for a tree file.
+/// A file in flight, with its path and length. The length is `None` for a tree file.
 struct UnderWay {
     path: PathBuf,
     length: Option<u64>,
@@ -84,8 +85,8 @@ struct Storing<'a> {
 }
 
 impl Visitor for Storing<'_> {
-    /// A large sub-folder becomes its tree files at once, so that its list need not stay in memory.
-    /// Where that is not worth a look, encoding the outer folder cuts it in the same way.
+    /// Stores a large subfolder as tree files at once, so that its listing need not stay in memory.
+    /// Small flat folders skip the check; encoding the parent splits them in the same way.
     fn folder(&mut self, path: &Path, folder: Folder) -> Result<Node, ClientError> {
         if folder.depth() == 1 && folder.entries().len() < MANY_ENTRIES {
             return Ok(Node::Folder(folder));
@@ -137,7 +138,7 @@ impl Storing<'_> {
         self.wait(false)
     }
 
-    /// Waits until no more are under way than may be, or until `all` have ended.
+    /// Waits until the window is within its limits, or empty if `all` is true.
     fn wait(&mut self, all: bool) -> Result<(), ClientError> {
         while let Some((about, begun)) = self.window.pop(all) {
             self.report.add(begun.wait()?.map_err(|it| it.at(&about.path))?);

@@ -1,7 +1,8 @@
-//! Walks a local folder and decides what a tree holds of it.
+//! Walks a local folder and decides which of its entries go into a tree.
 //!
-//! A link stays a link only if its target travels too; otherwise the target takes its place. Broken links,
-//! circles and links to a folder above stay as they are. Sockets, pipes and devices are left out.
+//! A link stays a link only if its target is stored too; otherwise the target replaces it. Broken
+//! links, cycles and links to an ancestor folder stay links. Sockets, pipes and devices are
+//! skipped.
 
 use std::fs::{self, FileType, Metadata};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -15,19 +16,19 @@ use super::deeper;
 use crate::error::ClientError;
 use crate::find::LOCAL_FOLDER;
 
-/// The paths of each kind that notes name.
+/// The maximum number of paths that the notes list individually.
 const NAMED: usize = 10;
 
 /// Which links of a folder are replaced by their targets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Links {
-    /// Those that lead out of the folder.
+    /// The links that lead out of the folder.
     #[default]
     FollowOutside,
-    /// All: each task sees only one entry of the folder.
+    /// All links, because each task sees only one entry of the folder.
     FollowAll,
-    /// None.
+    /// No links.
     Keep,
 }
 
@@ -35,19 +36,19 @@ pub enum Links {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FolderOptions {
-    /// Keeps the modification times.
+    /// True to keep the modification times.
     pub keeps_times: bool,
     /// The treatment of links.
     pub links: Links,
-    /// Leaves out folders named `.remuda`.
+    /// True to skip folders named `.remuda`.
     pub skips_clusters: bool,
-    /// Fails at a socket, pipe or device.
+    /// True to fail at a socket, pipe or device.
     pub is_strict: bool,
 }
 
-/// Receives the files and folders of a walk.
+/// A receiver of the files and folders of a walk.
 pub(crate) trait Visitor {
-    /// Returns the UUID and the bytes of a file.
+    /// Returns the UUID and the length of a file.
     fn file(&mut self, path: &Path, length: u64) -> Result<(FileId, u64), ClientError>;
     /// Returns the node of a complete sub-folder.
     fn folder(&mut self, path: &Path, folder: Folder) -> Result<Node, ClientError>;
@@ -83,14 +84,14 @@ pub(crate) fn walk(
     Ok((folder, notes))
 }
 
-/// An entry: its path as the user wrote it, without links, and inside the tree.
+/// The paths of an entry: as the user wrote it, with links resolved, and inside the tree.
 struct At {
     path: PathBuf,
     real: PathBuf,
     inside: PathBuf,
 }
 
-/// The stored folder, or one that a link on the current path led to.
+/// The folder that is being stored, or the target of a link on the current path.
 struct Root {
     real: PathBuf,
     inside: PathBuf,
@@ -104,7 +105,7 @@ struct Walk<'a> {
     roots: Vec<Root>,
     odd: Vec<String>,
     odd_count: usize,
-    /// The number of followed links, and the bytes behind them.
+    /// The number of followed links, and the total size of their targets.
     followed: (u64, u64),
 }
 
@@ -161,7 +162,8 @@ impl Walk<'_> {
         Ok(None)
     }
 
-    /// Returns the link, or its target; `metadata` is then that of the target.
+    /// Returns the node of a link, or of its target if the link is followed. In that case, replaces
+    /// `metadata` with the target's.
     fn link(&mut self, at: At, metadata: &mut Metadata, depth: usize) -> Result<Node, ClientError> {
         let text = fs::read_link(&at.path)
             .map_err(|it| ClientError::file("read the link", &at.path, it))?;
@@ -223,7 +225,7 @@ impl Walk<'_> {
     }
 }
 
-/// True if a link's text is relative and climbs no more than `depth` folders.
+/// Returns true if a link's target is relative and goes up at most `depth` folders.
 fn stays_below(text: &Path, depth: usize) -> bool {
     let step = |depth: usize, part| match part {
         Component::Normal(_) => Some(depth + 1),
@@ -234,7 +236,7 @@ fn stays_below(text: &Path, depth: usize) -> bool {
     text.components().try_fold(depth, step).is_some()
 }
 
-/// The text of a link that leads from one path of a tree to another.
+/// Returns the relative target for a link from one path of a tree to another.
 fn relative(link: &Path, target: &Path) -> PathBuf {
     let folder = link.parent().unwrap_or(link);
     let shared = folder.iter().zip(target).take_while(|(a, b)| a == b).count();

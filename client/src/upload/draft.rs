@@ -1,8 +1,7 @@
-//! A job as its user means it, and whether it can be made: everything that this machine can tell is
-//! looked at before anything is stored.
+//! Defines a job as the user specifies it, and checks it locally before anything is stored.
 //!
-//! Deliberately not here: storing (`upload.rs`), and what only the cluster knows, such as whether a
-//! name is there.
+//! The checks exclude facts that only the cluster knows, such as whether a name exists. See
+//! `upload.rs` for storing.
 
 use std::fs::{File, Metadata};
 use std::path::{Path, PathBuf};
@@ -19,41 +18,42 @@ use super::program::{check_program, check_script};
 use super::{list, table};
 use crate::tree::{FolderOptions, Links};
 
-/// The most bytes of settings. They travel inline, next to the name, the owner and the limits.
+/// The maximum encoded size of the options in bytes. They are sent inline, with the name, the owner
+/// and the limits.
 const OPTIONS_BYTES: usize = 3_000;
 
 /// A job whose program, inputs and lines may still be on this machine.
 #[derive(Clone, Debug)]
 pub struct Draft {
-    /// Everything else: name, environment, outputs, limits. Its runtime, inputs, lines and array
-    /// are not looked at.
+    /// The other settings: name, environment, outputs and limits. Its runtime, inputs, lines and
+    /// array are ignored.
     pub settings: JobDescription,
-    /// What its tasks execute.
+    /// The work that the tasks execute.
     pub work: Work,
-    /// What its tasks see.
+    /// The inputs of the tasks.
     pub inputs: Vec<DraftInput>,
-    /// How many tasks there are, and what distinguishes them.
+    /// The number of tasks and their parameters.
     pub tasks: Tasks,
 }
 
-/// What tasks execute.
+/// The work that tasks execute.
 #[derive(Clone, Debug)]
 pub enum Work {
     /// A program of any kind.
     Command {
-        /// Which.
+        /// The program.
         program: DraftProgram,
         /// Its arguments; `{index}` and `{line}` are replaced.
         arguments: Vec<Vec<u8>>,
     },
-    /// Nothing, for measuring.
+    /// No work, for benchmarks.
     Noop(Noop),
 }
 
-/// Where a program is at present.
+/// The location of a program.
 #[derive(Clone, Debug)]
 pub enum DraftProgram {
-    /// On the workers: an absolute path, or a name that they look up.
+    /// On the workers: an absolute path, or a name that the workers look up.
     Installed(Vec<u8>),
     /// On this machine: an executable file, or a script.
     Local(PathBuf),
@@ -61,35 +61,35 @@ pub enum DraftProgram {
     Script(Vec<u8>),
 }
 
-/// Something that tasks see under `$REMUDA_INPUTS`.
+/// A file or folder that tasks read under `$REMUDA_INPUTS`.
 #[derive(Clone, Debug)]
 pub struct DraftInput {
-    /// Where they see it: names separated by `/`.
+    /// Its path under `$REMUDA_INPUTS`, with `/` as the separator.
     pub name: String,
-    /// Where it is at present.
+    /// Its source.
     pub from: InputFrom,
-    /// Where that is a folder of which each task sees another entry: the path of that inside, with
-    /// `{index}` and `{line}`. Else empty.
+    /// For a folder of which each task sees a different entry, the path of that entry, with
+    /// `{index}` and `{line}`. Empty otherwise.
     pub entry: String,
 }
 
-/// Where an input is at present.
+/// The source of an input.
 #[derive(Clone, Debug)]
 pub enum InputFrom {
-    /// A file or folder of this machine.
+    /// A local file or folder.
     Local(PathBuf),
-    /// What a name of the cluster points to, or something inside it where the path is not empty.
+    /// The target of a name in the cluster, or an entry inside it if the path is not empty.
     Name {
         /// The name.
         name: String,
-        /// The path inside.
+        /// The path inside the target.
         path: Vec<u8>,
     },
-    /// A file or tree of the cluster, or something inside it.
+    /// A stored file or tree, or an entry inside the tree.
     File {
         /// The file.
         file: FileId,
-        /// The path inside.
+        /// The path inside the tree.
         path: Vec<u8>,
     },
 }
@@ -97,74 +97,74 @@ pub enum InputFrom {
 /// The tasks of a job.
 #[derive(Clone, Debug)]
 pub enum Tasks {
-    /// So many, with numbers.
+    /// An array of numbered tasks.
     Array {
         /// Their numbers.
         array: Array,
-        /// How many there are.
+        /// The number of tasks.
         count: u64,
     },
-    /// One for each line.
+    /// One task per line.
     EachLine(LinesFrom),
 }
 
-/// Where lines are at present.
+/// The source of the lines.
 #[derive(Clone, Debug)]
 pub enum LinesFrom {
-    /// In a file of this machine.
+    /// A local file.
     Local(PathBuf),
-    /// In memory.
+    /// Bytes in memory.
     Memory(Vec<u8>),
 }
 
-/// Why a job cannot be made of a draft.
+/// The reason why a draft is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum DraftError {
-    /// Something of this machine is not there, or may not be read.
+    /// A local file or folder is missing or unreadable.
     #[error("the {what} {} cannot be read", path.display())]
     Unreadable {
-        /// What it was to be.
+        /// Its role in the job.
         what: &'static str,
-        /// Where.
+        /// Its path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Something is no file, nor a folder where one may be.
+    /// A local path has the wrong file type.
     #[error("the {what} {} is {found}", path.display())]
     OtherKind {
-        /// What it was to be.
+        /// Its role in the job.
         what: &'static str,
-        /// Where.
+        /// The path.
         path: PathBuf,
-        /// What it is, with its article.
+        /// Its actual type, with the article.
         found: &'static str,
     },
-    /// An input with `{line}` in its path, where tasks have no lines.
+    /// An input has `{line}` in its path, but the tasks have no lines.
     #[error("the input {name:?} is another one for each {{line}}, and the tasks have no lines")]
     NoLineForInput {
         /// The input.
         name: String,
     },
-    /// A program without the right to be executed.
+    /// The program lacks execute permission.
     #[error("the program {} is not executable", .0.display())]
     NotExecutable(PathBuf),
-    /// A file that no kernel would start.
+    /// The program is neither an executable nor a script with `#!`.
     #[error("the program {} is neither an executable nor begins with #!", .0.display())]
     NotAProgram(PathBuf),
-    /// A script that nobody says how to run.
+    /// The script does not name an interpreter.
     #[error("the script does not begin with #! and an interpreter")]
     NoInterpreter,
-    /// A text without lines.
+    /// The list has no lines.
     #[error("the file of lines is empty: there would be no task")]
     NoLines,
-    /// A text with too many lines.
+    /// The list has too many lines.
     #[error("the file of lines has more than {LINES_MAX} lines")]
     TooManyLines,
-    /// A text that cannot be read.
+    /// The list cannot be read.
     #[error("the lines cannot be read")]
     ReadLines(#[source] std::io::Error),
-    /// A number of tasks that no job has.
+    /// The number of tasks is out of range.
     #[error("a job has 1 to {} tasks, not {count}", limits::TASKS_PER_JOB)]
     TaskCount {
         /// The number.
@@ -179,7 +179,7 @@ pub enum DraftError {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Extras {
-    /// The settings of the description. Checking fills in the columns.
+    /// The options of the description. Checking fills in the columns.
     pub options: Options,
     /// True if the lines are a CSV table.
     pub is_table: bool,
@@ -188,7 +188,7 @@ pub struct Extras {
 }
 
 impl Extras {
-    /// How a local folder is stored for an input.
+    /// Returns the options for storing an input's local folder.
     pub(super) fn folder_options(&self, input: &DraftInput) -> FolderOptions {
         let links = match input.entry.is_empty() {
             _ if self.keeps_links => Links::Keep,
@@ -203,7 +203,7 @@ impl Extras {
     }
 }
 
-/// A draft that was looked at.
+/// A draft that has passed the local checks.
 #[derive(Clone, Debug)]
 pub struct CheckedDraft {
     pub(super) draft: Draft,
@@ -214,19 +214,19 @@ pub struct CheckedDraft {
 }
 
 impl CheckedDraft {
-    /// Number of tasks of the job.
+    /// Returns the number of tasks.
     #[must_use]
     pub fn task_count(&self) -> u64 {
         self.task_count
     }
 
-    /// Sentences for the user about things in the lines or the program that are seldom meant.
+    /// Returns warnings for the user about likely mistakes in the lines or the program.
     #[must_use]
     pub fn notes(&self) -> &[String] {
         &self.notes
     }
 
-    /// The settings of the description.
+    /// Returns the options of the description.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.extras.options
@@ -239,24 +239,24 @@ impl CheckedDraft {
         options.results.iter_mut().for_each(|it| it.job = new(it.job));
     }
 
-    /// Takes a variable out of the environment. Returns true if it was there.
+    /// Removes a variable from the environment. Returns true if it was set.
     pub fn remove_variable(&mut self, name: &str) -> bool {
         self.draft.settings.environment.extract_if(.., |it| it.0 == name).count() > 0
     }
 }
 
-/// Stands for what is not stored yet while a description is checked.
+/// A placeholder for files that are not stored yet, used while a description is checked.
 const ANY_FILE: FileId = FileId(u128::MAX);
 
 impl Draft {
-    /// True where the job names files that are stored before it is submitted.
+    /// Returns true if the job has a local program, inputs or lines, and so refers to stored files.
     pub(super) fn names_files(&self) -> bool {
         let is_local = |program: &DraftProgram| matches!(program, DraftProgram::Local(_));
         let has_program = matches!(&self.work, Work::Command { program, .. } if is_local(program));
         has_program || !self.inputs.is_empty() || matches!(self.tasks, Tasks::EachLine(_))
     }
 
-    /// A job of a single task with the defaults of a submission.
+    /// Creates a single-task job with the default settings.
     #[must_use]
     pub fn new(work: Work) -> Draft {
         Draft {
@@ -267,19 +267,18 @@ impl Draft {
         }
     }
 
-    /// Looks at everything of this machine that the job needs, and at all settings. Reads the
-    /// lines once.
+    /// Checks all settings and all local files that the job needs. Reads the lines once.
     ///
     /// # Errors
-    /// [`DraftError`]: the first problem.
+    /// [`DraftError`] for the first problem.
     pub fn check(self) -> Result<CheckedDraft, DraftError> {
         self.check_with(Extras::default())
     }
 
-    /// As [`Draft::check`], for a job with extras.
+    /// Works like [`Draft::check`], for a job with extras.
     ///
     /// # Errors
-    /// [`DraftError`]: the first problem.
+    /// [`DraftError`] for the first problem.
     pub fn check_with(mut self, mut extras: Extras) -> Result<CheckedDraft, DraftError> {
         if let Tasks::Array { count, .. } = self.tasks
             && !(1..=limits::TASKS_PER_JOB).contains(&count)
@@ -341,7 +340,7 @@ impl Draft {
         Ok(CheckedDraft { draft: self, lines, task_count, extras, notes })
     }
 
-    /// Reads the list or table, and puts its clean form in its place.
+    /// Reads the list or table and replaces it with its normalized form.
     fn read_lines(
         &mut self,
         extras: &mut Extras,
@@ -366,7 +365,8 @@ impl Draft {
         Ok(Some(list.index))
     }
 
-    /// The description as it will be, but for the UUIDs of what is not stored yet.
+    /// Builds the final description, with placeholders for the UUIDs of files that are not stored
+    /// yet.
     fn trial(&self) -> JobDescription {
         let runtime = match &self.work {
             Work::Noop(noop) => Runtime::Noop(*noop),
@@ -401,10 +401,10 @@ impl Draft {
     }
 }
 
-/// Opens a file, which may be a link to one.
+/// Opens a regular file, following links.
 pub(super) fn open_file(what: &'static str, path: &Path) -> Result<(File, Metadata), DraftError> {
     let unreadable = |source| DraftError::Unreadable { what, path: path.to_owned(), source };
-    // A pipe would wait for its writer: it is looked at before it is opened.
+    // Check the type first, because opening a pipe would block until it has a writer.
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
         let found = if metadata.is_dir() { "a folder" } else { "no ordinary file" };
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_of_this_machine_are_looked_at() {
+    fn local_programs_are_checked() {
         let folder = tempfile::tempdir().unwrap();
         let local = |name, content: &[u8], mode| {
             let path = write(folder.path(), name, content, mode);
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_are_looked_at_and_named_inside_their_folder() {
+    fn inputs_and_their_paths_are_checked() {
         let folder = tempfile::tempdir().unwrap();
         let path = write(folder.path(), "data", b"1", 0o644);
         let with = |inputs: &[(&str, &Path)]| {

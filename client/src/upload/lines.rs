@@ -1,30 +1,32 @@
-//! Where the lines of a text begin: one task for each of them.
+//! Indexes the lines of a text, for jobs with one task per line.
 //!
-//! Responsible for finding them in one pass and for the bytes of the file of offsets. What a task
-//! gets of them is the worker's matter.
+//! One pass finds the start of each line and builds the content of the offsets file. The worker
+//! uses that file to give each task its line.
 
 use std::io::{BufRead, BufReader, Read};
 
 use super::DraftError;
 
-/// Most lines of one job: their offsets are in memory until they are stored, 1 GiB of them.
+/// The maximum number of lines per job. Their offsets stay in memory until they are stored, and
+/// take 1 GiB at this limit.
 pub(super) const LINES_MAX: u64 = 1 << 27;
 
-/// Where lines begin.
+/// The start offsets of the lines of a text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LineIndex {
-    /// One `u64` more than there are lines (little-endian): where each begins, then the end.
+    /// The start of each line, followed by the end of the text, as little-endian `u64` values.
     pub(super) offsets: Vec<u8>,
-    /// How many lines there are.
+    /// The number of lines.
     pub(super) line_count: u64,
-    /// Bytes of the text.
+    /// The length of the text in bytes.
     pub(super) text_length: u64,
-    /// The last of the longest lines: its number, from 1, and its bytes without the line feed.
+    /// The number (from 1) and the length (without the line feed) of the longest line. The last one
+    /// wins a tie.
     pub(super) longest: (u64, usize),
 }
 
 impl LineIndex {
-    /// Reads a text to its end. A last line needs no line feed.
+    /// Reads a text to its end and indexes it. The last line needs no line feed.
     pub(super) fn of(text: impl Read) -> Result<LineIndex, DraftError> {
         let mut text = BufReader::with_capacity(1 << 20, text);
         let mut index = LineIndex::default();
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_found_across_the_pieces_that_are_read() {
+    fn lines_are_found_across_buffer_boundaries() {
         let text: Vec<u8> = (0..400_000u32).flat_map(|it| format!("{it}\n").into_bytes()).collect();
         assert!(text.len() > 2 << 20, "several pieces");
         let offsets = offsets(&text);

@@ -1,6 +1,7 @@
-//! Turns a user's list into lines, one for each task. `docs/jobs.md` has the rules.
+//! Turns a user's list into lines, one for each task. See `docs/jobs.md` for the rules.
 //!
-//! A clean file is stored as it is, without passing through memory. See `lines.rs` for the offsets.
+//! A file that needs no conversion is stored as it is, without loading it into memory. See
+//! `lines.rs` for the offsets.
 
 use std::io::{BufRead, BufReader, Read, Seek};
 
@@ -10,7 +11,7 @@ use proto::description::Invalid;
 use super::draft::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 
-/// The longest list or table that is converted in memory.
+/// The maximum size of a list or table that is converted in memory.
 const CONVERTED_BYTES: u64 = 4 << 30;
 
 /// A list that was read.
@@ -22,7 +23,7 @@ pub(super) struct List {
 }
 
 impl LinesFrom {
-    /// Its name in messages.
+    /// Returns the name of the list for use in messages.
     pub(super) fn name(&self) -> String {
         match self {
             LinesFrom::Local(path) => path.display().to_string(),
@@ -57,7 +58,6 @@ pub(super) fn not_text(error: NotText, name: &str) -> DraftError {
     Invalid::new(error.sentence(name), error.hint(name)).into()
 }
 
-/// Reads a list.
 pub(super) fn read(from: LinesFrom) -> Result<List, DraftError> {
     let name = from.name();
     if let LinesFrom::Local(path) = &from {
@@ -98,7 +98,7 @@ pub(super) fn read(from: LinesFrom) -> Result<List, DraftError> {
 }
 
 impl List {
-    /// A list of these lines, which may contain line feeds.
+    /// Builds a list from these lines, which may contain line feeds.
     pub(super) fn of<'a>(
         lines: impl Iterator<Item = &'a [u8]>,
         notes: Vec<String>,
@@ -108,7 +108,7 @@ impl List {
     }
 }
 
-/// Returns `None` if the list needs converting.
+/// Scans a list for oddities. Returns `None` if the list needs converting.
 fn scan_clean(list: impl Read, name: &str) -> Result<Option<Oddities>, DraftError> {
     let mut list = BufReader::with_capacity(1 << 20, list);
     let start = list.fill_buf().map_err(DraftError::ReadLines)?;
@@ -139,11 +139,11 @@ fn is_blank(line: &[u8]) -> bool {
     line.iter().all(|it| b" \t\x1a".contains(it))
 }
 
-/// Things in a list that stay as they are, and are seldom meant.
+/// Likely mistakes in a list, which are reported but not corrected.
 #[derive(Debug, Default)]
 struct Oddities {
     line_count: u64,
-    /// The number of such lines, and the first of them from 1.
+    /// The number of such lines, and the number (from 1) of the first.
     empty: (u64, u64),
     spaced: (u64, u64),
     quoted: (u64, u64),

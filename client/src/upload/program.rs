@@ -1,4 +1,5 @@
-//! Checks that Linux can start a program. A program is never changed: it is refused, with the cause.
+//! Checks that Linux can start a program. A faulty program is never modified; the error names the
+//! cause.
 
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -10,10 +11,10 @@ use proto::description::Invalid;
 use super::draft::{DraftError, open_file};
 use super::list::not_text;
 
-/// The bytes of a program that are read.
+/// The number of bytes that are read from the start of a program.
 const START_BYTES: u64 = 1 << 20;
 
-/// Checks a program of this machine, and returns notes about it.
+/// Checks a local program and returns notes about it.
 ///
 /// # Errors
 /// [`DraftError`].
@@ -55,7 +56,7 @@ pub fn check_script(script: &[u8], name: &str) -> Result<Vec<String>, DraftError
     let first = lines().next().unwrap_or_default();
     let mend = format!(r"sed -i 's/\r$//' {file}");
     match first.find('\r') {
-        // Perl takes a carriage return after a flag.
+        // Perl accepts a carriage return after a flag.
         _ if first.contains("perl -") => {}
         Some(at) if at + 1 == first.len() => {
             return Err(

@@ -1,4 +1,5 @@
-//! `--reuse`: a job's UUID comes from its content and a counter, so an equal job is found by its UUID.
+//! Implements `--reuse`. A job's UUID is derived from its content and a counter, so an equal job
+//! can be found by UUID.
 
 use proto::description::{FullDescription, InputSource, JobDescription, Options, UMASK_VARIABLE};
 use proto::digest::Digest;
@@ -12,9 +13,11 @@ use crate::logic::answers::JobSummary;
 use crate::logic::jobs::{JobSelector, Submission};
 
 impl Client {
-    /// Submits a job unless an equal one is done, runs or waits. Returns the UUID, and the state of the
-    /// equal job if there is one. Jobs are equal if their programs, arguments, variables, inputs, tasks,
-    /// outputs and awaited jobs are.
+    /// Submits a job unless an equal one is done, running or queued. Returns the UUID, and the
+    /// state of the equal job if there is one.
+    ///
+    /// Jobs are equal if they have the same program, arguments, variables, inputs, tasks, outputs
+    /// and awaited jobs.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -33,7 +36,7 @@ impl Client {
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {
                     match self.submit(Submission { job, ..submission.clone() }) {
                         Ok(_) => return Ok((job, None)),
-                        // Another client was faster.
+                        // Another client submitted the job first.
                         Err(error) if error.code() == Some(ErrorCode::JobDiffers) => continue,
                         Err(error) => Some(error),
                     }

@@ -1,7 +1,7 @@
-//! What storing a draft would read and send, without sending any of it.
+//! Measures how much an upload of a draft would read and send, without sending anything.
 //!
-//! Walks the same folders as storing them does and refuses what storing would refuse. What of it
-//! the cluster has already it cannot know, so it tells the most that would be sent.
+//! The survey walks the same folders and fails in the same cases as the upload. It does not know
+//! which blocks the cluster already has, so its result is an upper bound.
 
 use std::path::Path;
 
@@ -15,28 +15,28 @@ use crate::error::ClientError;
 use crate::tree::walk::{Visitor, walk};
 use crate::tree::{FolderOptions, Resolved};
 
-/// So many files and bytes of this machine.
+/// A count of local files and their size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// Files.
+    /// The number of files.
     pub files: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
-/// What a draft has on this machine.
+/// The sizes of the local parts of a draft.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// The program or script; `None` where the workers have it.
+    /// The program or script, or `None` if it is installed on the workers.
     pub program: Option<Extent>,
-    /// The lines; `None` where tasks have none.
+    /// The lines, or `None` if the tasks have none.
     pub lines: Option<Extent>,
-    /// The inputs in the draft's order; `None` for one that the cluster has.
+    /// The inputs in the draft's order, with `None` for an input that is already in the cluster.
     pub inputs: Vec<Option<Extent>>,
 }
 
 impl Survey {
-    /// All of it together.
+    /// Returns the sum of all parts.
     #[must_use]
     pub fn whole(&self) -> Extent {
         let parts = self.inputs.iter().chain([&self.program, &self.lines]).flatten();
@@ -48,30 +48,31 @@ impl Survey {
 }
 
 impl CheckedDraft {
-    /// Everything but the work, the inputs and the tasks.
+    /// Returns all settings except the work, the inputs and the tasks.
     #[must_use]
     pub fn settings(&self) -> &JobDescription {
         &self.draft.settings
     }
 
-    /// The draft as it was looked at.
+    /// Returns the draft after checking.
     #[must_use]
     pub fn draft(&self) -> &Draft {
         &self.draft
     }
 
-    /// Looks at everything that would be stored; opens each file, and reads none.
+    /// Measures everything that an upload would store. Opens each file but reads none.
     ///
     /// # Errors
-    /// [`ClientError`], with the path of what could not be stored.
+    /// [`ClientError`], with the path that could not be stored.
     pub fn survey(&self) -> Result<Survey, ClientError> {
         Ok(self.survey_with_notes()?.0)
     }
 
-    /// As [`CheckedDraft::survey`], with the notes that storing the folders would give.
+    /// Works like [`CheckedDraft::survey`]. Also returns the notes that storing the folders would
+    /// produce.
     ///
     /// # Errors
-    /// As [`CheckedDraft::survey`].
+    /// See [`CheckedDraft::survey`].
     pub fn survey_with_notes(&self) -> Result<(Survey, Vec<String>), ClientError> {
         let mut notes = Vec::new();
         let memory = |bytes: &[u8]| Extent { files: 1, bytes: bytes.len() as u64 };
@@ -99,10 +100,10 @@ impl CheckedDraft {
 }
 
 impl Client {
-    /// Asks whether the cluster has the inputs that a draft says it has.
+    /// Checks that the inputs that a draft takes from the cluster exist there.
     ///
     /// # Errors
-    /// [`ClientError`], as [`Client::upload`] would return it.
+    /// The [`ClientError`] that [`Client::upload`] would return.
     pub fn look_up_inputs(&self, draft: &CheckedDraft) -> Result<(), ClientError> {
         for input in &draft.draft.inputs {
             let found = match &input.from {
@@ -118,7 +119,7 @@ impl Client {
     }
 }
 
-/// A file or folder that is named by the user, and may be a link to one.
+/// Measures a file or folder that the user named, following a link to it.
 fn extent(
     path: &Path,
     options: FolderOptions,
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_stored_is_counted() {
+    fn the_local_files_of_a_draft_are_counted() {
         let here = tempfile::tempdir().unwrap();
         let folder = here.path().join("folder");
         std::fs::create_dir_all(folder.join("inner")).unwrap();
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_is_left_out_as_storing_leaves_it_out() {
+    fn a_pipe_is_skipped_as_in_an_upload() {
         let here = tempfile::tempdir().unwrap();
         let pipe = here.path().join("pipe");
         rustix::fs::mknodat(

@@ -10,17 +10,16 @@ use super::list::{List, not_text};
 
 /// Placeholders that every job has.
 const RESERVED: [&str; 3] = ["line", "index", "task"];
-/// A last row that is added to the text. It is missing from the rows if a quote is not closed.
+/// A sentinel row that is appended to the text. An unclosed quote swallows it.
 const END: &[u8] = b"\0";
 
-/// A table as lines whose fields NUL bytes separate.
+/// A table as lines whose fields are separated by NUL bytes.
 #[derive(Debug)]
 pub(super) struct Table {
     pub(super) names: Vec<String>,
     pub(super) list: List,
 }
 
-/// Reads a table.
 pub(super) fn read(from: LinesFrom) -> Result<Table, DraftError> {
     let name = from.name().replace("the list", "the table");
     let wrong = |text: String, hint: &str| DraftError::from(Invalid::new(text, hint));
@@ -115,8 +114,9 @@ pub(super) fn read(from: LinesFrom) -> Result<Table, DraftError> {
     Ok(Table { names, list: List::of(rows.iter().map(Vec::as_slice), notes)? })
 }
 
-/// The separator that Excel's line `sep=;` names, else the most frequent one outside quotes in the first
-/// row. A single column gets the tab, so that its fields may contain the others.
+/// Returns the separator from Excel's `sep=;` line, or else the most frequent one outside quotes in
+/// the first row. A single column gets the tab, so that its fields may contain commas and
+/// semicolons.
 fn separator(lines: &mut [&[u8]]) -> u8 {
     let Some(first) = lines.iter_mut().find(|line| !line.trim_ascii().is_empty()) else {
         return b'\t';
@@ -131,8 +131,8 @@ fn separator(lines: &mut [&[u8]]) -> u8 {
 }
 
 impl Table {
-    /// The position and name of each column that one of these texts uses. Notes words in braces that are
-    /// not columns.
+    /// Returns the position and name of each column that these texts use. Adds a note if a word in
+    /// braces is not a column.
     pub(super) fn columns_in(&mut self, texts: &[&[u8]]) -> Result<Vec<(u32, String)>, DraftError> {
         let texts: Vec<_> = texts.iter().map(|it| String::from_utf8_lossy(it)).collect();
         let mut used: Vec<(u32, String)> = Vec::new();
