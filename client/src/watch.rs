@@ -1,4 +1,4 @@
-//! News of many jobs without polling (`job_watch`), and jobs that were read (`jobs_read`).
+//! Watches many jobs with one long poll (`job_watch`), and reports jobs as read (`jobs_read`).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,18 +19,18 @@ use crate::logic::jobs::{JobSelector, NotSendable};
 use crate::logic::session::CallFailure;
 use crate::reply::{Reply, unreadable};
 
-/// How often a master of version 0.1.0 is polled, which has no `job_watch`.
+/// The polling interval for masters of version 0.1.0, which lack `job_watch`.
 const POLL: Duration = Duration::from_millis(200);
 
-/// Which changes of a job are news. Each includes the one before.
+/// The changes of a job that a watch reports. Each level includes the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Interest {
-    /// Its end.
+    /// The end of the job.
     End,
-    /// Its counts of tasks.
+    /// Changes of its task counts.
     Counts,
-    /// The segments that hold its results.
+    /// New segments with its results.
     Segments,
 }
 
@@ -39,32 +39,32 @@ pub enum Interest {
 pub enum Kept {
     /// Until `remuda forget`, or until its owner has 10,000 newer named jobs.
     UntilRemoved,
-    /// For this long from now, unless its owner gets 10,000 newer jobs before.
+    /// For this long from now, unless its owner reaches 10,000 newer jobs first.
     For(Duration),
 }
 
-/// News of one job.
+/// An update on one job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct News {
     /// The job.
     pub job: JobId,
-    /// Its state; `None` where the masters do not list it.
+    /// Its state, or `None` if the masters do not list it.
     pub summary: Option<JobSummary>,
-    /// Results that no earlier news had, in the order of the tasks.
+    /// The results that no earlier update contained, in task order.
     pub segments: Vec<SegmentTasks>,
-    /// True where no more follows: the job has ended and all is told, or it is gone.
+    /// True if this is the last update: the job has ended and was fully reported, or it is gone.
     pub is_last: bool,
 }
 
-/// Jobs that a client watches. Each leaves with its last news.
+/// A set of watched jobs. A job leaves the set after its last update.
 #[derive(Debug)]
 pub struct Watch<'a> {
     client: &'a Client,
     jobs: BTreeMap<JobId, (WatchedJob, Listed)>,
     asked: Option<Begun<Reply<JobNews>>>,
     clock: Clock,
-    /// Not before this time is an old master asked again.
+    /// The earliest time for the next poll of an old master.
     poll_due: Instant,
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn watched(job: JobId, interest: Interest) -> WatchedJob {
     }
 }
 
-/// The part `ranges` of a `job_news`.
+/// Decodes the `ranges` part of a `job_news`.
 pub(crate) fn ranges_of(part: &[u8]) -> impl Iterator<Item = SegmentTasks> {
     items_of::<SegmentRange>(part).unwrap_or_default().iter().map(|it| SegmentTasks {
         segment: it.segment_uuid.into(),
@@ -91,8 +91,8 @@ fn code_of(error: &ClientError) -> Option<ErrorCode> {
 }
 
 impl Client {
-    /// Watches up to 256 jobs with one request. Unless only their ends are of interest, the first news
-    /// of each comes at once.
+    /// Watches up to 256 jobs with one request. The first update on each job arrives at once,
+    /// except with [`Interest::End`].
     ///
     /// # Errors
     /// [`ClientError::NotSendable`] for more jobs.
@@ -110,8 +110,8 @@ impl Client {
         })
     }
 
-    /// Waits for the end of a job, but no longer than `longest` or ten seconds. Unlike
-    /// [`Client::wait`], it returns also if no master answers.
+    /// Waits for the end of a job, at most for `longest` and never more than ten seconds. Unlike
+    /// [`Client::wait`], it also returns if no master answers.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -125,8 +125,8 @@ impl Client {
             .map(drop)
     }
 
-    /// How long the masters keep a job. `None` where it has not ended or is gone, and from a master of
-    /// version 0.1.0.
+    /// Returns how long the masters keep a job. Returns `None` if the job has not ended or is gone,
+    /// or if the master has version 0.1.0.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -146,12 +146,12 @@ impl Client {
         }))
     }
 
-    /// Says that the jobs in a range of up to 1,000 UUIDs were read. The masters forget those that have
-    /// ended, have no name and belong to `owner`. A program with many small jobs numbers them in a row
-    /// from one [`new_job_id`](crate::new_job_id).
+    /// Reports that the jobs in a range of up to 1,000 UUIDs were read. The masters forget those
+    /// that have ended, have no name and belong to `owner`. A program with many small jobs numbers
+    /// them consecutively from one [`new_job_id`](crate::new_job_id).
     ///
     /// # Errors
-    /// [`ClientError`]; saying it again is harmless.
+    /// [`ClientError`]. Repeating the call is harmless.
     pub fn forget_read(&self, owner: &str, jobs: RangeInclusive<JobId>) -> Result<(), ClientError> {
         let (first, last) = jobs.into_inner();
         if last.0.checked_sub(first.0).is_none_or(|distance| distance >= JobsRead::JOBS) {
@@ -167,17 +167,17 @@ impl Client {
 }
 
 impl Watch<'_> {
-    /// True when every job has had its last news.
+    /// Returns true if every job has had its last update.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.jobs.is_empty()
     }
 
-    /// Waits up to `longest` for news; the list may be empty before that. The request stays open
-    /// between calls, and outlasts masters that die.
+    /// Waits up to `longest` for updates, and may return an empty list earlier. The request stays
+    /// open between calls and survives the failure of masters.
     ///
     /// # Errors
-    /// [`ClientError`] where a master refuses, or its reply cannot be read.
+    /// [`ClientError`] if a master refuses the request or its reply cannot be decoded.
     pub fn next_news(&mut self, longest: Duration) -> Result<Vec<News>, ClientError> {
         let pause = self.poll_due.since(self.clock.now());
         if self.is_over() || pause > Duration::ZERO {
@@ -218,7 +218,7 @@ impl Watch<'_> {
         Ok(News { job, summary: Some(summary), segments, is_last })
     }
 
-    /// The same news from a master that has no `job_watch`.
+    /// Polls for the same updates from a master that lacks `job_watch`.
     fn poll(&mut self) -> Result<Vec<News>, ClientError> {
         self.poll_due = self.clock.now() + POLL;
         let mut all = Vec::new();
@@ -260,7 +260,7 @@ fn poll_job(
     Ok(Some(News { job, summary: Some(summary), segments, is_last }))
 }
 
-/// Notes the counts where they are of interest; true where they are new.
+/// Records the task counts if they are watched. Returns true if they changed.
 fn note_counts(known: &mut WatchedJob, job: &JobSummary) -> bool {
     let before = *known;
     if known.ended_count != u64::MAX {

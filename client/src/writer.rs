@@ -1,4 +1,4 @@
-//! Stores a file whose bytes come piece by piece, with a few blocks in memory.
+//! Stores a file that is written in pieces, keeping only a few blocks in memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use crate::logic::files::{FilePlan, FilePlanner};
 use crate::logic::transfer::PutReport;
 use crate::source::Memory;
 
-/// Blocks on their way to storage while the next one fills.
+/// The maximum number of blocks in flight while the next one fills.
 const IN_FLIGHT: usize = 3;
 
-/// A file that is being written. Sweeps delete its blocks if it is never finished.
+/// A file that is being written. Garbage collection deletes its blocks if it is never finished.
 #[derive(Debug, Default)]
 pub struct FileWriter {
     planner: FilePlanner,
@@ -24,10 +24,10 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// Appends bytes. Waits if storage is slower than the caller.
+    /// Appends bytes. Blocks if storage is slower than the caller.
     ///
     /// # Errors
-    /// [`ClientError`]; the file cannot be finished then.
+    /// [`ClientError`]. The file cannot be finished after an error.
     pub fn write(&mut self, client: &Client, mut bytes: &[u8]) -> Result<(), ClientError> {
         self.planner.update(bytes);
         while !bytes.is_empty() {
@@ -41,7 +41,8 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Returns when the whole file is durable. It is the same file that [`Client::put_bytes`] makes.
+    /// Finishes the file and waits until all of it is durable. The result is the same file that
+    /// [`Client::put_bytes`] would store.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -52,7 +53,7 @@ impl FileWriter {
         }
         let mut plan = self.planner.finish()?;
         let pointer = Pointer { is_tree: false, file: plan.file, length: plan.length };
-        // The manifest comes last, so a file that can be opened is whole.
+        // Store the manifest last, so that a file that can be opened is complete.
         if plan.manifest.is_some() {
             let blocks = plan.blocks.pop().into_iter().collect();
             client
@@ -62,7 +63,7 @@ impl FileWriter {
         Ok(pointer)
     }
 
-    /// A block is stored like a file of one block.
+    /// Stores the current block as if it were a single-block file.
     fn send_block(&mut self, client: &Client) -> Result<(), ClientError> {
         self.begun.push_back(client.begin_put_bytes(self.block.as_slice())?.1);
         self.block.clear();
