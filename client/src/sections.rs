@@ -6,8 +6,8 @@
 //! needed sections.
 //!
 //! A merge may take effect while the list is read. The merged segment is listed after those that it
-//! replaces, so nothing is missed, and tasks that were already seen are skipped. Segments that are
-//! no longer listed stay on storage.
+//! replaces, so nothing is missed, and tasks that were already seen are skipped. Replaced segments
+//! stay on storage until garbage collection deletes them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
