@@ -1,7 +1,7 @@
-//! Blocks that are fetched from other storage nodes, one node after the other until one has them.
+//! Fetches blocks from other storage nodes, trying one node after another.
 //!
-//! Responsible for links to those nodes and for giving up on one that does not answer in time.
-//! What the blocks are for is `assembly.rs`'s matter; whether their bytes are right, the edge's.
+//! This module manages the links to those nodes and the timeouts. See `assembly.rs` for how the
+//! blocks are used; the edge verifies their content.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,27 +14,27 @@ use proto::time::{Duration, Instant};
 
 use super::{Effect, Ticket};
 
-/// How long a node may take: reads go on to another replica within half a second.
+/// The timeout for one node, chosen so that a read tries the next replica within half a second.
 const TIMEOUT: Duration = Duration::from_millis(450);
 
-/// Why no node gave a block.
+/// Why a fetch failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FetchError {
-    /// All that were asked answered that they do not hold it.
+    /// Every node replied that it does not have the block.
     NotFound,
-    /// At least one did not answer.
+    /// At least one node was unresponsive.
     Unavailable,
 }
 
-/// Where a block may be had from.
+/// The nodes that may have a block.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
-    /// Nodes that are still to be asked, with their addresses.
+    /// The nodes still to try, with their addresses.
     pub(super) nodes: VecDeque<(NodeId, String)>,
-    /// Those that have it only where it was stored with many replicas: asked where one of the others
-    /// gave no answer.
+    /// Nodes that have the block only if it was stored with extra replicas. They are tried only if
+    /// one of `nodes` was unresponsive.
     pub(super) further: VecDeque<(NodeId, String)>,
-    /// True where one that should have it gave no answer: then it is not known to be nowhere.
+    /// True if a node that should have the block did not reply; the block may still exist there.
     pub(super) has_silent: bool,
 }
 
@@ -49,7 +49,7 @@ impl Sources {
 struct Fetch {
     ticket: Ticket,
     block: BlockId,
-    /// Where else it may be had from.
+    /// The other nodes that may have the block.
     rest: Sources,
     /// The link on which the request was sent.
     link: Link,
@@ -63,7 +63,7 @@ pub(super) struct FetchFailed {
     pub(super) error: FetchError,
 }
 
-/// The fetches that are going on.
+/// The fetches in progress.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     next_request: u64,
@@ -71,7 +71,7 @@ pub(super) struct Fetches {
 }
 
 impl Fetches {
-    /// Asks nodes in their order for a block. `None` where it is on its way.
+    /// Starts fetching a block from `sources`, in order. Returns `None` if a request was sent.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -116,21 +116,21 @@ impl Fetches {
         None
     }
 
-    /// The block that a request was for, where it is one that this still waits for.
+    /// Returns the ticket and block of a request that is still pending on `link`.
     pub(super) fn wanted(&self, link: Link, request_id: RequestId) -> Option<(Ticket, BlockId)> {
         let fetch = self.in_flight.get(&request_id)?;
         (fetch.link == link).then_some((fetch.ticket, fetch.block))
     }
 
-    /// The content came; where it turns out to be wrong, [`Fetches::begin`] is called again with
-    /// what this returns.
+    /// Ends a fetch whose content has arrived, and returns the remaining sources. If the content is
+    /// wrong, the caller passes them to [`Fetches::begin`] again.
     pub(super) fn arrived(&mut self, request_id: RequestId) -> Sources {
         let fetch = self.in_flight.remove(&request_id);
-        // Content that turns out to be wrong is as good as no answer.
+        // Wrong content counts as no reply.
         fetch.map(|fetch| Sources { has_silent: true, ..fetch.rest }).unwrap_or_default()
     }
 
-    /// The node answered that it cannot give the block.
+    /// Handles a node's refusal by trying the next node.
     pub(super) fn refused(
         &mut self,
         now: Instant,
@@ -144,7 +144,7 @@ impl Fetches {
         self.ask_next(now, fetch, (peers, version), effects)
     }
 
-    /// A link is of no use: what was asked on it is asked elsewhere.
+    /// Handles a lost link by sending its requests to other nodes.
     pub(super) fn lost(
         &mut self,
         now: Instant,
@@ -159,7 +159,7 @@ impl Fetches {
         refused.filter_map(|id| self.refused(now, id, false, (peers, version), effects)).collect()
     }
 
-    /// Gives up on nodes that did not answer in time.
+    /// Gives up on nodes whose timeout has expired.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -177,7 +177,7 @@ impl Fetches {
         self.in_flight.values().map(|fetch| fetch.deadline).min()
     }
 
-    /// Forgets a fetch; true where there was one.
+    /// Cancels a fetch. Returns true if it was in progress.
     pub(super) fn cancel(&mut self, ticket: Ticket) -> bool {
         let before = self.in_flight.len();
         self.in_flight.retain(|_, fetch| fetch.ticket != ticket);

@@ -1,4 +1,4 @@
-//! Stories of balancers that die, come back, or reach nobody.
+//! Scenarios in which balancers die, restart or are partitioned.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::planted::Planted;
 use crate::story::{Scene, Turn, What};
 use crate::world::World;
 
-/// Who deals, and who follows.
+/// The group's first primary and its epoch.
 #[derive(Default)]
 struct Group {
     primary: Option<String>,
@@ -19,7 +19,7 @@ struct Group {
 }
 
 impl Group {
-    /// Looks at a deal: true for the first one.
+    /// Observes a dispatch. Returns true for the first one.
     fn sees(&mut self, scene: &Scene<'_>, turn: &mut Turn) -> bool {
         let Some((from, request)) = arrives::<WorkerRequest>(scene) else { return false };
         let is_first = self.primary.is_none();
@@ -45,7 +45,7 @@ impl Group {
     }
 }
 
-/// The primary is killed while tasks run, and back long before its lease is over.
+/// Kills the primary while tasks run, and restarts it long before its lease ends.
 #[must_use]
 pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> Told {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
@@ -85,7 +85,7 @@ pub fn a_primary_dies_while_tasks_run() -> Told {
     )
 }
 
-/// The primary is cut off from all workers, and from nobody else.
+/// Partitions the primary from all workers, but from no other node.
 #[must_use]
 pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> Told {
     let world = stage(cast(&[2, 2], vec![job(40, ms(400))]));
@@ -102,8 +102,8 @@ pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> Told {
     )
 }
 
-/// Tasks that began, and those that began once more before the workers had their time to tell the
-/// new primary of them.
+/// Tracks started tasks, to detect one that starts again before the workers had time to report it
+/// to the new primary.
 struct Watch {
     begun: BTreeSet<u64>,
     died_at: Option<Instant>,
@@ -128,7 +128,7 @@ impl Watch {
     }
 }
 
-/// The worker has free slots only when all tasks are dealt.
+/// Keeps a worker down until all tasks are dispatched.
 fn comes_late(world: &mut World, name: &str) {
     let (process, death) = (world.named(name).expect("it is cast"), Death::Killed);
     let late = Fault::Crash { process, death, down: ms(5_400) };

@@ -16,7 +16,7 @@ const JOB: JobId = JobId(0x0b);
 const OTHER: JobId = JobId(0x0c);
 const TASKS: u64 = 100_000;
 
-/// Settles what a worker was dealt, after 1 ms for each task.
+/// Ends and settles runs on a worker, at 1 ms per task.
 fn settle(scene: &mut Scene, worker: &Sender, runs: &[TaskRun]) {
     let count: u64 = runs.iter().map(|run| run.task_count).sum();
     scene.free(worker, count * 1_000, runs);
@@ -59,14 +59,14 @@ fn a_new_primary_announces_its_epoch_and_dispatches_once_the_workers_have_answer
 }
 
 impl Scene {
-    /// A worker that has seen this epoch lists what it holds, a moment later.
+    /// Sends, 1 ms later, the inventory of a worker that has seen `epoch`.
     fn lists(&mut self, worker: &Sender, epoch: u64, runs: &[TaskRun]) {
         self.wait(Duration::from_millis(1));
         let beat = WorkerHeartbeat { epoch, ..self.beat(worker, 2) };
         self.worker_says(worker, &encode(&beat, &[bytes_of(runs)]));
     }
 
-    /// What the masters are asked of, by first task and number.
+    /// Returns the runs of the outstanding query, each as its first task and task count.
     fn doubted(&mut self) -> Option<Vec<(u64, u64)>> {
         let (_, _, runs) = self.asked_with_runs::<RunsLost>()?;
         Some(runs.iter().map(|run| (run.first_task, run.task_count)).collect())
@@ -74,7 +74,7 @@ impl Scene {
 }
 
 #[test]
-fn doubts_end_when_all_workers_of_the_group_have_listed_what_they_hold() {
+fn the_grace_period_ends_when_all_workers_have_sent_inventories() {
     let mut scene = auxiliary();
     let (one, other) = (scene.worker(1, 1), scene.worker(2, 1));
     let held = [run(JOB, 3..5, (1 << 32) | 1)];
@@ -85,7 +85,7 @@ fn doubts_end_when_all_workers_of_the_group_have_listed_what_they_hold() {
     scene.wait_renewing(Duration::from_millis(300));
     assert!(scene.balancer.is_primary(scene.now));
     scene.lists(&one, 2, &held);
-    // A deal of the primary before may still come to one that does not know the epoch.
+    // A worker that has not seen the new epoch may still get a dispatch from the old primary.
     scene.lists(&other, 1, &[]);
     scene.lists(&one, 2, &held);
     assert_eq!(scene.doubted(), None);
@@ -95,7 +95,7 @@ fn doubts_end_when_all_workers_of_the_group_have_listed_what_they_hold() {
 }
 
 #[test]
-fn doubts_do_not_end_early_where_a_worker_is_missing() {
+fn the_grace_period_does_not_end_early_if_a_worker_is_missing() {
     for worker_count in [0, 2] {
         let mut scene = auxiliary();
         let one = scene.worker(1, 1);
@@ -104,7 +104,7 @@ fn doubts_do_not_end_early_where_a_worker_is_missing() {
         for _ in 0..5 {
             scene.wait_renewing(Duration::from_millis(500));
             scene.lists(&one, 2, &[]);
-            // One that is given to another group is not missed less.
+            // A worker that is reassigned to another group still counts as missing.
             scene.worker_count = worker_count.min(1);
         }
         assert_eq!(scene.doubted(), None);
@@ -123,7 +123,7 @@ fn a_newcomer_does_not_stand_in_for_a_worker_that_is_missing() {
     scene.worker_count = 2;
     scene.wait_renewing(Duration::from_millis(300));
     scene.lists(&one, 2, &[]);
-    // The masters gave it to the group, and have not said so here.
+    // The masters assigned this worker to the group but have not reported it here yet.
     let newcomer = scene.worker(3, 1);
     scene.lists(&newcomer, 2, &[]);
     scene.lists(&one, 2, &[]);
@@ -133,7 +133,7 @@ fn a_newcomer_does_not_stand_in_for_a_worker_that_is_missing() {
 }
 
 #[test]
-fn doubts_about_what_it_dealt_itself_do_not_end_early() {
+fn the_grace_period_for_its_own_dispatches_does_not_end_early() {
     for is_read_anew in [false, true] {
         let mut scene = auxiliary();
         let one = scene.worker(1, 1);
@@ -151,7 +151,7 @@ fn doubts_about_what_it_dealt_itself_do_not_end_early() {
             }
         }
         assert!(scene.balancer.is_primary(scene.now));
-        // A deal of a moment ago may not have come to the worker yet.
+        // A recent dispatch may not have reached the worker yet.
         scene.lists(&one, 2, &[]);
         scene.lists(&one, 2, &[]);
         assert_eq!(scene.doubted(), None);
@@ -159,7 +159,7 @@ fn doubts_about_what_it_dealt_itself_do_not_end_early() {
 }
 
 #[test]
-fn one_that_is_primary_again_under_its_epoch_doubts_again() {
+fn a_second_promotion_in_one_epoch_puts_tasks_in_doubt_again() {
     for is_registered in [false, true] {
         let mut scene = auxiliary();
         let worker = scene.worker(1, 1);
@@ -188,7 +188,7 @@ fn one_that_is_primary_again_under_its_epoch_doubts_again() {
 }
 
 #[test]
-fn a_master_that_lags_behind_takes_no_newer_seat_away() {
+fn a_lagging_master_cannot_revoke_a_newer_seat() {
     let mut scene = auxiliary();
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
@@ -220,7 +220,7 @@ fn a_new_primary_holds_back_earlier_grants_only() {
 }
 
 #[test]
-fn the_workers_time_to_list_begins_when_the_feed_is_read() {
+fn the_grace_period_begins_when_the_feed_has_been_read() {
     let mut scene = Scene::new();
     scene.connect();
     scene.register(2, 1);
@@ -253,7 +253,7 @@ fn the_workers_time_to_list_begins_when_the_feed_is_read() {
 }
 
 #[test]
-fn a_complete_feed_of_a_master_that_lags_behind_leaves_nothing_undoubted() {
+fn a_complete_feed_from_a_lagging_master_puts_all_tasks_in_doubt() {
     let mut scene = Scene::primary(2);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
@@ -273,13 +273,13 @@ fn a_complete_feed_of_a_master_that_lags_behind_leaves_nothing_undoubted() {
 }
 
 #[test]
-fn a_primary_that_thaws_deals_nothing_and_follows() {
+fn a_primary_that_resumes_after_a_stall_becomes_the_auxiliary() {
     let mut scene = Scene::primary(1);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &[job_record(TASKS)]);
     let deal = scene.deals().remove(0);
-    // It stood still, and the first thing that it sees is a slot that became free.
+    // The primary was stalled, and its first event afterwards is a freed slot.
     scene.now += Duration::from_secs(10);
     settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
     assert!(scene.deals().is_empty());
@@ -289,7 +289,7 @@ fn a_primary_that_thaws_deals_nothing_and_follows() {
 }
 
 #[test]
-fn a_held_job_is_not_dealt_until_it_is_released_and_priorities_change() {
+fn a_held_job_waits_for_its_release_and_priorities_can_change() {
     let mut scene = Scene::primary(1);
     let changed = |job: JobId, index: u64, priority: i32, is_held: u8| {
         let item = proto::messages::node::FeedItem { index, ..Default::default() };

@@ -1,4 +1,4 @@
-//! The storage node around its registers: which events reach them and who performs what they want.
+//! Connects the registers to the rest of the storage node: passes events in and translates effects.
 
 use proto::messages::node::RingReply;
 use proto::record::{Message, Record};
@@ -9,12 +9,12 @@ use super::{Act, Registers};
 use crate::registers::Recovered;
 
 impl Storage {
-    /// Takes in the registers that a start found; before anything else happens.
+    /// Loads the registers that recovery found. Call this before handling any event.
     pub fn recover_registers(&mut self, recovered: Recovered) {
         self.registers.recover(recovered);
     }
 
-    /// Registers with what they need.
+    /// Calls `act` with the registers, and translates the resulting effects.
     pub(in crate::logic) fn with_registers(
         &mut self,
         now: Instant,
@@ -41,7 +41,7 @@ impl Storage {
         }
     }
 
-    /// A master answered; the ring may be another.
+    /// Passes the current ring to the registers if `record` is a `ring_reply`.
     pub(in crate::logic) fn registers_learn(
         &mut self,
         now: Instant,
