@@ -8,8 +8,9 @@ use balancer::run;
 use node::clock::Clock;
 use node::config::NodeConfig;
 use node::daemon::DaemonError;
+use node::exposure::Exposure;
 use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent};
-use node::network::{Exposure, Network};
+use node::network::Network;
 use node::stop::Stop;
 use proto::ids::{ClusterId, Incarnation, JobId, NodeId};
 use proto::messages::job::JobSubmit;
@@ -24,7 +25,9 @@ use proto::time::Duration;
 use proto::wire::bytes_of;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
+
 const JOB: JobId = JobId(0x0b);
+
 const LINK: Link = Link(1);
 
 /// A generous timeout that only a hung balancer reaches.

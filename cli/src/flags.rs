@@ -17,19 +17,18 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::status::Role;
 
-pub(crate) use change::{ChangeJob, Forget, Priority, Retry};
-pub(crate) use live::{Logs, Progress};
-pub(crate) use overview::{VERSION, command, parse};
-pub(crate) use register::{GetRegister, Register, SetRegister, WatchRegister};
-pub(crate) use ring::{Ring, Waiting};
-pub(crate) use submit::{Limits, Submit};
-pub(crate) use why::{Accounting, Explain};
-
+pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
+pub(crate) use self::live::{Logs, Progress};
+pub(crate) use self::overview::{command, parse};
+pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
+pub(crate) use self::ring::{Ring, Waiting};
+pub(crate) use self::submit::{Limits, Submit};
+pub(crate) use self::why::{Accounting, Explain};
 use crate::quantity::number;
 
 /// Runs many tasks on many machines and loses none of them.
 #[derive(Debug, Parser)]
-#[command(name = "remuda", version = overview::VERSION, max_term_width = 100)]
+#[command(name = "remuda", version = VERSION, max_term_width = 100)]
 #[command(after_help = "Exit codes: 0 success, 1 the job or the command failed, 2 wrong usage, \
                         3 the cluster cannot be reached, 130 interrupted while waiting.")]
 pub(crate) struct Flags {
@@ -633,6 +632,10 @@ fn odd_masters(text: &str) -> Result<u32, String> {
             .into()),
     }
 }
+
+/// The version and the commit that it was built from.
+pub(crate) const VERSION: &str =
+    concat!(env!("CARGO_PKG_VERSION"), " (", env!("REMUDA_BUILT_FROM"), ")");
 
 #[cfg(test)]
 mod tests {

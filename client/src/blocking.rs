@@ -25,9 +25,9 @@ use crate::logic::registers::{Found, RegisterRequest};
 use crate::logic::rings::RingAnswer;
 use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
+use crate::modes::Modes;
 use crate::service::{Caller, Command, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
-use crate::tree::get::Modes;
 
 /// The default timeout after which the masters count as unreachable.
 pub const PATIENCE: Duration = Duration::from_secs(30);

@@ -54,8 +54,10 @@ mod listed;
 mod live;
 mod local;
 pub mod logic;
+pub(crate) mod modes;
 mod names;
 mod nodes;
+mod output_paths;
 mod outputs;
 pub mod owner;
 mod partial;
@@ -73,30 +75,31 @@ mod upload;
 mod watch;
 mod writer;
 
-pub use accounting::Accounting;
-pub use awaited::Awaited;
-pub use blocking::{Begun, Client, MEMORY_LIMIT, PATIENCE, Page, Piece, Pieces};
-pub use completion::{Closed, Pending};
-pub use error::ClientError;
-pub use explain::Explained;
-pub use lacking::{Lacking, LackingBlock};
-pub use live::{
+pub use crate::accounting::Accounting;
+pub use crate::awaited::Awaited;
+pub use crate::blocking::{Begun, Client, MEMORY_LIMIT, PATIENCE, Page, Piece, Pieces};
+pub use crate::completion::{Closed, Pending};
+pub use crate::error::ClientError;
+pub use crate::explain::Explained;
+pub use crate::lacking::{Lacking, LackingBlock};
+pub use crate::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
-pub use local::{FileProgress, Stored};
-pub use names::Named;
-pub use nodes::{NodeState, StorageState, survey};
-pub use outputs::{Lineage, OutputAt, Outputs, output_length, output_path, owned_output};
-pub use partial::{abandon_downloads, remove_leftovers};
-pub use referred::Referred;
-pub use reply::Reply;
-pub use results::{Arrival, Results};
-pub use retry::Retried;
-pub use sections::{JobSection, Sections};
-pub use tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
-pub use upload::{
+pub use crate::local::{FileProgress, Stored};
+pub use crate::names::Named;
+pub use crate::nodes::{NodeState, StorageState, survey};
+pub use crate::output_paths::{OutputAt, output_path, owned_output};
+pub use crate::outputs::{Lineage, Outputs, output_length};
+pub use crate::partial::{abandon_downloads, remove_leftovers};
+pub use crate::referred::Referred;
+pub use crate::reply::Reply;
+pub use crate::results::{Arrival, Results};
+pub use crate::retry::Retried;
+pub use crate::sections::{JobSection, Sections};
+pub use crate::tree::{FolderOptions, Links, Resolved, Times, TreeEdit, TreeProgress};
+pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom,
     LinesFrom, Survey, Tasks, Work, check_program, check_script, new_job_id,
 };
-pub use watch::{Interest, Kept, News, Watch};
-pub use writer::FileWriter;
+pub use crate::watch::{Interest, Kept, News, Watch};
+pub use crate::writer::FileWriter;

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use node::logic::ranges::gaps;
 use proto::ids::{FileId, JobId};
 use proto::limits::SEGMENT_BYTES;
 use proto::segment::{Section, Segment, SegmentSection};
@@ -14,7 +13,7 @@ use proto::segment::{Section, Segment, SegmentSection};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::SegmentTasks;
-use crate::sections::{begin_section, fetch_index};
+use crate::sections::{add, begin_section, fetch_index};
 
 /// The size limit of the segment cache, in bytes. Workers finish tasks in turns, so neighbouring
 /// tasks are spread over as many segments as there are workers.
@@ -84,24 +83,6 @@ impl Listed {
     pub(crate) fn look_again(&mut self) {
         self.page = 0;
     }
-}
-
-/// Adds a run to a set of runs and returns the parts that are new.
-pub(crate) fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u64>> {
-    let before = seen.range(..run.start).next_back().filter(|(_, end)| **end >= run.start);
-    let first = before.map_or(run.start, |(start, _)| *start);
-    // Include adjacent runs, so that they merge into one.
-    let old: Vec<Range<u64>> =
-        seen.range(first..=run.end).map(|(start, end)| *start..*end).collect();
-    let new = gaps(run.clone(), old.iter().cloned());
-    if !new.is_empty() {
-        for old in &old {
-            seen.remove(&old.start);
-        }
-        let end = old.last().map_or(run.end, |old| old.end.max(run.end));
-        seen.insert(first, end);
-    }
-    new
 }
 
 /// A cache of values extracted from segments, oldest first. A large merged segment is read one

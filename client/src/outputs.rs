@@ -11,14 +11,14 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use proto::ids::{JobId, TaskIndex};
-use proto::segment::{Output, OutputContent, OutputRef, Section, TaskOutputs};
-use proto::status::{OutputKind, TaskState};
+use proto::segment::{Output, OutputContent, TaskOutputs};
+use proto::status::TaskState;
 
-pub use lineage::Lineage;
-
+pub use self::lineage::Lineage;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::JobSelector;
+use crate::output_paths::{OutputAt, at};
 use crate::sections::Sections;
 
 impl Client {
@@ -78,16 +78,6 @@ impl Client {
     }
 }
 
-/// Returns the path of an output within its task: the file name, or the name of the stream.
-#[must_use]
-pub fn output_path(output: &Output) -> &[u8] {
-    match output.kind {
-        OutputKind::Stdout => b"stdout",
-        OutputKind::Stderr => b"stderr",
-        _ => &output.name,
-    }
-}
-
 /// Returns the length of an output in bytes.
 #[must_use]
 pub fn output_length(output: &Output) -> u64 {
@@ -95,46 +85,6 @@ pub fn output_length(output: &Output) -> u64 {
         OutputContent::Packed(bytes) => bytes.len() as u64,
         OutputContent::File { length, .. } => *length,
     }
-}
-
-/// The output of a task at one path.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OutputAt {
-    /// A file, a stream or a link.
-    One(Output),
-    /// The content of a folder, with names relative to that folder.
-    Folder(Vec<Output>),
-}
-
-fn at(outputs: Vec<Output>, path: &[u8]) -> Option<OutputAt> {
-    if path.is_empty() {
-        return Some(OutputAt::Folder(outputs));
-    }
-    let (mut inside, mut is_folder) = (Vec::new(), false);
-    for mut output in outputs {
-        let Some(rest) = output_path(&output).strip_prefix(path) else {
-            continue;
-        };
-        match rest {
-            [] if output.kind == OutputKind::Folder => is_folder = true,
-            [] => return Some(OutputAt::One(output)),
-            [b'/', name @ ..] => {
-                output.name = name.to_vec();
-                inside.push(output);
-            }
-            _ => {}
-        }
-    }
-    if is_folder || !inside.is_empty() {
-        return Some(OutputAt::Folder(inside));
-    }
-    let kind = match path {
-        b"stdout" => OutputKind::Stdout,
-        b"stderr" => OutputKind::Stderr,
-        _ => return None,
-    };
-    let content = OutputContent::Packed(Vec::new());
-    Some(OutputAt::One(Output { kind, name: Vec::new(), mode: 0, is_cut: false, content }))
 }
 
 /// A reader of outputs, one task at a time.
@@ -163,49 +113,13 @@ impl Outputs<'_> {
     }
 }
 
-/// Returns the outputs of the last attempt of each task in a section for which `counts` returns
-/// true.
-pub(crate) fn accepted(section: &Section<'_>, counts: impl Fn(u64) -> bool) -> Vec<TaskOutputs> {
-    let mut found: Vec<TaskOutputs> = Vec::new();
-    for output in section.outputs() {
-        let task = output.task.0;
-        if !counts(task) {
-            continue;
-        }
-        // Every attempt with an outcome has an entry, even if it wrote nothing.
-        let behind = section.entries.partition_point(|entry| entry.task_index <= task);
-        let entry = behind.checked_sub(1).and_then(|at| section.entries.get(at));
-        if entry.is_none_or(|it| (it.task_index, it.attempt) != (task, output.attempt)) {
-            continue;
-        }
-        match found.last_mut().filter(|last| last.task_index == task) {
-            Some(last) => last.outputs.push(owned_output(&output)),
-            None => found.push(TaskOutputs {
-                task_index: task,
-                attempt: output.attempt,
-                outputs: vec![owned_output(&output)],
-            }),
-        }
-    }
-    found
-}
-
-/// Copies an output out of its segment.
-#[must_use]
-pub fn owned_output(output: &OutputRef<'_>) -> Output {
-    let content = match output.content {
-        Ok(bytes) => OutputContent::Packed(bytes.to_vec()),
-        Err(file) => OutputContent::File { file, length: output.length },
-    };
-    let (kind, mode, is_cut) = (output.kind, output.mode, output.is_cut);
-    Output { kind, name: output.name.to_vec(), mode, is_cut, content }
-}
-
 #[cfg(test)]
 mod tests {
     use proto::segment::{AccountingEntry, NewSection, Segment, encode};
 
     use super::*;
+    use crate::output_paths::{accepted, output_path};
+    use proto::status::OutputKind;
 
     fn output(kind: OutputKind, name: &str, text: &str) -> Output {
         let content = OutputContent::Packed(text.as_bytes().to_vec());

@@ -16,16 +16,16 @@ use node::clock::Clock;
 use proto::ids::{JobId, LogIndex};
 use proto::messages::job::{JobNews, JobWatch};
 use proto::record::encode;
-use proto::segment::TaskOutputs;
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
+pub use self::followed::Arrival;
+use self::followed::Followed;
 use crate::blocking::{Begun, Client};
 use crate::error::ClientError;
 use crate::logic::answers::Answer;
 use crate::logic::jobs::Request;
 use crate::reply::Reply;
-use followed::Followed;
 
 /// The maximum number of open requests. A master holds 32 per client.
 const REQUESTS: usize = 12;
@@ -35,22 +35,11 @@ const REQUESTS: usize = 12;
 const FEW: usize = 4;
 
 const LONG_PATIENCE: Duration = Duration::from_secs(2);
+
 const SHORT_PATIENCE: Duration = Duration::from_millis(50);
 
 /// The time without a reply after which the reader probes the masters.
 const SILENCE: Duration = Duration::from_secs(3);
-
-/// Consecutive tasks that have ended, or whose job has ended without them.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Arrival {
-    /// The job.
-    pub job: JobId,
-    /// The tasks.
-    pub tasks: Range<u64>,
-    /// The outputs of the tasks that have any. See [`Client::outcomes`] for how each task ended.
-    pub outputs: Vec<TaskOutputs>,
-}
 
 /// A reader of task results. One thread calls [`Results::next`], and any thread may add jobs
 /// meanwhile.

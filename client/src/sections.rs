@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use node::logic::ranges::gaps;
 use proto::ids::{FileId, JobId};
 use proto::limits::{SEGMENT_BYTES, SEGMENT_INDEX_BYTES};
 use proto::segment::{
@@ -22,8 +23,7 @@ use proto::segment::{
 
 use crate::blocking::{Begun, Client};
 use crate::error::ClientError;
-use crate::listed::add;
-use crate::outputs::accepted;
+use crate::output_paths::accepted;
 
 /// The number of segments, or sections of a large segment, to prefetch. They take up to 16 MiB.
 const AHEAD: usize = 4;
@@ -337,6 +337,24 @@ pub(crate) fn begin_section(
         return Err(SegmentError::Section { position: 0 }.into());
     }
     Ok(client.begin_get(file, range, SEGMENT_BYTES as u64))
+}
+
+/// Adds a run to a set of runs and returns the parts that are new.
+pub(crate) fn add(seen: &mut BTreeMap<u64, u64>, run: Range<u64>) -> Vec<Range<u64>> {
+    let before = seen.range(..run.start).next_back().filter(|(_, end)| **end >= run.start);
+    let first = before.map_or(run.start, |(start, _)| *start);
+    // Include adjacent runs, so that they merge into one.
+    let old: Vec<Range<u64>> =
+        seen.range(first..=run.end).map(|(start, end)| *start..*end).collect();
+    let new = gaps(run.clone(), old.iter().cloned());
+    if !new.is_empty() {
+        for old in &old {
+            seen.remove(&old.start);
+        }
+        let end = old.last().map_or(run.end, |old| old.end.max(run.end));
+        seen.insert(first, end);
+    }
+    new
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! and submits the result.
 
 mod draft;
+mod error;
 mod lines;
 mod list;
 mod program;
@@ -27,19 +28,18 @@ use proto::status::RootKind;
 use proto::tree::Folder;
 use proto::wire::WireUuid;
 
+pub use self::draft::{
+    CheckedDraft, Draft, DraftInput, DraftProgram, Extras, InputFrom, Tasks, Work,
+};
+pub use self::error::{DraftError, LinesFrom};
+use self::lines::LineIndex;
+pub use self::program::{check_program, check_script};
+pub use self::survey::{Extent, Survey};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::local::{FileProgress, Stored};
 use crate::logic::jobs::{NotSendable, Submission};
 use crate::tree::{FolderOptions, Resolved, TreeProgress};
-
-pub use draft::{
-    CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks,
-    Work,
-};
-use lines::LineIndex;
-pub use program::{check_program, check_script};
-pub use survey::{Extent, Survey};
 
 /// Generates a UUID for a new job.
 ///

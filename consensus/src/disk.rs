@@ -12,14 +12,15 @@ use node::files::Files;
 use proto::ids::LogIndex;
 use raft::eraftpb::Entry;
 
-use crate::identity::{self, Identity};
-use crate::ids::{BatchId, Term};
-use crate::job::{Batch, Done, HardState, Job};
+use crate::identity;
 use crate::log::{Log, LogError};
+use crate::logic::identity::Identity;
+use crate::logic::ids::{BatchId, Term};
+use crate::logic::job::{Batch, Done, HardState, Job, Recovered};
+use crate::logic::state_machine::StateMachine;
 use crate::logic::{Configuration, MemberInfo, SnapshotHead, image};
 use crate::record::{self, Replay};
 use crate::snapshot::{SnapshotId, Snapshots};
-use crate::state_machine::StateMachine;
 
 /// Batches are combined into one record up to this size. A larger batch gets its own record.
 const RECORD_BYTES: usize = 16 << 20;
@@ -62,31 +63,6 @@ pub enum DiskError {
         /// The underlying error.
         source: io::Error,
     },
-}
-
-/// The state recovered from a member's folder. Pass it to [`crate::Member::new`].
-#[derive(Clone, Debug)]
-pub struct Recovered {
-    pub(crate) identity: Identity,
-    pub(crate) hard: HardState,
-    pub(crate) snapshot: Option<(SnapshotHead, Vec<u8>, std::ops::Range<usize>)>,
-    pub(crate) entries: Vec<Entry>,
-    damaged: Vec<PathBuf>,
-}
-
-impl Recovered {
-    /// Returns the identity stored in the folder.
-    #[must_use]
-    pub fn identity(&self) -> Identity {
-        self.identity
-    }
-
-    /// Returns the damaged snapshots that recovery skipped in favour of an older snapshot and more
-    /// of the log.
-    #[must_use]
-    pub fn damaged_snapshots(&self) -> &[PathBuf] {
-        &self.damaged
-    }
 }
 
 /// The log part of the folder, which must be written in order.

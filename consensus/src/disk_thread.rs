@@ -12,9 +12,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::disk::{Disk, LogDisk, SnapshotDisk, Went, explain};
-use crate::job::{Done, Job, Room};
 use crate::log::LogError;
-use crate::state_machine::StateMachine;
+use crate::logic::job::{Done, Job, Room};
+use crate::logic::state_machine::StateMachine;
 
 /// The interval between checks for free space on a full disk. An estimate: recovery is quick, and
 /// each check costs only one query.

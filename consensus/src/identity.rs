@@ -8,8 +8,8 @@ use std::path::Path;
 
 use proto::ids::ClusterId;
 
-use crate::ids::MemberId;
-use crate::log::LogShape;
+use crate::logic::identity::{Identity, LogShape};
+use crate::logic::ids::MemberId;
 
 pub(crate) const FILE: &str = "identity";
 
@@ -18,17 +18,6 @@ const FORMAT: u64 = 1;
 /// The size of a log file. It holds an estimated few seconds of heavy load, so that files are
 /// rarely created.
 const LOG_FILE_BYTES: u32 = 16 << 20;
-
-/// The fixed identity of a member's folder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// The member.
-    pub member: MemberId,
-    /// The parameters of the log.
-    pub shape: LogShape,
-}
 
 impl Identity {
     /// Creates the identity of a new member. The log's seed is derived from `random`.

@@ -25,24 +25,21 @@
 mod disk;
 mod disk_thread;
 mod identity;
-mod ids;
-mod job;
 mod log;
 mod logic;
 mod record;
 mod snapshot;
-mod state_machine;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{Disk, DiskError, Recovered};
-pub use disk_thread::DiskThread;
-pub use identity::Identity;
-pub use ids::{BatchId, LogTime, MemberId, Term, Ticket, TransferId};
-pub use job::{Batch, Done, Job, Room};
-pub use log::{Log, LogError, LogShape};
-pub use logic::{
+pub use crate::disk::{Disk, DiskError};
+pub use crate::disk_thread::DiskThread;
+pub use crate::log::{Log, LogError};
+pub use crate::logic::identity::{Identity, LogShape};
+pub use crate::logic::ids::{BatchId, LogTime, MemberId, Term, Ticket, TransferId};
+pub use crate::logic::job::{Batch, Done, Job, Recovered, Room};
+pub use crate::logic::state_machine::{Applied, RestoreError, StateMachine};
+pub use crate::logic::{
     Config, Effect, EffectOf, Event, Failure, HaltReason, Member, MemberChange, MemberInfo, Role,
     SnapshotHead, StartError,
 };
-pub use state_machine::{Applied, RestoreError, StateMachine};

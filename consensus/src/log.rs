@@ -26,6 +26,8 @@ use bytemuck::{Pod, Zeroable};
 use node::files::{File, Files, Open, is_full as is_no_room, write_again};
 use proto::ids::LogIndex;
 
+use crate::logic::identity::LogShape;
+
 /// Zeros are written in pieces of this size.
 const ZEROS: usize = 1 << 20;
 
@@ -40,7 +42,9 @@ const SPARE_FILES: usize = 2;
 const ALIGNMENT: usize = 8;
 
 const HEAD: usize = size_of::<Head>();
+
 const PREFIX: &str = "log-";
+
 const UNNAMED: &str = "new-log";
 
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -56,15 +60,6 @@ struct Head {
     /// CRC32C, seeded per file, of the fields above and the content.
     check: u32,
     zero: u32,
-}
-
-/// The fixed parameters of a log, stored in the identity file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogShape {
-    /// A random checksum seed, which makes this log's records invalid in any other log.
-    pub seed: u32,
-    /// The size of each file in bytes. A larger record extends its file.
-    pub file_bytes: u32,
 }
 
 /// An error in opening or writing a log.

@@ -5,7 +5,7 @@
 use bytemuck::{Pod, Zeroable};
 use raft::eraftpb::{Entry, EntryType};
 
-use crate::job::{Batch, HardState};
+use crate::logic::job::{Batch, HardState};
 
 const RESET: u8 = 1;
 
@@ -149,7 +149,7 @@ fn take_entry(rest: &mut &[u8]) -> Result<Entry, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::BatchId;
+    use crate::logic::ids::BatchId;
 
     fn entry(index: u64, term: u64) -> Entry {
         Entry { index, term, data: vec![index as u8; 5].into(), ..Entry::default() }

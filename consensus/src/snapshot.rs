@@ -10,7 +10,7 @@ use std::sync::Arc;
 use node::files::{Files, Open, is_full};
 use proto::ids::LogIndex;
 
-use crate::ids::Term;
+use crate::logic::ids::Term;
 
 /// Snapshots are written in pieces of this size, so that other disk work can interleave.
 const PIECE: usize = 1 << 20;

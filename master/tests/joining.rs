@@ -8,6 +8,7 @@ use master::config::MasterConfig;
 use master::{Config, MasterError};
 use node::clock::Clock;
 use node::config::NodeConfig;
+use node::exposure::Exposure;
 use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, Peer};
 use node::network::Network;
 use node::stop::Stop;
@@ -24,12 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns an unused address, by binding a port that the system chooses and releasing it.
 fn free_address() -> String {
-    let network = Network::bind(
-        identity(1),
-        "tcp://127.0.0.1:*",
-        node::network::Exposure::Loopback,
-        Clock::start(),
-    );
+    let network =
+        Network::bind(identity(1), "tcp://127.0.0.1:*", Exposure::Loopback, Clock::start());
     let network = network.expect("a free port");
     network.bound_address().expect("bound").to_owned()
 }

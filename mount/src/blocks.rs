@@ -16,9 +16,9 @@ use bytes::Bytes;
 use proto::digest::verify;
 
 use crate::cache::Cache;
+use crate::counters::MountCounters;
 use crate::logic::disk::{BlockFile, BlockName, DiskIndex, Place};
 use crate::logic::lru::Lru;
-use crate::mount::MountCounters;
 use crate::origin::{Origin, OriginError};
 use crate::refusal::Refusal;
 use crate::workers::{Begun, Workers};

@@ -19,9 +19,10 @@ use fuser::{
 };
 use proto::limits::NAME_BYTES;
 
+use crate::cache_times::UNCHANGING;
 use crate::logic::inodes::Inode;
 use crate::refusal::Refusal;
-use crate::view::{Entry, Found, Sink, UNCHANGING, View};
+use crate::view::{Entry, Found, Sink, View};
 
 /// The maximum number of outstanding read-ahead requests from the kernel.
 const BACKGROUND: u16 = 64;

@@ -19,7 +19,10 @@
 
 mod blocks;
 mod cache;
+mod cache_times;
+mod counters;
 mod erofs;
+mod error;
 mod files;
 mod fuse;
 mod images;
@@ -34,10 +37,12 @@ mod view;
 mod watchdog;
 mod workers;
 
-pub use cache::CacheError;
-pub use images::{Images, ImagesError, NotShown, TREES, clean_trees};
-pub use logic::inputs::{InputShown, NotShowable};
-pub use mount::{Mount, MountConfig, MountCounters, MountError, THREADS, can_mount};
-pub use mounting::{MountingError, clean};
-pub use overlay::{Overlay, clean_overlays};
-pub use watchdog::{WATCHDOG, Watchdog, watchdog_main};
+pub use crate::cache::CacheError;
+pub use crate::counters::MountCounters;
+pub use crate::error::MountError;
+pub use crate::images::{Images, ImagesError, NotShown, TREES, clean_trees};
+pub use crate::logic::inputs::{InputShown, NotShowable};
+pub use crate::mount::{Mount, MountConfig, THREADS, can_mount};
+pub use crate::mounting::{MountingError, clean};
+pub use crate::overlay::{Overlay, clean_overlays};
+pub use crate::watchdog::{WATCHDOG, Watchdog, watchdog_main};

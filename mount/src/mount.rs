@@ -1,6 +1,5 @@
 //! Starts, owns and ends a mount, for `remuda mount` and for workers.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -11,13 +10,16 @@ use fuser::{INodeNo, Notifier};
 use proto::ids::JobId;
 
 use crate::blocks::Blocks;
-use crate::cache::{Cache, CacheError, CacheLock};
+use crate::cache::{Cache, CacheLock};
+use crate::counters::MountCounters;
+use crate::error::MountError;
 use crate::files::Files;
 use crate::fuse::Connection;
 use crate::images::{Images, ImagesError, clean_trees};
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InputShown, NotShowable};
-use crate::mounting::{self, MountingError, Visible};
+use crate::mounting;
+use crate::mounting::Visible;
 use crate::origin::Origin;
 use crate::serving::Serving;
 use crate::view::View;
@@ -62,29 +64,6 @@ pub struct MountConfig<'a> {
     pub threads: usize,
 }
 
-/// An error in starting a mount.
-#[derive(Debug, thiserror::Error)]
-pub enum MountError {
-    /// Mounting failed because of the folder, the kernel or the user's privileges.
-    #[error(transparent)]
-    Mounting(#[from] MountingError),
-    /// The cache folder cannot be used.
-    #[error(transparent)]
-    Cache(#[from] CacheError),
-    /// The cache would be hidden by the mount.
-    #[error("the cache folder {} lies inside the mount", path.display())]
-    CacheInside {
-        /// The folder.
-        path: PathBuf,
-    },
-    /// The FUSE handshake with the kernel failed.
-    #[error("begin to talk to the kernel")]
-    Session(#[source] io::Error),
-    /// A thread cannot be spawned.
-    #[error("start a thread")]
-    Thread(#[source] io::Error),
-}
-
 /// A mounted file system.
 ///
 /// Dropping it unmounts it. Processes inside keep their access until this process exits, and then
@@ -106,23 +85,6 @@ impl std::fmt::Debug for Mount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mount").field("serving", &self.serving).finish_non_exhaustive()
     }
-}
-
-/// A mount's totals since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MountCounters {
-    /// Blocks fetched from storage.
-    pub fetched: u64,
-    /// Bytes fetched from storage.
-    pub fetched_bytes: u64,
-    /// Whole blocks read from the disk cache.
-    pub from_disk: u64,
-    /// Blocks in the disk cache that were found damaged.
-    pub damaged: u64,
-    /// Blocks that storage did not deliver in time.
-    pub failed: u64,
-    /// The current size of the disk cache in bytes.
-    pub disk_bytes: u64,
 }
 
 impl Mount {
@@ -165,7 +127,7 @@ impl Mount {
     /// [`ImagesError`] if this system does not allow it.
     pub fn mount_trees(&mut self) -> Result<(), ImagesError> {
         let (hidden, folder) = (self.cache.join(IMAGES), self.cache.join(TREES));
-        let images = Arc::new(Images::start(self, &hidden, &folder, None)?);
+        let images = Arc::new(self.start_images(&hidden, &folder, None)?);
         let (end, ended) = channel();
         let lent = Arc::clone(&images);
         let thread = std::thread::Builder::new().name("mount-idle".to_owned());
@@ -245,8 +207,18 @@ impl Mount {
         self.serving.on_end(run);
     }
 
-    pub(crate) fn files(&self) -> &Arc<Files> {
-        self.view.files()
+    /// Starts serving trees as images in `folder`, from a second mount at `hidden`. `readers` is the
+    /// user and group that own them.
+    ///
+    /// # Errors
+    /// [`ImagesError`] if the kernel or this process's privileges do not allow it.
+    pub fn start_images(
+        &self,
+        hidden: &Path,
+        folder: &Path,
+        readers: Option<(u32, u32)>,
+    ) -> Result<Images, ImagesError> {
+        Images::start(self.view.files(), hidden, folder, readers)
     }
 
     /// Returns the totals since the start.

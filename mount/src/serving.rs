@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fuser::{Config, Filesystem, Notifier, Session, SessionACL};
 use node::stop::Stop;
 
-use crate::mount::MountError;
-use crate::mounting::{self, MountingError, Visible};
+use crate::error::MountError;
+use crate::mounting;
+use crate::mounting::{MountingError, Visible};
 
 /// A mounted FUSE connection. Dropping it unmounts it.
 pub(crate) struct Serving {

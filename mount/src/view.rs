@@ -21,7 +21,9 @@ use proto::ids::{BlockId, FileId, JobId};
 use proto::limits::NAME_BYTES;
 use proto::tree::ModificationTime;
 
+use crate::cache_times::{CHANGING, UNCHANGING};
 use crate::files::{Files, Recognised};
+use crate::images::Images;
 use crate::logic::disk::BlockName;
 use crate::logic::inodes::{Inode, Inodes, Origin, Part, PartId, Source};
 use crate::logic::inputs::{InputShown, NotShowable, tree_of};
@@ -30,12 +32,7 @@ use crate::logic::read_ahead::ReadAhead;
 use crate::logic::tree::{FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree, What};
 use crate::origin::OriginError;
 use crate::refusal::Refusal;
-
-/// The time for which the kernel caches immutable entries: a year, effectively forever.
-pub(crate) const UNCHANGING: Duration = Duration::from_secs(365 * 24 * 3_600);
-
-/// The time for which the kernel caches entries that can change.
-const CHANGING: Duration = Duration::from_secs(1);
+use crate::workers::Workers;
 
 /// The reported size of a folder, as on most file systems.
 const FOLDER_BYTES: u64 = 4_096;
@@ -100,7 +97,7 @@ pub(crate) struct View {
     /// The number of retryable read failures in the inputs of each added job.
     failures: Mutex<BTreeMap<JobId, u64>>,
     /// The mounter of trees, if the system supports it.
-    lending: OnceLock<trees::Lending>,
+    lending: OnceLock<Lending>,
     /// The user and group that own all files.
     owner: (u32, u32),
 }
@@ -782,6 +779,12 @@ fn system_time(modified: ModificationTime) -> SystemTime {
     };
     let nanoseconds = Duration::from_nanos(u64::from(modified.nanoseconds));
     whole.and_then(|whole| whole.checked_add(nanoseconds)).unwrap_or(UNIX_EPOCH)
+}
+
+/// The images and threads that mount trees on lookup.
+struct Lending {
+    images: Arc<Images>,
+    workers: Workers,
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@
 use std::thread::{self, JoinHandle};
 
 use node::clock::Clock;
+use node::exposure::Exposure;
 use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, Peer, Sender};
-use node::network::{Exposure, Network};
+use node::network::Network;
 use proto::ids::{ClusterId, Incarnation, NodeId};
 use proto::messages::session::Pong;
 use proto::record::{GENERIC_LENGTH, encode};
@@ -18,7 +19,9 @@ use proto::status::Role;
 use proto::time::Duration;
 
 const LINK: Link = Link(1);
+
 const ROUND_TRIPS: usize = 10_000;
+
 const RUNS: usize = 3;
 
 /// The number of bytes that the sender may queue before it polls.

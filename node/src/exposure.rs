@@ -7,8 +7,6 @@
 // Only the address types are needed, not the sockets of `std::net`.
 use core::net::{IpAddr, Ipv6Addr};
 
-use crate::network::Exposure;
-
 /// The error for an address that a node must not listen on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -55,6 +53,15 @@ fn is_loopback(address: &str) -> bool {
         }
         None => host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()),
     }
+}
+
+/// The addresses on which a node may listen without keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exposure {
+    /// Loopback only.
+    Loopback,
+    /// Any address, because the operator declared the network trusted.
+    Insecure,
 }
 
 #[cfg(test)]

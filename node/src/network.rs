@@ -14,7 +14,8 @@ use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use crate::clock::Clock;
-use crate::exposure::{self, Exposed};
+use crate::exposure;
+use crate::exposure::{Exposed, Exposure};
 use crate::logic::counters::Counters;
 use crate::logic::network::{
     Greeting, Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId,
@@ -32,6 +33,7 @@ const HIGH_WATER_MARK: i32 = 64;
 
 /// The limits on frames and bytes read from one socket before moving to the next.
 const READ_FRAMES: u32 = 64;
+
 const READ_BYTES: usize = 4 << 20;
 
 /// The size from which frames go to libzmq without a copy. Below it, a copy is estimated to be
@@ -41,34 +43,33 @@ const UNCOPIED_BYTES: usize = 1 << 10;
 /// The first delay before retrying a full inbound peer; it doubles up to `LONGEST_RETRY`. The bound
 /// socket does not signal when a peer has room again.
 const FIRST_RETRY: Duration = Duration::from_millis(1);
+
 const LONGEST_RETRY: Duration = Duration::from_millis(50);
 
 /// The time that a closed socket gets to send its remaining frames.
 const LINGER_MS: i32 = 1_000;
+
 const RECONNECT_MS: i32 = 100;
+
 /// The longest reconnect interval, shorter than the time allowed for noticing a failover.
 const RECONNECT_LONGEST_MS: i32 = 1_000;
+
 const HANDSHAKE_MS: i32 = 5_000;
+
 /// The keepalive interval. It only detects half-open connections; heartbeats show that a node
 /// works.
 const KEEPALIVE_S: i32 = 5;
+
 /// The time after which a link that neither accepts nor delivers frames gets a new socket. After a
 /// protocol error, libzmq silently stops reconnecting a socket.
 const STALLED: Duration = Duration::from_secs(10);
+
 /// The maximum links per libzmq context. A context allows 1,023 sockets, including closed ones that
 /// still linger.
 const LINKS_PER_CONTEXT: usize = 512;
+
 /// The listen backlog, sized for the workers that reconnect together after a restart.
 const BACKLOG: i32 = 1_024;
-
-/// The addresses on which a node may listen without keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exposure {
-    /// Loopback only.
-    Loopback,
-    /// Any address, because the operator declared the network trusted.
-    Insecure,
-}
 
 /// An error in setting up a node's network.
 #[derive(Debug, thiserror::Error)]

@@ -11,11 +11,11 @@ use proto::messages::telemetry::{TelemetryAlert, TelemetrySnapshotRequest, Telem
 use proto::record::{RecordError, Records};
 use proto::time::Instant;
 
-use crate::exposure::{self, Exposed};
+use crate::exposure;
+use crate::exposure::{Exposed, Exposure};
 use crate::logic::following::{Following, FollowingEffect};
 use crate::logic::network::{Link, NetworkEffect, NetworkEvent};
 use crate::logic::updates::{AlertLevel, Publications, STATUS_BYTES, Updates};
-use crate::network::Exposure;
 
 /// The number of publications buffered on each side of a connection. It is low because a new status
 /// supersedes older ones and a snapshot recovers alerts.

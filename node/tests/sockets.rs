@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use node::clock::Clock;
+use node::exposure::Exposure;
 use node::logic::backoff::Backoff;
 use node::logic::calls::{CallError, CallPolicy};
 use node::logic::network::{
@@ -17,7 +18,7 @@ use node::logic::network::{
 };
 use node::logic::refusal::Refusal;
 use node::logic::sessions::{Route, Sessions, SocketChange, Source};
-use node::network::{Exposure, Network, NetworkError};
+use node::network::{Network, NetworkError};
 use node::rpc::{RpcClient, RpcError};
 use node::waker::Waker;
 use proto::catalogue::PROTOCOL_VERSION;
@@ -29,7 +30,9 @@ use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
 const LINK: Link = Link(1);
+
 const SERVER: NodeId = NodeId(0x5e);
+
 const CLIENT: NodeId = NodeId(0xc1);
 
 /// The timeout of every wait in these tests, which turns a hang into a failure.
@@ -406,6 +409,7 @@ fn see(event: &NetworkEvent<'_>) -> Option<Seen> {
 
 /// The script has three consecutive connections, each with records of several sizes.
 const CONNECTIONS: u64 = 3;
+
 const QUESTIONS: u64 = 2_000;
 
 fn script(connection: u64, address: &str) -> Vec<NetworkEffect> {

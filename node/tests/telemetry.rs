@@ -3,17 +3,20 @@
 #![expect(clippy::unwrap_used, reason = "a test: what fails is to end it")]
 
 use node::clock::Clock;
+use node::exposure::Exposure;
 use node::logic::following::FollowingEffect;
 use node::logic::network::{Identity, Link};
 use node::logic::updates::{AlertLevel, News, Publications, Update};
-use node::network::{Exposure, Network};
+use node::network::Network;
 use node::pubsub::{Publisher, Subscriber};
 use proto::ids::{ClusterId, Incarnation, NodeId};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 const NODE: NodeId = NodeId(0x1234);
+
 const CLUSTER: ClusterId = ClusterId(0x77);
+
 const LINK: Link = Link(5);
 
 /// The timeout of every wait. No step should take even a second.

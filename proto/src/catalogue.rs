@@ -3,6 +3,8 @@
 //! Message numbers, names and layouts, the C header and `docs/protocol.md` are derived from it. A
 //! message number is never reused.
 
+use crate::layout::{Layout, Message};
+pub use crate::layout::{Numbered, Rule};
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
     BlockQuery, BlockStored, FileRequest, FileResponse, LackingList, LackingQuery, StorageQuery,
@@ -36,40 +38,9 @@ use crate::messages::task::{
 use crate::messages::telemetry::{
     TelemetryAlert, TelemetrySnapshot, TelemetrySnapshotRequest, TelemetryStatus,
 };
-use crate::record::{Layout, Message};
 
 /// The protocol version of this program. A peer with another version is refused at `hello`.
 pub const PROTOCOL_VERSION: u32 = 1;
-
-/// The number and name of a message. Only the catalogue table implements this trait.
-pub trait Numbered {
-    /// Byte 0 of the record.
-    const NUMBER: u8;
-    /// The name of the message in C.
-    const NAME: &'static str;
-}
-
-/// How the masters treat a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
-    /// A query that is answered with one record.
-    Read,
-    /// A query that is answered with any number of records, followed by `list_end`.
-    List,
-    /// A change that goes through the log. A client may repeat it under a new request id.
-    Again,
-    /// A change that goes through the log. A client must check the state before it repeats the
-    /// request.
-    Once,
-}
-
-impl Rule {
-    /// Returns true if the request goes through the log and the masters remember its reply.
-    #[must_use]
-    pub fn is_change(self) -> bool {
-        matches!(self, Rule::Again | Rule::Once)
-    }
-}
 
 /// A request to the masters. Only the catalogue table implements this trait.
 pub trait Question: Message {

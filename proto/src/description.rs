@@ -20,19 +20,18 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::calls::{Calls, PYTHON, RESULT_OUTPUT};
+pub use self::files::NamedFile;
+pub use self::noop::{Noop, NoopOutcome};
+pub use self::options::{
+    After, DEFAULT_GRACE, DEFAULT_UMASK, IN_START_FOLDER, Options, ResultsInput, STDIN_INPUT,
+    Settings, Start, UMASK_VARIABLE, WORKDIR_INPUT,
+};
+pub use self::settings::FullDescription;
+pub use self::validation::{Invalid, is_resource_name};
 use crate::ids::{FileId, JobId, TaskIndex};
 use crate::limits;
 use crate::time::Duration;
-
-pub use calls::{Calls, PYTHON, RESULT_OUTPUT};
-pub use files::NamedFile;
-pub use noop::{Noop, NoopOutcome};
-pub use options::{
-    After, DEFAULT_GRACE, DEFAULT_UMASK, IN_START_FOLDER, Options, ResultsInput, STDIN_INPUT,
-    Start, UMASK_VARIABLE, WORKDIR_INPUT,
-};
-pub use settings::{FullDescription, Settings};
-pub use validation::{Invalid, is_resource_name};
 
 /// The first byte of an encoded description without [`Settings`].
 pub const DESCRIPTION_VERSION: u8 = 5;

@@ -13,6 +13,7 @@ pub mod catalogue;
 pub mod description;
 pub mod digest;
 pub mod ids;
+pub mod layout;
 pub mod limits;
 mod macros;
 pub mod manifest;

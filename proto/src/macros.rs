@@ -69,15 +69,15 @@ macro_rules! message {
         #[repr(C, packed)]
         pub struct $name {
             /// The head of every record.
-            pub header: $crate::record::GenericMessage,
+            pub header: $crate::layout::GenericMessage,
             $($($(#[doc = $gdoc])+ pub $gfield: $gtype,)+)?
             /// Body length, request id, generation, sequence.
-            pub envelope: $crate::record::Envelope,
+            pub envelope: $crate::layout::Envelope,
             $($(#[doc = $doc])+ pub $field: $type,)*
             $($($(#[doc = $ldoc])+ pub $lfield: $ltype,)+)?
         }
 
-        impl $crate::record::Message for $name {
+        impl $crate::layout::Message for $name {
             const TYPE: u8 = <$name as $crate::catalogue::Numbered>::NUMBER;
             const NAME: &'static str = <$name as $crate::catalogue::Numbered>::NAME;
             const MEANING: &'static str = concat!($($meaning),+);

@@ -14,6 +14,7 @@ mod tests;
 
 use std::fmt;
 
+pub use self::draw::Partition;
 use crate::ids::{BlockId, NodeId, RingVersion, StoreId};
 use crate::limits;
 
@@ -29,7 +30,9 @@ pub const CANDIDATE_COUNT: usize = 2;
 
 /// The first byte of an encoded ring.
 const ENCODING_VERSION: u8 = 1;
+
 const HEAD_BYTES: usize = 1 + 8 + 1 + 4;
+
 const MEMBER_BYTES: usize = 16 + 16 + 4 + 4;
 
 /// A storage node of the ring.
@@ -55,10 +58,6 @@ impl From<&crate::messages::node::RingMember> for Member {
         }
     }
 }
-
-/// A partition: all blocks whose UUIDs begin with the same bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Partition(pub u32);
 
 /// The nodes of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

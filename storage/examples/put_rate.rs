@@ -16,11 +16,13 @@ use node::clock::Clock;
 use node::files::{File, Files, Open, RealFiles};
 use proto::digest::Digest;
 use proto::status::BlockKind;
-use storage::disk::{Disk, DiskLimits, Put};
+use storage::disk::{Disk, DiskLimits};
 use storage::disk_thread::{DiskDone, DiskThread, Job};
 use storage::logic::Ticket;
+use storage::logic::writes::Put;
 
 const COUNT: usize = 10_000;
+
 const BYTES: usize = 4096;
 
 /// A wrapper of the real file system that counts syncs.

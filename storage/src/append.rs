@@ -5,10 +5,11 @@ use std::sync::{Arc, PoisonError};
 
 use node::files::{File, Open, is_full};
 
-use crate::disk::{Disk, PutError};
-use crate::index::Place;
+use crate::disk::Disk;
+use crate::logic::writes::PutError;
 use crate::recovery::{Tail, write_table};
-use crate::volume::Batch;
+use crate::reserve::Purpose;
+use crate::volume::{Batch, Place};
 
 /// The largest write buffer that is kept for reuse.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
@@ -18,17 +19,6 @@ const SMALL_WRITE_BYTES: usize = 128 << 10;
 
 /// The maximum number of delete records for damaged blocks in one write.
 const FORGOTTEN_PER_WRITE: usize = 4096;
-
-/// The purpose of a write, which determines how much of the reserve it may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// Takes space for a long time, and may not use the reserve.
-    Put,
-    /// Frees space eventually, and may use half of the reserve.
-    Delete,
-    /// Immediately frees as much space as it takes, and may use all of the reserve.
-    Compact,
-}
 
 impl Disk {
     /// Starts a new volume if the last one is full. Before a put, also refills the reserve.

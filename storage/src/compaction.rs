@@ -14,13 +14,14 @@ use std::io::ErrorKind;
 use node::files::read_all;
 use proto::ids::BlockId;
 
-use crate::append::Purpose;
-use crate::disk::{Disk, PutError};
-use crate::index::{Entry, Place};
-use crate::reader::{Proof, Soundness};
+use crate::disk::{Compaction, Disk};
+use crate::logic::reads::Proof;
+use crate::logic::writes::PutError;
+use crate::reader::Soundness;
 use crate::recovery::remove_unrecorded;
+use crate::reserve::Purpose;
 use crate::table::decode_table;
-use crate::volume::{Batch, Bytes, Check, Draft, Extent, Record, What, scan};
+use crate::volume::{Batch, Bytes, Check, Draft, Entry, Extent, Place, Record, What, scan};
 
 /// The last volume is sealed early for compaction if it has reached 1/N of the volume size and less
 /// than half of it is live.
@@ -29,14 +30,6 @@ const WORTH_SEALING: u64 = 64;
 /// On a full disk, a volume is compacted if at least 1/N of it is dead. That writes at most 16
 /// bytes per byte freed (an estimate).
 const DEAD_PART_OF_NEED: u64 = 16;
-
-/// A volume that is being emptied.
-#[derive(Debug)]
-pub(crate) struct Compaction {
-    volume: u32,
-    /// The records that have not been truncated yet.
-    records: Vec<Record>,
-}
 
 /// The records that one compaction step moves.
 #[derive(Default)]

@@ -20,17 +20,16 @@ use proto::ids::BlockId;
 use proto::limits;
 use proto::status::BlockKind;
 
-use crate::append::Purpose;
-use crate::compaction::Compaction;
-use crate::logic::Ticket;
+pub use crate::logic::reads::{Held, Proof, ReadError};
+use crate::logic::writes::{Put, PutDone, PutError, Stored, Touch};
 use crate::reader::Shared;
-pub use crate::reader::{Block, Held, Proof, ReadError, Reader};
+pub use crate::reader::{Block, Reader};
 pub use crate::recovery::Recovery;
 use crate::recovery::{Start, Tail, list_volumes};
 use crate::removed::Removed;
-use crate::reserve::Reserve;
+use crate::reserve::{Purpose, Reserve};
 use crate::space::Space;
-use crate::volume::{Bytes, Draft};
+use crate::volume::{Bytes, Draft, Record};
 
 /// The maximum bytes written to a volume per sync, which limits the torn tail that a crash can
 /// leave.
@@ -92,75 +91,6 @@ pub struct DiskError {
     operation: &'static str,
     folder: PathBuf,
     source: io::Error,
-}
-
-/// A block to store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Put {
-    /// The ticket that identifies the result.
-    pub ticket: Ticket,
-    /// The block's UUID.
-    pub block: BlockId,
-    /// The block's kind, which is the context of its digest.
-    pub kind: BlockKind,
-    /// The block's stamp. If the block already exists, the higher stamp wins.
-    pub stamp: u64,
-    /// The required number of replicas, or 0 for the cluster's default. If the block already
-    /// exists, the higher number wins.
-    pub replica_count: u8,
-    /// The block's content.
-    pub content: Vec<u8>,
-}
-
-impl Put {
-    /// Returns the touch to apply if the block already exists.
-    fn touch(&self) -> Touch {
-        Touch { block: self.block, stamp: self.stamp, replica_count: self.replica_count }
-    }
-}
-
-/// A request to raise the stamp and replica count of an existing block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Touch {
-    /// The block's UUID.
-    pub block: BlockId,
-    /// The minimum stamp.
-    pub stamp: u64,
-    /// The minimum number of required replicas.
-    pub replica_count: u8,
-}
-
-/// The result of a successful put: the block is durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
-    /// True if the block was already stored.
-    pub was_present: bool,
-}
-
-/// Why a block was not stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PutError {
-    /// The content does not match the block's UUID.
-    #[error("the bytes do not have the digest that the block's UUID says")]
-    WrongDigest,
-    /// The content exceeds the size limit for its kind of block.
-    #[error("the block is larger than blocks of its kind may be")]
-    TooLarge,
-    /// The disk or the index is full.
-    #[error("the disk is full")]
-    DiskFull,
-    /// The disk failed. After a failed sync, the node stores nothing until it restarts.
-    #[error("the disk failed; see the node's log")]
-    Failed,
-}
-
-/// The result of a [`Put`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PutDone {
-    /// The ticket of the put.
-    pub ticket: Ticket,
-    /// `Ok` if the block is durable.
-    pub result: Result<Stored, PutError>,
 }
 
 /// The writing side of the block store. Each data folder has exactly one.
@@ -471,4 +401,12 @@ impl Disk {
         self.has_failed = true;
         PutError::Failed
     }
+}
+
+/// A volume that is being emptied.
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    pub(crate) volume: u32,
+    /// The records that have not been truncated yet.
+    pub(crate) records: Vec<Record>,
 }

@@ -13,8 +13,9 @@ use std::thread::JoinHandle;
 
 use proto::ids::BlockId;
 
-use crate::disk::{Disk, Put, PutDone, PutError, Touch};
+use crate::disk::Disk;
 use crate::logic::Ticket;
+use crate::logic::writes::{Put, PutDone, PutError, Touch};
 
 /// The maximum number of jobs in one group. The rest wait for the next group.
 const GROUP_COUNT: usize = 4096;

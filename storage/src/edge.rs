@@ -11,17 +11,17 @@ use std::sync::Arc;
 use node::logic::network::{NetworkEffect, Peer};
 use proto::digest::verify;
 use proto::ids::{BlockId, ClusterId, RingVersion};
-use proto::limits;
 use proto::manifest::Manifest;
-use proto::mark::{self, MarkPage};
+use proto::mark::MarkPage;
 use proto::messages::file::{BlockContent, BlockPlace, BlockPut, FileResponse};
 use proto::record::{self, Envelope};
 use proto::status::BlockKind;
+use proto::{limits, mark};
 
 use crate::disk::{Block, Held, Proof, ReadError, Reader};
 use crate::disk_thread::{DiskDone, Job};
+use crate::logic::register_changes;
 use crate::logic::{Effect, Event, FileAnswer, Form, Found, Holds, Sifted, Space, Ticket};
-use crate::registers;
 
 /// The number of blocks taken from the index at once when comparing it with a live set.
 const SIFTED_AT_ONCE: usize = 4096;
@@ -376,7 +376,7 @@ pub enum Begun {
     /// A job for the disk thread.
     Disk(Job),
     /// A job for [`crate::registers::store::Store::store`].
-    Registers(registers::Job),
+    Registers(register_changes::Job),
     /// Work for [`Performer::perform`].
     Work(Work),
     /// A cluster to join, for [`node::data_folder::DataFolder`] and the network.

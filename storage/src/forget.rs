@@ -5,9 +5,10 @@ use std::sync::PoisonError;
 
 use proto::ids::BlockId;
 
-use crate::append::Purpose;
-use crate::disk::{Disk, PutError, Touch};
-use crate::index::{Entry, Place};
+use crate::disk::Disk;
+use crate::logic::writes::{PutError, Touch};
+use crate::reserve::Purpose;
+use crate::volume::{Entry, Place};
 
 /// The maximum number of records per write (4 MiB).
 const RECORDS_PER_WRITE: usize = 65_536;

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use node::files::{Files, Open, is_full};
 
-use crate::disk::{Disk, Put, PutError};
+use crate::disk::Disk;
+use crate::logic::writes::{Put, PutError};
 
 impl Disk {
     /// Writes the files of large blocks and makes their content and names durable. A block exists

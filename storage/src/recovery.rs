@@ -13,12 +13,11 @@ use std::sync::{Arc, PoisonError};
 use node::files::{File, Open, read_all, replace, write_again};
 use proto::ids::BlockId;
 
-use crate::index::{Entry, Place};
 use crate::reader::{Shared, own_name};
 use crate::removed::Removed;
 use crate::space::Space;
 use crate::table::{decode_table, encode_table};
-use crate::volume::{Check, Extent, Record, What, scan};
+use crate::volume::{Check, Entry, Extent, Place, Record, What, scan};
 
 /// The findings of recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

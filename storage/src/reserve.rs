@@ -9,8 +9,6 @@ use std::path::Path;
 
 use node::files::{File, Files, Open};
 
-use crate::append::Purpose;
-
 /// The number of zero bytes written at once.
 const STEP_BYTES: u64 = 1 << 20;
 
@@ -73,4 +71,15 @@ impl Reserve {
         self.bytes = kept;
         true
     }
+}
+
+/// The purpose of a write, which determines how much of the reserve it may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Takes space for a long time, and may not use the reserve.
+    Put,
+    /// Frees space eventually, and may use half of the reserve.
+    Delete,
+    /// Immediately frees as much space as it takes, and may use all of the reserve.
+    Compact,
 }

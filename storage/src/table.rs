@@ -153,8 +153,8 @@ mod tests {
     use proto::status::BlockKind;
 
     use super::*;
-    use crate::index::{Entry, NO_TOUCH, Place};
     use crate::volume::What;
+    use crate::volume::{Entry, NO_TOUCH, Place};
 
     fn block(place: Place, replica_count: u8) -> What {
         What::Block(Entry {

@@ -15,13 +15,12 @@ use proto::ids::BlockId;
 use proto::status::BlockKind;
 use proto::wire::WireUuid;
 
-use crate::index::{Entry, NO_TOUCH, Place};
-
 /// The alignment of headers, which lets the scan find the next header after a bad record.
 pub(crate) const ALIGNMENT: u64 = 64;
 
 /// The size of a record header.
 pub(crate) const HEAD_BYTES: u64 = size_of::<Head>() as u64;
+
 const _: () = assert!(HEAD_BYTES == ALIGNMENT);
 
 /// The first four bytes of every header.
@@ -418,4 +417,52 @@ fn next_head(file: &dyn File, volume: u32, from: u64, length: u64) -> io::Result
         at += read as u64;
     }
     Ok(None)
+}
+
+/// The location of a block's content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// In the volume, after the record's header.
+    Inline {
+        /// The offset of the header, in units of [`crate::volume::ALIGNMENT`].
+        offset: u32,
+    },
+    /// In a file of its own.
+    OwnFile {
+        /// The volume whose folder holds the file. The block was first recorded in this volume.
+        folder: u32,
+    },
+}
+
+/// The metadata of a durable block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) kind: BlockKind,
+    /// The required number of replicas, or 0 for the cluster's default.
+    pub(crate) replica_count: u8,
+    /// The volume that holds the block's record.
+    pub(crate) volume: u32,
+    pub(crate) place: Place,
+    /// The block's length in bytes.
+    pub(crate) length: u32,
+    /// The last garbage collection round in which the block was stored or requested.
+    pub(crate) stamp: u64,
+    /// The volume that holds the block's latest touch, or [`NO_TOUCH`] if the block's own record is
+    /// up to date.
+    pub(crate) touched: u32,
+}
+
+/// The value of [`Entry::touched`] for a block without a touch record.
+pub(crate) const NO_TOUCH: u32 = u32::MAX;
+
+impl Entry {
+    /// Returns the size of the block's record in the volume, including padding.
+    pub(crate) fn record_bytes(&self) -> u64 {
+        HEAD_BYTES + content_bytes(self)
+    }
+
+    /// Returns true if both entries have the same location.
+    pub(crate) fn lies_as(&self, other: &Entry) -> bool {
+        self.volume == other.volume && self.place == other.place
+    }
 }

@@ -11,8 +11,8 @@ use proto::time::Duration;
 use storage::logic::{Bounds, StorageLimits, Upkeep};
 
 use crate::network::Weather;
+use crate::plans::Tuning;
 use crate::process::ProcessId;
-use crate::process::member::Tuning;
 use crate::random::{chance, interval, span};
 
 /// The grace period for an unresponsive ring member. It is longer than most faults, but short

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use proto::time::{Duration, Instant};
 
+use crate::delivery::Delivery;
 use crate::disk::SimFiles;
 use crate::faults::Death;
 use crate::process::{Job, Process, Recipe};
-use crate::world::Delivery;
 
 /// A process's monotonic clock, with its own origin and rate.
 #[derive(Clone, Copy, Debug, Default)]

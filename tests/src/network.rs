@@ -10,16 +10,20 @@
 //! ZMTP heartbeats time out first. Frames are opaque bytes here; `Sessions` encodes and decodes the
 //! records in them.
 
+mod events;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fastrand::Rng;
 use proto::time::{Duration, Instant};
 
+pub(crate) use self::events::{Arrival, Room, Source, Step, Weather};
+use self::events::{SocketId, Way};
 use crate::agenda::Agenda;
+use crate::delivery::Delivery;
 use crate::process::ProcessId;
 use crate::random::{chance, span};
 use crate::report::{Happening, Report};
-use crate::world::Delivery;
 
 /// The ZMTP heartbeat timeout, after which a connection is dropped.
 pub(crate) const SILENCE: Duration = Duration::from_secs(6);
@@ -32,64 +36,6 @@ const RETRANSMISSION: (Duration, Duration) = (Duration::from_millis(200), Durati
 
 /// The bandwidth of a link: 1 Gbit/s.
 const BYTES_PER_MICROSECOND: u64 = 125;
-
-/// Identifies a DEALER socket. Reopening a link creates a new socket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SocketId(pub(crate) u64);
-
-/// The origin of a frame, as the receiver's I/O layer would report it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    /// A reply on a link that the receiver opened.
-    Link {
-        /// The number of the link.
-        link: u32,
-        /// The generation of the socket on which the frame arrived.
-        generation: u64,
-    },
-    /// A peer that connected to the receiver.
-    Inbound {
-        /// The peer's ZeroMQ routing id.
-        routing_id: Vec<u8>,
-    },
-}
-
-/// A direction within a socket's connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// From the opener to the listener.
-    Forth,
-    /// From the listener to the opener.
-    Back,
-}
-
-/// An event that the network schedules for itself.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Step {
-    /// A socket tries to connect.
-    Connect(SocketId),
-    /// The first frame of a pipe arrives, unless the pipe's `flow` has changed since.
-    Arrive { socket: SocketId, way: Way, flow: u64 },
-    /// The connection ends, unless a newer one has replaced it.
-    Lose { socket: SocketId, connection: u64 },
-    /// Heartbeats time out on a blocked direction, if the same blockage is still in place.
-    Silence { from: ProcessId, to: ProcessId, blockage: u64 },
-}
-
-/// A frame that reached a process.
-#[derive(Debug)]
-pub(crate) struct Arrival {
-    pub(crate) to: ProcessId,
-    pub(crate) source: Source,
-    pub(crate) frame: Vec<u8>,
-}
-
-/// A notification that a full socket accepts frames again.
-#[derive(Debug)]
-pub(crate) struct Room {
-    pub(crate) to: ProcessId,
-    pub(crate) socket: Source,
-}
 
 /// The notifications that a step produces for processes.
 #[derive(Debug, Default)]
@@ -145,17 +91,6 @@ impl Socket {
     fn in_flight(&self) -> usize {
         self.forth.in_flight.len() + self.back.in_flight.len()
     }
-}
-
-/// The network conditions of a run, drawn from the seed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Weather {
-    /// The minimum latency between two processes.
-    pub(crate) latency: Duration,
-    /// The maximum random latency added to each frame.
-    pub(crate) jitter: Duration,
-    /// The capacity of a pipe, in frames.
-    pub(crate) high_water_mark: usize,
 }
 
 /// All sockets of a run.

@@ -2,33 +2,18 @@
 //!
 //! This module chooses the processes and the jobs. It also lets a scenario drop exactly one record.
 
-use ::client::logic::jobs::Change;
+use client::logic::jobs::Change;
 use fastrand::Rng;
 use proto::description::Noop;
-use proto::ids::{ClusterId, JobId};
+use proto::ids::JobId;
 use proto::limits::BLOCK_BYTES;
 use proto::record::Records;
 use proto::status::RingAction;
 use proto::time::Duration;
 
-use crate::process::files::FileWish;
-use crate::process::jobs::JobPlan;
-use crate::process::rings::Order;
-use crate::process::{Recipe, Start};
+use crate::plans::{FileWish, JobPlan, Order};
+use crate::process::Recipe;
 use crate::random::{chance, span};
-
-/// The cluster that all processes of a run belong to.
-pub(crate) const CLUSTER: ClusterId = ClusterId(0x5e1f);
-
-/// Returns the addresses of `count` masters.
-pub(crate) fn masters(count: usize) -> Vec<String> {
-    (0..count).map(|place| Recipe::Master { place }.address()).collect()
-}
-
-/// Returns the cluster ID stored in the data folder, or zero if the folder is new.
-pub(crate) fn cluster_of(start: &Start<'_>) -> ClusterId {
-    if start.has_folder { CLUSTER } else { ClusterId(0) }
-}
 
 /// Draws the processes of a cluster.
 pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {

@@ -3,7 +3,7 @@
 //! The bugs are injected at the I/O boundary of the simulated processes, in disks and frames. Every
 //! run therefore uses the unchanged production logic, and no other program can contain the bugs.
 
-use crate::runs::World;
+use crate::kind::World;
 
 macro_rules! mistakes {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal $world:ident $broken:literal,)+) => {

@@ -9,36 +9,26 @@
 //! here; see `world` for the simulation of ring changes.
 
 mod caller;
+mod model;
 mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fastrand::Rng;
-use proto::ids::{NodeId, RingVersion, StoreId};
-use proto::register::{part_count, part_of, replicas};
-use proto::ring::{Member, Ring};
-use proto::time::{Duration, Instant};
-
-use crate::linear::{Action, Operation};
-use crate::random::chance;
-use caller::{ClientProcess, Outcome, Wish};
 use client::logic::registers::AskKey;
 use client::logic::rings::RingAnswer;
-use replica::{Replica, Written};
+use fastrand::Rng;
+use proto::ids::NodeId;
+use proto::time::{Duration, Instant};
 
-/// A bug that is injected into all clients of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
-    /// A read skips its write-back.
-    NoWriteBack,
-    /// All clients use the same writer ID, so two writes can have the same tag.
-    ReusedTag,
-    /// A read consults only the replicas that it believes alive, and treats them as a majority.
-    ListOfTheLiving,
-}
+use self::caller::{ClientProcess, Outcome, Wish};
+pub use self::model::Mistake;
+use self::model::{NODES, ring};
+use self::replica::{Replica, Written};
+use crate::linear::{Action, Operation};
+use crate::random::chance;
 
-const NODES: u128 = 5;
 const CLIENTS: usize = 5;
+
 const REGISTERS: u64 = 2;
 
 /// The result of a run.
@@ -292,26 +282,4 @@ impl World {
         let pause = self.micros(1_000..30_000);
         self.later(pause, Happens::Trouble);
     }
-}
-
-fn ring() -> RingAnswer {
-    let member = |n| Member { node: NodeId(n), store: StoreId(n), weight: 1, zone: 0 };
-    let members = (1..=NODES).map(member).collect();
-    let ring = Ring::new(RingVersion(1), 1 << 8, members).expect("a ring");
-    let register_versions = vec![ring.version(); part_count(&ring) as usize];
-    let addresses = (1..=NODES).map(|n| (NodeId(n), format!("node:{n}"))).collect();
-    RingAnswer {
-        ring,
-        older: Vec::new(),
-        replica_count: 2,
-        addresses,
-        machines: BTreeMap::new(),
-        register_versions,
-        sweep_round: 1,
-    }
-}
-
-/// Returns the nodes that hold a register.
-fn replicas_of(ring: &Ring, register: u64) -> Vec<NodeId> {
-    replicas(ring, part_of(register, part_count(ring)))
 }

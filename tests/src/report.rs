@@ -278,3 +278,16 @@ impl fmt::Display for Summary {
         Ok(())
     }
 }
+
+/// The result of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The hash of the trace. Equal seeds give equal hashes.
+    pub trace: u64,
+    /// The number of events in the trace.
+    pub events: u64,
+    /// The event counters.
+    pub report: Report,
+    /// A description of the first violation, if any.
+    pub failure: Option<String>,
+}

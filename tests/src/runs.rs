@@ -7,32 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use crate::kind::World;
 use crate::planted::Planted;
-use crate::report::{Report, Summary};
+use crate::report::{Outcome, Report, Summary};
 use crate::trace::Print;
 use crate::world::World as Simulated;
-
-/// The result of a run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcome {
-    /// The hash of the trace. Equal seeds give equal hashes.
-    pub trace: u64,
-    /// The number of events in the trace.
-    pub events: u64,
-    /// The event counters.
-    pub report: Report,
-    /// A description of the first violation, if any.
-    pub failure: Option<String>,
-}
-
-/// The kind of cluster to simulate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum World {
-    /// A replicated bank of three members with its clients. Tests the masters' log alone.
-    Bank,
-    /// All tiers, running jobs.
-    Pipeline,
-}
 
 impl World {
     /// Both kinds.

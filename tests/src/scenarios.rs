@@ -12,10 +12,11 @@ pub mod takeover;
 use proto::time::{Duration, Instant};
 
 use crate::faults::{Death, Fault, Swarm};
-use crate::pipeline::{self, Loss};
+use crate::pipeline;
+use crate::pipeline::Loss;
 use crate::process::ProcessId;
 use crate::random::{Stream, stream};
-use crate::runs::Outcome;
+use crate::report::Outcome;
 use crate::trace::Print;
 use crate::world::World;
 

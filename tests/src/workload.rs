@@ -4,8 +4,8 @@ use fastrand::Rng;
 use proto::time::Duration;
 
 use crate::bank::{ACCOUNTS, Transfer, WINDOW};
+use crate::plans::Plan;
 use crate::process::Recipe;
-use crate::process::client::Plan;
 
 /// Draws the processes of a cluster.
 pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {

@@ -14,8 +14,8 @@ mod trouble;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::master::logic::cluster::Cluster;
 use fastrand::Rng;
+use master::logic::cluster::Cluster;
 use node::logic::sessions::Route;
 use proto::ids::{Epoch, LogIndex, NodeId, RingVersion};
 use proto::record::Records;
@@ -31,16 +31,16 @@ use crate::checkers::order::Order;
 use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
 use crate::complaints;
+use crate::delivery::{Delivery, Mend};
 use crate::disk::SimFiles;
 use crate::faults::{Fault, Swarm};
 use crate::machine::Machine;
-use crate::network::{Arrival, Network, NotSent, Room, Source, Step};
+use crate::network::{Arrival, Network, NotSent, Room, Source};
 use crate::pipeline::Loss;
 use crate::planted::Planted;
 use crate::process::{Done, Event, Job, Process, ProcessId, Queue, Recipe, Request, name_of};
 use crate::random::{Stream, span, stream};
-use crate::report::{Happening, Report};
-use crate::runs::Outcome;
+use crate::report::{Happening, Outcome, Report};
 use crate::story::{Notes, Plot};
 use crate::trace::{Print, Trace, digest};
 
@@ -62,54 +62,6 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// The number of wake-ups of one process at one instant that counts as a livelock.
 const WAKES_AT_ONCE: u32 = 1_000;
-
-/// A scheduled event.
-#[derive(Debug)]
-pub(crate) enum Delivery {
-    /// A process's deadline may have passed.
-    Wake { process: ProcessId, life: u64 },
-    /// A step of the network is due.
-    Network(Step),
-    /// A frame arrived while the process was paused.
-    Arrived(Arrival),
-    /// A socket became writable while the process was paused.
-    Room(Room),
-    /// A process's disk thread executes its next batch.
-    Work { process: ProcessId, life: u64 },
-    /// A process's disk thread has finished a batch.
-    Worked { process: ProcessId, life: u64, done: Done },
-    /// The next fault is drawn.
-    Trouble,
-    /// A fault begins.
-    Fault(Fault),
-    /// A fault ends.
-    Mend(Mend),
-    /// The phase with faults ends.
-    Heal,
-    /// The world checks whether all work is done.
-    Look,
-}
-
-/// The end of a fault.
-#[derive(Clone, Debug)]
-pub(crate) enum Mend {
-    /// A machine that is down starts its process.
-    Start(ProcessId),
-    /// A process resumes, if it is still in this pause.
-    Continue { process: ProcessId, pause: u64 },
-    /// The connections of a process time out, if it is still in this pause.
-    CutOff { process: ProcessId, pause: u64 },
-    /// A partition heals.
-    Unblock(Vec<(ProcessId, ProcessId)>),
-    /// A direction returns to its normal latency.
-    Link((ProcessId, ProcessId)),
-    /// A direction stops losing frames.
-    Wire((ProcessId, ProcessId)),
-    /// A disk returns to its normal latency.
-    DiskSpeed(ProcessId),
-    /// A disk has free space again.
-    DiskRoom(ProcessId),
-}
 
 /// The progress since the faults ended. Repeated work does not count.
 #[derive(Clone, Copy, Debug, Default)]

@@ -9,43 +9,28 @@
 //! parent cgroup. See `spawn/` for how a process enters a cgroup.
 
 mod crowd;
+mod files;
 mod locate;
 
-use std::collections::BTreeSet;
-
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::ids::NodeId;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-pub use crowd::ProcessLimit;
-pub(crate) use crowd::{Crowd, Crowds};
-use locate::{Version, folder_of};
+pub use self::crowd::ProcessLimit;
+pub(crate) use self::crowd::{Crowd, Crowds};
+use self::files::{clear, entry, kill_all, of_node, remove, set};
+use self::locate::{Version, folder_of};
 
 /// The trial limit that is written to find out whether limits can be set.
 const PROBE_BYTES: u64 = 64 << 20;
 
-/// The number of attempts to remove a cgroup. Each waits up to [`PATIENCE`] for a killed process to
-/// exit.
-const ROUNDS: usize = 50;
-
-const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
-
 /// An upper bound on the size of an allocation whose failure triggers an OOM kill (estimated).
 const NEAR_BYTES: u64 = 256 << 10;
-
-/// The delay before retrying to remove a cgroup that is empty but still busy because its last
-/// process has just left (estimated).
-const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
-
-/// The number of processes killed per batch. Each needs a file descriptor.
-const CHUNK: usize = 128;
 
 impl Version {
     /// Returns the files that set a memory limit, each with its value and whether it is required.
@@ -146,23 +131,6 @@ impl Cgroups {
         let processes = self.crowds.limit();
         self.place.as_ref().map(|place| place.make(limit_bytes, processes)).transpose()
     }
-}
-
-/// Returns the name prefix of a node's cgroups.
-fn of_node(node: NodeId) -> String {
-    let node = node.to_string();
-    format!("remuda-{}-", node.get(..8).unwrap_or(&node))
-}
-
-/// Removes the cgroups that an earlier incarnation left in `folder`, and kills their processes.
-fn clear(folder: &Path, of_node: &str) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_name().as_encoded_bytes().starts_with(of_node.as_bytes()) {
-            remove(&entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 impl Place {
@@ -290,69 +258,6 @@ impl Drop for Cgroup {
                 "the cgroup of a task cannot be removed");
         }
     }
-}
-
-fn set(file: &Path, value: &str) -> io::Result<()> {
-    // No `create`: a missing control file cannot be created.
-    OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
-}
-
-/// Returns the processes in a cgroup, except those that this process cannot see.
-fn processes(cgroup: &Path) -> Vec<Pid> {
-    let text = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-    text.lines().filter_map(|line| line.parse().ok()).filter_map(Pid::from_raw).collect()
-}
-
-/// Kills all processes in a cgroup. Returns a pidfd to wait for one of them, or `None` if the
-/// cgroup was empty.
-fn kill_all(cgroup: &Path) -> Option<OwnedFd> {
-    // Kills all at once with version 2 since Linux 5.14. The next line kills any that remain.
-    let _ = set(&cgroup.join("cgroup.kill"), "1");
-    kill_but(cgroup, None)
-}
-
-/// Like `kill_all`, but spares one process.
-fn kill_but(cgroup: &Path, spared: Option<Pid>) -> Option<OwnedFd> {
-    let mut first = None;
-    for pids in processes(cgroup).chunks(CHUNK) {
-        let open = |&pid: &Pid| Some((pid, pidfd_open(pid, PidfdFlags::empty()).ok()?));
-        let opened: Vec<(Pid, OwnedFd)> = pids.iter().filter_map(open).collect();
-        // The process IDs may have been reused since they were read, so read them again.
-        let number = |pid: Pid| pid.as_raw_nonzero().get();
-        let there: BTreeSet<i32> = processes(cgroup).into_iter().map(number).collect();
-        for (pid, process) in opened {
-            if there.contains(&number(pid)) && Some(pid) != spared {
-                // The process may have exited in the meantime.
-                let _ = pidfd_send_signal(&process, Signal::KILL);
-                first.get_or_insert(process);
-            }
-        }
-    }
-    first
-}
-
-/// Kills the processes in a cgroup and removes it.
-fn remove(cgroup: &Path) -> io::Result<()> {
-    for _ in 0..ROUNDS {
-        match fs::remove_dir(cgroup) {
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            removed => return removed,
-        }
-        // If the wait is interrupted, the next round continues it.
-        let _ = match kill_all(cgroup) {
-            Some(ending) => poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&PATIENCE)),
-            None => poll(&mut [], Some(&PAUSE)),
-        };
-    }
-    fs::remove_dir(cgroup)
-}
-
-/// Returns the value of `key` in a text of `key value` lines, or 0 if the key is missing.
-fn entry(text: &str, key: &str) -> u64 {
-    let mut pairs = text.lines().filter_map(|line| line.split_once(' '));
-    let value = pairs.find_map(|(name, value)| (name == key).then_some(value));
-    value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]

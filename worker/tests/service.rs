@@ -9,8 +9,9 @@ use std::thread::JoinHandle;
 
 use node::clock::Clock;
 use node::config::NodeConfig;
+use node::exposure::Exposure;
 use node::logic::network::{Identity, NetworkEffect, NetworkEvent};
-use node::network::{Exposure, Network};
+use node::network::Network;
 use node::stop::Stop;
 use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::{ClusterId, Incarnation, JobId, NodeId, TaskIndex};
@@ -27,7 +28,9 @@ use proto::wire::{bytes_of, items_of};
 use worker::config::{Config, WorkerConfig};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
+
 const JOB: JobId = JobId(0x70);
+
 const STORAGE: NodeId = NodeId(3);
 
 /// A peer that answers with a script on its own thread until it is dropped.

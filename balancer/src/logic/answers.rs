@@ -12,13 +12,14 @@ use proto::status::{ErrorCode, FeedKind, Order};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
-use super::dealing::Replan;
+use super::balancer::{Balancer, Registering, Replan};
+use super::feed;
 use super::feed::Feed;
 use super::lost::{Fate, Lost};
+use super::ranges::range_of;
 use super::seat::{Renewed, Seat};
 use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
-use super::{Balancer, Registering, feed, range_of};
 
 /// The wait before a balancer registers again after a later incarnation has replaced it.
 const REPLACED_WAIT: Duration = Duration::from_secs(2);

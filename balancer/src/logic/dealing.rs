@@ -12,10 +12,12 @@ use proto::record::{Records, encode};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
+use super::balancer::{Balancer, Replan};
+use super::job_tasks::{JobTasks, Meant};
 use super::near::Locality;
 use super::plan::{JobView, Needs, WorkerView, plan};
-use super::tasks::{JobTasks, Meant, run_of};
-use super::{Balancer, Dealt, Stage};
+use super::tasks::run_of;
+use super::{Dealt, Stage};
 
 /// The maximum number of jobs in one plan, taken by priority and then by age. A worker's prefetch
 /// window only has room for a few.
@@ -31,27 +33,6 @@ enum Only {
     Near,
     /// All tasks.
     All,
-}
-
-/// The workers whose share may have changed since the last plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Replan {
-    /// No worker.
-    Nothing,
-    /// One worker.
-    Worker(NodeId),
-    /// Possibly all workers.
-    Everyone,
-}
-
-impl Replan {
-    pub(super) fn and_worker(self, worker: NodeId) -> Replan {
-        match self {
-            Replan::Nothing => Replan::Worker(worker),
-            Replan::Worker(other) if other == worker => self,
-            _ => Replan::Everyone,
-        }
-    }
 }
 
 impl Balancer {

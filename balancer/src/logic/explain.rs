@@ -8,18 +8,18 @@ use std::fmt;
 use node::logic::explanations::{Room, Why, explain_reply};
 use proto::description::JobDescription;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
-use proto::messages::job::ExplainQuery;
-use proto::messages::job::JobSubmit;
+use proto::messages::job::{ExplainQuery, JobSubmit};
 use proto::record::{Record, RecordError, set_request_id};
 use proto::status::{Reason as WireReason, TaskState};
 use proto::time::{Duration, Instant};
 
+use super::Stage;
+use super::balancer::Balancer;
+use super::job_tasks::{JobTasks, Place};
 use super::near::Locality;
 use super::plan::Needs;
 use super::seat::Seat;
-use super::tasks::{JobTasks, Place};
 use super::workers::Standing;
-use super::{Balancer, Stage};
 
 /// The reason why a task is not finished, as far as a balancer knows.
 #[derive(Clone, Debug, PartialEq, Eq)]

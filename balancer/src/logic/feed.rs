@@ -12,8 +12,9 @@ use proto::record::{Records, encode, set_request_id};
 use proto::time::{Duration, Instant};
 
 use super::amounts::Amounts;
+use super::job_tasks::GrantedJob;
 use super::plan::Needs;
-use super::tasks::{GrantedJob, Tasks};
+use super::tasks::Tasks;
 
 /// How long a pull may stay unanswered if the leader reports that the feed has new items.
 const OVERDUE: Duration = Duration::from_millis(1_000);

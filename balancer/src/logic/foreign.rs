@@ -13,8 +13,7 @@ use proto::ids::JobId;
 use proto::messages::task::TaskRun;
 use proto::status::TaskState;
 
-use super::range_of;
-use super::ranges::Ranges;
+use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
 
 /// Tasks by job and attempt.

@@ -11,7 +11,7 @@ use proto::ids::{Epoch, JobId, NodeId};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{
     LocalityReply, NearRun, TaskFree, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
-    WorkerHeartbeatReply,
+    WorkerHeartbeatReply, WorkerResources,
 };
 use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, Order, TaskState, Verdict};
@@ -19,13 +19,12 @@ use proto::time::Instant;
 use proto::wire::{bytes_of, items_of};
 
 use super::amounts::Amounts;
-use super::dealing::Replan;
+use super::balancer::{Balancer, Replan, refuse};
 use super::near::Locality;
-use super::ranges::Ranges;
+use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
 use super::workers::Heard;
-use super::{Balancer, Dealt, Stage, range_of, refuse};
-use proto::messages::task::WorkerResources;
+use super::{Dealt, Stage};
 
 /// The maximum number of kill orders in one reply (about 64 KiB). The reply to the next heartbeat
 /// carries the rest.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::{JobId, NodeId};
 
-use super::tasks::{JobTasks, Tasks};
+use super::job_tasks::JobTasks;
 
 /// The maximum number of ended jobs whose limit names are remembered.
 const ENDED: usize = 4_096;
@@ -19,7 +19,7 @@ pub(super) struct Limits {
     pub(super) jobs: BTreeSet<JobId>,
     /// For each ended job, its limit names and the number of tasks that each worker has yet to
     /// stop.
-    ending: BTreeMap<JobId, (Vec<String>, BTreeMap<NodeId, u64>)>,
+    pub(super) ending: BTreeMap<JobId, (Vec<String>, BTreeMap<NodeId, u64>)>,
 }
 
 impl Limits {
@@ -45,23 +45,7 @@ impl Limits {
 
 /// The number of tasks that count against each limit name, during one plan.
 #[derive(Debug, Default)]
-pub(super) struct Usage<'a>(BTreeMap<&'a str, u64>);
-
-impl Tasks {
-    /// Counts the tasks under each limit name.
-    pub(super) fn usage(&self) -> Usage<'_> {
-        let mut usage = Usage::default();
-        for job in self.limits.jobs.iter().filter_map(|id| self.jobs.get(id)) {
-            usage.add(job, job.counted());
-        }
-        for (names, busy) in self.limits.ending.values() {
-            for name in names {
-                *usage.0.entry(name).or_default() += busy.values().sum::<u64>();
-            }
-        }
-        usage
-    }
-}
+pub(super) struct Usage<'a>(pub(super) BTreeMap<&'a str, u64>);
 
 impl<'a> Usage<'a> {
     /// Adds `count` tasks to each of the job's limits.
@@ -83,11 +67,5 @@ impl<'a> Usage<'a> {
     /// Returns how many tasks of a job may be dispatched now.
     pub(super) fn room(&self, job: &JobTasks) -> u64 {
         self.tightest(job).map_or(u64::MAX, |(_, most, used)| most.saturating_sub(used))
-    }
-}
-
-impl JobTasks {
-    fn counted(&self) -> u64 {
-        self.busy_count() + self.waiting.doubtful_count()
     }
 }

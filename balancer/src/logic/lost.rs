@@ -14,7 +14,7 @@ use proto::record::{encode, set_request_id};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::ranges::Ranges;
+use super::ranges::{Ranges, range_of};
 
 /// The maximum number of runs in one query (about 64 KiB).
 const RUNS: usize = 1_000;
@@ -116,10 +116,10 @@ impl Lost {
         let mut unfinished = std::collections::BTreeMap::<(JobId, u64), Ranges>::new();
         for run in again {
             let key = (run.job_uuid.into(), run.attempt);
-            unfinished.entry(key).or_default().insert(super::range_of(run));
+            unfinished.entry(key).or_default().insert(range_of(run));
         }
         for run in question.runs {
-            let tasks = super::range_of(&run);
+            let tasks = range_of(&run);
             let of = |piece: std::ops::Range<u64>| TaskRun {
                 first_task: piece.start,
                 task_count: piece.end - piece.start,

@@ -8,13 +8,12 @@ use proto::ids::{Epoch, JobId};
 use proto::time::Instant;
 
 use super::ranges::Ranges;
-use super::tasks::Tasks;
 
 /// The moved ranges of a job.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Moves {
     /// The ranges by move number.
-    ranges: BTreeMap<Epoch, Ranges>,
+    pub(super) ranges: BTreeMap<Epoch, Ranges>,
     /// The tasks that are still in their grace period.
     pub(super) recent: Ranges,
 }
@@ -45,70 +44,23 @@ impl Moves {
 
 /// Moved ranges that were read from the feed together.
 #[derive(Clone, Debug)]
-struct Read {
+pub(super) struct Read {
     /// The end of their grace period.
-    until: Instant,
-    ranges: Vec<(JobId, Range<u64>)>,
+    pub(super) until: Instant,
+    pub(super) ranges: Vec<(JobId, Range<u64>)>,
 }
 
 /// The moved ranges that are still in their grace period.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recent {
-    read: VecDeque<Read>,
+    pub(super) read: VecDeque<Read>,
     /// The ranges that were just read and have no deadline yet.
-    new: Vec<(JobId, Range<u64>)>,
+    pub(super) new: Vec<(JobId, Range<u64>)>,
 }
 
 impl Recent {
     pub(super) fn add(&mut self, job: JobId, range: Range<u64>) {
         self.new.push((job, range));
-    }
-}
-
-impl Tasks {
-    /// Sets the end of the grace period for the moved ranges that were read since the last call.
-    pub fn date_moved(&mut self, until: Instant) {
-        let ranges = std::mem::take(&mut self.recent.new);
-        if !ranges.is_empty() {
-            self.recent.read.push_back(Read { until, ranges });
-        }
-    }
-
-    /// Returns when [`Tasks::end_moved`] next has work to do.
-    #[must_use]
-    pub fn moved_deadline(&self) -> Option<Instant> {
-        self.recent.read.front().map(|read| read.until)
-    }
-
-    /// Ends the grace periods that have expired, and returns true if there were any. A primary asks
-    /// the masters about unlisted tasks before it dispatches them.
-    pub fn end_moved(&mut self, now: Instant, is_primary: bool) -> bool {
-        let mut is_any = false;
-        while let Some(read) = self.recent.read.pop_front_if(|read| now >= read.until) {
-            is_any = true;
-            for (id, range) in read.ranges {
-                self.end_moved_range(id, &range, is_primary);
-                self.note_waiting(id);
-            }
-        }
-        is_any
-    }
-
-    fn end_moved_range(&mut self, id: JobId, range: &Range<u64>, is_primary: bool) {
-        let has_doubt = self.doubt.is_some();
-        let Some(mut dealing) = self.dealing(id) else { return };
-        dealing.job.moves.recent.remove(range.clone());
-        if has_doubt {
-            // An earlier primary of this group may also have dispatched the range.
-            return;
-        }
-        for piece in dealing.job.waiting.take_doubtful(range) {
-            if is_primary {
-                dealing.put_unlisted(&piece);
-            } else {
-                dealing.job.waiting.open(piece);
-            }
-        }
     }
 }
 

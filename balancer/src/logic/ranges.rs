@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use node::logic::ranges::gaps;
+use proto::messages::task::TaskRun;
 
 /// A set of indices, stored as ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,6 +128,11 @@ impl Ranges {
         self.remove(taken.clone());
         (taken.start < taken.end).then_some(taken)
     }
+}
+
+/// Returns the task indices of a run.
+pub(super) fn range_of(run: &TaskRun) -> Range<u64> {
+    run.first_task..run.first_task.saturating_add(run.task_count)
 }
 
 #[cfg(test)]

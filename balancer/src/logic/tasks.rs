@@ -6,81 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
+use proto::ids::{Epoch, JobId, LogIndex, NodeId};
 use proto::messages::task::TaskRun;
 use proto::status::TaskState;
 use proto::time::Instant;
 
 use super::held::{Dealt, HeldIndex, Stage};
-use super::limits::Limits;
-use super::moved::{Moves, Recent};
-use super::near::{Locality, Near};
+use super::job_tasks::{GrantedJob, JobTasks, Meant};
+use super::limits::{Limits, Usage};
+use super::moved::{Read, Recent};
+use super::near::Locality;
 use super::plan::{Needs, WINDOW};
 use super::ranges::Ranges;
-use super::waiting::Waiting;
-
-/// The job data that comes with a grant.
-#[derive(Clone, Copy, Debug)]
-pub struct GrantedJob<'a> {
-    /// The job.
-    pub job: JobId,
-    /// The job's `job_submit` record.
-    pub record: &'a [u8],
-    /// The number of tasks in the job.
-    pub task_count: u64,
-    /// The priority. Jobs with higher values are dispatched first.
-    pub priority: i32,
-    /// True if the job is held: none of its tasks is dispatched until it is released.
-    pub is_held: bool,
-    /// The needs of one task.
-    pub needs: Needs,
-    /// True if the tasks read inputs from storage or use registers.
-    pub has_inputs: bool,
-    /// The minimum epoch for attempts of a range that moved here from another group. 0 if the range
-    /// did not move.
-    pub move_number: Epoch,
-    /// The job's `--at-most` limits.
-    pub at_most: &'a [(String, u64)],
-}
-
-/// The state of a job that has tasks granted to this group.
-#[derive(Clone, Debug)]
-pub struct JobTasks {
-    /// The `job_submit` record.
-    pub record: Vec<u8>,
-    /// The number of tasks in the job, including those of other groups.
-    pub task_count: u64,
-    /// The log index of the job's first grant. Among jobs of equal priority, older ones come first.
-    pub index: LogIndex,
-    /// The priority. Jobs with higher values are dispatched first.
-    pub priority: i32,
-    /// True if the job is held: none of its tasks is dispatched until it is released.
-    pub is_held: bool,
-    /// The needs of one task.
-    pub needs: Needs,
-    /// True if the tasks read inputs from storage.
-    has_inputs: bool,
-    /// The locations of the inputs.
-    pub(super) near: Near,
-    /// All granted tasks. Used to ignore a repeated grant.
-    pub(super) granted: Ranges,
-    /// The tasks that wait for dispatch.
-    pub(super) waiting: Waiting,
-    /// The ranges that moved here from another group.
-    pub(super) moves: Moves,
-    /// The dispatched runs that are not settled, by first task.
-    dealt: BTreeMap<u64, Dealt>,
-    /// The number of tasks in `dealt` that occupy or wait for a slot.
-    busy_count: u64,
-    /// The number of the job's last dispatch.
-    served: u64,
-    /// The mean time that a task occupies its slot, in microseconds. `None` until a task has ended.
-    mean_us: Option<f64>,
-    /// The job's `--at-most` limits.
-    pub(super) at_most: Vec<(String, u64)>,
-    /// The workers that cannot access the folder in which the tasks start.
-    pub(super) refused_by: BTreeSet<NodeId>,
-}
 
 /// The placeholder worker for tasks that no worker is known to hold.
 pub(super) const NOBODY: NodeId = NodeId(0);
@@ -88,131 +25,11 @@ pub(super) const NOBODY: NodeId = NodeId(0);
 /// The weight of the newest report in the moving average. About the last ten reports matter.
 const MEAN_WEIGHT: f64 = 0.2;
 
-/// The state of one task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// The task was not granted to this group.
-    Unknown,
-    /// The task waits for dispatch.
-    Waiting,
-    /// The task is dispatched.
-    Dealt(Dealt),
-    /// The task has an outcome.
-    Settled,
-}
-
-impl JobTasks {
-    fn new(job: &GrantedJob<'_>, index: LogIndex) -> JobTasks {
-        JobTasks {
-            record: job.record.to_vec(),
-            task_count: job.task_count,
-            index,
-            priority: job.priority,
-            is_held: job.is_held,
-            needs: job.needs,
-            has_inputs: job.has_inputs,
-            near: Near::default(),
-            granted: Ranges::default(),
-            waiting: Waiting::default(),
-            moves: Moves::default(),
-            dealt: BTreeMap::new(),
-            busy_count: 0,
-            served: 0,
-            mean_us: None,
-            at_most: job.at_most.to_vec(),
-            refused_by: BTreeSet::new(),
-        }
-    }
-
-    /// Returns the number of waiting tasks.
-    #[must_use]
-    pub fn pending_count(&self) -> u64 {
-        self.waiting.count()
-    }
-
-    /// Returns the number of waiting tasks that may be dispatched now, provided that the lease is
-    /// valid and the job is not held.
-    #[must_use]
-    pub fn open_count(&self) -> u64 {
-        self.waiting.open_count()
-    }
-
-    /// Returns true if a task is in doubt: an earlier primary may have dispatched it, and workers
-    /// still have time to list it.
-    #[must_use]
-    pub fn is_doubtful(&self, task: u64) -> bool {
-        self.waiting.is_doubtful(task)
-    }
-
-    /// Returns the number of tasks that occupy or wait for a slot on a worker.
-    #[must_use]
-    pub fn busy_count(&self) -> u64 {
-        self.busy_count
-    }
-
-    /// Returns the number of the job's last dispatch. Later dispatches have higher numbers.
-    #[must_use]
-    pub fn served(&self) -> u64 {
-        self.served
-    }
-
-    /// Returns the mean time that a task occupies its slot, in microseconds.
-    #[must_use]
-    pub fn mean_us(&self) -> Option<f64> {
-        self.mean_us
-    }
-
-    /// Returns the state of a task.
-    #[must_use]
-    pub fn place(&self, task: u64) -> Place {
-        if let Some((_, dealt)) = self.overlaps(&(task..task.saturating_add(1))).first() {
-            return Place::Dealt(*dealt);
-        }
-        match (self.granted.contains(task), self.waiting.contains(task)) {
-            (false, _) => Place::Unknown,
-            (true, true) => Place::Waiting,
-            (true, false) => Place::Settled,
-        }
-    }
-
-    /// Returns the tasks whose input locations should be requested from a worker now.
-    pub(super) fn question(&mut self, now: Instant) -> Option<Range<u64>> {
-        let may_ask = self.has_inputs && !self.is_held;
-        may_ask.then(|| self.near.question(now, &self.waiting, self.task_count)).flatten()
-    }
-
-    /// Takes up to `limit` dispatchable tasks, preferring those with local inputs.
-    fn take_waiting(&mut self, limit: u64, from: Meant) -> Option<(Range<u64>, Locality)> {
-        let (near, waiting) = (&mut self.near, &mut self.waiting);
-        let Meant { machine, is_only_near } = from;
-        let here = near.take_here(machine, waiting, limit).map(|it| (it, Locality::Here));
-        if here.is_some() || is_only_near {
-            return here;
-        }
-        let elsewhere = near.take_elsewhere(waiting, limit).map(|it| (it, Locality::Elsewhere));
-        elsewhere.or_else(|| Some((waiting.take_first(limit)?, Locality::Any)))
-    }
-
-    fn clip(&self, range: &Range<u64>) -> Range<u64> {
-        range.start.min(self.task_count)..range.end.min(self.task_count)
-    }
-
-    /// Returns the parts of dispatched runs that overlap `range`, in order.
-    pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, Dealt)> {
-        let before = self.dealt.range(..range.start).next_back().map(|(&first, _)| first);
-        self.dealt
-            .range(before.unwrap_or(range.start)..range.end.max(range.start))
-            .map(|(&first, dealt)| (first.max(range.start)..dealt.end.min(range.end), *dealt))
-            .filter(|(piece, _)| piece.start < piece.end)
-            .collect()
-    }
-}
-
 /// Mutable access to a job's dispatched runs that keeps the index by worker up to date.
 pub(super) struct Dealing<'a> {
     id: JobId,
     pub(super) job: &'a mut JobTasks,
-    index: &'a mut HeldIndex,
+    pub(super) index: &'a mut HeldIndex,
 }
 
 impl Dealing<'_> {
@@ -278,8 +95,8 @@ impl Dealing<'_> {
 pub struct Tasks {
     pub(super) jobs: BTreeMap<JobId, JobTasks>,
     /// The jobs with dispatchable tasks, ordered by priority and then by age.
-    waiting: BTreeSet<(std::cmp::Reverse<i32>, LogIndex, JobId)>,
-    index: HeldIndex,
+    pub(super) waiting: BTreeSet<(std::cmp::Reverse<i32>, LogIndex, JobId)>,
+    pub(super) index: HeldIndex,
     /// The number of dispatches so far.
     deal_count: u64,
     /// True if a dispatched task was requeued since the last call of `take_requeued`.
@@ -290,15 +107,6 @@ pub struct Tasks {
     pub(super) recent: Recent,
     /// The jobs with `--at-most`.
     pub(super) limits: Limits,
-}
-
-/// The locality preference of a dispatch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Meant {
-    /// The machine whose local tasks are dispatched first.
-    pub(super) machine: MachineId,
-    /// True if only tasks that are local to `machine` may be dispatched.
-    pub(super) is_only_near: bool,
 }
 
 impl Tasks {
@@ -731,5 +539,68 @@ pub(super) fn run_of(job: JobId, tasks: &Range<u64>, attempt: u64) -> TaskRun {
         task_count: tasks.end - tasks.start,
         attempt,
         state: 0,
+    }
+}
+
+impl Tasks {
+    /// Counts the tasks under each limit name.
+    pub(super) fn usage(&self) -> Usage<'_> {
+        let mut usage = Usage::default();
+        for job in self.limits.jobs.iter().filter_map(|id| self.jobs.get(id)) {
+            usage.add(job, job.counted());
+        }
+        for (names, busy) in self.limits.ending.values() {
+            for name in names {
+                *usage.0.entry(name).or_default() += busy.values().sum::<u64>();
+            }
+        }
+        usage
+    }
+}
+
+impl Tasks {
+    /// Sets the end of the grace period for the moved ranges that were read since the last call.
+    pub fn date_moved(&mut self, until: Instant) {
+        let ranges = std::mem::take(&mut self.recent.new);
+        if !ranges.is_empty() {
+            self.recent.read.push_back(Read { until, ranges });
+        }
+    }
+
+    /// Returns when [`Tasks::end_moved`] next has work to do.
+    #[must_use]
+    pub fn moved_deadline(&self) -> Option<Instant> {
+        self.recent.read.front().map(|read| read.until)
+    }
+
+    /// Ends the grace periods that have expired, and returns true if there were any. A primary asks
+    /// the masters about unlisted tasks before it dispatches them.
+    pub fn end_moved(&mut self, now: Instant, is_primary: bool) -> bool {
+        let mut is_any = false;
+        while let Some(read) = self.recent.read.pop_front_if(|read| now >= read.until) {
+            is_any = true;
+            for (id, range) in read.ranges {
+                self.end_moved_range(id, &range, is_primary);
+                self.note_waiting(id);
+            }
+        }
+        is_any
+    }
+
+    fn end_moved_range(&mut self, id: JobId, range: &Range<u64>, is_primary: bool) {
+        let has_doubt = self.doubt.is_some();
+        let Some(mut dealing) = self.dealing(id) else { return };
+        dealing.job.moves.recent.remove(range.clone());
+        if has_doubt {
+            // An earlier primary of this group may also have dispatched the range.
+            return;
+        }
+        for piece in dealing.job.waiting.take_doubtful(range) {
+            if is_primary {
+                dealing.put_unlisted(&piece);
+            } else {
+                dealing.job.waiting.open(piece);
+            }
+        }
     }
 }

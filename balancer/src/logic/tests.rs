@@ -7,20 +7,21 @@ mod model;
 mod scene;
 mod takeover;
 
-use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
-use proto::ids::{JobId, LogIndex};
+use node::logic::network::{NetworkEffect, NetworkEvent, Peer, Sender};
+use proto::ids::{JobId, LogIndex, NodeId, RequestId};
 use proto::messages::node::{FeedPull, LeaseRenew, NodeRegister, RunsLost};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{TaskRecall, WorkerHeartbeat, WorkerHeartbeatReply};
-use proto::record::Message;
+use proto::record::{Message, encode};
 use proto::status::{ErrorCode, Order, TaskState, Verdict};
 use proto::time::Duration;
 
+use self::scene::{Scene, Turn, grant, job_record, run};
 use super::explain::{Explanation, Reason};
 use super::*;
-use scene::{Scene, Turn, grant, job_record, run};
 
 const JOB: JobId = JobId(0x0b);
+
 const OTHER: JobId = JobId(0x0c);
 
 #[test]

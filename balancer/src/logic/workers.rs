@@ -124,7 +124,7 @@ pub(super) struct Workers {
     /// The earliest time at which a worker can time out.
     check_at: Option<Instant>,
     /// The progress of reporting gone workers to the masters.
-    telling: gone::Telling,
+    telling: Telling,
     /// The machine that a worker reported last.
     machine: MachineId,
     /// True if workers have reported different machines.
@@ -508,6 +508,13 @@ impl Worker {
             busy_us,
         }
     }
+}
+
+/// The time of the next report, and the number of gone workers already reported in this round.
+#[derive(Clone, Copy, Debug, Default)]
+struct Telling {
+    due: Instant,
+    told: usize,
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use proto::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::disk;
+use super::report::{Line, Printer, ms};
 use crate::dev;
 use crate::failure::{During, Failure};
 use crate::flags::Bench;
@@ -264,4 +265,11 @@ pub(super) fn resident_memory(pid: u32) -> Result<u64, Failure> {
     let kib = resident.and_then(|rest| rest.trim().trim_end_matches("kB").trim().parse().ok());
     let kib: u64 = kib.ok_or_else(|| Failure::failed(format!("{path} has no VmRSS")))?;
     Ok(kib << 10)
+}
+
+/// Prints the disk's median sync time, which affects every result.
+pub(super) fn print_sync(cluster: &BenchCluster, printer: Printer) -> Result<Duration, Failure> {
+    let sync = disk::sync_p50(cluster.folder())?;
+    printer.line(&Line::new("disk", "fdatasync_p50_ms", ms(sync), "ms"))?;
+    Ok(sync)
 }

@@ -9,7 +9,7 @@ use proto::ids::JobId;
 use super::cluster::{Room, Shape, TheDead};
 use super::idle::{TICKS_PER_S, used};
 use super::noop::new_job;
-use super::{Line, Printer};
+use super::report::{Line, Printer};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 

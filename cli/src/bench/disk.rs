@@ -7,7 +7,7 @@ use std::path::Path;
 use node::clock::Clock;
 use proto::time::Duration;
 
-use super::quantile;
+use super::report::quantile;
 use crate::failure::{During, Failure};
 
 /// The `statfs` types of the in-memory file systems tmpfs and ramfs.

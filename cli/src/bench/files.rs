@@ -14,18 +14,14 @@ use proto::name::Pointer;
 use proto::time::Duration;
 
 use super::cluster::BenchCluster;
-use super::native::{self, Until};
-use super::{Line, Printer, mib, mounted};
+use super::mounted::{LARGE_BYTES, SMALL, small_paths};
+use super::native::Until;
+use super::report::{Line, Printer, mib};
+use super::{mounted, native};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
-/// The size of the large file.
-pub(super) const LARGE_BYTES: u64 = 1 << 30;
-
 const SMALL_BYTES: u64 = 4 << 10;
-
-/// The number of folders of small files, and the number of files in each.
-const SMALL: (usize, usize) = (100, 100);
 
 const SYNCED: &str = "the file system: copy, then fsync";
 
@@ -90,14 +86,6 @@ fn large(
 
 fn remove_file(path: &Path) -> Result<(), Failure> {
     std::fs::remove_file(path).during(|| format!("remove {}", path.display()))
-}
-
-/// Returns the paths of the small files under `folder`.
-pub(super) fn small_paths(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let (folders, files) = SMALL;
-    (0..folders)
-        .flat_map(move |outer| (0..files).map(move |inner| format!("{outer:02}/{inner:02}")))
-        .map(|inner| folder.join(inner))
 }
 
 /// Creates `folder` with the empty subfolders for the small files.

@@ -10,7 +10,7 @@ use proto::time::Duration;
 
 use super::cluster::BenchCluster;
 use super::noop::new_job;
-use super::{Line, Printer};
+use super::report::{Line, Printer};
 use crate::commands::connect::Asked;
 use crate::dev;
 use crate::failure::{During, Failure};

@@ -9,8 +9,8 @@ use proto::time::Duration;
 
 use super::cluster::BenchCluster;
 use super::noop::new_job;
+use super::report::{Line, Printer, ms, quantile};
 use super::turns::in_turns;
-use super::{Line, Printer, ms, quantile};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 

@@ -9,7 +9,8 @@ use proto::description::Array;
 use proto::status::JobState;
 
 use super::cluster::{BenchCluster, Room, Shape, TheDead};
-use super::{Line, Printer, mib, native};
+use super::native;
+use super::report::{Line, Printer, mib};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 

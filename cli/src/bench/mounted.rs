@@ -12,10 +12,9 @@ use proto::ids::JobId;
 use proto::time::Duration;
 
 use super::cluster::BenchCluster;
-use super::files::{LARGE_BYTES, small_paths};
 use super::native;
 use super::noop::new_job;
-use super::{Line, Printer, mib, quantile};
+use super::report::{Line, Printer, mib, quantile};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 
@@ -177,4 +176,18 @@ fn again(
     let limit = per_second(median(|| native::read_each(sources))?);
     let rate = per_second(median(|| native::read_each(shown))?);
     printer.line(&Line::new("files", metric, rate, "files/s").beside(limit, WARM))
+}
+
+/// The size of the large file.
+pub(super) const LARGE_BYTES: u64 = 1 << 30;
+
+/// The number of folders of small files, and the number of files in each.
+pub(super) const SMALL: (usize, usize) = (100, 100);
+
+/// Returns the paths of the small files under `folder`.
+pub(super) fn small_paths(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    let (folders, files) = SMALL;
+    (0..folders)
+        .flat_map(move |outer| (0..files).map(move |inner| format!("{outer:02}/{inner:02}")))
+        .map(|inner| folder.join(inner))
 }

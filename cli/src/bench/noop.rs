@@ -10,8 +10,9 @@ use proto::ids::{JobId, TaskIndex};
 use proto::status::{JobState, TaskState};
 use proto::time::Duration;
 
+use super::accounting;
 use super::cluster::BenchCluster;
-use super::{Line, Printer, accounting};
+use super::report::{Line, Printer, quantile};
 use crate::commands::connect::Asked;
 use crate::commands::jobs::outcomes;
 use crate::failure::{During, Failure};
@@ -35,7 +36,7 @@ pub(super) fn run(cluster: &BenchCluster, flags: &Bench, printer: Printer) -> Re
         times.push(job(cluster, task_count)?);
     }
     times.sort_unstable();
-    let median = super::quantile(&times, 0.5).ok_or_else(|| Failure::usage("--repeat 0"))?;
+    let median = quantile(&times, 0.5).ok_or_else(|| Failure::usage("--repeat 0"))?;
     let rate = task_count as f64 / median.as_secs_f64();
     printer.line(&Line::new("noop", "tasks_per_s", rate, "tasks/s"))
 }

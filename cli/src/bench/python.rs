@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead};
-use super::{Line, Printer, print_sync, speedup};
+use super::cluster::{BenchCluster, Room, Shape, TheDead, print_sync};
+use super::report::{Line, Printer};
+use super::speedup;
 use crate::failure::{During, Failure};
 
 const MEASUREMENTS: &str = include_str!("python.py");
+
 const QUERY_JOB: &str = include_str!("../../../python/examples/query.py");
 
 const CALLS: u64 = 1_000_000;
 
 const POOL: &str = "ProcessPoolExecutor, which stores nothing";
+
 const SMALL: &str = "after 10,000 calls";
 
 /// Runs `remuda bench python`. The largest map makes ten times `calls` calls.

@@ -17,19 +17,13 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
+use self::load::{LOOK, Load, Moment, PATIENCE};
 use super::cluster::BenchCluster;
-use super::{Line, Printer, ms, quantile};
+use super::report::{Line, Printer, ms, quantile};
 use crate::commands::connect::Asked;
 use crate::dev;
 use crate::failure::{During, Failure};
 use crate::flags::Bench;
-use load::{Load, Moment};
-
-/// A timeout that is longer than any recovery.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// The polling interval.
-const LOOK: Duration = Duration::from_millis(2);
 
 /// The pause after a restart. It lets a balancer synchronize with its partner and a worker receive
 /// tasks again.

@@ -6,8 +6,8 @@ use node::clock::Clock;
 use proto::time::Duration;
 
 use super::cluster::BenchCluster;
+use super::report::{Line, Printer, ms, quantile};
 use super::turns::in_turns;
-use super::{Line, Printer, ms, quantile};
 use crate::commands::connect::Asked;
 use crate::failure::Failure;
 
@@ -15,6 +15,7 @@ const ROUNDS: usize = 1_000;
 
 /// The number of concurrent writers, each with its own register.
 const WRITERS: u64 = 16;
+
 const WRITES: u64 = 200;
 
 const VALUE_BYTES: usize = 64;
@@ -23,6 +24,7 @@ const VALUE_BYTES: usize = 64;
 const MAJORITY: usize = 2;
 
 const WRITE_LIMIT: &str = "2 of ZeroMQ's round trips to two peers + 1 fdatasync";
+
 const READ_LIMIT: &str = "1 of ZeroMQ's round trips to two peers";
 
 /// Runs the measurements. `sync` is the disk's median sync time.

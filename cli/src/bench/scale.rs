@@ -3,8 +3,9 @@
 
 use proto::time::Duration;
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead, resident_memory};
-use super::{Line, Printer, mib, ms, noop, print_sync, quantile};
+use super::cluster::{BenchCluster, Room, Shape, TheDead, print_sync, resident_memory};
+use super::noop;
+use super::report::{Line, Printer, mib, ms, quantile};
 use crate::failure::{During, Failure};
 
 /// One job size, with its number of rounds and its metric names.

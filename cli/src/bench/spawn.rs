@@ -7,7 +7,8 @@ use node::clock::Clock;
 use proto::time::Duration;
 
 use super::cluster::{BenchCluster, Shape};
-use super::{Line, Printer, processes};
+use super::processes;
+use super::report::{Line, Printer, quantile};
 use crate::failure::{During, Failure};
 use crate::flags::Bench;
 
@@ -43,7 +44,7 @@ pub(super) fn run(
     }
     let limit = before.max(limit(LIMIT_PROCESSES, shape.slot_count())?);
     times.sort_unstable();
-    let median = super::quantile(&times, 0.5).ok_or_else(|| Failure::usage("--repeat 0"))?;
+    let median = quantile(&times, 0.5).ok_or_else(|| Failure::usage("--repeat 0"))?;
     let rate = task_count as f64 / median.as_secs_f64();
     printer.line(&Line::new("spawn", "tasks_per_s", rate, "tasks/s").beside(limit, LIMIT))
 }

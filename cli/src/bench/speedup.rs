@@ -1,8 +1,9 @@
 //! Measures how a job of sleeping tasks speeds up with more workers. This shows the overhead of
 //! dispatching, starting and reporting tasks.
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead};
-use super::{Line, Printer, print_sync, processes};
+use super::cluster::{BenchCluster, Room, Shape, TheDead, print_sync};
+use super::processes;
+use super::report::{Line, Printer};
 use crate::failure::{During, Failure};
 
 /// The number of tasks per job.

@@ -9,7 +9,7 @@ use proto::time::Duration;
 
 use super::cluster::{BenchCluster, resident_memory};
 use super::noop::new_job;
-use super::{Line, Printer, mib, ms, quantile};
+use super::report::{Line, Printer, mib, ms, quantile};
 use crate::commands::connect::Asked;
 use crate::failure::{During, Failure};
 

@@ -7,7 +7,7 @@ use node::bare;
 use node::clock::Clock;
 use proto::time::Duration;
 
-use super::quantile;
+use super::report::quantile;
 use crate::failure::{During, Failure};
 
 const TURNS: usize = 20;

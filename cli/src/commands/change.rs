@@ -1,11 +1,9 @@
 //! The commands that change a submitted job: `hold`, `release`, `priority` and `forget`.
 
-use client::Client;
-use client::logic::jobs::{Change, JobSelector};
-use proto::ids::JobId;
+use client::logic::jobs::Change;
 
 use super::connect::{Asked, connect};
-use super::jobs::{awaited, selector, show, show_waiting};
+use super::jobs::{awaited, one, selector, show, show_waiting};
 use crate::failure::Failure;
 use crate::flags::{ChangeJob, Forget, Listing, Priority};
 
@@ -38,12 +36,4 @@ fn change(job: &str, change: Change, flags: &Listing) -> Result<(), Failure> {
         return show(&changed, true);
     }
     show_waiting(&changed, &awaited(&client, &changed)?)
-}
-
-/// Resolves a selector to a job UUID.
-pub(super) fn one(client: &Client, job: &JobSelector) -> Result<JobId, Failure> {
-    match job {
-        JobSelector::Id(job) => Ok(*job),
-        text @ JobSelector::Text(_) => Ok(client.status(text.clone()).asked()?.job),
-    }
 }

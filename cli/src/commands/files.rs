@@ -1,28 +1,22 @@
 //! `remuda put`, `get` and `cat`: store and fetch files and folders.
 
-use std::collections::BTreeMap;
-use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use client::logic::transfer::PutReport;
-use client::{Client, FileProgress, FolderOptions, Links, Resolved, Stored};
-use node::stop::Stop;
-use proto::ids::FileId;
+use client::{FolderOptions, Links, Resolved, Stored};
 use proto::name;
 
 use super::connect::{Asked, connect};
+use super::download::{guard_download, is_link, print, refuse_missing_folder, refuse_used, show};
 use super::outputs;
 use super::source::Source;
-use crate::failure::{During, Failure};
+use crate::failure::Failure;
 use crate::flags::{Cat, Get, Put};
 use crate::output;
 use crate::output::progress::Progress;
 use crate::quantity::shown_bytes;
-
-/// Larger files get their own progress bar. This is a rough estimate of one second of transfer.
-const LARGE_BYTES: u64 = 64 << 20;
 
 /// Runs `remuda put`, which prints the stored file's source on standard output.
 pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
@@ -96,13 +90,6 @@ fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
     notes
 }
 
-/// Shows a file's progress if the file is large.
-pub(super) fn show(bar: &mut Option<Progress>, so_far: FileProgress) {
-    if so_far.whole > LARGE_BYTES {
-        bar.get_or_insert_with(|| Progress::bytes(so_far.whole)).show(so_far.done);
-    }
-}
-
 /// Runs `remuda get`.
 pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
@@ -140,55 +127,6 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     }
 }
 
-/// Removes the leftovers of killed downloads next to `to`, and installs a signal handler that
-/// cleans up this download.
-fn guard_download(to: &Path) -> Result<(), Failure> {
-    let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    for path in client::remove_leftovers(folder) {
-        output::note(&format!(
-            "removed {}, the leftover of a download that was killed",
-            path.display()
-        ));
-    }
-    let failed = || "watch for signals".to_owned();
-    node::stop::survive_file_size_limit().during(failed)?;
-    let stop = Stop::on_signals().during(failed)?;
-    let asked = stop.clone();
-    stop.on_request(move || {
-        client::abandon_downloads();
-        Failure::interrupted(&asked).report();
-    });
-    Ok(())
-}
-
-/// Fails if the target path of a folder already exists.
-pub(super) fn refuse_used(to: &Path) -> Result<(), Failure> {
-    if to.symlink_metadata().is_err() {
-        return Ok(());
-    }
-    Err(Failure::usage(format!("{} exists already", to.display()))
-        .hint("name a new folder: remuda get SOURCE TO"))
-}
-
-fn refuse_missing_folder(to: &Path) -> Result<(), Failure> {
-    match to.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() && !folder.is_dir() => {
-            Err(Failure::usage(format!("folder {} does not exist", folder.display())))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Returns the failure for a symbolic link in place of a file.
-pub(super) fn is_link(target: &[u8]) -> Failure {
-    let target = String::from_utf8_lossy(target);
-    Failure::failed(format!(
-        "this is a symbolic link to {target:?}; links in stored folders are not \
-                followed"
-    ))
-    .hint("name what it leads to, or get the whole folder")
-}
-
 /// Runs `remuda cat`.
 pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
@@ -203,24 +141,6 @@ pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
             .hint("list it: remuda ls SOURCE; or fetch it: remuda get SOURCE")),
         Resolved::Link(target) => Err(is_link(&target)),
     }
-}
-
-/// Streams a file to standard output. Pieces that arrive out of order are buffered; the client's
-/// limit on outstanding requests bounds that buffer.
-pub(super) fn print(client: &Client, file: FileId) -> Result<(), Failure> {
-    let mut stdout = std::io::stdout().lock();
-    let mut pieces = client.stream(file, 0..u64::MAX);
-    let mut early: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
-    let mut at = 0;
-    while let Some(piece) = pieces.next_piece().asked()? {
-        early.insert(piece.offset, piece.content);
-        while let Some(content) = early.remove(&at) {
-            stdout.write_all(&content).map_err(|error| Failure::output(&error))?;
-            output::wrote(output::style::Stream::Output, &content);
-            at += content.len() as u64;
-        }
-    }
-    stdout.flush().map_err(|error| Failure::output(&error))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use client::logic::answers::{JobSummary, OutcomeRun};
 use client::logic::jobs::JobSelector;
-use client::{Client, Kept, News};
+use client::{Client, Kept};
 use node::clock::time_of_day;
 use proto::ids::{JobId, LogIndex};
 use proto::status::{Cause, JobState, TaskState};
@@ -14,8 +14,8 @@ use super::progress;
 use crate::failure::Failure;
 use crate::flags::{Cancel, Jobs, OneJob, Status, Tasks};
 use crate::output::human::Table;
-use crate::output::style::{self, Stream};
-use crate::output::{self, json};
+use crate::output::style::Stream;
+use crate::output::{self, json, style};
 use crate::quantity;
 
 /// The number of jobs or outcome runs fetched per request.
@@ -40,11 +40,6 @@ pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
     super::waiting::wait_for(&connect(&flags.place)?, &[selector(&flags.job)])
 }
 
-/// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
-pub(super) fn summary(client: &Client, news: &News) -> Result<JobSummary, Failure> {
-    news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).asked(), Ok)
-}
-
 /// Describes how long a job's results are kept.
 pub(super) fn kept_text(kept: Kept) -> String {
     match kept {
@@ -56,7 +51,7 @@ pub(super) fn kept_text(kept: Kept) -> String {
 /// The JSON form of a job.
 #[derive(Debug, Serialize)]
 struct Shown {
-    job: String,
+    pub(super) job: String,
     name: String,
     state: &'static str,
     tasks: u64,
@@ -123,7 +118,7 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
 #[derive(Debug, Serialize)]
 struct JobWithRetention {
     #[serde(flatten)]
-    job: Shown,
+    pub(super) job: Shown,
     /// The jobs that this job still waits for.
     after: Vec<String>,
     /// The remaining retention time, if it is limited.
@@ -135,7 +130,7 @@ struct JobWithRetention {
 pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let cancel = |text: &String| {
-        let job = super::change::one(&client, &selector(text))?;
+        let job = one(&client, &selector(text))?;
         show(&client.cancel(job).asked()?, flags.listing.json)
     };
     // Cancel the other jobs even if one is unknown.
@@ -330,4 +325,12 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+/// Resolves a selector to a job UUID.
+pub(super) fn one(client: &Client, job: &JobSelector) -> Result<JobId, Failure> {
+    match job {
+        JobSelector::Id(job) => Ok(*job),
+        text @ JobSelector::Text(_) => Ok(client.status(text.clone()).asked()?.job),
+    }
 }

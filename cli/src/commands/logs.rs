@@ -17,8 +17,8 @@ use proto::status::{Cause, JobState, OutputKind, TaskState};
 use proto::time::Duration;
 
 use super::connect::{Asked, connect};
-use super::jobs::{selector, summary};
-use super::waiting::reason;
+use super::jobs::selector;
+use super::waiting::{reason, summary};
 use crate::failure::Failure;
 use crate::flags::Logs;
 use crate::output::style::Stream;

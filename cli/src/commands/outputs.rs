@@ -10,8 +10,9 @@ use proto::status::OutputKind;
 use serde::Serialize;
 
 use super::connect::{Asked, connect};
-use super::entries::{self, ShownEntry};
-use super::files;
+use super::download::{is_link, print, refuse_used, show};
+use super::entries;
+use super::entries::ShownEntry;
 use super::source::{Written, tidy_path};
 use crate::failure::{During, Failure};
 use crate::flags::Put;
@@ -33,7 +34,7 @@ pub(super) fn get(client: &Client, source: &Written, to: &Path) -> Result<(), Fa
 fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Result<(), Failure> {
     let mut bar = Progress::files();
     let Some(task) = source.task else {
-        files::refuse_used(to)?;
+        refuse_used(to)?;
         client.get_job_outputs(job.job, to, &mut |so_far| bar.count(so_far)).asked()?;
         drop(bar);
         note_rest(job);
@@ -49,7 +50,7 @@ fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Resu
     };
     match client.output_at(job.job, task, &source.path).asked()? {
         OutputAt::Folder(outputs) => {
-            files::refuse_used(to)?;
+            refuse_used(to)?;
             client.get_outputs(&outputs, to, &mut |so_far| bar.count(so_far)).asked()?;
             drop(bar);
             outputs.iter().for_each(note_cut);
@@ -68,9 +69,7 @@ fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Resu
 
 fn get_one(client: &Client, output: &Output, to: &Path) -> Result<(), Failure> {
     match &output.content {
-        OutputContent::Packed(target) if output.kind == OutputKind::Link => {
-            Err(files::is_link(target))
-        }
+        OutputContent::Packed(target) if output.kind == OutputKind::Link => Err(is_link(target)),
         // A device such as /dev/stdout must not be replaced.
         OutputContent::Packed(bytes)
             if to.metadata().is_ok_and(|it| !it.is_file()) || to.starts_with("/dev") =>
@@ -79,7 +78,7 @@ fn get_one(client: &Client, output: &Output, to: &Path) -> Result<(), Failure> {
         }
         _ => {
             let mut bar = None;
-            client.get_output(output, to, &mut |so_far| files::show(&mut bar, so_far)).asked()
+            client.get_output(output, to, &mut |so_far| show(&mut bar, so_far)).asked()
         }
     }
 }
@@ -133,10 +132,10 @@ pub(super) fn cat(client: &Client, source: &Written) -> Result<(), Failure> {
             note_cut(&output);
             match &output.content {
                 OutputContent::Packed(target) if output.kind == OutputKind::Link => {
-                    Err(files::is_link(target))
+                    Err(is_link(target))
                 }
                 OutputContent::Packed(bytes) => output::print_bytes(bytes),
-                OutputContent::File { file, .. } => files::print(client, *file),
+                OutputContent::File { file, .. } => print(client, *file),
             }
         }
     }

@@ -16,19 +16,20 @@ mod notes;
 use client::logic::jobs::JobSelector;
 use client::{Client, InputFrom};
 use proto::ids::JobId;
-use proto::status::ErrorCode;
+use proto::status::{ErrorCode, Reason};
 use serde::Serialize;
 
+use self::draft::Planned;
+pub(super) use self::draft::apply_limits;
+use self::needed::Cluster;
 use super::connect::{Asked, failure};
 use super::jobs::seen_state;
+use super::waiting;
 use crate::failure::Failure;
 use crate::flags::Submit;
 use crate::output::progress::Progress;
 use crate::output::{self, json};
 use crate::quantity;
-use draft::Planned;
-pub(super) use draft::apply_limits;
-use needed::Cluster;
 
 /// The JSON form of a submitted job.
 #[derive(Debug, Serialize)]
@@ -79,7 +80,7 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
             false => output::print(&format!("{job}\n"))?,
         }
         planned.notes.iter().for_each(|note| output::note(note));
-        notes::about_cluster(&planned, client, job)?;
+        about_cluster(&planned, client, job)?;
         ids.push(job);
         submitted.push(JobSelector::Id(job));
     }
@@ -123,4 +124,26 @@ fn submit(client: &mut Client, planned: &mut Planned) -> Result<JobId, Failure> 
             Err(error) => return Err(failure(&error)),
         }
     }
+}
+
+/// Prints a note if no worker is large enough for a task, or if a dependency has already failed.
+fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), Failure> {
+    if !planned.flags.wait && !planned.draft.options().after.is_empty() {
+        waiting::note_if_stuck(client, job)?;
+    }
+    let limits = &planned.flags.limits;
+    if limits.cpus.is_none_or(|milli| milli <= 1_000) && limits.mem.is_none() {
+        return Ok(());
+    }
+    let told = client.explained_by_masters(job, None).asked()?.told;
+    if let Some(told) = told.iter().find(|it| it.reason == Reason::TooLarge) {
+        output::note(&format!(
+            "no worker is large enough for these tasks: the largest has {}; they wait \
+                for a larger one (remuda explain {job})",
+            told.text
+        ));
+    } else if told.iter().any(|it| it.reason == Reason::NoWorker) {
+        output::note("the cluster has no worker: the tasks wait for one that is large enough");
+    }
+    Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{Client, Interest};
+use client::{Client, Interest, News};
 use node::clock::Clock;
 use node::stop::Stop;
 use proto::description::{Program, Runtime, Start};
@@ -13,15 +13,16 @@ use proto::status::{Cause, JobState, TaskState};
 use proto::time::Duration;
 
 use super::connect::Asked;
-use super::jobs::summary;
 use crate::failure::{During, Failure};
 use crate::output;
 use crate::output::progress::Progress;
 
 /// The maximum delay in noticing Ctrl-C during a wait.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The pause after each update of the progress bar. A busy job changes with every log entry.
 const BAR_PAUSE: Duration = Duration::from_millis(50);
+
 /// The interval between checks of a job's dependencies.
 const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -195,4 +196,9 @@ fn was_sent_alone(client: &Client, job: JobId) -> bool {
         );
         is_sent && full.options().start == Start::Scratch
     })
+}
+
+/// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
+pub(super) fn summary(client: &Client, news: &News) -> Result<JobSummary, Failure> {
+    news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).asked(), Ok)
 }

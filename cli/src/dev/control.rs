@@ -14,6 +14,7 @@ use proto::time::Duration;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 
 use super::lock;
+use super::lookup::plan_of;
 use super::plan::Planned;
 use super::record::{self, Process};
 use crate::failure::{During, Failure};
@@ -59,7 +60,7 @@ impl Requests {
 
 /// Runs `remuda dev start`, which restarts a dead process of a running cluster.
 pub(crate) fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
-    let plan = super::plan_of(folder)?;
+    let plan = plan_of(folder)?;
     if !plan.processes.iter().any(|planned| planned.name() == name) {
         let names: Vec<String> = plan.processes.iter().map(Planned::name).collect();
         let text = format!("{} has no process {name}", folder.display());

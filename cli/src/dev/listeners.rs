@@ -10,9 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
-use rustix::net::{self, AddressFamily, Ipv4Addr, SocketAddrV4, SocketType};
+use rustix::net;
+use rustix::net::{AddressFamily, Ipv4Addr, SocketAddrV4, SocketType};
 
-use super::make_private;
+use super::files::make_private;
 use crate::failure::{During, Failure};
 
 /// The prefix of a socket folder's path. 16 hexadecimal digits follow it.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use proto::status::Role;
 use serde::{Deserialize, Serialize};
 
+use super::files::replace;
 use super::listeners::Listeners;
 use crate::failure::{During, Failure};
 use crate::flags::DevStart;
@@ -70,7 +71,7 @@ impl Plan {
     pub(crate) fn write(&self, folder: &Path) -> Result<(), Failure> {
         let text = toml::to_string(self).during(|| "write the plan".into())?;
         let head = "# The processes of this local cluster. Written by `remuda dev`\n";
-        super::replace(&folder.join(FILE), &format!("{head}{text}"))
+        replace(&folder.join(FILE), &format!("{head}{text}"))
     }
 
     /// Combines the folder's previous plan with the flags. The new plan's sockets stay reserved

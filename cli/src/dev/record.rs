@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::files::replace;
 use super::supervisor::Change;
 use crate::failure::{During, Failure};
 
@@ -52,7 +53,7 @@ impl Record {
             }
         }
         let text = serde_json::to_string(&self.processes).during(|| "write JSON".into())?;
-        super::replace(&self.path, &text)
+        replace(&self.path, &text)
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use client::find::{Surroundings, common_registry};
 use proto::ids::ClusterId;
 
+use super::files::make_private;
 use crate::failure::{During, Failure};
 
 /// Returns the folder of the links, which clients also search.
@@ -60,7 +61,7 @@ impl Entry {
 
     fn named(registry: &Path, name: &str, folder: &Path) -> Result<Entry, Failure> {
         let failed = || format!("list the cluster in {}", registry.display());
-        super::make_private(registry, 0o022).during(failed)?;
+        make_private(registry, 0o022).during(failed)?;
         remove_ended(registry);
         let link = registry.join(name);
         match std::fs::remove_file(&link) {

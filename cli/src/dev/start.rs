@@ -14,16 +14,17 @@ use proto::status::Role;
 use proto::time::Duration;
 
 use super::control::Requests;
-use super::detach;
+use super::files::replace;
 use super::listeners::Listeners;
-use super::lock::{self, Holder, Lock};
+use super::lock::{Holder, Lock};
+use super::lookup::client_of;
 use super::plan::{Plan, Planned};
 use super::record::Record;
-use super::registry::{self, Entry};
-use super::roster;
+use super::registry::Entry;
 use super::supervisor::{Change, Program, Report, Restart, Starter, Supervisor};
-use crate::commands::cluster::{self, Founding};
-use crate::commands::serve;
+use super::{detach, lock, registry, roster};
+use crate::commands::cluster::Founding;
+use crate::commands::{cluster, serve};
 use crate::failure::{During, Failure};
 use crate::flags::DevStart;
 use crate::identity::identity_of;
@@ -274,7 +275,7 @@ fn write_config(
     let text = toml::to_string(&tables).during(|| "write a configuration".into())?;
     let path = config_of(folder, planned);
     let head = "# Written by `remuda dev` at each start: not to be edited\n";
-    super::replace(&path, &format!("{head}{text}"))?;
+    replace(&path, &format!("{head}{text}"))?;
     Ok(path)
 }
 
@@ -373,7 +374,7 @@ fn announce(made: &Made, told: Told, stop: &Stop) -> Result<(), Failure> {
 /// Waits until the cluster is ready. Returns `None` if a stop is requested first.
 fn wait_until_it_answers(made: &Made, stop: &Stop) -> Result<Option<()>, Failure> {
     let clock = Clock::start();
-    let client = super::client_of(&made.plan, &made.folder, QUESTION_PATIENCE)?;
+    let client = client_of(&made.plan, &made.folder, QUESTION_PATIENCE)?;
     loop {
         let missing = match client.nodes() {
             Ok(nodes) => {

@@ -8,6 +8,7 @@ use proto::time::Duration;
 use serde::Serialize;
 
 use super::lock;
+use super::lookup::{client_of, plan_of};
 use super::plan::{Plan, Planned};
 use super::record::{self, Process};
 use crate::failure::Failure;
@@ -21,12 +22,12 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// One process, as it is printed.
 #[derive(Debug, Serialize)]
 struct Shown {
-    name: String,
+    pub(super) name: String,
     tier: &'static str,
     /// The node UUID, or `None` before the first start.
     node: Option<String>,
     /// The process ID, or `None` if it is not running.
-    pid: Option<u32>,
+    pub(super) pid: Option<u32>,
     address: String,
     telemetry: String,
     /// True if the process leads its tier, or `None` if no master responded.
@@ -37,7 +38,7 @@ struct Shown {
 
 /// Lists the processes of a folder's cluster.
 pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
-    let plan = super::plan_of(folder)?;
+    let plan = plan_of(folder)?;
     let runs = lock::is_held(folder);
     let processes = if runs { record::read(folder) } else { Vec::new() };
     let leaders = if runs { leaders(&plan, folder)? } else { None };
@@ -74,7 +75,7 @@ pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
 
 /// Returns the leading master and the primary balancers, or `None` if no master responds.
 fn leaders(plan: &Plan, folder: &Path) -> Result<Option<Vec<NodeId>>, Failure> {
-    match super::client_of(plan, folder, PATIENCE)?.nodes() {
+    match client_of(plan, folder, PATIENCE)?.nodes() {
         Ok(nodes) => Ok(Some(nodes.iter().filter(|it| it.leads).map(|it| it.node).collect())),
         Err(error) => {
             eprintln!("who leads is not known: {}", node::log::chain(&error));
@@ -90,7 +91,7 @@ pub(crate) fn leader_pid(folder: &Path) -> Result<u32, Failure> {
 
 /// Returns the name and PID of the process that leads a tier.
 pub(crate) fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failure> {
-    let leaders = leaders(&super::plan_of(folder)?, folder)?.unwrap_or_default();
+    let leaders = leaders(&plan_of(folder)?, folder)?.unwrap_or_default();
     for (name, pid) in running(folder, tier)? {
         if leaders.contains(&node(folder, &name)?) {
             return Ok((name, pid));
@@ -101,16 +102,11 @@ pub(crate) fn leading(folder: &Path, tier: Role) -> Result<(String, u32), Failur
 
 /// Returns the names and PIDs of a tier's running processes.
 pub(crate) fn running(folder: &Path, tier: Role) -> Result<Vec<(String, u32)>, Failure> {
-    let plan = super::plan_of(folder)?;
+    let plan = plan_of(folder)?;
     let names: Vec<String> = plan.of(tier).map(Planned::name).collect();
     let processes = record::read(folder).into_iter();
     let is_one = |it: &Process| names.contains(&it.name);
     Ok(processes.filter(is_one).filter_map(|it| Some((it.name, it.pid?))).collect())
-}
-
-/// Returns true if a process is running, according to the supervisor's record.
-pub(crate) fn is_running(folder: &Path, name: &str) -> bool {
-    record::read(folder).iter().any(|it| it.name == name && it.pid.is_some())
 }
 
 /// Returns the node UUID of a process.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::listeners::SocketFolder;
 use super::lock::Holder;
+use super::lookup::plan_of;
 use super::registry;
 use crate::failure::Failure;
 
@@ -17,7 +18,7 @@ pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
     {
         return await_orphan(pid);
     }
-    let plan = super::plan_of(folder)?;
+    let plan = plan_of(folder)?;
     let Some(holder) = Holder::find(folder) else {
         // Remove the sockets that a killed supervisor left behind.
         drop(plan.first_address().and_then(SocketFolder::of));

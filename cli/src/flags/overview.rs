@@ -11,10 +11,6 @@ use clap::{Command, CommandFactory, Error, FromArgMatches};
 use super::Flags;
 use crate::output::style;
 
-/// The version and the commit that it was built from.
-pub(crate) const VERSION: &str =
-    concat!(env!("CARGO_PKG_VERSION"), " (", env!("REMUDA_BUILT_FROM"), ")");
-
 /// All visible commands, grouped by purpose.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Try it", &["dev", "bench"]),

@@ -11,7 +11,7 @@ use proto::wire::items_of;
 use super::TaskEnded;
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::outputs::owned_output;
+use crate::output_paths::owned_output;
 
 /// One attempt of one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::listed::{Listed, Segments};
 use crate::logic::answers::SegmentTasks;
-use crate::outputs::accepted;
+use crate::output_paths::accepted;
 
 /// A reader of the logs of a job's finished tasks.
 #[derive(Debug)]

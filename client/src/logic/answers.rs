@@ -25,7 +25,9 @@ use proto::status::{Cause, JobState, ProgramKind, Role, RootKind, TaskState};
 use proto::time::Duration;
 use proto::wire::{WireUuid, items_of};
 
-use super::explain::{self, read_reply};
+use super::explain;
+use super::explain::read_reply;
+use super::fields::{text, value};
 use super::jobs::{JobSelector, Request};
 use super::rings::{RingAnswer, RingStanding, read_ring, read_ring_status};
 
@@ -440,15 +442,6 @@ impl AnswerReader {
         }
         Ok(None)
     }
-}
-
-pub(super) fn value<T: Message>(field: &'static str) -> RecordError {
-    RecordError::Value { message_type: T::TYPE, field }
-}
-
-pub(super) fn text<T: Message>(bytes: &[u8], field: &'static str) -> Result<String, RecordError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| value::<T>(field))?;
-    Ok(text.to_owned())
 }
 
 fn tasks<T: Message>(first: u64, count: u64) -> Result<Range<u64>, RecordError> {

@@ -9,6 +9,7 @@
 pub mod answers;
 pub mod client;
 pub mod explain;
+mod fields;
 pub mod files;
 pub mod jobs;
 pub mod live;

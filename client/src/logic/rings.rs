@@ -16,7 +16,7 @@ use proto::status::{RingState, RingUse};
 use proto::time::Duration;
 use proto::wire::items_of;
 
-use super::answers::{text, value};
+use super::fields::{text, value};
 
 /// The maximum number of versions in one reply. It covers the undrained versions, twice as many
 /// that are kept for unresponsive nodes, and one for each register shard.

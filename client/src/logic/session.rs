@@ -15,6 +15,7 @@ mod scout;
 #[cfg(test)]
 #[path = "session_tests.rs"]
 mod tests;
+mod timeouts;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,16 +30,11 @@ use proto::record::{Message, encode};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
+use self::call::Pending;
+pub use self::call::{CallFailure, CallId, Ended, NotCalled, Replied};
+pub use self::exchange::Exchange;
+use self::timeouts::{FOR_EVER, PROBE_ATTEMPT};
 use super::jobs::Request;
-use call::Pending;
-pub use call::{CallFailure, CallId, Ended, NotCalled, Replied};
-pub use exchange::Exchange;
-use scout::Scouting;
-
-/// The timeout of one attempt. A killed master sends nothing, so its death costs a client this much
-/// time. Most elections take no longer, so a request that a follower has forwarded is rarely
-/// repeated while in flight.
-const ATTEMPT: Duration = Duration::from_millis(700);
 
 /// The delays between attempts.
 const BACKOFF: Backoff =
@@ -47,15 +43,9 @@ const BACKOFF: Backoff =
 /// The interval between liveness probes while only long polls are in flight.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout of a probe.
-const PROBE_ATTEMPT: Duration = Duration::from_millis(1_500);
-
 /// The idle time after which the client starts a new session. The masters forget a client after an
 /// hour; the margin allows for clock drift.
 const IDLE: Duration = Duration::from_secs(50 * 60);
-
-/// An infinite timeout.
-const FOR_EVER: Duration = Duration(u64::MAX);
 
 /// The maximum number of master addresses to keep.
 const MASTERS: usize = 64;
@@ -544,4 +534,26 @@ fn named(masters: &str) -> Vec<String> {
 fn lines(masters: &[String], addresses: &[String]) -> Vec<String> {
     let others = addresses.iter().filter(|address| !masters.contains(address));
     masters.iter().chain(others).cloned().collect()
+}
+
+/// The state of the second, parallel connection attempt.
+#[derive(Debug)]
+struct Scouting {
+    /// The link that the session does not use.
+    link: Link,
+    /// The time at which to try a second address. `None` if that is unnecessary or already in
+    /// progress.
+    due: Option<Instant>,
+    /// The probe in flight to the second address.
+    probe: Option<RequestId>,
+    /// The number of consecutive addresses whose nodes are alive but know no masters.
+    passed_over: usize,
+    /// True if no address led to a master, so that the next probe is delayed.
+    is_resting: bool,
+}
+
+impl Scouting {
+    fn new(link: Link) -> Scouting {
+        Scouting { link, due: None, probe: None, passed_over: 0, is_resting: false }
+    }
 }

@@ -14,16 +14,17 @@ use proto::ids::JobId;
 use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 
-use super::output_path;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::local::FileProgress;
+use crate::output_paths::output_path;
 use crate::partial::Partial;
 use crate::tree::TreeProgress;
 use crate::tree::get::{Fetching, Finish, fill_new_folder};
 
 /// The mode of an implicit parent folder of an output.
 const FOLDER_MODE: u16 = 0o777;
+
 /// The mode of a stream.
 const STREAM_MODE: u16 = 0o666;
 

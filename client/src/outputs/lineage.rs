@@ -15,12 +15,13 @@ use proto::tree::{Entry, Folder, Node};
 
 use super::get::write;
 use super::tree::TreeWriter;
-use super::{OutputAt, at, output_path};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::jobs::JobSelector;
+use crate::modes::Modes;
+use crate::output_paths::{OutputAt, at, output_path};
 use crate::tree::TreeProgress;
-use crate::tree::get::{Fetching, Finish, Modes, fill_new_folder};
+use crate::tree::get::{Fetching, Finish, fill_new_folder};
 
 /// A job and its retries.
 #[derive(Clone, Debug)]

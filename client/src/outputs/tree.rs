@@ -8,10 +8,10 @@ use proto::segment::{Output, OutputContent, TREE_OUTPUT};
 use proto::status::OutputKind;
 use proto::tree::{Entry, Folder, Node};
 
-use super::output_path;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::transfer::PutReport;
+use crate::output_paths::output_path;
 use crate::tree::{Window, deeper};
 
 /// The maximum number of outputs that one tree expands to. A tree can refer to the same subtree

@@ -8,13 +8,12 @@ use proto::messages::job::{JobNews, WatchedJob};
 use proto::record::Record;
 use proto::segment::{Section, TaskOutputs};
 
-use super::Arrival;
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::listed::{Listed, Segments};
 use crate::logic::answers::{SegmentTasks, read_job};
 use crate::logic::transfer::TransferError;
-use crate::outputs::accepted;
+use crate::output_paths::accepted;
 use crate::reply::unreadable;
 use crate::watch::{Interest, ranges_of, watched};
 
@@ -140,4 +139,16 @@ impl Followed {
         }
         Ok(Some(Arrival { job, tasks, outputs }))
     }
+}
+
+/// Consecutive tasks that have ended, or whose job has ended without them.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Arrival {
+    /// The job.
+    pub job: JobId,
+    /// The tasks.
+    pub tasks: Range<u64>,
+    /// The outputs of the tasks that have any. See [`Client::outcomes`] for how each task ended.
+    pub outputs: Vec<TaskOutputs>,
 }

@@ -18,6 +18,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use super::{SMALL_BYTES, TreeProgress, Window, deeper};
 use crate::blocking::Client;
 use crate::error::ClientError;
+use crate::modes::Modes;
 use crate::partial::Partial;
 
 impl Client {
@@ -80,34 +81,6 @@ fn refuse_used(to: &Path) -> Result<(), ClientError> {
     }
     let there = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
     Err(ClientError::file("make", to, there))
-}
-
-/// The permissions that downloads get.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Modes {
-    /// The stored permissions.
-    Exact,
-    /// The stored permissions minus this umask.
-    Masked(u16),
-    /// Readable by all, and executable by all if the owner may execute it.
-    ReadOnly,
-}
-
-impl Modes {
-    pub(crate) fn of(self, stored: u16) -> u16 {
-        match self {
-            Modes::Exact => stored,
-            Modes::Masked(mask) => stored & !mask,
-            Modes::ReadOnly if stored & 0o100 == 0 => 0o444,
-            Modes::ReadOnly => 0o555,
-        }
-    }
-
-    /// Returns the mode for an entry that was stored without one. [`Modes::of`] is applied
-    /// afterwards.
-    pub(crate) fn unstored(self, full: u16) -> u16 {
-        if self == Modes::Exact { full & !0o022 } else { full }
-    }
 }
 
 /// The final mode and modification time of a file or folder.

@@ -3,7 +3,6 @@
 //! The checks exclude facts that only the cluster knows, such as whether a name exists. See
 //! `upload.rs` for storing.
 
-use std::fs::{File, Metadata};
 use std::path::{Path, PathBuf};
 
 use proto::description::{
@@ -13,7 +12,8 @@ use proto::description::{
 use proto::ids::{FileId, JobId};
 use proto::limits;
 
-use super::lines::{LINES_MAX, LineIndex};
+use super::error::{DraftError, LinesFrom, open_file};
+use super::lines::LineIndex;
 use super::program::{check_program, check_script};
 use super::{list, table};
 use crate::tree::{FolderOptions, Links};
@@ -106,73 +106,6 @@ pub enum Tasks {
     },
     /// One task per line.
     EachLine(LinesFrom),
-}
-
-/// The source of the lines.
-#[derive(Clone, Debug)]
-pub enum LinesFrom {
-    /// A local file.
-    Local(PathBuf),
-    /// Bytes in memory.
-    Memory(Vec<u8>),
-}
-
-/// The reason why a draft is invalid.
-#[derive(Debug, thiserror::Error)]
-pub enum DraftError {
-    /// A local file or folder is missing or unreadable.
-    #[error("the {what} {} cannot be read", path.display())]
-    Unreadable {
-        /// Its role in the job.
-        what: &'static str,
-        /// Its path.
-        path: PathBuf,
-        /// The cause.
-        source: std::io::Error,
-    },
-    /// A local path has the wrong file type.
-    #[error("the {what} {} is {found}", path.display())]
-    OtherKind {
-        /// Its role in the job.
-        what: &'static str,
-        /// The path.
-        path: PathBuf,
-        /// Its actual type, with the article.
-        found: &'static str,
-    },
-    /// An input has `{line}` in its path, but the tasks have no lines.
-    #[error("the input {name:?} is another one for each {{line}}, and the tasks have no lines")]
-    NoLineForInput {
-        /// The input.
-        name: String,
-    },
-    /// The program lacks execute permission.
-    #[error("the program {} is not executable", .0.display())]
-    NotExecutable(PathBuf),
-    /// The program is neither an executable nor a script with `#!`.
-    #[error("the program {} is neither an executable nor begins with #!", .0.display())]
-    NotAProgram(PathBuf),
-    /// The script does not name an interpreter.
-    #[error("the script does not begin with #! and an interpreter")]
-    NoInterpreter,
-    /// The list has no lines.
-    #[error("the file of lines is empty: there would be no task")]
-    NoLines,
-    /// The list has too many lines.
-    #[error("the file of lines has more than {LINES_MAX} lines")]
-    TooManyLines,
-    /// The list cannot be read.
-    #[error("the lines cannot be read")]
-    ReadLines(#[source] std::io::Error),
-    /// The number of tasks is out of range.
-    #[error("a job has 1 to {} tasks, not {count}", limits::TASKS_PER_JOB)]
-    TaskCount {
-        /// The number.
-        count: u64,
-    },
-    /// Settings that no master would accept.
-    #[error(transparent)]
-    Invalid(#[from] Invalid),
 }
 
 /// The parts of a job that a [`Draft`] has no field for.
@@ -399,19 +332,6 @@ impl Draft {
         let inputs = self.inputs.iter().map(input).collect();
         JobDescription { runtime, inputs, lines, array, ..self.settings.clone() }
     }
-}
-
-/// Opens a regular file, following links.
-pub(super) fn open_file(what: &'static str, path: &Path) -> Result<(File, Metadata), DraftError> {
-    let unreadable = |source| DraftError::Unreadable { what, path: path.to_owned(), source };
-    // Check the type first, because opening a pipe would block until it has a writer.
-    let metadata = std::fs::metadata(path).map_err(unreadable)?;
-    if !metadata.is_file() {
-        let found = if metadata.is_dir() { "a folder" } else { "no ordinary file" };
-        return Err(DraftError::OtherKind { what, path: path.to_owned(), found });
-    }
-    let file = File::open(path).map_err(unreadable)?;
-    Ok((file, metadata))
 }
 
 fn check_work(work: &Work) -> Result<Vec<String>, DraftError> {

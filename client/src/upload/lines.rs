@@ -6,10 +6,7 @@
 use std::io::{BufRead, BufReader, Read};
 
 use super::DraftError;
-
-/// The maximum number of lines per job. Their offsets stay in memory until they are stored, and
-/// take 1 GiB at this limit.
-pub(super) const LINES_MAX: u64 = 1 << 27;
+use super::error::LINES_MAX;
 
 /// The start offsets of the lines of a text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

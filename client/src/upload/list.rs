@@ -5,10 +5,11 @@
 
 use std::io::{BufRead, BufReader, Read, Seek};
 
-use node::text::{self, BYTE_ORDER_MARK, NotText};
+use node::text;
+use node::text::{BYTE_ORDER_MARK, NotText};
 use proto::description::Invalid;
 
-use super::draft::{DraftError, LinesFrom, open_file};
+use super::error::{DraftError, LinesFrom, open_file};
 use super::lines::LineIndex;
 
 /// The maximum size of a list or table that is converted in memory.

@@ -5,10 +5,11 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use node::text::{self, BYTE_ORDER_MARK, quoted};
+use node::text;
+use node::text::{BYTE_ORDER_MARK, quoted};
 use proto::description::Invalid;
 
-use super::draft::{DraftError, open_file};
+use super::error::{DraftError, open_file};
 use super::list::not_text;
 
 /// The number of bytes that are read from the start of a program.

@@ -2,14 +2,16 @@
 
 use std::io::Read;
 
-use node::text::{self, NotText};
+use node::text;
+use node::text::NotText;
 use proto::description::Invalid;
 
-use super::draft::{DraftError, LinesFrom};
+use super::error::{DraftError, LinesFrom};
 use super::list::{List, not_text};
 
 /// Placeholders that every job has.
 const RESERVED: [&str; 3] = ["line", "index", "task"];
+
 /// A sentinel row that is appended to the text. An unclosed quote swallows it.
 const END: &[u8] = b"\0";
 

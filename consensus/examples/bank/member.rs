@@ -14,9 +14,10 @@ use consensus::{
 };
 use node::clock::Clock;
 use node::data_folder::DataFolder;
+use node::exposure::Exposure;
 use node::files::{Files, RealFiles};
 use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, Peer};
-use node::network::{Exposure, Network};
+use node::network::Network;
 use proto::ids::ClusterId;
 use proto::messages::raft::RaftMessage;
 use proto::record::{Message, encode};

@@ -4,8 +4,6 @@
 //! machine or the configuration, and then answers the local request, if any. Every state change
 //! depends only on the entry, so that all members make the same change.
 
-use std::ops::Range;
-
 use proto::ids::LogIndex;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
@@ -13,21 +11,13 @@ use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 use super::digests::Mark;
 use super::effect::{Effect, Failure, HaltReason};
 use super::entry::{Kind, Origin, Stamped, Verdict};
+use super::ids::Ticket;
 use super::image::Configuration;
 use super::member::{EffectOf, Member};
 use super::membership::{MemberChange, MemberInfo};
 use super::message::Message;
+use super::state_machine::{Applied, StateMachine};
 use super::storage::size;
-use crate::ids::Ticket;
-use crate::state_machine::{Applied, RestoreError, StateMachine};
-
-/// Restores the state machine from the range `state` of a snapshot's bytes.
-pub(super) fn restore<S: StateMachine>(
-    content: &[u8],
-    state: Range<usize>,
-) -> Result<S, RestoreError> {
-    S::restore(content.get(state).unwrap_or_default())
-}
 
 impl<S: StateMachine> Member<S> {
     pub(super) fn apply(&mut self, entry: &Entry, effects: &mut Vec<EffectOf<S>>) {
@@ -179,7 +169,7 @@ pub(super) fn fenced(bytes: &[u8], term: u64) -> Option<Stamped<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{LogTime, MemberId};
+    use crate::logic::ids::{LogTime, MemberId};
 
     #[test]
     fn a_proposal_of_a_deposed_leader_has_no_effect_in_another_term() {

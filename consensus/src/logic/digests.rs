@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use proto::time::{Duration, Instant};
 
-use crate::ids::MemberId;
+use crate::logic::ids::MemberId;
 
 /// A digest of the state after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use proto::ids::{Incarnation, LogIndex};
 use proto::time::Duration;
 
 use super::membership::{MemberChange, MemberInfo};
-use crate::ids::{MemberId, Term, Ticket};
-use crate::job::{Done, Job};
-use crate::state_machine::RestoreError;
+use crate::logic::ids::{MemberId, Term, Ticket};
+use crate::logic::job::{Done, Job};
+use crate::logic::state_machine::RestoreError;
 
 /// The settings of a member. [`Config::default`] has the production values.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@
 
 use bytemuck::{Pod, Zeroable};
 
-use crate::ids::{LogTime, MemberId, Ticket};
+use crate::logic::ids::{LogTime, MemberId, Ticket};
 
 /// The request that produced an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::effect::Effect;
 use super::member::{EffectOf, Member};
-use crate::ids::MemberId;
-use crate::job::{Job, Room};
-use crate::state_machine::StateMachine;
+use crate::logic::ids::MemberId;
+use crate::logic::job::{Job, Room};
+use crate::logic::state_machine::StateMachine;
 
 impl<S: StateMachine> Member<S> {
     pub(super) fn on_transfer(&mut self, to: Option<MemberId>) {

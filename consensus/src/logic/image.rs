@@ -10,7 +10,7 @@ use proto::ids::LogIndex;
 use raft::eraftpb::{ConfState, SnapshotMetadata};
 
 use super::membership::MemberInfo;
-use crate::ids::{LogTime, MemberId, Term};
+use crate::logic::ids::{LogTime, MemberId, Term};
 
 const MAGIC: [u8; 8] = *b"remusnap";
 const FORMAT: u32 = 1;

@@ -6,7 +6,7 @@
 
 use proto::time::Instant;
 
-use crate::ids::LogTime;
+use crate::logic::ids::LogTime;
 
 /// The clock with which a leader timestamps entries.
 #[derive(Clone, Copy, Debug)]

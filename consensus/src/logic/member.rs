@@ -4,6 +4,7 @@
 //! handling of Raft's output, and `apply` for committed entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use fastrand::Rng;
 use proto::ids::LogIndex;
@@ -12,24 +13,22 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, EntryType, HardState, Message as RaftMessage, MessageType};
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-use super::apply::restore;
 use super::digests::{Digests, Mark};
 use super::effect::{Config, Effect, Event, Failure, HaltReason, Role, StartError};
 use super::entry::{Kind, Stamped};
+use super::identity::Identity;
+use super::ids::{LogTime, MemberId, Term, Ticket, TransferId};
 use super::image::{Configuration, SnapshotHead};
+use super::job::{Done, Recovered, Room};
 use super::log_clock::LogClock;
 use super::membership::MemberInfo;
 use super::message::{Answer, Message, Reception};
+use super::outstanding::Outstanding;
 use super::pending::Pending;
 use super::reads::Reads;
-use super::ready::Outstanding;
+use super::state_machine::{RestoreError, StateMachine};
 use super::storage::Storage;
 use super::transfer::{Receiving, Sending, SnapshotPlace};
-use crate::disk::Recovered;
-use crate::identity::Identity;
-use crate::ids::{LogTime, MemberId, Term, Ticket, TransferId};
-use crate::job::{Done, Room};
-use crate::state_machine::StateMachine;
 
 /// Raft sends at most this many bytes of entries in one message.
 pub(super) const APPEND_BYTES: u64 = 1 << 20;
@@ -776,4 +775,12 @@ fn is_expected(message: &RaftMessage) -> bool {
         | MessageType::MsgCheckQuorum
         | MessageType::MsgTransferLeader => false,
     }
+}
+
+/// Restores the state machine from the range `state` of a snapshot's bytes.
+pub(super) fn restore<S: StateMachine>(
+    content: &[u8],
+    state: Range<usize>,
+) -> Result<S, RestoreError> {
+    S::restore(content.get(state).unwrap_or_default())
 }

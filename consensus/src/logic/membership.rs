@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 
-use crate::ids::MemberId;
+use crate::logic::ids::MemberId;
 
 /// The maximum number of members in each list of a change. A generous limit on untrusted input.
 const NAMED_MAX: usize = 64;

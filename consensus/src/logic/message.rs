@@ -6,7 +6,7 @@ use bytemuck::{Pod, Zeroable};
 
 use super::effect::Failure;
 use super::membership::MemberChange;
-use crate::ids::{Ticket, TransferId};
+use crate::logic::ids::{Ticket, TransferId};
 
 const RAFT: u8 = 1;
 const FORWARD: u8 = 2;
@@ -239,7 +239,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::ids::MemberId;
+    use crate::logic::ids::MemberId;
 
     #[test]
     fn messages_round_trip() {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use proto::time::Instant;
 
-use crate::ids::Ticket;
+use crate::logic::ids::Ticket;
 
 #[derive(Clone, Copy, Debug)]
 struct Waiting {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use proto::time::{Duration, Instant};
 
-use crate::ids::{MemberId, Ticket};
+use crate::logic::ids::{MemberId, Ticket};
 
 /// The time after which a round is retried: an estimate of several round trips within one site.
 const RETRY: Duration = Duration::from_millis(200);

@@ -20,61 +20,27 @@
 use std::collections::VecDeque;
 
 use proto::ids::LogIndex;
-use proto::time::Instant;
 use protobuf::Message as _;
 use raft::eraftpb::{Message as RaftMessage, MessageType};
 use raft::{Ready, SnapshotStatus};
 
-use super::apply::restore;
 use super::effect::{Effect, HaltReason};
-use super::image::{self, SnapshotHead};
-use super::member::{APPEND_BYTES, EffectOf, Member};
+use super::ids::{BatchId, MemberId, Term, Ticket, TransferId};
+use super::image;
+use super::image::SnapshotHead;
+use super::job::{Batch, HardState, Job, Room};
+use super::member::{APPEND_BYTES, EffectOf, Member, restore};
 use super::message::{Message, Reception};
+use super::outstanding::Outstanding;
+use super::state_machine::StateMachine;
 use super::storage::size;
 use super::transfer::{Receiving, Sending, SnapshotPlace};
-use crate::ids::{BatchId, MemberId, Term, Ticket, TransferId};
-use crate::job::{Batch, HardState, Job, Room};
-use crate::state_machine::StateMachine;
 
 /// The maximum number of batches that wait for the disk. Further output stays in Raft.
 const OUTSTANDING_MAX: usize = 1024;
 
-/// The maximum number of messages that wait for one batch. Beyond that, the oldest are dropped, and
-/// the peer retries as it does after a lost message.
-const MESSAGES_MAX: usize = 4096;
-
 /// Bytes of applied entries after which a snapshot is taken if disk space is low.
 const TIGHT_BYTES: usize = 1 << 20;
-
-/// Raft output that waits for a batch to become durable.
-///
-/// A `Ready` with nothing to persist is merged into the previous batch's entry. The number of
-/// entries is therefore bounded by the number of batches, however slow the disk is.
-#[derive(Debug)]
-pub(super) struct Outstanding {
-    /// The number of the last `Ready` in this entry.
-    pub(super) number: u64,
-    /// The batch that must become durable.
-    batch: BatchId,
-    /// The term that the batch records.
-    term: u64,
-    /// The time at which the first `Ready` was taken.
-    pub(super) since: Instant,
-    /// The messages to send when the batch is durable.
-    messages: Vec<RaftMessage>,
-    /// The membership changes to acknowledge when the batch is durable.
-    changes: Vec<(Ticket, LogIndex)>,
-}
-
-impl Outstanding {
-    /// Merges in a later `Ready` that has nothing to persist.
-    fn join(&mut self, number: u64, messages: Vec<RaftMessage>) {
-        self.number = number;
-        self.messages.extend(messages);
-        let surplus = self.messages.len().saturating_sub(MESSAGES_MAX);
-        self.messages.drain(..surplus);
-    }
-}
 
 impl<S: StateMachine> Member<S> {
     pub(super) fn drain(&mut self, effects: &mut Vec<EffectOf<S>>) {
@@ -528,6 +494,8 @@ fn encode(message: &RaftMessage) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::logic::outstanding::MESSAGES_MAX;
+    use proto::time::Instant;
 
     #[test]
     fn the_newest_messages_waiting_for_a_batch_are_kept() {

@@ -13,9 +13,9 @@ use super::entry::{Kind, Origin, Stamped};
 use super::member::{EffectOf, Member};
 use super::membership::MemberChange;
 use super::message::{Answer, Forwarded, Message};
-use crate::ids::{MemberId, Ticket};
-use crate::job::Room;
-use crate::state_machine::StateMachine;
+use crate::logic::ids::{MemberId, Ticket};
+use crate::logic::job::Room;
+use crate::logic::state_machine::StateMachine;
 
 /// The number of entries by which a learner may lag and still be promoted: an estimate of a
 /// moment's traffic under load.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use proto::ids::LogIndex;
 use proto::time::{Duration, Instant};
 
-use crate::ids::{Term, TransferId};
+use crate::logic::ids::{Term, TransferId};
 
 /// Bytes of a piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;

@@ -12,13 +12,13 @@ use proto::time::{Duration, Instant};
 use super::ledger::Ledger;
 use super::memory_files::MemoryFiles;
 use crate::disk::Disk;
-use crate::identity::Identity;
-use crate::ids::{MemberId, Ticket};
-use crate::job::Job;
+use crate::logic::identity::Identity;
+use crate::logic::ids::{MemberId, Ticket};
+use crate::logic::job::Job;
+use crate::logic::state_machine::StateMachine;
 use crate::logic::{
     Config, Effect, EffectOf, Event, Failure, HaltReason, Member, MemberChange, MemberInfo, Role,
 };
-use crate::state_machine::StateMachine;
 
 /// Latency of a message and of a disk job.
 const STEP: Duration = Duration::from_millis(1);

@@ -11,8 +11,8 @@ use super::ledger::Ledger;
 use super::memory_files::MemoryFiles;
 use crate::disk::{Disk, DiskError};
 use crate::disk_thread::DiskThread;
-use crate::ids::BatchId;
-use crate::job::{Batch, Done, HardState, Job};
+use crate::logic::ids::BatchId;
+use crate::logic::job::{Batch, Done, HardState, Job};
 
 fn batch(number: u64, index: u64) -> Batch {
     let data = vec![index as u8; 1_000].into();

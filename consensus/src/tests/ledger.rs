@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use proto::ids::LogIndex;
 
-use crate::ids::{LogTime, MemberId};
-use crate::state_machine::{Applied, RestoreError, StateMachine};
+use crate::logic::ids::{LogTime, MemberId};
+use crate::logic::state_machine::{Applied, RestoreError, StateMachine};
 
 /// One command as it was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]

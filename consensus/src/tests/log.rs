@@ -7,7 +7,8 @@ use proptest::prelude::*;
 use proto::ids::LogIndex;
 
 use super::memory_files::MemoryFiles;
-use crate::log::{Log, LogError, LogShape};
+use crate::log::{Log, LogError};
+use crate::logic::identity::LogShape;
 
 const SHAPE: LogShape = LogShape { seed: 77, file_bytes: 512 };
 

@@ -3,8 +3,8 @@
 use proto::time::Duration;
 
 use super::cluster::{Cluster, Outcome, id};
-use crate::ids::LogTime;
-use crate::job::Done;
+use crate::logic::ids::LogTime;
+use crate::logic::job::Done;
 use crate::logic::{Config, Event, Failure, HaltReason, Role};
 
 #[test]

@@ -12,8 +12,8 @@ use super::ledger::Ledger;
 use super::memory_files::MemoryFiles;
 use crate::disk::Disk;
 use crate::disk_thread::DiskThread;
-use crate::ids::{BatchId, MemberId, Term};
-use crate::job::{Batch, Done, HardState, Job, Room};
+use crate::logic::ids::{BatchId, MemberId, Term};
+use crate::logic::job::{Batch, Done, HardState, Job, Room};
 use crate::logic::{Config, Event, Failure, MemberChange, Role};
 use crate::snapshot::{SnapshotId, Snapshots};
 

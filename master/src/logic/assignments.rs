@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 
 use node::logic::network::{Peer, Sender};
-use proto::ids::{JobId, LogIndex, NodeId, RequestId};
+use proto::ids::{JobId, LogIndex, NodeId};
 use proto::messages::task::TaskRun;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::nodes::Nodes;
-use super::{Effect, Master};
 
 /// The workers that have a session with this master.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +38,7 @@ impl Assignments {
     }
 
     /// Returns the connected workers that were moved to another group since the last call.
-    fn news(&mut self, nodes: &Nodes) -> Vec<(Peer, NodeId)> {
+    pub(super) fn news(&mut self, nodes: &Nodes) -> Vec<(Peer, NodeId)> {
         if nodes.last_move <= self.told {
             return Vec::new();
         }
@@ -81,21 +80,12 @@ impl Running {
     }
 }
 
-impl Master {
-    /// Pushes the new group to each worker that was moved.
-    pub(super) fn tell_assignments(&mut self, effects: &mut Vec<Effect>) {
-        for (peer, worker) in self.assignments.news(&self.member.state().nodes) {
-            self.reply_registered(peer, RequestId(0), worker, effects);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proto::ids::Incarnation;
 
-    use super::super::nodes::Registration;
     use super::*;
+    use crate::logic::registration::Registration;
 
     fn with_two_groups() -> Nodes {
         let mut nodes = Nodes::default();

@@ -3,76 +3,21 @@
 //!
 //! Part of the replicated state since format 2.
 
-use std::ops::Range;
-
 use imbl::OrdMap;
 use proto::ids::{FileId, JobId};
-use proto::messages::job::{AttemptList, AttemptLog};
-use proto::record::encode;
 use proto::status::{Cause, TaskState};
-use proto::wire::bytes_of;
 use serde::{Deserialize, Serialize};
-
-use super::cluster::Cluster;
-use super::jobs::ReportedRun;
-
-/// The number of attempts to keep per task. The oldest are dropped first.
-const PER_TASK: usize = 5;
-/// The number of runs to keep per job, which take less than a megabyte. Later runs are dropped.
-const PER_JOB: usize = 10_000;
 
 /// The logs by job, then by first task and attempt.
 pub(super) type AttemptLogs = OrdMap<JobId, OrdMap<(u64, u64), Log>>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Log {
-    end: u64,
+    pub(super) end: u64,
     /// The ordinal of the attempt among those of its task, starting at 1.
-    number: u32,
-    state: TaskState,
-    exit_code: i32,
-    cause: Cause,
+    pub(super) number: u32,
+    pub(super) state: TaskState,
+    pub(super) exit_code: i32,
+    pub(super) cause: Cause,
     pub(super) segment: FileId,
-}
-
-impl Cluster {
-    /// Keeps the output of `tasks`, which belong to a run that was just recorded or refused.
-    pub(super) fn keep_log(&mut self, run: &ReportedRun, tasks: &Range<u64>, is_counted: bool) {
-        let Some(job) = self.jobs.get(&run.job) else { return };
-        if self.format < 2 || run.segment.is_nil() || tasks.end > job.task_count {
-            return;
-        }
-        let number = job.earlier_attempts(tasks.clone()).1.saturating_add(u32::from(!is_counted));
-        let logs = self.attempt_logs.entry(run.job).or_default();
-        let ReportedRun { state, exit_code, cause, segment, .. } = *run;
-        let key = (tasks.start, run.attempt);
-        logs.insert(key, Log { end: tasks.end, number, state, exit_code, cause, segment });
-        let of_task = logs.range((tasks.start, 0)..=(tasks.start, u64::MAX)).rev();
-        let surplus = of_task.map(|(key, _)| *key).nth(PER_TASK);
-        if let Some(key) = surplus.or((logs.len() > PER_JOB).then_some(key)) {
-            logs.remove(&key);
-        }
-    }
-
-    /// Builds the reply to an `attempt_query`.
-    pub(super) fn attempt_list(&self, job: JobId, tasks: &Range<u64>) -> Vec<u8> {
-        let all = self.attempt_logs.get(&job).into_iter().flatten();
-        let items: Vec<AttemptLog> = all
-            .filter(|((first, _), log)| *first < tasks.end && tasks.start < log.end)
-            .map(|(&(first_task, attempt), log)| AttemptLog {
-                segment_uuid: log.segment.to_wire(),
-                first_task,
-                task_count: log.end - first_task,
-                attempt,
-                number: log.number,
-                state: log.state.to_wire(),
-                cause: log.cause.to_wire(),
-                exit_code: log.exit_code,
-            })
-            .collect();
-        encode(
-            &AttemptList { index: self.applied.0, ..AttemptList::default() },
-            &[bytes_of(&items)],
-        )
-    }
 }

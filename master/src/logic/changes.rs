@@ -9,7 +9,8 @@ use proto::ids::{JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::cluster::Cluster;
-use super::commands::{JobChange, Output};
+use super::commands::JobChange;
+use super::output::Output;
 use super::queries;
 use super::retention::ENTRY_JOBS;
 

@@ -4,6 +4,12 @@
 //! arguments. All masters that applied the same entries therefore have the same state (invariant
 //! 10). See `replies.rs` for the soft state of pending requests.
 
+mod attempt_logs;
+mod dependencies;
+mod folds;
+mod grants;
+mod sweeps;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,19 +22,20 @@ use serde::{Deserialize, Serialize};
 
 use super::attempt_logs::AttemptLogs;
 use super::commands::{
-    AnsweredRun, Asker, ClientChange, Command, Compare, Output, ReportedSegment, RingChange, Write,
+    Asker, ClientChange, Command, Compare, ReportedRun, ReportedSegment, RingChange, Write,
 };
 use super::dependencies::{Dependencies, Retries};
 use super::expiry::Expiry;
 use super::folds::Folds;
 pub use super::grants::FeedEntry;
 use super::grants::Grants;
-use super::handlers::{self, Entry};
-use super::jobs::{Job, ReportedRun};
+use super::jobs::Job;
 use super::keyspace::Keyspace;
 use super::limited::Limited;
-use super::nodes::{Nodes, Registration};
+use super::nodes::Nodes;
+use super::output::{AnsweredRun, Output};
 use super::read_jobs::ReadJobs;
+use super::registration::Registration;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
 use super::ring::Rings;
 use super::sessions::{Admission, Sessions};
@@ -281,7 +288,7 @@ impl Cluster {
                     }
                 }
                 ClientChange::Message { record } => {
-                    match handlers::apply(self, Entry { index, log_time_us }, &record) {
+                    match self.apply_message(index, log_time_us, &record) {
                         // Do not remember the reply: the same request may succeed later.
                         refusal @ Output::Refused { code, .. } if code.is_retryable() => {
                             return refusal;

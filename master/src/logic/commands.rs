@@ -3,15 +3,16 @@
 //! A command contains all inputs of `apply`, which never reads a clock or the configuration.
 //! Commands are encoded as one version byte followed by postcard.
 
-use proto::ids::{Epoch, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId};
-use proto::messages::session::Done;
-use proto::record::{RecordError, encode};
-use proto::status::{ErrorCode, Role};
+use std::ops::Range;
+
+use proto::ids::{
+    Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
+};
+use proto::messages::node::RegisterMove;
+use proto::status::{Cause, Role, TaskState};
 use serde::{Deserialize, Serialize};
 
-use super::jobs::ReportedRun;
-use super::nodes::Registration;
-use super::ring::PartMove;
+use super::registration::Registration;
 
 /// The version of the command encoding.
 const VERSION: u8 = 1;
@@ -305,129 +306,6 @@ pub struct ReportedSegment {
     pub stored_round: u64,
 }
 
-/// A run in a reply. It must be dispatched again, or it already had an outcome.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AnsweredRun {
-    /// The job.
-    pub job: JobId,
-    /// The tasks.
-    pub tasks: std::ops::Range<u64>,
-    /// The attempt that was reported.
-    pub attempt: u64,
-}
-
-/// The result of applying a command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Output {
-    /// The job was accepted.
-    Accepted {
-        /// The job.
-        job: JobId,
-        /// The log index of the submission.
-        index: LogIndex,
-    },
-    /// The job is in a final state.
-    Cancelled {
-        /// The job.
-        job: JobId,
-    },
-    /// The job was changed as requested.
-    Changed {
-        /// The job.
-        job: JobId,
-    },
-    /// A record to send to the client unchanged.
-    Reply {
-        /// The encoded record. At most 1 KiB, because the masters remember it.
-        record: Vec<u8>,
-    },
-    /// The jobs that were due have been forgotten.
-    Retained {
-        /// True if the entry reached its limit, so more jobs may be due.
-        is_more: bool,
-    },
-    /// The result of a keyspace transaction.
-    Transaction {
-        /// True if all conditions held.
-        is_applied: bool,
-        /// The log index of the entry.
-        index: LogIndex,
-    },
-    /// The node is in the roster.
-    Registered {
-        /// The log index of the entry that registered this incarnation.
-        index: LogIndex,
-    },
-    /// The reply to a status frame or to a balancer's report of lost runs.
-    Runs {
-        /// The log index of the entry.
-        index: LogIndex,
-        /// The runs that are unfinished and must be dispatched again.
-        again: Vec<AnsweredRun>,
-        /// The runs that already had an outcome. Their new reports were discarded.
-        refused: Vec<AnsweredRun>,
-    },
-    /// The node is no longer in the roster.
-    NodeForgotten {
-        /// The log index of the entry.
-        index: LogIndex,
-    },
-    /// The result of a merge.
-    Folded {
-        /// The log index of the entry.
-        index: LogIndex,
-        /// True if the merged segment is listed.
-        is_listed: bool,
-    },
-    /// The ring was changed as requested.
-    RingChanged {
-        /// The newest ring version.
-        version: RingVersion,
-        /// The log index of the entry.
-        index: LogIndex,
-    },
-    /// The moves of register shards were processed. The ring shows which version is active for each
-    /// shard.
-    RegistersActivated {
-        /// The log index of the entry.
-        index: LogIndex,
-    },
-    /// The round has a live set, or has already ended.
-    Marked {
-        /// The log index of the entry.
-        index: LogIndex,
-    },
-    /// A command that the leader itself proposed took effect or was outdated.
-    Noted,
-    /// The command was refused.
-    Refused {
-        /// The error code.
-        code: ErrorCode,
-        /// The error message.
-        text: String,
-    },
-}
-
-impl Output {
-    /// Returns the reply to a change that has no other result.
-    #[must_use]
-    pub fn done(index: LogIndex) -> Output {
-        Output::Reply { record: encode(&Done { index: index.0, ..Done::default() }, &[]) }
-    }
-
-    /// Creates a refusal.
-    #[must_use]
-    pub fn refused(code: ErrorCode, text: impl Into<String>) -> Output {
-        Output::Refused { code, text: text.into() }
-    }
-}
-
-impl From<RecordError> for Output {
-    fn from(error: RecordError) -> Output {
-        Output::refused(ErrorCode::Malformed, error.to_string())
-    }
-}
-
 impl Command {
     /// Encodes the command for the log.
     ///
@@ -453,4 +331,66 @@ impl Command {
 #[must_use]
 pub fn registers(role: Role) -> bool {
     matches!(role, Role::Balancer | Role::Worker | Role::Storage | Role::Gateway)
+}
+
+/// The digest of a submission.
+pub type Digest = [u8; 32];
+
+/// A run of tasks as a worker or balancer reports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedRun {
+    /// The job.
+    pub job: JobId,
+    /// The tasks.
+    pub tasks: Range<u64>,
+    /// The attempt that ran.
+    pub attempt: u64,
+    /// The result of the attempt: done, failed, crashed, lost or returned.
+    pub state: TaskState,
+    /// The exit code, or the negated signal number if a signal ended the tasks.
+    pub exit_code: i32,
+    /// The cause, if the state alone does not explain the result.
+    pub cause: Cause,
+    /// The segment that holds the tasks' output, or nil if there is none yet.
+    pub segment: FileId,
+    /// The lowest garbage collection stamp of the segment and the files that it refers to, or 0 if
+    /// unknown.
+    pub stored_round: u64,
+}
+
+impl ReportedRun {
+    /// Returns the same run as a lost attempt, for use when its output cannot be kept.
+    #[must_use]
+    pub fn in_vain(&self) -> ReportedRun {
+        ReportedRun {
+            tasks: self.tasks.clone(),
+            state: TaskState::Lost,
+            exit_code: 0,
+            cause: Cause::OutputFailed,
+            segment: FileId(0),
+            ..*self
+        }
+    }
+}
+
+/// The move of a register shard whose contents are stored on a majority of the new version's
+/// replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartMove {
+    /// The number of the shard.
+    pub part: u32,
+    /// The version that the shard leaves.
+    pub from: RingVersion,
+    /// The version that becomes active.
+    pub to: RingVersion,
+}
+
+impl From<&RegisterMove> for PartMove {
+    fn from(item: &RegisterMove) -> PartMove {
+        PartMove {
+            part: item.part,
+            from: RingVersion(item.from_version),
+            to: RingVersion(item.to_version),
+        }
+    }
 }

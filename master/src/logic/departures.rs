@@ -11,8 +11,8 @@
 use proto::ids::{Epoch, Incarnation, LogIndex, NodeId};
 use proto::status::{ErrorCode, Role};
 
-use super::commands::Output;
 use super::nodes::{Node, Nodes};
+use super::output::Output;
 
 impl Nodes {
     /// Returns true if the slots of this worker incarnation count towards `group`.

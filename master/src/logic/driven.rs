@@ -9,9 +9,9 @@ use proto::record::encode;
 use proto::status::{Cause, ProgramKind, Role, TaskState};
 
 use super::cluster::Cluster;
-use super::commands::{Asker, ClientChange, Command, Output, ReportedSegment};
-use super::jobs::ReportedRun;
-use super::nodes::Registration;
+use super::commands::{Asker, ClientChange, Command, ReportedRun, ReportedSegment};
+use super::output::Output;
+use super::registration::Registration;
 
 /// The UUID of the only worker.
 pub(super) const WORKER: NodeId = NodeId(7);

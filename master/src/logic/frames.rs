@@ -13,8 +13,7 @@ use proto::record::{Message, Record, RecordError};
 use proto::status::{Cause, TaskState};
 use proto::wire::items_of;
 
-use super::commands::ReportedSegment;
-use super::jobs::ReportedRun;
+use super::commands::{ReportedRun, ReportedSegment};
 
 /// The maximum number of records in one frame.
 const FRAME_RECORDS: u32 = 4_096;

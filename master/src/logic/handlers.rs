@@ -4,13 +4,12 @@
 //! so that no malformed record reaches the log, and again in `apply`. Once released, a handler must
 //! never change which records it accepts or how it applies them. See `CONTRIBUTING.md`.
 
-use proto::ids::LogIndex;
+use proto::ids::{JobId, LogIndex};
 use proto::messages::job::JobsRead;
 use proto::record::{Message, Record, RecordError};
 
 use super::cluster::Cluster;
-use super::commands::Output;
-use super::read_jobs;
+use super::output::Output;
 
 /// The entry that is being applied.
 #[derive(Clone, Copy, Debug)]
@@ -25,15 +24,42 @@ pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
     Ok(match record.message_type() {
-        JobsRead::TYPE => (2, read_jobs::handle(record)?),
+        JobsRead::TYPE => (2, jobs_read(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }
 
-/// Applies a record from the log.
-pub(super) fn apply(cluster: &mut Cluster, entry: Entry, record: &[u8]) -> Output {
-    match Record::first(record).and_then(|record| read(&record)) {
-        Ok((_, change)) => change(cluster, entry),
-        Err(error) => error.into(),
+impl Cluster {
+    /// Applies a record from the log.
+    pub(super) fn apply_message(
+        &mut self,
+        index: LogIndex,
+        log_time_us: u64,
+        record: &[u8],
+    ) -> Output {
+        match Record::first(record).and_then(|record| read(&record)) {
+            Ok((_, change)) => change(self, Entry { index, log_time_us }),
+            Err(error) => error.into(),
+        }
     }
+}
+
+/// Decodes a `jobs_read` record into its change.
+pub(super) fn jobs_read(record: &Record<'_>) -> Result<Change, RecordError> {
+    let (read, [owner]) = record.open::<JobsRead, 1>()?;
+    let (first, last) = (JobId::from(read.first_uuid), JobId::from(read.last_uuid));
+    if last.0.checked_sub(first.0).is_none_or(|distance| distance >= JobsRead::JOBS) {
+        return Err(RecordError::Value { message_type: JobsRead::TYPE, field: "last_uuid" });
+    }
+    let owner = owner.to_vec();
+    Ok(Box::new(move |cluster, entry| {
+        let read = cluster.jobs.range(first..=last).filter(|(_, job)| {
+            job.state.is_final() && job.name.is_empty() && job.owner.as_bytes() == owner
+        });
+        for id in read.map(|(id, _)| *id).filter(|id| !cluster.is_needed(*id)).collect::<Vec<_>>() {
+            cluster.unlist(id);
+            cluster.read_jobs.add(id, entry.log_time_us);
+        }
+        Output::done(entry.index)
+    }))
 }

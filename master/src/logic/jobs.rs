@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use node::logic::ranges::without;
 use proto::description::{FullDescription, MAX_LOST_ATTEMPTS, Options};
-use proto::ids::{FileId, JobId, LogIndex};
+use proto::ids::{Epoch, JobId, LogIndex};
 use proto::messages::job::JobSubmit;
 use proto::messages::task::TaskRun;
 use proto::record::Record;
 use proto::status::{Cause, JobState, TaskState, Verdict};
 use serde::{Deserialize, Serialize};
 
-use super::grants::{Grant, Share};
+use super::commands::{Digest, ReportedRun};
 use super::segments::SegmentList;
-use super::submissions::{Digest, Resolved};
+use super::submissions::Resolved;
 use super::tasks::{RunMap, TaskSet, outside};
 
 /// The outcome of a task that failed permanently.
@@ -50,43 +50,6 @@ impl Attempts {
         // `lost` has at most `MAX_LOST_ATTEMPTS + 1` elements.
         let lost = u32::try_from(self.lost.len()).unwrap_or(u32::MAX);
         self.failed.saturating_add(self.crashed).saturating_add(lost)
-    }
-}
-
-/// A run of tasks as a worker or balancer reports it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReportedRun {
-    /// The job.
-    pub job: JobId,
-    /// The tasks.
-    pub tasks: Range<u64>,
-    /// The attempt that ran.
-    pub attempt: u64,
-    /// The result of the attempt: done, failed, crashed, lost or returned.
-    pub state: TaskState,
-    /// The exit code, or the negated signal number if a signal ended the tasks.
-    pub exit_code: i32,
-    /// The cause, if the state alone does not explain the result.
-    pub cause: Cause,
-    /// The segment that holds the tasks' output, or nil if there is none yet.
-    pub segment: FileId,
-    /// The lowest garbage collection stamp of the segment and the files that it refers to, or 0 if
-    /// unknown.
-    pub stored_round: u64,
-}
-
-impl ReportedRun {
-    /// Returns the same run as a lost attempt, for use when its output cannot be kept.
-    #[must_use]
-    pub fn in_vain(&self) -> ReportedRun {
-        ReportedRun {
-            tasks: self.tasks.clone(),
-            state: TaskState::Lost,
-            exit_code: 0,
-            cause: Cause::OutputFailed,
-            segment: FileId(0),
-            ..*self
-        }
     }
 }
 
@@ -424,6 +387,29 @@ pub fn verdict_run(job: JobId, tasks: &Range<u64>, attempt: u64, verdict: Verdic
         attempt,
         state: verdict.to_wire(),
     }
+}
+
+/// A range of a job's tasks that is assigned to a balancer group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The tasks.
+    pub tasks: Range<u64>,
+    /// The group.
+    pub group: u64,
+    /// The log index of the entry that created the grant or moved it to this group.
+    pub index: LogIndex,
+    /// The number from which attempts are counted, or 0 if the grant never belonged to another
+    /// group.
+    pub move_number: Epoch,
+}
+
+/// One group's share of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Share {
+    /// The number of granted tasks that have no outcome yet.
+    pub outstanding: u64,
+    /// The number of tasks in the group's latest grant.
+    pub(super) last: u64,
 }
 
 #[cfg(test)]

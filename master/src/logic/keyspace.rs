@@ -6,7 +6,8 @@ use imbl::OrdMap;
 use proto::ids::LogIndex;
 use serde::{Deserialize, Serialize};
 
-use super::commands::{Compare, Output, Write};
+use super::commands::{Compare, Write};
+use super::output::Output;
 
 /// A value and the log index of its last change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,6 @@ use proto::ids::{Epoch, Incarnation, NodeId};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
-use self::losing::BackOff;
 use super::commands::Command;
 use super::grants::Grants;
 use super::nodes::{Group, Nodes};
@@ -405,6 +404,16 @@ pub(super) fn group_of(nodes: &Nodes, node: NodeId, incarnation: Incarnation) ->
     let registration = &known.registration;
     let is_it = registration.role == Role::Balancer && registration.incarnation == incarnation;
     (is_it && known.group != 0).then_some(known.group)
+}
+
+/// The backoff of a balancer whose group was dissolved because it reached no worker. It gets no
+/// workers during this time.
+#[derive(Clone, Copy, Debug)]
+struct BackOff {
+    /// The number of earlier backoffs since the balancer last reached a worker.
+    times: u32,
+    /// The end of the backoff.
+    until: Instant,
 }
 
 #[cfg(test)]

@@ -18,8 +18,8 @@ use proto::record::encode;
 use proto::time::{Duration, Instant};
 
 use super::cluster::FORMAT;
+use super::effects::{Effect, Setting};
 use super::nodes::Nodes;
-use super::{Effect, Setting};
 
 /// The link on which a new master asks to join.
 const JOIN_LINK: Link = Link(0);

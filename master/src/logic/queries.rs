@@ -3,65 +3,35 @@
 //! A query carries the highest log index that its client has seen. A lagging master holds the query
 //! until it has caught up, so a client never sees the state of a job go back.
 
+mod context;
 mod watch;
 
 use proto::ids::{JobId, LogIndex};
 use proto::messages::job::{
     AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
-    JobStatus, JobSubmit, JobWatch, ListEnd, SegmentList, SegmentQuery, SegmentRange, TaskOutcome,
-    TaskOutcomes, TaskQuery,
+    JobSubmit, JobWatch, SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes,
+    TaskQuery,
 };
 use proto::messages::keyspace::{KeyEntry, KeyRange};
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
-use proto::time::Duration;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
+use self::context::{ANSWER_BYTES, job, ranges_of};
+pub(super) use self::context::{Answer, list_end};
+pub use self::context::{Surroundings, job_status};
 use super::cluster::Cluster;
-use super::commands::Output;
 use super::explain;
 use super::jobs::Job;
-use super::segments::Segment;
-use super::storage_watch::StorageWatch;
+use super::output::Output;
+pub use super::ring::REPLICAS;
 
 /// The maximum number of records or runs in one reply.
 const ANSWER_RECORDS: usize = 1_000;
 
 /// The number of segment ranges after which a reply ends, which take 8 MiB.
 const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
-
-/// The size of keys and values after which a reply ends. Small enough that the replies to several
-/// concurrent queries stay within the limit on queued data for one client.
-const ANSWER_BYTES: usize = 1 << 20;
-
-pub use super::ring::REPLICAS;
-
-/// The answer to a query.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// The records to send now.
-    Now(Vec<Vec<u8>>),
-    /// No answer yet. The master evaluates the query again when one of `jobs` ends.
-    ///
-    /// If `patience` is set, the master also evaluates it when jobs make progress, and sends an
-    /// empty list after that timeout.
-    Later { jobs: Vec<JobId>, patience: Option<Duration> },
-}
-
-/// The information from outside the replicated state that answers need.
-pub struct Surroundings<'a> {
-    /// Returns the number of running tasks of a job, as the balancers reported it.
-    pub running: &'a dyn Fn(JobId) -> u64,
-    /// Returns true if a group has an active primary, as far as this master knows.
-    pub is_led: &'a dyn Fn(u64) -> bool,
-    /// The current log time, in microseconds.
-    pub log_time_us: u64,
-    /// The leader, if known.
-    pub leader: Option<consensus::MemberId>,
-    /// The reports of the storage nodes, if this master is the leader.
-    pub(super) storage: Option<&'a StorageWatch>,
-}
 
 /// Answers a query. The error is the refusal to send to the client.
 pub(super) fn answer(
@@ -166,44 +136,6 @@ fn select(cluster: &Cluster, selector: &str) -> Result<JobId, Output> {
     }
 }
 
-fn job(cluster: &Cluster, id: JobId) -> Result<&Job, Output> {
-    let found = cluster.jobs.get(&id).map(|job| &**job);
-    found.ok_or_else(|| cluster.no_job(id))
-}
-
-/// Encodes a `job_status` record as of the given log time in microseconds.
-#[must_use]
-pub fn job_status(
-    cluster: &Cluster,
-    id: JobId,
-    job: &Job,
-    running_count: u64,
-    log_time_us: u64,
-) -> Vec<u8> {
-    let exit_codes = job.failed.keys().map(|failure| failure.exit_code);
-    let status = JobStatus {
-        job_uuid: id.to_wire(),
-        state: job.state.to_wire(),
-        index: cluster.applied.0,
-        task_count: job.task_count,
-        done_count: job.done.len(),
-        failed_count: job.failed_count(),
-        running_count: if job.state.is_final() { 0 } else { running_count },
-        lost_attempts: job.lost_attempts,
-        submitted_us: job.submitted_us,
-        finished_us: job.finished_us,
-        exit_code: exit_codes.filter(|&code| code != 0).min().unwrap_or(0),
-        segment_count: job.segments.len() as u64,
-        priority: job.priority,
-        is_held: u8::from(job.is_held),
-        crashed_attempts: job.crashed_attempts,
-        retry_of_uuid: job.retry_of.unwrap_or_default().to_wire(),
-        age_us: log_time_us.saturating_sub(job.submitted_us),
-        ..JobStatus::default()
-    };
-    encode(&status, &[job.name.as_bytes(), job.owner.as_bytes()])
-}
-
 /// Encodes a `job_described` record from the job record that the balancers receive.
 fn job_described(cluster: &Cluster, id: JobId, job: &Job) -> Result<Vec<u8>, Output> {
     // The record was validated on submission.
@@ -240,11 +172,6 @@ fn jobs(
     let is_all = cluster.jobs_by_index.range(..LogIndex(next)).next().is_none();
     records.push(list_end(cluster, records.len(), if is_all { 0 } else { next }));
     records
-}
-
-pub(super) fn list_end(cluster: &Cluster, count: usize, next: u64) -> Vec<u8> {
-    let end = ListEnd { count: count as u64, next, index: cluster.applied.0, ..ListEnd::default() };
-    encode(&end, &[])
 }
 
 /// Returns the state to report for the tasks of a job that have no outcome.
@@ -311,14 +238,6 @@ fn segments(cluster: &Cluster, id: JobId, job: &Job, after: u64, fold: u64) -> V
         ..SegmentList::default()
     };
     encode(&reply, &[bytes_of(&ranges)])
-}
-
-fn ranges_of(segment: &Segment) -> impl Iterator<Item = SegmentRange> {
-    segment.tasks.iter().map(|tasks| SegmentRange {
-        segment_uuid: segment.file.to_wire(),
-        first_task: tasks.start,
-        task_count: tasks.end - tasks.start,
-    })
 }
 
 fn keys(cluster: &Cluster, prefix: &[u8], after: &[u8], limit: usize) -> Vec<Vec<u8>> {

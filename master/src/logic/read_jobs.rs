@@ -6,12 +6,8 @@
 
 use imbl::{OrdMap, OrdSet};
 use proto::ids::JobId;
-use proto::messages::job::JobsRead;
-use proto::record::{Message, Record, RecordError};
 use serde::{Deserialize, Serialize};
 
-use super::commands::Output;
-use super::handlers::Change;
 use super::retention::{ENTRY_JOBS, RETENTION_US};
 
 /// The UUIDs of jobs that were read. Part of the replicated state since format 2.
@@ -22,26 +18,6 @@ pub(super) struct ReadJobs {
     runs: OrdMap<JobId, (JobId, u64)>,
     /// The first UUID of each range, ordered by the time at which the range last grew.
     by_age: OrdSet<(u64, JobId)>,
-}
-
-/// Decodes a `jobs_read` record into its change.
-pub(super) fn handle(record: &Record<'_>) -> Result<Change, RecordError> {
-    let (read, [owner]) = record.open::<JobsRead, 1>()?;
-    let (first, last) = (JobId::from(read.first_uuid), JobId::from(read.last_uuid));
-    if last.0.checked_sub(first.0).is_none_or(|distance| distance >= JobsRead::JOBS) {
-        return Err(RecordError::Value { message_type: JobsRead::TYPE, field: "last_uuid" });
-    }
-    let owner = owner.to_vec();
-    Ok(Box::new(move |cluster, entry| {
-        let read = cluster.jobs.range(first..=last).filter(|(_, job)| {
-            job.state.is_final() && job.name.is_empty() && job.owner.as_bytes() == owner
-        });
-        for id in read.map(|(id, _)| *id).filter(|id| !cluster.is_needed(*id)).collect::<Vec<_>>() {
-            cluster.unlist(id);
-            cluster.read_jobs.add(id, entry.log_time_us);
-        }
-        Output::done(entry.index)
-    }))
 }
 
 impl ReadJobs {
@@ -67,7 +43,7 @@ impl ReadJobs {
         }
     }
 
-    fn add(&mut self, job: JobId, log_time_us: u64) {
+    pub(super) fn add(&mut self, job: JobId, log_time_us: u64) {
         let before = job.0.checked_sub(1).and_then(|it| self.take_run_of(JobId(it)));
         let behind = job.0.checked_add(1).and_then(|it| self.take_run_of(JobId(it)));
         let first = before.map_or(job, |(first, _)| first);

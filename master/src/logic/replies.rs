@@ -1,8 +1,8 @@
 //! Tracks who waits for each command or read, and sends the replies and refusals.
 
-use consensus::{Failure, Term};
-use node::logic::network::{NetworkEffect, Peer, Sender};
-use proto::ids::{Epoch, Incarnation, LogIndex, NodeId, RequestId};
+use consensus::Failure;
+use node::logic::network::{Peer, Sender};
+use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::limits;
 use proto::messages::job::{JobAccepted, SegmentFolded};
 use proto::messages::keyspace::KeyResult;
@@ -13,19 +13,19 @@ use proto::messages::raft::{MemberJoin, MemberJoined};
 use proto::messages::session::ErrorReply;
 use proto::messages::sweep::SweepMarked;
 use proto::messages::task::{TaskRun, WorkerStatusReply};
-use proto::record::{Message, Record, encode, set_request_id};
+use proto::record::{Message, Record, encode};
 use proto::status::{ErrorCode, Role, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::commands::{AnsweredRun, Output};
+use super::effects::{Effect, send};
 use super::jobs::verdict_run;
-use super::leases::{Fate, LEASE, Serial};
+use super::leases::{Fate, LEASE};
+use super::master::Master;
+use super::open_queries::Asked;
+use super::output::{AnsweredRun, Output};
 use super::queries;
-use super::questions::Asked;
-use super::ring_requests::TellWanted;
-use super::storage_watch::Matter;
-use super::{Effect, Master};
+use super::reply_target::{LeaseWanted, Waiter, Waiting, Wanted};
 
 /// How long a refused peer waits before it retries, in milliseconds.
 const RETRY_MS: u32 = 50;
@@ -37,77 +37,6 @@ const SEGMENTS_RETRY_MS: u32 = 1_000;
 /// The error text for a full disk when no other master has room either.
 const NO_ROOM: &str = "the masters' disk is full: free space on the leading master's, or forget \
                        finished jobs (remuda forget)";
-
-/// The party that waits for the result of a command or a read.
-#[derive(Clone, Debug)]
-pub(super) enum Waiting {
-    /// The peer that sent a request.
-    Peer(Waiter),
-    /// This master, for its own registration.
-    OwnRegistration,
-    /// This master, for a promotion of members.
-    Promotion,
-    /// This master, for a proposal about a balancer group.
-    Group(u64, Serial),
-    /// This master, for an entry that forgets jobs.
-    Retention,
-    /// This master, for a garbage collection round.
-    Sweep,
-    /// The result is ignored. This master proposes the command again if it is lost.
-    Nobody,
-    /// This master, for a proposal about storage nodes.
-    Storage(Matter),
-}
-
-/// A peer that waits for a reply.
-#[derive(Clone, Debug)]
-pub(super) struct Waiter {
-    pub(super) peer: Peer,
-    request: RequestId,
-    wanted: Wanted,
-}
-
-/// The kind of reply that a peer waits for.
-#[derive(Clone, Debug)]
-pub(super) enum Wanted {
-    /// The result of a client's change.
-    Change,
-    /// The result of a node's registration.
-    Registration { node: NodeId, incarnation: Incarnation },
-    /// The reply to a worker's status frame.
-    Frame { incarnation: Incarnation, frame: u64 },
-    /// The unfinished runs among those that a balancer reported as lost.
-    Unfinished,
-    /// The renewal of a balancer's lease.
-    Lease(LeaseWanted),
-    /// The instructions and the lease for a storage node.
-    Told(TellWanted),
-    /// The activation of register shards that a storage node moved.
-    Activation,
-    /// The answer to this query, from a state that includes all previously acknowledged changes.
-    Answer(Vec<u8>),
-    /// The admission of a new master.
-    Place,
-}
-
-/// A balancer's request for a lease.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LeaseWanted {
-    pub(super) node: NodeId,
-    pub(super) incarnation: Incarnation,
-    /// The epoch that the balancer holds, or 0 for an auxiliary.
-    pub(super) epoch: Epoch,
-    /// The time at which the request arrived, during the Raft term `term`.
-    pub(super) asked_at: Instant,
-    pub(super) term: Term,
-}
-
-impl Waiting {
-    /// Creates a waiter for the sender of `record`.
-    pub(super) fn peer(sender: &Sender, record: &Record<'_>, wanted: Wanted) -> Waiting {
-        Waiting::Peer(Waiter { peer: sender.peer, request: record.request_id(), wanted })
-    }
-}
 
 impl Master {
     /// Delivers the output of an applied command.
@@ -457,12 +386,6 @@ impl Master {
         let record = encode(&error, &[&text.as_bytes()[..cut], instead.as_bytes()]);
         send(peer, request, record, effects);
     }
-}
-
-/// Sends a reply.
-pub(super) fn send(to: Peer, request: RequestId, mut record: Vec<u8>, effects: &mut Vec<Effect>) {
-    set_request_id(&mut record, request);
-    effects.push(Effect::Network(NetworkEffect::Send { to, record }));
 }
 
 fn answered_runs(runs: &[AnsweredRun], verdict: Verdict) -> Vec<TaskRun> {

@@ -2,11 +2,11 @@
 //!
 //! See `replies` for the replies.
 
-use consensus::{MemberChange, MemberId};
+use consensus::{MemberChange, MemberId, Ticket};
 use node::logic::network::{Peer, Sender};
 use node::logic::refusal::Refusal;
 use proto::ids::{ClusterId, Epoch, Incarnation, LogIndex};
-use proto::limits;
+use proto::limits::{self, CLIENT_WINDOW};
 use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
 use proto::messages::keyspace::{KeyCompare, KeyTransaction, KeyWrite};
 use proto::messages::node::{
@@ -22,15 +22,19 @@ use proto::status::{ErrorCode, JobChangeKind, Role};
 use proto::time::Instant;
 use proto::wire::{WireUuid, items_of};
 
-use super::commands::{self, Asker, ClientChange, Command, Compare, Output, Write};
-use super::frames::{self, StatusFrame};
-use super::jobs::ReportedRun;
+use super::commands::{Asker, ClientChange, Command, Compare, ReportedRun, Write};
+use super::effects::Effect;
+use super::frames::StatusFrame;
 use super::leases::{Renewal, group_of};
-use super::nodes::{Group, Node, Registration};
-use super::questions::Asked;
-use super::replies::{LeaseWanted, Waiting, Wanted};
+use super::master::Master;
+use super::nodes::{Group, Node};
+use super::open_queries::Asked;
+use super::output::Output;
+use super::registration::Registration;
+use super::reply_target::{LeaseWanted, Waiting, Wanted};
 use super::submissions::Submission;
-use super::{Effect, Master, handlers};
+use super::windows::OPEN_REQUESTS;
+use super::{commands, frames, handlers};
 
 impl Master {
     /// Handles one record.
@@ -566,4 +570,46 @@ fn transaction_of(
         })
         .collect();
     Some(ClientChange::Transaction { compares: compares?, writes: writes?, stored_round })
+}
+
+impl Master {
+    /// Returns true if the record fits into its client's window. Otherwise refuses it as busy and
+    /// keeps no state for it.
+    pub(super) fn has_window(
+        &self,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let is_client = matches!(sender.role, Role::Client | Role::Gateway);
+        if !is_client
+            || !self.windows.is_full(sender.peer)
+            || record.message_type() == ErrorReply::TYPE
+        {
+            return true;
+        }
+        let text = format!(
+            "{OPEN_REQUESTS} requests of this client are not answered yet, {CLIENT_WINDOW} are \
+             its window: wait for answers"
+        );
+        self.refuse(sender, record, &Output::refused(ErrorCode::Busy, text), effects);
+        false
+    }
+
+    /// Stores the waiter for a command or a read.
+    pub(super) fn wait(&mut self, ticket: Ticket, who: Waiting) {
+        if let Waiting::Peer(waiter) = &who {
+            self.windows.opened(waiter.peer);
+        }
+        self.waiting.insert(ticket, who);
+    }
+
+    /// Removes and returns the waiter for a command or a read.
+    pub(super) fn waited(&mut self, ticket: Ticket) -> Option<Waiting> {
+        let who = self.waiting.remove(&ticket)?;
+        if let Waiting::Peer(waiter) = &who {
+            self.windows.closed(waiter.peer);
+        }
+        Some(who)
+    }
 }

@@ -19,15 +19,14 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use proto::ids::{NodeId, RingVersion, StoreId};
-use proto::limits;
-use proto::ring::{self, PARTITION_COUNT};
+use proto::ring::PARTITION_COUNT;
 use proto::status::RingState;
+use proto::{limits, ring};
 use serde::{Deserialize, Serialize};
 
-pub use self::parts::PartMove;
-use self::parts::PartRun;
 pub use self::records::REPLICAS;
-use super::nodes::Registration;
+pub use super::commands::PartMove;
+use super::registration::Registration;
 
 /// The number of undrained versions at which joining nodes are batched. A hundred nodes that start
 /// together then need nine versions instead of a hundred. The value is an estimate.
@@ -483,4 +482,13 @@ fn placement(version: RingVersion, members: &[Place], zones: &[&str]) -> Option<
         }
     };
     ring::Ring::new(version, PARTITION_COUNT, members.iter().map(member).collect()).ok()
+}
+
+/// Consecutive register shards with the same active version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct PartRun {
+    /// The number of shards.
+    count: u32,
+    /// The active version.
+    version: RingVersion,
 }

@@ -5,9 +5,8 @@
 //! leader's soft state: a node that reports keeps its lease, and a responsive node is removed only
 //! with force.
 
-use consensus::Term;
 use node::logic::network::{Peer, Sender};
-use proto::ids::{Incarnation, LogIndex, NodeId, RequestId, RingVersion, StoreId};
+use proto::ids::{LogIndex, NodeId, RequestId, RingVersion};
 use proto::limits;
 use proto::messages::node::{
     RegisterActivate, RegisterActivated, RegisterMove, RingChange, RingChanged, StorageProgress,
@@ -18,20 +17,13 @@ use proto::status::{ErrorCode, RingAction, Role};
 use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
-use super::commands::{self, ClientChange, Command, Output};
-use super::replies::{Waiting, Wanted, send};
+use super::commands;
+use super::commands::{ClientChange, Command};
+use super::effects::{Effect, send};
+use super::master::Master;
+use super::output::Output;
+use super::reply_target::{TellWanted, Waiting, Wanted};
 use super::ring::PartMove;
-use super::{Effect, Master};
-
-/// A storage report that waits for its reply.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TellWanted {
-    node: NodeId,
-    incarnation: Incarnation,
-    store: StoreId,
-    /// The Raft term in which the report arrived.
-    term: Term,
-}
 
 impl Master {
     /// Handles a storage node's progress report.

@@ -6,28 +6,24 @@
 
 use std::collections::BTreeMap;
 
-use node::logic::network::Peer;
 use proto::description::JobDescription;
-use proto::ids::{FileId, LogIndex, RequestId};
-use proto::limits;
+use proto::ids::{FileId, LogIndex};
 use proto::messages::job::JobSubmit;
-use proto::messages::sweep::{Root, RootList, RootQuery};
-use proto::name::{self, Pointer};
-use proto::record::{Records, encode};
-use proto::status::{ErrorCode, RootKind};
-use proto::wire::{WireUuid, bytes_of, items_of};
+use proto::messages::sweep::Root;
+use proto::name;
+use proto::name::Pointer;
+use proto::record::Records;
+use proto::status::RootKind;
+use proto::wire::{WireUuid, items_of};
 
 use super::cluster::Cluster;
-use super::commands::Output;
-use super::replies::send;
-use super::{Effect, Master};
 
 /// The roots as of one log index.
 #[derive(Debug)]
 pub(super) struct Roots {
-    round: u64,
-    index: LogIndex,
-    roots: Vec<Root>,
+    pub(super) round: u64,
+    pub(super) index: LogIndex,
+    pub(super) roots: Vec<Root>,
 }
 
 /// The lengths of the roots, by UUID and kind.
@@ -62,7 +58,7 @@ impl Found {
 }
 
 impl Roots {
-    fn of(cluster: &Cluster) -> Roots {
+    pub(super) fn of(cluster: &Cluster) -> Roots {
         let mut found = Found::default();
         for job in cluster.jobs.values() {
             found.add_job(&job.record);
@@ -85,49 +81,5 @@ impl Roots {
         };
         let roots = found.0.into_iter().map(root).collect();
         Roots { round: cluster.sweeps.round(), index: cluster.applied, roots }
-    }
-}
-
-impl Master {
-    /// Sends one page of the roots. The request for the first page fixes the log index of the list.
-    pub(super) fn list_roots(
-        &mut self,
-        peer: Peer,
-        request: RequestId,
-        query: &RootQuery,
-        effects: &mut Vec<Effect>,
-    ) {
-        let round = self.cluster().sweeps.round();
-        if query.sweep_round > round {
-            let text = format!("this master is behind: it knows sweep round {round}");
-            let refusal = Output::refused(ErrorCode::Busy, text);
-            return self.send_refusal(peer, request, 0, &refusal, effects);
-        }
-        if query.index == 0 {
-            self.roots = Some(Roots::of(self.cluster()));
-        }
-        let is_asked = |roots: &&Roots| query.index == 0 || roots.index == LogIndex(query.index);
-        let Some(roots) = self.roots.as_ref().filter(is_asked) else {
-            let text = "the list that was begun is no longer kept: read it from its beginning";
-            let refusal = Output::refused(ErrorCode::Lapsed, text);
-            return self.send_refusal(peer, request, 0, &refusal, effects);
-        };
-        let after = usize::try_from(query.after).unwrap_or(usize::MAX).min(roots.roots.len());
-        let end = (after + limits::ROOTS_PER_LIST).min(roots.roots.len());
-        let list = RootList {
-            index: roots.index.0,
-            root_total: roots.roots.len() as u64,
-            ..RootList::default()
-        };
-        send(peer, request, encode(&list, &[bytes_of(&roots.roots[after..end])]), effects);
-    }
-
-    /// Drops the list once its round has a live set or has ended.
-    pub(super) fn drop_roots(&mut self) {
-        let sweeps = &self.member.state().sweeps;
-        let is_needed = |roots: &Roots| roots.round == sweeps.round() && sweeps.mark().is_empty();
-        if self.roots.as_ref().is_some_and(|roots| !is_needed(roots)) {
-            self.roots = None;
-        }
     }
 }

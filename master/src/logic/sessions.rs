@@ -7,7 +7,8 @@ use proto::limits::CLIENT_WINDOW;
 use proto::status::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-use super::commands::{Asker, Output};
+use super::commands::Asker;
+use super::output::Output;
 
 /// The idle time after which a client is dropped, in microseconds of log time.
 const IDLE_US: u64 = 3_600_000_000;

@@ -48,8 +48,8 @@ mod tests {
     use proto::status::Role;
     use proto::wire::WireUuid;
 
-    use super::super::nodes::Registration;
     use super::*;
+    use crate::logic::registration::Registration;
 
     #[test]
     fn a_worker_is_logged_as_unresponsive_at_most_once_per_interval() {

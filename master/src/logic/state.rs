@@ -10,7 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::cluster::{Cluster, FORMAT};
-use super::commands::{ClientChange, Command, Output};
+use super::commands::{ClientChange, Command};
+use super::output::Output;
 
 impl StateMachine for Cluster {
     type Output = Output;

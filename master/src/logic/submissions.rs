@@ -9,18 +9,16 @@ use proto::description::{
     FullDescription, Input, InputSource, JobDescription, Options, Program, Runtime,
 };
 use proto::ids::FileId;
-use proto::limits;
 use proto::messages::job::JobSubmit;
-use proto::name::{self, Pointer};
+use proto::name::Pointer;
 use proto::record::{Records, encode};
 use proto::status::ErrorCode;
 use proto::wire::{WireUuid, bytes_of, items_of};
+use proto::{limits, name};
 
-use super::commands::Output;
+use super::commands::Digest;
 use super::keyspace::Keyspace;
-
-/// The digest of a submission.
-pub type Digest = [u8; 32];
+use super::output::Output;
 
 /// Computes the digest of a `job_submit` record whose stamps are cleared. Equal submissions have
 /// equal digests.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proto::ids::FileId;
 
-use super::NotShown;
+use super::error::NotShown;
 use crate::files::Files;
 use crate::logic::image::{Gathering, Image, build};
 use crate::logic::tree::Tree;

@@ -19,12 +19,12 @@ use fuser::{
 use proto::ids::BlockId;
 
 use super::reading;
+use crate::cache_times::UNCHANGING;
 use crate::files::Files;
 use crate::logic::disk::BlockName;
 use crate::logic::image::{BLOCK_BYTES, Device, Failures, Image};
 use crate::logic::read_ahead::ReadAhead;
 use crate::refusal::Refusal;
-use crate::view::UNCHANGING;
 
 /// The memory limit for all images in bytes, including unmounted ones that are still in use. It
 /// holds an estimated four million files.

@@ -19,7 +19,7 @@ use crate::blocks::Blocks;
 use crate::cache::Cache;
 use crate::files::Files;
 use crate::logic::disk::BlockName;
-use crate::logic::image::{BLOCK_BYTES, Image};
+use crate::logic::image::{BLOCK_BYTES, Image, build};
 use crate::origin::{Give, Origin, OriginError};
 use crate::refusal::Refusal;
 use crate::workers::Workers;

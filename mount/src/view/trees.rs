@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use proto::ids::{FileId, JobId};
 
-use super::{CHANGING, Found, View, canonical, refused};
+use super::{Found, Lending, View, canonical, refused};
+use crate::cache_times::CHANGING;
 use crate::files::Recognised;
 use crate::images::{Images, NotShown};
 use crate::logic::inodes::{Inode, Origin, Part, Source};
@@ -27,12 +28,6 @@ const THREADS: usize = 4;
 
 /// The maximum number of lookups queued for these threads.
 const QUEUED: usize = 1_024;
-
-/// The images and threads that mount trees on lookup.
-pub(super) struct Lending {
-    images: Arc<Images>,
-    workers: Workers,
-}
 
 impl View {
     /// Enables mounting trees on lookup.

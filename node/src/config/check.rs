@@ -8,8 +8,9 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 
-use super::read::{self, Entry, Reader, Setting, Table};
-use super::{ConfigError, Origin};
+use super::origin::Origin;
+use super::read::{Entry, Reader, Setting, Table};
+use super::{ConfigError, read};
 
 /// Returns all errors in a tier's configuration file; `T` is a struct of tables. The errors are in
 /// line order, with missing keys last.

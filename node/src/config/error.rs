@@ -1,12 +1,13 @@
 //! Configuration errors, worded so that the operator knows what to change and where.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
-use serde::de::{self, Expected, Unexpected};
+use serde::de;
+use serde::de::{Expected, Unexpected};
 
-use super::{Origin, nearest};
+use super::nearest;
+use super::origin::{Origin, PREFIX, join};
 
 /// An error in the configuration.
 #[derive(Debug, thiserror::Error)]
@@ -88,9 +89,8 @@ impl Wrong {
         match self.what {
             What::Text(text) => ConfigError::Value { origin, key, text },
             What::Missing(field) => {
-                let key = super::read::join(&key, field);
-                let variable =
-                    format!("{}{}", super::PREFIX, key.replace('.', "_").to_ascii_uppercase());
+                let key = join(&key, field);
+                let variable = format!("{}{}", PREFIX, key.replace('.', "_").to_ascii_uppercase());
                 ConfigError::Missing { file: file.map(Path::to_owned), key, variable }
             }
         }

@@ -11,188 +11,19 @@
 
 mod check;
 mod error;
+mod load;
 mod nearest;
 mod node_config;
+mod origin;
 mod quantity;
 mod read;
-
-use std::collections::BTreeMap;
-use std::fmt;
-use std::path::{Path, PathBuf};
-
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-pub use check::{check, check_flat};
-pub use error::ConfigError;
-pub use nearest::nearest;
-pub use node_config::{NodeConfig, check_address};
-pub use quantity::{bytes, span};
-use read::{Entry, Setting, Table};
-
-/// The prefix of all Remuda environment variables.
-const PREFIX: &str = "REMUDA_";
-
-/// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// The default value.
-    Default,
-    /// A line of the configuration file.
-    File {
-        /// The path as given.
-        path: PathBuf,
-        /// The line number, starting at 1.
-        line: usize,
-    },
-    /// An environment variable.
-    Environment {
-        /// The variable's name.
-        variable: String,
-    },
-    /// A command-line flag.
-    Flag {
-        /// The flag as written, such as `--listen`.
-        flag: String,
-    },
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Origin::Default => f.write_str("default"),
-            Origin::File { path, line } => write!(f, "{}:{line}", path.display()),
-            Origin::Environment { variable } => write!(f, "environment variable {variable}"),
-            Origin::Flag { flag } => write!(f, "flag {flag}"),
-        }
-    }
-}
-
-/// A value given on the command line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Override {
-    /// The flag as written, such as `--slots`, for error messages.
-    pub flag: String,
-    /// The full key that the flag sets, such as `worker.slots`.
-    pub key: String,
-    /// The value as text. Commas separate list elements.
-    pub value: String,
-}
-
-/// Settings and the origin of each value.
-#[derive(Clone, Debug)]
-pub struct Loaded<T> {
-    /// The settings.
-    pub settings: T,
-    origins: BTreeMap<String, Origin>,
-}
-
-/// Loads settings of type `T`, a struct whose fields are tables.
-///
-/// `environment` is the result of [`environment()`] or a test's substitute. Variables that match
-/// none of `T`'s tables (`REMUDA_CLUSTER`, `REMUDA_LOG`) are ignored.
-///
-/// # Errors
-/// [`ConfigError`] if the file is unreadable or not TOML, a key is unknown, or a value is missing
-/// or has the wrong type.
-pub fn load<T: DeserializeOwned>(
-    file: Option<&Path>,
-    environment: &[(String, String)],
-    overrides: &[Override],
-) -> Result<Loaded<T>, ConfigError> {
-    let mut settings = Table::new();
-    for &table in read::fields_of::<T>() {
-        settings.insert(table.to_owned(), Entry::table());
-    }
-    if let Some(path) = file {
-        // One error is enough at startup; `check` reports all of them.
-        read::file(path, &mut settings).map_err(|(first, _)| first)?;
-    }
-    for (variable, value) in environment {
-        let Some((table, key)) = table_and_key(variable, &settings) else {
-            continue;
-        };
-        let origin = Origin::Environment { variable: variable.clone() };
-        let entry = Entry { setting: Setting::Text(value.clone()), origin };
-        read::set(&mut settings, &[&table, &key], entry)?;
-    }
-    for Override { flag, key, value } in overrides {
-        let origin = Origin::Flag { flag: flag.clone() };
-        let entry = Entry { setting: Setting::Text(value.clone()), origin };
-        let path: Vec<&str> = key.split('.').collect();
-        read::set(&mut settings, &path, entry)?;
-    }
-    let mut origins = BTreeMap::new();
-    read::origins(&settings, "", &mut origins);
-    let root = Entry { setting: Setting::Table(settings), origin: Origin::Default };
-    let settings = T::deserialize(read::Reader::root(&root)).map_err(|wrong| wrong.finish(file))?;
-    Ok(Loaded { settings, origins })
-}
-
-/// Returns this process's `REMUDA_` environment variables, sorted. Invalid UTF-8 becomes the
-/// replacement character, which no setting accepts silently.
-#[must_use]
-pub fn environment() -> Vec<(String, String)> {
-    let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
-    let mut ours: Vec<(String, String)> = std::env::vars_os()
-        .map(|(variable, value)| (text(variable), text(value)))
-        .filter(|(variable, _)| variable.starts_with(PREFIX))
-        .collect();
-    ours.sort();
-    ours
-}
-
-/// Splits `REMUDA_WORKER_SLOTS` into table `worker` and key `slots`, if that table exists.
-fn table_and_key(variable: &str, settings: &Table) -> Option<(String, String)> {
-    let rest = variable.strip_prefix(PREFIX)?;
-    let (table, key) = rest.split_once('_')?;
-    let table = table.to_ascii_lowercase();
-    settings.contains_key(&table).then(|| (table, key.to_ascii_lowercase()))
-}
-
-impl<T> Loaded<T> {
-    /// Returns the origin of the value of `key`, such as `worker.slots`.
-    #[must_use]
-    pub fn origin(&self, key: &str) -> &Origin {
-        self.origins.get(key).unwrap_or(&Origin::Default)
-    }
-}
-
-impl<T: Serialize> Loaded<T> {
-    /// Renders the effective settings as a configuration file, for `--show-config`.
-    ///
-    /// A comment after each value gives its origin. Unset optional values are omitted.
-    ///
-    /// # Errors
-    /// [`ConfigError::NotShown`] if a value has no TOML form, such as a number above 2^63.
-    pub fn show(&self) -> Result<String, ConfigError> {
-        let table = toml::Table::try_from(&self.settings)
-            .map_err(|error| ConfigError::NotShown { text: error.to_string() })?;
-        let mut text = String::new();
-        self.show_table(&table, "", &mut text);
-        Ok(text)
-    }
-
-    fn show_table(&self, table: &toml::Table, path: &str, text: &mut String) {
-        let (tables, values): (Vec<_>, Vec<_>) =
-            table.iter().partition(|(_, value)| value.is_table());
-        if !values.is_empty() && !path.is_empty() {
-            if !text.is_empty() {
-                text.push('\n');
-            }
-            text.push_str(&format!("[{path}]\n"));
-        }
-        for (key, value) in values {
-            let origin = self.origin(&read::join(path, key));
-            text.push_str(&format!("{key} = {value}  # {origin}\n"));
-        }
-        for (key, value) in tables {
-            if let Some(inner) = value.as_table() {
-                self.show_table(inner, &read::join(path, key), text);
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests;
+
+pub use self::check::{check, check_flat};
+pub use self::error::ConfigError;
+pub use self::load::{Loaded, Override, environment, load};
+pub use self::nearest::nearest;
+pub use self::node_config::{NodeConfig, check_address};
+pub use self::origin::Origin;
+pub use self::quantity::{bytes, span};

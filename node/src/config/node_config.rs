@@ -6,7 +6,7 @@ use proto::ids::ClusterId;
 use serde::de::{Error as _, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::network::Exposure;
+use crate::exposure::Exposure;
 
 /// Settings that every tier has.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]

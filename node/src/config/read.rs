@@ -8,15 +8,16 @@ use std::path::Path;
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess,
+    DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess,
     Visitor,
 };
-use serde::forward_to_deserialize_any;
+use serde::{de, forward_to_deserialize_any};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
+use super::ConfigError;
 use super::error::Wrong;
-use super::{ConfigError, Origin};
+use super::origin::{Origin, join};
 
 pub(super) type Table = BTreeMap<String, Entry>;
 
@@ -45,11 +46,6 @@ impl Entry {
     pub(super) fn table() -> Entry {
         Entry { setting: Setting::Table(Table::new()), origin: Origin::Default }
     }
-}
-
-/// Returns the dotted name of `key` in table `path`, as errors show it.
-pub(super) fn join(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
 /// Adds the values of a TOML file to the tree. On failure, returns the first error and the

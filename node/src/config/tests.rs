@@ -1,6 +1,7 @@
 //! Tests the configuration layers and their error messages.
 
 use std::fs;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 

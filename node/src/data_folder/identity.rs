@@ -11,7 +11,7 @@ use proto::ids::{ClusterId, Incarnation, NodeId, StoreId};
 use proto::status::Role;
 use serde::{Deserialize, Serialize};
 
-use super::DataFolderError;
+use super::error::{DataFolderError, LOCK};
 use crate::files::{self, Files};
 
 /// The name of the identity file.
@@ -127,7 +127,7 @@ fn bind(folder: &Path, identity: &mut Identity, wanted: ClusterId) -> Result<(),
 fn may_precede(name: &Path) -> bool {
     let unfinished = PathBuf::from(NAME).with_extension("new");
     let by_others = name.extension().is_some_and(|kind| kind == "toml" || kind == "log");
-    name == Path::new(super::LOCK) || name == unfinished || by_others
+    name == Path::new(LOCK) || name == unfinished || by_others
 }
 
 fn encode(identity: &Identity) -> io::Result<Vec<u8>> {

@@ -10,6 +10,7 @@
 
 mod inbound;
 mod links;
+mod state;
 #[cfg(test)]
 mod tests;
 
@@ -22,14 +23,13 @@ use proto::record::{Envelope, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
+use self::state::{InboundState, LinkState};
 use super::counters::Counters;
 use super::network::{
     Greeting, Identity, Inbound, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId,
     Sender,
 };
 use super::outgoing::{Outgoing, Queued};
-use inbound::InboundState;
-use links::LinkState;
 
 /// The time to wait for the reply to a sent `hello` before resending it.
 const HELLO_AGAIN: Duration = Duration::from_secs(2);
@@ -85,52 +85,6 @@ pub enum SocketChange {
         /// The frames that were queued, in order.
         last_frames: Vec<Vec<u8>>,
     },
-}
-
-/// The generation and sequence number of the newest record received in one direction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Heard {
-    generation: Generation,
-    sequence: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Admission {
-    /// The record is new, and `missing` records before it were lost.
-    Next {
-        missing: u64,
-    },
-    Repeated,
-    OldGeneration,
-    NewGeneration,
-}
-
-impl Heard {
-    fn from(envelope: Envelope) -> Heard {
-        let Envelope { generation, sequence, .. } = envelope;
-        Heard { generation: Generation(generation), sequence }
-    }
-
-    /// Classifies a record and stores its sequence number if it is new. Records from a sender that
-    /// does not number them (always generation 0) are always new.
-    fn admit(&mut self, envelope: Envelope) -> Admission {
-        let Heard { generation, sequence } = Heard::from(envelope);
-        if generation < self.generation {
-            return Admission::OldGeneration;
-        }
-        if generation > self.generation {
-            return Admission::NewGeneration;
-        }
-        if generation.0 == 0 {
-            return Admission::Next { missing: 0 };
-        }
-        if sequence <= self.sequence {
-            return Admission::Repeated;
-        }
-        let missing = sequence - self.sequence - 1;
-        self.sequence = sequence;
-        Admission::Next { missing }
-    }
 }
 
 /// Returns true if the list `now` has an address that `before` lacks.

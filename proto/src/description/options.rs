@@ -2,22 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
 use crate::ids::JobId;
 use crate::time::Duration;
 
 /// The default time between SIGTERM and SIGKILL, and the upper limit of that time when a worker
 /// stops.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+
 /// The name of the input that `--workdir` creates.
 pub const WORKDIR_INPUT: &str = ".workdir";
+
 /// The name of the input that `--stdin` creates.
 pub const STDIN_INPUT: &str = ".stdin";
+
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
+
 /// The variable that carries the submitter's umask, in octal. It is not a setting because users do not
 /// ask for it: a node that does not know it must still run the job.
 pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
+
 /// The umask of tasks without [`UMASK_VARIABLE`].
 pub const DEFAULT_UMASK: u32 = 0o022;
 
@@ -119,4 +123,42 @@ pub struct ResultsInput {
     pub job: JobId,
     /// `TASK[/PATH]`, in which `{task}` and the other placeholders are replaced; empty for all tasks.
     pub path: String,
+}
+
+/// Encoded settings, sorted by number and without duplicates, so that equal jobs have equal bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings(Vec<(u16, Vec<u8>)>);
+
+impl Settings {
+    /// Returns true if there are no settings. The description is then encoded as version 5.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the encoded value of a setting.
+    #[must_use]
+    pub fn get(&self, number: u16) -> Option<&[u8]> {
+        self.0.iter().find(|(it, _)| *it == number).map(|(_, bytes)| bytes.as_slice())
+    }
+
+    /// Adds a setting, or replaces it.
+    pub fn set(&mut self, number: u16, bytes: Vec<u8>) {
+        match self.0.binary_search_by_key(&number, |(it, _)| *it) {
+            Ok(at) => self.0[at].1 = bytes,
+            Err(at) => self.0.insert(at, (number, bytes)),
+        }
+    }
+
+    /// Returns the first setting number that this version does not support.
+    pub(super) fn unknown(&self) -> Option<u16> {
+        self.0.iter().map(|(number, _)| *number).find(|number| !KNOWN.contains(number))
+    }
+
+    /// Decodes a complete tail, which must contain at least one setting.
+    pub(super) fn decode(tail: &[u8]) -> Option<Settings> {
+        let (settings, rest): (Settings, _) = postcard::take_from_bytes(tail).ok()?;
+        let is_ordered = settings.0.is_sorted_by(|a, b| a.0 < b.0);
+        (rest.is_empty() && is_ordered && !settings.is_empty()).then_some(settings)
+    }
 }

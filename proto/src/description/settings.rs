@@ -3,9 +3,7 @@
 //! A new setting takes the next number and needs no new version. A node refuses an unknown number,
 //! because the job would otherwise run without something that its author asked for.
 
-use serde::{Deserialize, Serialize};
-
-use super::options::{KNOWN, Options};
+use super::options::{Options, Settings};
 use super::{JobDescription, NotADescription, SETTINGS_VERSION};
 use crate::limits;
 
@@ -67,44 +65,6 @@ impl FullDescription {
     /// [`NotADescription`].
     pub fn decode_file(bytes: &[u8]) -> Result<FullDescription, NotADescription> {
         super::decode(bytes, limits::DESCRIPTION_FILE_BYTES)
-    }
-}
-
-/// Encoded settings, sorted by number and without duplicates, so that equal jobs have equal bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings(Vec<(u16, Vec<u8>)>);
-
-impl Settings {
-    /// Returns true if there are no settings. The description is then encoded as version 5.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the encoded value of a setting.
-    #[must_use]
-    pub fn get(&self, number: u16) -> Option<&[u8]> {
-        self.0.iter().find(|(it, _)| *it == number).map(|(_, bytes)| bytes.as_slice())
-    }
-
-    /// Adds a setting, or replaces it.
-    pub fn set(&mut self, number: u16, bytes: Vec<u8>) {
-        match self.0.binary_search_by_key(&number, |(it, _)| *it) {
-            Ok(at) => self.0[at].1 = bytes,
-            Err(at) => self.0.insert(at, (number, bytes)),
-        }
-    }
-
-    /// Returns the first setting number that this version does not support.
-    pub(super) fn unknown(&self) -> Option<u16> {
-        self.0.iter().map(|(number, _)| *number).find(|number| !KNOWN.contains(number))
-    }
-
-    /// Decodes a complete tail, which must contain at least one setting.
-    pub(super) fn decode(tail: &[u8]) -> Option<Settings> {
-        let (settings, rest): (Settings, _) = postcard::take_from_bytes(tail).ok()?;
-        let is_ordered = settings.0.is_sorted_by(|a, b| a.0 < b.0);
-        (rest.is_empty() && is_ordered && !settings.is_empty()).then_some(settings)
     }
 }
 

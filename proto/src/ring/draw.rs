@@ -7,10 +7,11 @@
 //! does not reorder draws of equal weight.
 
 use crate::ids::NodeId;
-use crate::ring::Partition;
 
 const FRACTION_BITS: u32 = 44;
+
 const TABLE_BITS: u32 = 10;
+
 const POINTS: usize = (1 << TABLE_BITS) + 1;
 
 /// `log2(1 + i / 1024)` in units of 2^-44.
@@ -87,6 +88,10 @@ pub(super) fn weighted(seed_and_salt: u64, weight: u32) -> Option<u64> {
     let log = negative_log2(mix(seed_and_salt));
     (log << 13).checked_div(u64::from(weight))
 }
+
+/// A partition: all blocks whose UUIDs begin with the same bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Partition(pub u32);
 
 #[cfg(test)]
 mod tests {

@@ -11,8 +11,12 @@ use proto::status::{BlockKind, ErrorCode};
 use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
-use super::{Asker, Effect, Form, Found, Pending, Space, Storage, Ticket, envelope};
-use crate::disk::{Held, Proof, Put, PutDone, PutError, ReadError, Touch};
+use super::asker::{Asker, envelope};
+use super::storage::Storage;
+use super::works::Pending;
+use super::writes::{Put, PutDone, PutError, Touch};
+use super::{Effect, Form, Found, Space, Ticket};
+use crate::disk::{Held, Proof, ReadError};
 
 impl Storage {
     pub(super) fn block_put(

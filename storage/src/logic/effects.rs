@@ -8,14 +8,10 @@ use proto::manifest::Manifest;
 use proto::messages::file::StorageCounters;
 use proto::status::BlockKind;
 
-use crate::disk::{Held, Proof, Put, PutDone, PutError, ReadError, Touch};
-use crate::registers::{Job, JobDone};
-
-use super::sweep::Sifted;
-
-/// The identifier of an effect in progress, and of any data that the edge keeps for it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+use super::register_changes::{Job, JobDone};
+use super::ticket::Ticket;
+use super::writes::{Put, PutDone, PutError, Touch};
+use crate::disk::{Held, Proof, ReadError};
 
 /// An input to a storage node's logic.
 #[derive(Debug)]
@@ -273,4 +269,15 @@ impl From<NetworkEffect> for Effect {
     fn from(effect: NetworkEffect) -> Effect {
         Effect::Network(effect)
     }
+}
+
+/// The result of comparing the local blocks with a live set page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sifted {
+    /// The blocks that the page does not list and whose stamp is older than the given round.
+    pub blocks: Vec<BlockId>,
+    /// The total number of blocks on this node.
+    pub held_count: u64,
+    /// The block after which the search continues, or `None` if the page is finished.
+    pub after: Option<BlockId>,
 }

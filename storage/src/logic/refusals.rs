@@ -7,7 +7,9 @@ use proto::record::RecordError;
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
-use super::{Asker, Effect, Storage};
+use super::Effect;
+use super::asker::Asker;
+use super::storage::Storage;
 
 /// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
 /// once.

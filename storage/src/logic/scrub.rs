@@ -10,7 +10,8 @@ use fastrand::Rng;
 use proto::ids::BlockId;
 use proto::time::{Duration, Instant};
 
-use super::{Effect, Pending, Ticket, Works};
+use super::works::{Pending, Works};
+use super::{Effect, Ticket};
 use crate::disk::{Held, ReadError};
 
 /// The number of blocks listed at once.

@@ -16,8 +16,10 @@ use proto::ids::BlockId;
 use proto::time::{Duration, Instant};
 
 use self::brake::Brake;
-use super::{Effect, Form, Pending, Storage, Ticket, Works};
-use crate::disk::PutError;
+use super::effects::Sifted;
+use super::works::{Pending, Works};
+use super::writes::PutError;
+use super::{Effect, Form, Ticket};
 
 /// The maximum number of blocks per search and per delete.
 const BLOCKS: usize = 4096;
@@ -26,11 +28,11 @@ const BLOCKS: usize = 4096;
 const KEPT_ROUNDS: u64 = 2;
 
 /// The delay before retrying a failed page read or delete.
-const REST: Duration = Duration::from_secs(5);
+pub(super) const REST: Duration = Duration::from_secs(5);
 
 /// The current step of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+pub(super) enum Step {
     /// Waiting until this time.
     Rests(Instant),
     /// Reading a live set page, locally or from another node.
@@ -40,17 +42,6 @@ enum Step {
     Sifts { page: Ticket, ticket: Ticket },
     /// Deleting the last blocks of `garbage`.
     Deletes(Ticket),
-}
-
-/// The result of comparing the local blocks with a live set page.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sifted {
-    /// The blocks that the page does not list and whose stamp is older than the given round.
-    pub blocks: Vec<BlockId>,
-    /// The total number of blocks on this node.
-    pub held_count: u64,
-    /// The block after which the search continues, or `None` if the page is finished.
-    pub after: Option<BlockId>,
 }
 
 /// The state of garbage collection.
@@ -66,14 +57,14 @@ pub(super) struct Sweep {
     unmarked: BTreeSet<BlockId>,
     /// The blocks still to delete. Filled once all pages are finished.
     garbage: Vec<BlockId>,
-    brake: Brake,
-    step: Step,
+    pub(super) brake: Brake,
+    pub(super) step: Step,
     /// The last finished round.
     swept_round: u64,
     swept_count: u64,
     /// True if stamps may have been lost with damaged records. The node then deletes nothing for as
     /// many rounds as those stamps could have protected blocks.
-    distrusts_stamps: bool,
+    pub(super) distrusts_stamps: bool,
     first_trusted: u64,
 }
 
@@ -168,7 +159,7 @@ impl Sweep {
     }
 
     /// Starts searching a page that has been read.
-    fn page_came(&mut self, page: Ticket, works: &mut Works, effects: &mut Vec<Effect>) {
+    pub(super) fn page_came(&mut self, page: Ticket, works: &mut Works, effects: &mut Vec<Effect>) {
         if self.step == Step::Reads(page) {
             self.sift(page, None, works, effects);
         } else {
@@ -194,7 +185,7 @@ impl Sweep {
     }
 
     /// Handles the result of searching a page.
-    fn sifted(
+    pub(super) fn sifted(
         &mut self,
         now: Instant,
         (page, ticket): (Ticket, Ticket),
@@ -245,60 +236,5 @@ impl Sweep {
     pub(super) fn check_invariants(&self) {
         assert!(self.done <= self.mark.len(), "more pages done than there are");
         assert!(self.swept_round <= self.round, "a round done that was not told");
-    }
-}
-
-impl Storage {
-    /// Suspends garbage collection for a few rounds. Call this if recovery skipped damaged records,
-    /// which may have held stamps.
-    pub fn distrust_stamps(&mut self) {
-        self.sweep.distrusts_stamps = true;
-    }
-
-    /// Handles the result of reading or verifying a live set page. On failure, fetches the page
-    /// from other nodes.
-    pub(super) fn page_read(
-        &mut self,
-        now: Instant,
-        (ticket, block): (Ticket, BlockId),
-        is_there: bool,
-        effects: &mut Vec<Effect>,
-    ) {
-        if is_there {
-            self.works.end(ticket);
-            return self.sweep.page_came(ticket, &mut self.works, effects);
-        }
-        let sources = self.membership.others_with(block);
-        let version = self.membership.version();
-        let failed =
-            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
-        self.fetched(now, failed, effects);
-    }
-
-    /// Schedules a retry for a page that no node could provide.
-    pub(super) fn page_failed(&mut self, now: Instant, ticket: Ticket) {
-        self.works.end(ticket);
-        if self.sweep.step == Step::Reads(ticket) {
-            self.sweep.step = Step::Rests(now + REST);
-        }
-    }
-
-    /// Handles the result of searching a page.
-    pub(super) fn sifted(
-        &mut self,
-        now: Instant,
-        ticket: Ticket,
-        found: Option<Sifted>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(Pending::Sift { page }) = self.works.end(ticket) else {
-            panic!("the edge searched what nobody asked for");
-        };
-        self.sweep.sifted(now, (page, ticket), found, &mut self.works, effects);
-    }
-
-    /// Takes the alert for operators that is raised when the node withholds a mass deletion.
-    pub fn take_alert(&mut self) -> Option<String> {
-        self.sweep.brake.take_alert()
     }
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::{BlockId, NodeId, RingVersion};
 
+use super::Ticket;
+use super::asker::Asker;
 use super::fetches::Sources;
-use super::{Asker, Ticket};
 use crate::disk::Held;
 
 /// An effect in progress, with the context needed to handle its result.

@@ -17,7 +17,7 @@ use proto::register::{Part, Tag};
 use super::log::{AppendError, Log, name_of, number_of, scan};
 use super::record::{Batch, Entry, record_bytes};
 use super::rewrite::Rewrite;
-use super::{Change, ChangeError, Job, JobDone, Recovered, Register};
+use crate::logic::register_changes::{Change, ChangeError, Job, JobDone, Recovered, Register};
 
 /// The maximum bytes written per sync, which limits the torn tail that a crash can leave.
 const GROUP_BYTES: usize = 8 << 20;

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 
 use super::store::Store;
-use super::{Job, JobDone};
+use crate::logic::register_changes::{Job, JobDone};
 
 /// The maximum number of changes in one group. The rest wait for the next group.
 const GROUP_COUNT: usize = 4096;

@@ -10,9 +10,10 @@ use node::files::{Files, RealFiles};
 use proto::digest::Digest;
 use proto::ids::BlockId;
 use proto::status::BlockKind;
-use storage::disk::{Disk, DiskLimits, Put, PutError, ReadError, Touch};
+use storage::disk::{Disk, DiskLimits, ReadError};
 use storage::disk_thread::{DiskDone, DiskThread, Job};
 use storage::logic::Ticket;
+use storage::logic::writes::{Put, PutError, Touch};
 
 use crate::disk::{LIMITS, new_files, open};
 

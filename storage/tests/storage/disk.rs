@@ -10,8 +10,9 @@ use proptest::prelude::*;
 use proto::digest::Digest;
 use proto::ids::BlockId;
 use proto::status::BlockKind;
-use storage::disk::{Disk, DiskLimits, Held, Put, PutError, ReadError, Stored, Touch};
+use storage::disk::{Disk, DiskLimits, Held, ReadError};
 use storage::logic::Ticket;
+use storage::logic::writes::{Put, PutError, Stored, Touch};
 
 use crate::files::{Fails, FakeFiles};
 

@@ -10,9 +10,9 @@ use node::files::Files;
 use proto::ids::RingVersion;
 use proto::register::{Part, Tag};
 use storage::logic::Ticket;
+use storage::logic::register_changes::{Change, ChangeError, Job, JobDone, Recovered, Register};
 use storage::registers::store::{Store, StoreLimits};
 use storage::registers::thread::RegisterThread;
-use storage::registers::{Change, ChangeError, Job, JobDone, Recovered, Register};
 
 use crate::files::{Fails, FakeFiles};
 

@@ -8,8 +8,9 @@ use std::thread::JoinHandle;
 
 use node::clock::Clock;
 use node::config::NodeConfig;
+use node::exposure::Exposure;
 use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, Peer};
-use node::network::{Exposure, Network};
+use node::network::Network;
 use node::stop::Stop;
 use proto::digest::Digest;
 use proto::ids::{BlockId, ClusterId, Incarnation, NodeId, RequestId};
@@ -25,6 +26,7 @@ use proto::wire::{WireUuid, bytes_of};
 use storage::config::{Config, StorageConfig};
 
 const CLUSTER: ClusterId = ClusterId(42);
+
 const LINK: Link = Link(7);
 
 fn identity(node: u128, role: Role, cluster: ClusterId) -> Identity {

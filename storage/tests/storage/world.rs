@@ -26,18 +26,23 @@ use proto::ring::{Member, Ring};
 use proto::status::{BlockKind, ErrorCode, RingUse, Role};
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, bytes_of, items_of};
-use storage::disk::{Disk, DiskLimits, Put};
+use storage::disk::{Disk, DiskLimits};
 use storage::disk_thread::{DiskDone, Job};
 use storage::edge::{Begun, Finished, Kept, Performer, disk_event};
+use storage::logic::writes::Put;
 use storage::logic::{Event, Registration, Storage, StorageLimits};
 
 use crate::files::FakeFiles;
 
 pub(crate) const CLIENT: Link = Link(500);
+
 /// The first link number for a node's inbound connections.
 const INBOUND: u32 = 9_000;
+
 const MASTER: &str = "tcp://master:1";
+
 const CLUSTER: ClusterId = ClusterId(77);
+
 const PARTITIONS: u64 = 1 << 16;
 
 pub(crate) struct Node {

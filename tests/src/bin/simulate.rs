@@ -5,9 +5,10 @@
 
 use std::process::ExitCode;
 
+use cluster_tests::kind::World;
 use cluster_tests::planted::Planted;
-use cluster_tests::report::Summary;
-use cluster_tests::runs::{Failure, Outcome, World, run_while, run_with};
+use cluster_tests::report::{Outcome, Summary};
+use cluster_tests::runs::{Failure, run_while, run_with};
 use cluster_tests::trace::Print;
 
 const USAGE: &str = "usage: simulate [--bank | --pipeline | --planted MISTAKE] \

@@ -9,16 +9,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ::client::logic::answers::JobSummary;
-use ::master::logic::cluster::Cluster;
-use ::master::logic::jobs::Job;
+use client::logic::answers::JobSummary;
 use consensus::StateMachine;
+use master::logic::cluster::Cluster;
+use master::logic::jobs::Job;
 use proto::ids::{JobId, NodeId, TaskIndex};
 use proto::status::{Cause, JobState};
 
-use crate::checkers::{Violation, check};
-use crate::process::jobs::JobPlan;
-use crate::process::keys::KEYS;
+use super::{Violation, check};
+use crate::plans::{JobPlan, KEYS};
 
 /// A planned job and the observations about it so far.
 #[derive(Debug)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ::master::logic::cluster::Cluster;
+use master::logic::cluster::Cluster;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
 use super::deals::Deals;
 use super::{Violation, check};
-use crate::process::jobs::JobPlan;
+use crate::plans::JobPlan;
 
 /// A started task of a job with a concurrency limit.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use ::balancer::logic::{Balancer, Event as LogicEvent, MASTER_LINK, Setting};
+use balancer::logic::{Balancer, Event as LogicEvent, MASTER_LINK, Setting};
 use fastrand::Rng;
 use node::logic::network::{Greeting, Identity, NetworkEffect, NetworkEvent};
 use proto::ids::{ClusterId, Epoch, Incarnation, JobId, NodeId, TaskIndex};
@@ -12,10 +12,13 @@ use proto::record::{Message, Records};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::id::node_id;
 use super::mistakes::Mistakes;
-use super::{Edge, Event, Note, Queue, Recipe, Request, Start, Tier, node_id};
+use super::recipe::{Recipe, Start, cluster_of, masters};
+use super::tier::Tier;
 use crate::checkers::deals::Deal;
-use crate::pipeline::{cluster_of, masters};
 use crate::report::{Happening, Report};
 
 /// The interval between full invariant checks. Checking at every step would take a sixth of a run.

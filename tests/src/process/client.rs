@@ -15,9 +15,12 @@ use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
+use super::edge::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::id::node_id;
+use super::recipe::{Recipe, Start};
 use crate::bank::{Answer, Audit, Transfer};
-use crate::process::edge::Edge;
-use crate::process::{Event, Note, Queue, Recipe, Request, Start, node_id};
+use crate::plans::Plan;
 use crate::random::{chance, interval};
 use crate::report::Happening;
 use crate::workload;
@@ -33,17 +36,6 @@ const AUDITS: u32 = 150;
 
 /// How long a client waits for a reply before it tries another member.
 const TIMEOUT: Duration = Duration::from_millis(600);
-
-/// The workload of a client.
-#[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    /// The maximum number of pending requests.
-    pub(crate) window: u64,
-    /// The mean pause between two requests.
-    pub(crate) pause: Duration,
-    /// The largest amount to transfer.
-    pub(crate) largest: u64,
-}
 
 /// A running client.
 pub(crate) struct ClientProcess {

@@ -12,8 +12,8 @@ use proto::ids::{ClusterId, Generation};
 use proto::limits;
 use proto::time::Instant;
 
+use super::events::{Event, Queue, Request};
 use crate::network::Source;
-use crate::process::{Event, Queue, Request};
 use crate::report::{Happening, Report};
 
 /// The connections of one process.

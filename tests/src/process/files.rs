@@ -7,18 +7,22 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ::client::logic::client::{Client, Done};
-use ::client::logic::files::{BlockSource, FilePlan, FilePlanner};
-use ::client::logic::transfer::{GetId, Output, PutId, PutTerms, TransferError};
+use client::logic::client::{Client, Done};
+use client::logic::files::{BlockSource, FilePlan, FilePlanner};
+use client::logic::transfer::{GetId, Output, PutId, PutTerms, TransferError};
 use fastrand::Rng;
 use node::logic::network::{NetworkEffect, NetworkLimits};
 use proto::ids::{FileId, JobId, NodeId, TaskIndex};
 use proto::time::{Duration, Instant};
 
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::id::node_id;
 use super::jobs::{LINKS, edge_of, hear_client};
-use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
+use super::recipe::{Start, masters};
+use super::tier::Tier;
 use crate::checkers::Violation;
-use crate::pipeline::masters;
+use crate::plans::FileWish;
 use crate::random::interval;
 use crate::report::Happening;
 
@@ -36,31 +40,6 @@ const LAST_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The maximum length of a read while faults are active. Shorter files are read in full.
 const WHOLE: u64 = 64 << 10;
-
-/// A file that a client will store.
-#[derive(Clone, Debug)]
-pub(crate) struct FileWish {
-    /// The delay between the client's start and the upload.
-    pub(crate) after: Duration,
-    /// The seed of the content.
-    pub(crate) seed: u64,
-    /// The length in bytes.
-    pub(crate) length: usize,
-}
-
-impl FileWish {
-    fn content(&self) -> Vec<u8> {
-        let mut content = vec![0; self.length];
-        Rng::with_seed(self.seed).fill(&mut content);
-        content
-    }
-
-    /// Returns the file's UUID and content.
-    pub(super) fn named(&self) -> (FileId, Vec<u8>) {
-        let content = self.content();
-        (FilePlanner::plan(&content).expect("the files of a run are short").file, content)
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -81,7 +60,7 @@ struct Kept {
 
 /// A read in progress.
 struct Reading {
-    file: usize,
+    pub(crate) file: usize,
     wanted: Range<u64>,
     read: u64,
 }

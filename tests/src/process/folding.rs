@@ -8,24 +8,27 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use ::client::logic::answers::Answer;
-use ::client::logic::client::{Client, Done};
-use ::client::logic::files::{FilePlan, FilePlanner};
-use ::client::logic::jobs::Request as Question;
-use ::client::logic::session::{CallFailure, CallId};
-use ::client::logic::transfer::{GetId, Output as Transferred, PutId, PutTerms};
-use ::client::owned_output;
-use ::worker::logic::{CrashedTask, TaskEnd};
+use client::logic::answers::Answer;
+use client::logic::client::{Client, Done};
+use client::logic::files::{FilePlan, FilePlanner};
+use client::logic::jobs::Request as Question;
+use client::logic::session::{CallFailure, CallId};
+use client::logic::transfer::{GetId, Output as Transferred, PutId, PutTerms};
+use client::owned_output;
 use fastrand::Rng;
 use node::logic::network::{NetworkEffect, NetworkLimits};
 use proto::ids::{FileId, Incarnation, JobId, NodeId};
-use proto::segment::{self, AccountingEntry, NewSection, Output, Segment, TaskOutputs};
+use proto::segment;
+use proto::segment::{AccountingEntry, NewSection, Output, Segment, TaskOutputs};
 use proto::status::{Cause, ErrorCode, TaskState};
 use proto::time::{Duration, Instant};
+use worker::logic::{CrashedTask, TaskEnd};
 
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::id::node_id;
 use super::jobs::{edge_of, hear_client};
-use super::{Edge, Event, Note, Queue, Request, Start, node_id};
-use crate::pipeline::masters;
+use super::recipe::{Start, masters};
 use crate::report::Happening;
 
 /// The client's links. The worker's own logic uses none of them.

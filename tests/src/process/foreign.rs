@@ -12,8 +12,13 @@ use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
-use super::files::{FileWish, other_bytes};
-use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id, storage_address};
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::files::other_bytes;
+use super::id::node_id;
+use super::recipe::{Start, storage_address};
+use super::tier::Tier;
+use crate::plans::FileWish;
 use crate::random::interval;
 use crate::report::Happening;
 

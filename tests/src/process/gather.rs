@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ::client::logic::client::Client;
-use ::client::logic::transfer::{GetId, Output, TransferError};
+use client::logic::client::Client;
+use client::logic::transfer::{GetId, Output, TransferError};
 use node::logic::network::NetworkEffect;
 use proto::ids::{FileId, TaskIndex};
 use proto::segment::Segment;
 use proto::status::OutputKind;
 use proto::time::{Duration, Instant};
 
-use super::jobs::JobPlan;
-use super::{Note, Request};
+use super::events::{Note, Request};
 use crate::checkers::{Violation, check};
+use crate::plans::JobPlan;
 use crate::report::Happening;
 
 /// The delay before a retry.

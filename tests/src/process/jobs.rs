@@ -6,24 +6,26 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ::client::logic::answers::{Answer, JobSummary};
-use ::client::logic::client::{Client, Done};
-use ::client::logic::jobs::{Change, JobSelector, Request as Question, Submission, Until, Write};
-use ::client::logic::session::{CallFailure, CallId};
-use ::client::logic::transfer::Output;
+use client::logic::answers::{Answer, JobSummary};
+use client::logic::client::{Client, Done};
+use client::logic::jobs::{Change, JobSelector, Request as Question, Until, Write};
+use client::logic::session::{CallFailure, CallId};
+use client::logic::transfer::Output;
 use fastrand::Rng;
 use node::logic::network::{Identity, NetworkEffect, NetworkLimits};
-use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
 use proto::ids::{ClusterId, Incarnation, JobId, LogIndex, NodeId, TaskIndex};
 use proto::status::{ErrorCode, JobState, Role};
 use proto::time::{Duration, Instant};
 
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
 use super::gather::Gather;
+use super::id::node_id;
+use super::recipe::{Start, masters};
+use super::tier::Tier;
 use super::watcher::Watcher;
-use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
 use crate::checkers::Violation;
-use crate::pipeline::masters;
-use crate::planted::Planted;
+use crate::plans::JobPlan;
 use crate::report::Happening;
 
 /// The timeout of one call, after which the client repeats it.
@@ -34,82 +36,6 @@ const LOOK: Duration = Duration::from_millis(700);
 
 /// Links that the client logic may use.
 pub(super) const LINKS: std::ops::Range<u32> = 0..16;
-
-/// A job that a client will submit.
-#[derive(Clone, Debug)]
-pub(crate) struct JobPlan {
-    /// The job's UUID, which stays the same across restarts.
-    pub(crate) job: JobId,
-    /// The delay between the client's start and the submission.
-    pub(crate) after: Duration,
-    /// The behaviour of the tasks.
-    pub(crate) noop: Noop,
-    /// The number of retries of a failed task.
-    pub(crate) retries: u32,
-    /// The number of tasks.
-    pub(crate) task_count: u64,
-    /// The delay between the job's acceptance and its cancellation, if any.
-    pub(crate) cancel_after: Option<Duration>,
-    /// Other changes, each with its delay after acceptance. Every hold is followed by a release.
-    pub(crate) changes: Vec<(Duration, Change)>,
-    /// True if the client has the job forgotten after reading its results.
-    pub(crate) is_forgotten: bool,
-    /// The number of GPUs per task.
-    pub(crate) gpus: u64,
-    /// True if the tasks lend their slots, as calls do that wait for other calls.
-    pub(crate) lends: bool,
-    /// A job of the same client that must end before this one starts.
-    pub(crate) awaits: Option<JobId>,
-    /// The maximum number of tasks that may run at once.
-    pub(crate) at_most: Option<u64>,
-}
-
-impl JobPlan {
-    /// Creates a plan that only submits the job.
-    pub(crate) fn new(job: JobId, after: Duration, noop: Noop, task_count: u64) -> JobPlan {
-        JobPlan {
-            job,
-            after,
-            noop,
-            retries: 0,
-            task_count,
-            cancel_after: None,
-            changes: Vec::new(),
-            is_forgotten: false,
-            gpus: 0,
-            lends: false,
-            awaits: None,
-            at_most: None,
-        }
-    }
-
-    fn submission(&self) -> Submission {
-        let description = JobDescription {
-            retries: self.retries,
-            // Faults may kill workers any number of times.
-            max_crashes: 1_000,
-            resources: (self.gpus > 0).then(|| ("gpu".to_owned(), self.gpus)).into_iter().collect(),
-            environment: self.lends.then(|| ("LENDS".into(), String::new())).into_iter().collect(),
-            ..JobDescription::new(Runtime::Noop(self.noop))
-        };
-        let mut options = Options::default();
-        options.after.extend(self.awaits.map(|job| After { job, is_any_end: true }));
-        options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
-        let short = "a noop description is short";
-        let plain = Submission::new(self.job, &description, self.task_count, Vec::new());
-        let description = FullDescription::new(description, &options).encode().expect(short);
-        Submission { description, ..plain.expect(short) }
-    }
-
-    /// Returns the plan as altered by an injected bug.
-    fn mistaken(&self, planted: Option<Planted>) -> JobPlan {
-        JobPlan {
-            awaits: self.awaits.filter(|_| planted != Some(Planted::LostDependency)),
-            at_most: self.at_most.map(|it| it + u64::from(planted == Some(Planted::LooseLimit))),
-            ..self.clone()
-        }
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
@@ -133,7 +59,7 @@ struct Wish {
     /// The time of the cancellation.
     cancel_at: Option<Instant>,
     /// The remaining changes, with their times.
-    changes: VecDeque<(Instant, Change)>,
+    pub(crate) changes: VecDeque<(Instant, Change)>,
 }
 
 /// The purpose of a call.

@@ -3,22 +3,23 @@
 //! After a write with an unknown result, or a restart, the client switches to a new key. Otherwise
 //! an earlier write could still take effect after a later one.
 
-use ::client::logic::client::{Client, Done};
-use ::client::logic::jobs::{Request as Question, Write};
-use ::client::logic::session::CallFailure;
-use ::master::logic::folds::FOLD_AT_KEY;
+use client::logic::client::{Client, Done};
+use client::logic::jobs::{Request as Question, Write};
+use client::logic::session::CallFailure;
 use fastrand::Rng;
+use master::logic::folds::FOLD_AT_KEY;
 use node::logic::network::NetworkEffect;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::id::node_id;
 use super::jobs::{LINKS, edge_of, hear_client};
-use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
-use crate::pipeline::masters;
+use super::recipe::{Start, masters};
+use super::tier::Tier;
+use crate::plans::KEYS;
 use crate::report::Happening;
-
-/// The prefix of the keys.
-pub(crate) const KEYS: &[u8] = b"number/";
 
 /// The timeout of one write. The production client retries until then.
 const PATIENCE: Duration = Duration::from_secs(30);

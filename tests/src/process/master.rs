@@ -8,21 +8,25 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use ::master::logic::cluster::Cluster;
-use ::master::logic::{Effect, Event as LogicEvent, Master, Setting};
 use consensus::{Config, Disk, DiskError, Identity, LogShape, Member, MemberId};
 use fastrand::Rng;
+use master::logic::cluster::Cluster;
+use master::logic::{Effect, Event as LogicEvent, Master, Setting};
 use node::files::Files;
-use node::logic::network::{self, NetworkEffect, NetworkEvent};
+use node::logic::network;
+use node::logic::network::{NetworkEffect, NetworkEvent};
 use proto::ids::{Incarnation, JobId, LogIndex, RingVersion, TaskIndex};
 use proto::record::Records;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
+use super::Edge;
+use super::events::{Done, Event, Job, Note, Queue, Request};
+use super::id::node_id;
 use super::member::explain;
 use super::mistakes::Mistakes;
-use super::{Done, Edge, Event, Note, Queue, Recipe, Request, Start, Tier, node_id};
-use crate::pipeline::{CLUSTER, masters};
+use super::recipe::{CLUSTER, Recipe, Start, masters};
+use super::tier::Tier;
 use crate::report::{Happening, Report};
 
 /// The folder of the log.
@@ -30,9 +34,6 @@ const FOLDER: &str = "/data/consensus";
 
 /// The interval between checks of the whole state. Checking at every step would take most of a run.
 pub(crate) const TELL: Duration = Duration::from_millis(200);
-
-/// A job of the log's disk thread.
-pub(crate) type Job = Box<consensus::Job<Cluster>>;
 
 /// A running master.
 pub(crate) struct MasterProcess {
@@ -240,7 +241,7 @@ impl Tier for MasterProcess {
         for effect in effects {
             match effect {
                 Effect::Network(effect) => self.edge.perform(now, effect, requests),
-                Effect::Disk(job) => requests.push(Request::Work(super::Job::Master(job))),
+                Effect::Disk(job) => requests.push(Request::Work(Job::Master(job))),
                 Effect::Greet(greeting) => self.edge.set_greeting(greeting),
                 Effect::Halt(reason) => {
                     let is_disk = matches!(reason, consensus::HaltReason::Disk(_));
@@ -250,9 +251,9 @@ impl Tier for MasterProcess {
         }
     }
 
-    fn work(&mut self, jobs: Vec<super::Job>) -> Done {
+    fn work(&mut self, jobs: Vec<Job>) -> Done {
         let own = |job| match job {
-            super::Job::Master(job) => *job,
+            Job::Master(job) => *job,
             _ => unreachable!("a master's jobs are its own"),
         };
         Done::Member(self.disk.perform::<Cluster>(jobs.into_iter().map(own).collect()))

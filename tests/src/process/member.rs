@@ -15,7 +15,8 @@ use consensus::{
 };
 use fastrand::Rng;
 use node::files::Files;
-use node::logic::network::{self, Link, NetworkEffect, NetworkEvent, Peer};
+use node::logic::network;
+use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer};
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId, RequestId};
 use proto::messages::keyspace::{KeyEntry, KeyRange, KeyTransaction};
 use proto::messages::raft::{MemberJoin, RaftMessage};
@@ -24,10 +25,12 @@ use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
+use super::edge::Edge;
+use super::events::{Done, Event, Job, Note, Queue, Request};
+use super::id::node_id;
+use super::recipe::{Recipe, Start};
 use crate::bank::{Answer, Audit, Bank, Transfer};
 use crate::checkers::history::Applied;
-use crate::process::edge::Edge;
-use crate::process::{Event, Note, Queue, Recipe, Request, Start, node_id};
 use crate::report::Happening;
 
 /// The cluster that all processes of a run belong to.
@@ -41,23 +44,6 @@ const MEMBERSHIP: Duration = Duration::from_millis(200);
 
 /// How long another member may be unresponsive before the link to it is reopened.
 const SILENCE: Duration = Duration::from_millis(1_500);
-
-/// A job of the member's disk thread.
-pub(crate) type Job = consensus::Job<Bank>;
-
-/// The result of a job of the disk thread.
-pub(crate) type Done = consensus::Done;
-
-/// The consensus settings of a run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Tuning {
-    /// The size of each log file, in bytes.
-    pub(crate) log_file_bytes: u32,
-    /// The bytes of log entries after which a snapshot is taken.
-    pub(crate) snapshot_after: usize,
-    /// The bytes of log entries kept from before a snapshot.
-    pub(crate) trailing: usize,
-}
 
 /// A bank that records applied entries and restored snapshots for the checkers.
 #[derive(Debug, Default)]
@@ -249,8 +235,8 @@ impl MemberProcess {
                     self.heard(now, event, requests);
                 }
             }
-            Event::Worked(super::Done::Storage(_)) => unreachable!("a member stores no blocks"),
-            Event::Worked(super::Done::Member(done)) => {
+            Event::Worked(Done::Storage(_)) => unreachable!("a member stores no blocks"),
+            Event::Worked(Done::Member(done)) => {
                 self.events.extend(done.into_iter().map(consensus::Event::Disk));
             }
         }
@@ -395,7 +381,7 @@ impl MemberProcess {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Send { to, bytes } => self.send(now, to, &bytes, requests),
-                Effect::Disk(job) => requests.push(Request::Work(super::Job::Member(job))),
+                Effect::Disk(job) => requests.push(Request::Work(Job::Member(job))),
                 Effect::Completed { ticket, index, output } => {
                     self.answer(now, ticket, index, &output.encode(), requests);
                 }
@@ -469,7 +455,7 @@ impl MemberProcess {
     }
 
     /// Executes a batch of jobs on the disk thread.
-    pub(crate) fn work(&mut self, jobs: Vec<Job>) -> Vec<Done> {
+    pub(crate) fn work(&mut self, jobs: Vec<consensus::Job<Bank>>) -> Vec<consensus::Done> {
         self.disk.perform::<Watched>(jobs)
     }
 

@@ -4,18 +4,22 @@
 //! node to be drained may already have left the ring. Drained and removed nodes are always added
 //! back in the end, however long that takes.
 
-use ::client::logic::client::{Client, Done};
-use ::client::logic::jobs::{Request as Question, RingOrder};
-use ::client::logic::session::CallFailure;
+use client::logic::client::{Client, Done};
+use client::logic::jobs::Request as Question;
+use client::logic::session::CallFailure;
 use fastrand::Rng;
 use node::logic::network::NetworkEffect;
 use proto::ids::{JobId, TaskIndex};
 use proto::status::RingAction;
 use proto::time::{Duration, Instant};
 
+use super::Edge;
+use super::events::{Event, Note, Queue, Request};
+use super::id::node_id;
 use super::jobs::{LINKS, edge_of, hear_client};
-use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id};
-use crate::pipeline::masters;
+use super::recipe::{Start, masters};
+use super::tier::Tier;
+use crate::plans::Order;
 use crate::report::Happening;
 
 /// The timeout of one change. The production client retries until then.
@@ -26,27 +30,6 @@ const REST: Duration = Duration::from_millis(1_000);
 
 /// The number of refusals after which a change is abandoned.
 const REFUSALS: u32 = 15;
-
-/// A ring change to request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Order {
-    /// The delay after the client's start.
-    pub(crate) after: Duration,
-    /// The kind of change.
-    pub(crate) action: RingAction,
-    /// The index of the storage node, whose ID is that of its first disk. `None` means all nodes.
-    pub(crate) place: Option<usize>,
-    /// True if the change may start while an earlier one is in progress.
-    pub(crate) is_forced: bool,
-}
-
-impl Order {
-    /// Converts the change to the client library's type.
-    fn wish(&self) -> RingOrder {
-        let node = self.place.map(|place| node_id(b's', place, 0));
-        RingOrder { is_forced: self.is_forced, ..RingOrder::new(self.action, node) }
-    }
-}
 
 /// A running administrator.
 pub(crate) struct RingClient {

@@ -7,12 +7,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use ::storage::disk::{Disk, DiskLimits, Put, PutDone, PutError, Stored};
-use ::storage::disk_thread::{DiskDone, Job as DiskJob};
-use ::storage::edge::{self, Begun, Finished, Kept, Performer, Work};
-use ::storage::logic::{Effect, Event as LogicEvent, Registration, Storage, StorageLimits, Ticket};
-use ::storage::registers;
-use ::storage::registers::store::{Store, StoreLimits};
 use fastrand::Rng;
 use node::files::Files;
 use node::logic::network::{Identity, NetworkEffect, NetworkEvent};
@@ -23,11 +17,22 @@ use proto::messages::session::ErrorReply;
 use proto::record::{Message, Records, encode, set_request_id};
 use proto::status::{ErrorCode, OfferState, Role};
 use proto::time::Instant;
+use storage::disk::{Disk, DiskLimits};
+use storage::disk_thread::{DiskDone, Job as DiskJob};
+use storage::edge;
+use storage::edge::{Begun, Finished, Kept, Performer};
+use storage::logic::writes::{Put, PutDone, PutError, Stored};
+use storage::logic::{Effect, Event as LogicEvent, Registration, Storage, StorageLimits, Ticket};
+use storage::registers::store::{Store, StoreLimits};
 
+use super::Edge;
+use super::events::{Done, Event, Job, Note, Queue, Request};
+use super::id::node_id;
 use super::member::explain;
-use super::{Edge, Event, Note, Queue, Request, Start, Tier, node_id, storage_address};
+use super::recipe::{Start, cluster_of, masters, storage_address};
+use super::storage_jobs::{StorageDone, StorageJob};
+use super::tier::Tier;
 use crate::disk::SimFiles;
-use crate::pipeline::{cluster_of, masters};
 use crate::planted::Planted;
 use crate::report::{Happening, Report};
 
@@ -40,46 +45,12 @@ const ROOM: u64 = 1 << 30;
 /// The maximum number of blocks read for transfer to all other nodes of a simulated cluster.
 const HANDED_BLOCKS: usize = 64;
 
-/// A job for the node's threads.
-#[derive(Debug)]
-pub(crate) enum Job {
-    /// A job for the disk thread, accepted under this ring version.
-    Disk(DiskJob, RingVersion),
-    /// A change of registers.
-    Registers(registers::Job),
-    /// A read or a hash computation.
-    Work(Work),
-}
-
-impl Job {
-    /// Returns the blocks that the job deletes.
-    pub(crate) fn deleted(&self) -> Vec<BlockId> {
-        match self {
-            Job::Disk(DiskJob::Delete { blocks, .. }, _) => blocks.clone(),
-            _ => Vec::new(),
-        }
-    }
-}
-
-/// The results of a batch of jobs.
-#[derive(Debug)]
-pub(crate) struct Done {
-    disk: Vec<DiskDone>,
-    registers: Vec<registers::JobDone>,
-    works: Vec<edge::Done>,
-    /// The blocks that would survive a power loss, with the ring version under which they were
-    /// accepted. The version is 0 for blocks that were already present.
-    pub(crate) durable: Vec<(BlockId, RingVersion)>,
-    /// The blocks that were durably deleted, with the ring version under which that was decided.
-    pub(crate) deleted: Vec<(BlockId, RingVersion)>,
-}
-
 /// A running storage node.
 pub(crate) struct StorageProcess {
     edge: Edge,
     logic: Storage,
-    disk: Disk,
-    registers: Store,
+    pub(super) disk: Disk,
+    pub(super) registers: Store,
     performer: Performer,
     kept: Kept,
     files: SimFiles,
@@ -176,10 +147,10 @@ impl StorageProcess {
                         let done = PutDone { ticket: put.ticket, result };
                         self.logic.handle(now, LogicEvent::PutDone(done), &mut early);
                     }
-                    requests.push(work(Job::Disk(job, self.logic.ring_version())));
+                    requests.push(work(StorageJob::Disk(job, self.logic.ring_version())));
                 }
-                Begun::Registers(job) => requests.push(work(Job::Registers(job))),
-                Begun::Work(it) => requests.push(work(Job::Work(it))),
+                Begun::Registers(job) => requests.push(work(StorageJob::Registers(job))),
+                Begun::Work(it) => requests.push(work(StorageJob::Work(it))),
                 Begun::Join(cluster) => self.edge.set_cluster(cluster),
                 Begun::Nothing => {}
             }
@@ -190,7 +161,7 @@ impl StorageProcess {
     }
 
     /// Stores blocks in one batch, as the disk thread does.
-    fn store(&mut self, puts: Vec<(Put, RingVersion)>, done: &mut Done) {
+    fn store(&mut self, puts: Vec<(Put, RingVersion)>, done: &mut StorageDone) {
         let stored: Vec<(Ticket, BlockId, RingVersion)> =
             puts.iter().map(|(put, version)| (put.ticket, put.block, *version)).collect();
         let results = self.disk.store(puts.into_iter().map(|(put, _)| put).collect());
@@ -252,8 +223,8 @@ fn told(effect: &NetworkEffect) -> Vec<(Happening, u64)> {
     ]
 }
 
-fn work(job: Job) -> Request {
-    Request::Work(super::Job::Storage(job))
+fn work(job: StorageJob) -> Request {
+    Request::Work(Job::Storage(job))
 }
 
 impl Tier for StorageProcess {
@@ -279,7 +250,7 @@ impl Tier for StorageProcess {
         });
         match event {
             Event::Tick => logic.handle(now, LogicEvent::Tick, &mut effects),
-            Event::Worked(super::Done::Storage(Done { disk, registers, works, .. })) => {
+            Event::Worked(Done::Storage(StorageDone { disk, registers, works, .. })) => {
                 for done in registers {
                     logic.handle(now, LogicEvent::RegistersDone(done), &mut effects);
                 }
@@ -301,7 +272,7 @@ impl Tier for StorageProcess {
                     }
                 }
             }
-            Event::Worked(super::Done::Member(_)) => unreachable!("a storage node has no log"),
+            Event::Worked(Done::Member(_)) => unreachable!("a storage node has no log"),
             Event::Arrived { .. } | Event::Finish => {}
         }
         for answer in answers {
@@ -310,8 +281,8 @@ impl Tier for StorageProcess {
         self.perform(now, effects, requests);
     }
 
-    fn work(&mut self, jobs: Vec<super::Job>) -> super::Done {
-        let mut done = Done {
+    fn work(&mut self, jobs: Vec<Job>) -> Done {
+        let mut done = StorageDone {
             disk: Vec::new(),
             registers: Vec::new(),
             works: Vec::new(),
@@ -321,17 +292,17 @@ impl Tier for StorageProcess {
         let (mut puts, mut changes) = (Vec::new(), Vec::new());
         for job in jobs {
             match job {
-                super::Job::Storage(Job::Disk(DiskJob::Put(put), version)) => {
+                Job::Storage(StorageJob::Disk(DiskJob::Put(put), version)) => {
                     puts.push((put, version));
                 }
-                super::Job::Storage(Job::Disk(DiskJob::Touch { ticket, items }, _)) => {
+                Job::Storage(StorageJob::Disk(DiskJob::Touch { ticket, items }, _)) => {
                     self.store(std::mem::take(&mut puts), &mut done);
                     let asked: Vec<BlockId> = items.iter().map(|item| item.block).collect();
                     let present = self.disk.touch(items);
                     done.durable.extend(asked.into_iter().map(|block| (block, RingVersion(0))));
                     done.disk.push(DiskDone::Touched { ticket, present });
                 }
-                super::Job::Storage(Job::Disk(
+                Job::Storage(StorageJob::Disk(
                     DiskJob::Delete { ticket, blocks, below },
                     version,
                 )) => {
@@ -342,8 +313,8 @@ impl Tier for StorageProcess {
                     }
                     done.disk.push(DiskDone::Deleted { ticket, result });
                 }
-                super::Job::Storage(Job::Registers(job)) => changes.push(job),
-                super::Job::Storage(Job::Work(work)) => {
+                Job::Storage(StorageJob::Registers(job)) => changes.push(job),
+                Job::Storage(StorageJob::Work(work)) => {
                     done.works.push(self.performer.perform(work));
                 }
                 _ => unreachable!("a storage node's jobs are its own"),
@@ -359,7 +330,7 @@ impl Tier for StorageProcess {
             done.registers = self.registers.store(changes);
             self.registers.tidy();
         }
-        super::Done::Storage(done)
+        Done::Storage(done)
     }
 
     fn next_deadline(&self) -> Option<Instant> {

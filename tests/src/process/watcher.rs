@@ -1,6 +1,6 @@
 //! A client's `job_watch` of one job, and the check that the watch reports every result.
 
-use ::client::logic::session::{Exchange, Session};
+use client::logic::session::{Exchange, Session};
 use node::logic::network::NetworkEffect;
 use proto::messages::job::{JobNews, JobStatus, JobWatch, SegmentRange, WatchedJob};
 use proto::record::{Record, encode};
@@ -8,9 +8,9 @@ use proto::status::JobState;
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use super::jobs::JobPlan;
-use super::{Note, Request};
+use super::events::{Note, Request};
 use crate::checkers::{Violation, check};
+use crate::plans::JobPlan;
 
 /// A watch of a job whose tasks all print something, so that each is in a segment.
 pub(super) struct Watcher {

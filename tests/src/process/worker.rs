@@ -7,10 +7,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ::worker::logic::job::JobSpec;
-use ::worker::logic::packing::OUTPUT_BYTES;
-use ::worker::logic::results::RESULT_BYTES;
-use ::worker::logic::{CrashedTask, Effect, Event as LogicEvent, STALL, Setting, TaskEnd, Worker};
 use fastrand::Rng;
 use node::logic::network::{Identity, NetworkEffect, NetworkEvent};
 use proto::description::{Noop, Runtime};
@@ -19,14 +15,21 @@ use proto::record::Records;
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, Role, TaskState};
 use proto::time::{Duration, Instant};
+use worker::logic::job::JobSpec;
+use worker::logic::packing::OUTPUT_BYTES;
+use worker::logic::results::RESULT_BYTES;
+use worker::logic::{CrashedTask, Effect, Event as LogicEvent, STALL, Setting, TaskEnd, Worker};
 
-use super::devices::{self, Devices};
+use super::devices::Devices;
+use super::events::{Event, Note, Queue, Request};
 use super::folding::{Folder, is_own};
+use super::id::node_id;
 use super::marks::Marks;
+use super::recipe::{Recipe, Start, cluster_of, masters};
+use super::tier::Tier;
 use super::witness::Witness;
-use super::{Edge, Event, Note, Queue, Recipe, Request, Start, Tier, node_id};
+use super::{Edge, devices};
 use crate::network::Source;
-use crate::pipeline::{cluster_of, masters};
 use crate::report::{Happening, Report};
 
 /// The time that a task takes in addition to its own duration.

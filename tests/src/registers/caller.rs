@@ -12,7 +12,7 @@ use proto::record::{Message, Records, encode};
 use proto::time::{Duration, Instant};
 use proto::wire::WireUuid;
 
-use super::{Mistake, replicas_of};
+use super::model::{Mistake, replicas_of};
 use crate::linear::Action;
 
 const PATIENCE: Duration = Duration::from_millis(400);

@@ -10,8 +10,8 @@ use proto::time::{Duration, Instant};
 
 use super::stage::{JOB, SECOND_JOB, SUBMITTED, Told, arrives, begins, cast, job, ms, stage, tell};
 use crate::faults::{Death, Fault};
+use crate::plans::JobPlan;
 use crate::process::Recipe;
-use crate::process::jobs::JobPlan;
 use crate::story::Scene;
 
 /// Drops the acknowledgement of a submission and kills the leader that accepted it.

@@ -7,7 +7,7 @@ use proto::time::{Duration, Instant};
 
 use super::stage::{SECOND_JOB, Told, arrives, begins, cast_with, job, ms, stage, tell};
 use crate::faults::{Death, Fault};
-use crate::process::jobs::JobPlan;
+use crate::plans::JobPlan;
 use crate::process::{Recipe, place_of};
 use crate::story::{Scene, Turn};
 

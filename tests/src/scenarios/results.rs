@@ -11,8 +11,8 @@ use proto::wire::items_of;
 
 use super::stage::{Told, arrives, begins, cast, failing, job, ms, stage, tell};
 use crate::faults::{Death, Fault};
+use crate::plans::JobPlan;
 use crate::process::Recipe;
-use crate::process::jobs::JobPlan;
 use crate::story::{Scene, What};
 
 /// Returns the arriving worker status and its sender, if the status has this state.

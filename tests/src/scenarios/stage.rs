@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ::master::logic::cluster::Cluster;
-use ::master::logic::jobs::Job;
+use master::logic::cluster::Cluster;
+use master::logic::jobs::Job;
 use proto::description::Noop;
 use proto::ids::JobId;
 use proto::record::{Message, Record};
@@ -11,9 +11,9 @@ use proto::time::{Duration, Instant};
 
 use crate::faults::Swarm;
 use crate::pipeline::worker;
+use crate::plans::JobPlan;
 use crate::process::Recipe;
-use crate::process::jobs::JobPlan;
-use crate::runs::Outcome;
+use crate::report::Outcome;
 use crate::story::{Notes, Plot, Scene, What};
 use crate::trace::Print;
 use crate::world::World;

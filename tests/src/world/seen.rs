@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use ::master::logic::cluster::Cluster;
+use master::logic::cluster::Cluster;
 use proto::ids::NodeId;
 use proto::record::Records;
 
+use super::World;
 use crate::bank::{Effect, Transfer};
 use crate::checkers::Violation;
 use crate::checkers::history::{Applied, Seen};
 use crate::checkers::leaders::Change;
+use crate::delivery::Delivery;
 use crate::network::Source;
 use crate::process::master::TELL;
 use crate::process::{Note, ProcessId, place_of};
 use crate::report::Happening;
 use crate::story::{Plot, Scene, Turn, What};
-use crate::world::{Delivery, World};
 
 impl World {
     /// Installs a scenario's event handler, in addition to the scheduled faults.

@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 use proto::ids::FileId;
 use proto::time::Duration;
 
+use super::World;
 use crate::checkers::blocks::DiskId;
 use crate::checkers::{Violation, check};
+use crate::delivery::{Delivery, Mend};
 use crate::faults::{Death, Fault, Targets};
 use crate::machine::LocalClock;
 use crate::network::SILENCE;
 use crate::process::{Event, Process, ProcessId, Start};
 use crate::random::{chance, span};
 use crate::report::Happening;
-use crate::world::{Delivery, Mend, World};
 
 /// The maximum number of file operations in a start. A crash in recovery falls among them.
 const OPERATIONS_OF_A_START: u64 = 60;

@@ -45,7 +45,7 @@ impl Both {
         fs::create_dir_all(&at).expect("make a folder");
         let config = MountConfig { at: &at, cache: &cache, cache_bytes: 1 << 30, threads: THREADS };
         let mount = Mount::start(config, Arc::clone(client)).expect("a mount");
-        let images = Images::start(&mount, &place.join("images"), &place.join("trees"), None);
+        let images = mount.start_images(&place.join("images"), &place.join("trees"), None);
         Both { images: images.expect("images"), mount }
     }
 
@@ -255,7 +255,7 @@ fn ended_images_leave_their_folder_to_a_new_instance() {
     old.end();
     assert!(!path.exists() && !old.is_alive());
     assert!(matches!(old.show(2, &[]), Err(NotShown::Ended)));
-    let new = Images::start(&mount, &place.join("images"), &place.join("trees"), None).unwrap();
+    let new = mount.start_images(&place.join("images"), &place.join("trees"), None).unwrap();
     assert_eq!(new.show(1, &[]).unwrap(), path);
     drop(old);
     assert!(is_mounted(&path) && new.is_alive());

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rustix::process::{Pid, getpriority_process, setpriority_process};
 
+use super::files::{clear, entry, kill_but, remove, set};
 use super::locate::folder_of;
-use super::{clear, entry, kill_but, remove, set};
 
 /// An upper bound on the size of `pids.events`.
 const EVENTS_BYTES: usize = 256;

@@ -1,11 +1,10 @@
 //! Finds the cgroup under which the worker can create cgroups for a controller, with version 1 or
 //! 2.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use super::set;
+use super::files::set;
 
 /// The version of the cgroup interface that a controller uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

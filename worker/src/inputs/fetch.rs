@@ -3,14 +3,12 @@
 //! No task sees the folder before it is complete. See the parent module for when a fetch starts and
 //! how long the folder stays.
 
-use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::logic::transfer::TransferError;
 use client::{Client, ClientError, Resolved};
 use mount::InputShown;
 use proto::description::{FullDescription, Input, InputSource, Program, Runtime};
@@ -20,11 +18,10 @@ use proto::name::Pointer;
 use proto::status::Cause;
 use proto::tree::{Entry, Folder, Node, TreeError};
 
+use super::error::{Missing, is_link, missing, no_entry};
 use super::lines::LineReader;
 use super::mounted::Shown;
-use super::results::Results;
-use super::trees::Trees;
-use super::{Missing, PASSABLE, View};
+use super::view::{Results, Trees, View, unnamed};
 use crate::logic::job::JobSpec;
 
 /// The mode of files: readable by all, writable by none.
@@ -347,21 +344,6 @@ impl Fetch<'_> {
     }
 }
 
-/// Returns the input files that a dispatch lists but the description does not name. A dispatch
-/// lists all input files, for locality.
-pub(super) fn unnamed(spec: &JobSpec) -> BTreeSet<FileId> {
-    let inputs = spec.description.inputs.iter();
-    let named: BTreeSet<FileId> = inputs
-        .filter_map(|input| match &input.source {
-            InputSource::File { file, .. } => Some(*file),
-            InputSource::Tree { tree, .. } => Some(*tree),
-            InputSource::Name(_) => None,
-        })
-        .collect();
-    let listed = spec.input_files.iter().copied();
-    listed.filter(|file| !file.is_nil() && !named.contains(file)).collect()
-}
-
 #[derive(Default)]
 struct Size {
     entries: u64,
@@ -406,23 +388,6 @@ fn not_resolved(whose: &str, pointer: &str) -> Missing {
     Missing::Job(Cause::InputFailed, text)
 }
 
-/// Returns the error for a per-task entry that does not exist in its tree.
-pub(super) fn no_entry(name: &str, path: &[u8]) -> Missing {
-    let path = String::from_utf8_lossy(path);
-    let text = format!("there is no {path:?} in the folder that is the input {name:?}");
-    Missing::Job(Cause::InputFailed, text)
-}
-
-/// Returns the error for a per-task entry whose path is or crosses a symbolic link.
-pub(super) fn is_link(name: &str, path: &[u8]) -> Missing {
-    let path = String::from_utf8_lossy(path);
-    let text = format!(
-        "{path:?} leads through a link in the folder that is the input {name:?}: name what that \
-         leads to"
-    );
-    Missing::Job(Cause::InputFailed, text)
-}
-
 fn other_length(whose: &str, wanted: u64, found: u64) -> Missing {
     let text = format!("{whose} has {found} bytes, and the job was submitted with {wanted}");
     Missing::Job(Cause::InputFailed, text)
@@ -436,25 +401,8 @@ fn not_started(missing: Missing) -> Missing {
     }
 }
 
-/// Converts a client error into the error for the tasks that need the data.
-pub(super) fn missing(whose: &str, error: &ClientError) -> Missing {
-    let text = format!("{whose} cannot be fetched: {}", node::log::chain(error));
-    if is_final(error) { Missing::Job(Cause::InputFailed, text) } else { Missing::Trouble(text) }
-}
-
-/// Returns true if every attempt would fail with the same error.
-fn is_final(error: &ClientError) -> bool {
-    match error {
-        ClientError::At { source, .. } => is_final(source),
-        ClientError::Transfer(error) => {
-            matches!(error, TransferError::NotFound { .. } | TransferError::NotAFile { .. })
-        }
-        ClientError::Tree(_) | ClientError::TooLarge { .. } | ClientError::OtherLength { .. } => {
-            true
-        }
-        _ => false,
-    }
-}
+/// The mode of folders that tasks of any user must be able to traverse.
+pub(super) const PASSABLE: u32 = 0o711;
 
 #[cfg(test)]
 mod tests {
@@ -463,6 +411,7 @@ mod tests {
     use proto::tree::ModificationTime;
 
     use super::*;
+    use client::logic::transfer::TransferError;
 
     fn spec() -> JobSpec {
         let runtime = Runtime::Stored { file: FileId(9), length: 1 };

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
+use std::time::Duration as StdDuration;
 
 use client::{Begun, Client, ClientError};
 use proto::description::Lines;
@@ -16,8 +17,7 @@ use proto::ids::{FileId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
 use proto::status::Cause;
 
-use super::fetch::missing;
-use super::{LOOK, Missing};
+use super::error::{Missing, missing};
 use crate::runtime::Cancel;
 
 /// The maximum length of a line: the longest argument plus a line feed.
@@ -239,6 +239,9 @@ fn wait<T>(mut begun: Begun<T>, cancel: &Cancel) -> Option<Result<T, ClientError
         }
     }
 }
+
+/// The interval at which a waiting slot checks whether its task was cancelled.
+pub(super) const LOOK: StdDuration = StdDuration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

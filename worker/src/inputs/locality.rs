@@ -29,7 +29,8 @@ use proto::tree::{Folder, Node};
 use proto::wire::bytes_of;
 
 use super::lines::LineReader;
-use crate::runtime::{Cancel, PATH_BYTES, Places, origin};
+use super::placeholders::{PATH_BYTES, Places, origin};
+use crate::runtime::Cancel;
 
 /// The maximum number of concurrent queries. Further queries are dropped, and their tasks are
 /// dispatched to any worker.

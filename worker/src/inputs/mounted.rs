@@ -144,7 +144,7 @@ impl Mounted {
 
     fn images(&self, mount: &Mount) -> Result<Arc<Images>, mount::ImagesError> {
         let (hidden, folder) = (self.data.join(IMAGES), self.data.join(TREES));
-        Images::start(mount, &hidden, &folder, self.readers).map(Arc::new)
+        mount.start_images(&hidden, &folder, self.readers).map(Arc::new)
     }
 
     /// Mounts a job's inputs under `number` and returns their path. `make_room` evicts an idle job,

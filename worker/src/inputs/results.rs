@@ -4,30 +4,18 @@
 //! in its path is fetched for each task.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
+use client::ClientError;
 use client::logic::session::CallFailure;
-use client::{Client, ClientError, Lineage};
-use proto::description::{ResultsInput, Retry};
+use proto::description::ResultsInput;
 use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
 
-use super::Missing;
-use super::fetch::{Fetch, missing};
+use super::error::{Missing, missing};
+use super::fetch::Fetch;
+use super::placeholders::{PATH_BYTES, Places};
+use super::view::Results;
 use crate::logic::job::JobSpec;
-use crate::runtime::{PATH_BYTES, Places};
-
-/// An input that consists of the outputs of another job.
-#[derive(Debug)]
-pub(crate) struct Results {
-    input: ResultsInput,
-    client: Arc<Client>,
-    lineage: Lineage,
-    /// The local path, if all tasks share the input.
-    shared: Option<PathBuf>,
-    /// The task indices selected for the reading job, or for its original if it is a retry.
-    chosen: Option<Retry>,
-}
 
 impl Results {
     /// Resolves all such inputs of a job and fetches the shared ones.

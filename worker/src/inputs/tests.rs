@@ -3,6 +3,7 @@
 
 use proto::description::{Input, InputSource, JobDescription};
 use proto::ids::FileId;
+use proto::status::Cause;
 
 use super::*;
 

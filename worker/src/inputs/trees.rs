@@ -8,25 +8,15 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use client::Client;
 use proto::description::Input;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
-use super::Missing;
-use super::fetch::{Fetch, is_link, no_entry};
+use super::error::{Missing, is_link, no_entry};
+use super::fetch::Fetch;
+use super::view::Trees;
 use crate::runtime::Cancel;
-
-/// The location of a job's trees.
-#[derive(Debug)]
-pub(super) enum Trees {
-    /// Mounted in this folder, each under the name of its input.
-    Shown(PathBuf),
-    /// Only in storage.
-    Stored(Arc<Client>),
-}
 
 impl Trees {
     /// Returns the local path of an entry of a tree. Unless the tree is mounted, fetches the entry

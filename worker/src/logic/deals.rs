@@ -14,7 +14,7 @@ use proto::wire::bytes_of;
 use super::held::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
 use super::results::Outcome;
-use super::{Effect, STOP_PATIENCE, Worker};
+use super::worker::{Effect, STOP_PATIENCE, Worker};
 
 /// The exit code of a task whose program could not be started, as in shells.
 pub const EXIT_NOT_STARTED: i32 = 127;

@@ -15,7 +15,7 @@ use proto::wire::bytes_of;
 use super::held::{Started, WaitingRun, task_run};
 use super::packing::Written;
 use super::results::Outcome;
-use super::{CrashedTask, Effect, MEANS, Means, TaskEnd, Worker};
+use super::worker::{CrashedTask, Effect, MEANS, Means, TaskEnd, Worker};
 
 /// The target duration of a piece, the batch of short tasks that a slot gets at once. It is long
 /// enough to make the hand-over cheap, and short enough for a recall to still find unstarted tasks.

@@ -7,8 +7,8 @@ use node::logic::explanations::Why;
 use proto::ids::{JobId, TaskIndex};
 use proto::status::{Reason, TaskState};
 
-use super::Worker;
 use super::held::tasks_of;
+use super::worker::Worker;
 
 /// The stage of a task that occupies a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use super::balancers::Membership;
 use super::held::{task_run, tasks_of};
 use super::results::Outcome;
 use super::storing::{SegmentKind, Stored};
-use super::{Effect, Worker};
+use super::worker::{Effect, Worker};
 
 /// How long a status frame may go unanswered before the worker tries another master. The death of a
 /// leader costs this much on top of the election. A frame that arrives twice counts once.

@@ -7,24 +7,35 @@ mod loans;
 mod room;
 mod segments;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
 
-use node::logic::network::Sender;
+use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
 use node::logic::refusal::Refusal;
 use proptest::prelude::*;
 use proto::description::{JobDescription, Noop, Runtime};
-use proto::ids::FileId;
-use proto::messages::node::NodeRegister;
-use proto::messages::task::{TaskFree, TaskReturned, TaskSettled, WorkerHeartbeat, WorkerStatus};
-use proto::record::{Records, encode};
-use proto::segment::Segment;
-use proto::status::{ErrorCode, Order, Verdict};
-use proto::wire::bytes_of;
+use proto::ids::{ClusterId, Epoch, FileId, Incarnation, JobId, NodeId, RequestId, TaskIndex};
+use proto::messages::node::{NodeRegister, NodeRegistered, RingReply};
+use proto::messages::session::ErrorReply;
+use proto::messages::task::{
+    TaskFree, TaskRecall, TaskReturned, TaskRun, TaskSettled, WorkerHeartbeat,
+    WorkerHeartbeatReply, WorkerRequest, WorkerStatus, WorkerStatusReply,
+};
+use proto::record::{Message, Records, encode};
+use proto::segment::{Output, Segment};
+use proto::status::{Cause, ErrorCode, Order, TaskState, Verdict};
+use proto::time::{Duration, Instant};
+use proto::wire::{bytes_of, items_of};
 
+use self::bench::{ASSIGNMENT, AUXILIARY, Bench, Deal, EPOCH, JOB, PRIMARY, deal, heartbeats};
 use super::held::{WaitingRun, task_run, tasks_of};
+use super::job::JobSpec;
+use super::packing::OUTPUT_BYTES;
 use super::reports::FRAME_PAUSE;
+use super::results::RESULT_BYTES;
+use super::worker::{HELD_RUNS, MASTER_LINK, STOP_PATIENCE};
 use super::*;
-use bench::{ASSIGNMENT, AUXILIARY, Bench, Deal, EPOCH, JOB, PRIMARY, deal, heartbeats};
 
 #[test]
 fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {

@@ -7,7 +7,6 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::PathBuf;
 
 use node::clock::{Clock, time_of_day};
 use proto::description::{DEFAULT_GRACE, Runtime as RuntimeKind};
@@ -15,19 +14,24 @@ use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use rustix::event::Timespec;
 
+use super::cancel::{Cancel, Wake};
+use super::context::Equipment;
+use super::error::Obstacle;
 use super::folder::TaskFolder;
-use super::invocation::{self, Invocation, Places, progress};
+use super::invocation::{Invocation, progress};
+use super::memory::{Excess, Memory};
+use super::outputs;
 use super::own_inputs::OwnInputs;
 use super::stage::Stage;
+use super::task::{Ending, Runtime, Task};
 use super::untouched::Trace;
-use super::{Cancel, Ending, Equipment, Runtime, Task, Wake, outputs};
 use crate::cgroup::Cgroup;
+use crate::inputs::placeholders::{Places, origin};
 use crate::inputs::{Missing, Prepared};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
 use crate::room;
 use crate::running::RunningTask;
-use crate::spawn::processes::group_memory;
-use crate::spawn::{Answer, HelperDied, Running, TellsStart};
+use crate::spawn::{Answer, Running, TellsStart};
 
 /// The interval between checks of a task's memory and output size.
 pub(super) const SAMPLE: Duration = Duration::from_millis(100);
@@ -60,44 +64,6 @@ struct Ended {
     was_full: bool,
 }
 
-/// The reason why a task did not run to completion, or is not known to have.
-pub(super) enum Obstacle {
-    /// The task is at fault. Carries a message for the user.
-    Task(Cause, String),
-    /// The machine or storage failed. Another attempt may succeed.
-    Machine(Cause, io::Error),
-    /// The task was cancelled before it started.
-    Cancelled,
-    /// This worker cannot see the folder of `--in-place`.
-    NoFolder(PathBuf),
-    /// The spawn helper died, so the result is unknown.
-    HelperDied,
-}
-
-impl From<Missing> for Obstacle {
-    fn from(missing: Missing) -> Obstacle {
-        match missing {
-            Missing::Job(cause, reason) => Obstacle::Task(cause, reason),
-            Missing::Trouble(reason) => {
-                Obstacle::Machine(Cause::InputFailed, io::Error::other(reason))
-            }
-            Missing::Cancelled => Obstacle::Cancelled,
-        }
-    }
-}
-
-impl From<io::Error> for Obstacle {
-    fn from(error: io::Error) -> Obstacle {
-        Obstacle::Machine(room::cause_of(&error), error)
-    }
-}
-
-impl From<HelperDied> for Obstacle {
-    fn from(_: HelperDied) -> Obstacle {
-        Obstacle::HelperDied
-    }
-}
-
 impl CommandRuntime {
     pub(super) fn new(equipment: Equipment) -> CommandRuntime {
         let (spare, wake) = (None, Wake::default());
@@ -126,7 +92,7 @@ impl CommandRuntime {
         let wake = self.wake.raised_by(cancel)?;
         let failures = prepared.failure_count();
         let description = &task.spec.description;
-        let origin = invocation::origin(description, task.index)?;
+        let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
         let places = &Places::new(description, &task.spec.options, origin, line)?;
         let (view, equipment) = (prepared.view(), &self.equipment);
@@ -339,52 +305,6 @@ impl CommandRuntime {
                     given_up = Some(now + self.equipment.spawner.patience());
                     cgroup.into_iter().for_each(Cgroup::kill);
                 }
-            }
-        }
-    }
-}
-
-/// The result of checking a task against its memory limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Excess {
-    /// The task stayed within its limit.
-    None,
-    /// A measurement was above the limit.
-    Measured,
-    /// The kernel killed one of the task's processes because of the limit.
-    Enforced,
-}
-
-/// Tracks the memory use of a task.
-pub(super) struct Memory<'a> {
-    /// 0 for no limit.
-    limit_bytes: u64,
-    cgroup: Option<&'a Cgroup>,
-    peak_bytes: u64,
-    pub(super) excess: Excess,
-}
-
-impl<'a> Memory<'a> {
-    pub(super) fn new(limit_bytes: u64, cgroup: Option<&'a Cgroup>) -> Memory<'a> {
-        Memory { limit_bytes, cgroup, peak_bytes: 0, excess: Excess::None }
-    }
-
-    /// Samples the memory use. If the task has a cgroup, only its counters are used, because a sum
-    /// over the process group counts shared memory more than once.
-    pub(super) fn look(&mut self, group: Option<u32>) {
-        if self.limit_bytes == 0 {
-            return;
-        }
-        let charge = self.cgroup.map(Cgroup::charge).filter(|charge| charge.peak_bytes > 0);
-        if let Some(charge) = charge {
-            self.peak_bytes = self.peak_bytes.max(charge.peak_bytes);
-            if charge.is_exceeded {
-                self.excess = Excess::Enforced;
-            }
-        } else if let Some(group) = group {
-            self.peak_bytes = self.peak_bytes.max(group_memory(group));
-            if self.peak_bytes > self.limit_bytes {
-                self.excess = Excess::Measured;
             }
         }
     }

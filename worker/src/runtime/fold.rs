@@ -29,7 +29,8 @@ use proto::status::{Cause, ErrorCode, TaskState};
 use proto::time::Duration;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
-use super::{Cancel, Ending, Runtime, Task};
+use super::cancel::Cancel;
+use super::task::{Ending, Runtime, Task};
 
 /// The maximum size of a part. One part per segment may be in memory, so a thousand segments take 8
 /// MiB. A larger task gets a part of its own.

@@ -3,41 +3,24 @@
 //! While the task runs, the folder is below `tasks` in the data folder. Afterwards it is reused for
 //! the next task if it is unchanged. Otherwise it is removed, or moved to `kept` next to `tasks`.
 
-use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use proto::ids::TaskIndex;
-use rustix::fs::{
-    AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, fstat, openat, renameat, renameat_with,
-    unlinkat,
-};
-use rustix::io::Errno;
-use rustix::path::Arg;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use super::Task;
+use super::folder_names::name_of;
+use super::removal::{PRIVATE, remove_folder};
 use super::streams::Stream;
+use super::task::Task;
 use super::untouched::{Trace, Untouched};
 use crate::logic::CrashedTask;
 use crate::spawn::processes::MARK;
 use crate::spawn::{Spawner, TaskUser};
 
-/// The mode that gives the owner all permissions and others none.
-const PRIVATE: u32 = 0o700;
-
 /// Like `PRIVATE`, but others may traverse the folder.
 const PASSABLE: u32 = 0o711;
-
-/// The maximum recursion depth when removing folders. Each level takes two descriptors and some
-/// stack, and a task can nest 100,000 folders in a second.
-const DEPTH: usize = 64;
-
-/// The maximum number of deeper folders that are moved up. It is enough for anything that a task
-/// left, and it ends the removal if a process keeps creating more.
-const MOVED: u64 = 1 << 20;
 
 /// The folder of a running task.
 #[derive(Debug)]
@@ -248,90 +231,16 @@ fn path_of(tasks: &Path, task: &Task<'_>) -> PathBuf {
     tasks.join(name_of(&CrashedTask { job, task: task.index, attempt }))
 }
 
-/// Returns the name of a task's folder.
-pub(crate) fn name_of(task: &CrashedTask) -> String {
-    format!("{}-{}-{}", task.job, task.task, task.attempt)
-}
-
-/// Parses the name of a task's folder.
-pub(crate) fn task_of(name: &OsStr) -> Option<CrashedTask> {
-    let mut parts = name.to_str()?.rsplitn(3, '-');
-    let (attempt, task, job) = (parts.next()?, parts.next()?, parts.next()?);
-    Some(CrashedTask {
-        job: job.parse().ok()?,
-        task: TaskIndex(task.parse().ok()?),
-        attempt: attempt.parse().ok()?,
-    })
-}
-
-/// Removes a folder and its contents without following links.
-///
-/// This works at any depth, after a task has removed permissions, and while a process that outlived
-/// its task changes the folders.
-pub(crate) fn remove_folder(path: &Path) -> io::Result<()> {
-    let root = open_folder(CWD, path)?;
-    let mut moved = 0;
-    loop {
-        let moved_before = moved;
-        clear(&root, &root, DEPTH, &mut moved)?;
-        match fs::remove_dir(path) {
-            Err(error)
-                if error.kind() == ErrorKind::DirectoryNotEmpty
-                    && moved > moved_before
-                    && moved < MOVED => {}
-            removed => return removed,
-        }
-    }
-}
-
-/// Removes the contents of a folder. Moves folders deeper than `depth` up to `root` and counts them
-/// in `moved`.
-fn clear(folder: &OwnedFd, root: &OwnedFd, depth: usize, moved: &mut u64) -> io::Result<()> {
-    let list = openat(folder, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    for entry in Dir::read_from(&list)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        if matches!(name.to_bytes(), b"." | b"..") {
-            continue;
-        }
-        let flags = match entry.file_type() {
-            FileType::Directory => AtFlags::REMOVEDIR,
-            _ => AtFlags::empty(),
-        };
-        match unlinkat(folder, name, flags) {
-            Ok(()) | Err(Errno::NOENT) => continue,
-            Err(Errno::NOTEMPTY | Errno::EXIST | Errno::ISDIR) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let inner = open_folder(folder, name)?;
-        if depth == 0 {
-            *moved += 1;
-            renameat(folder, name, root, format!("{moved}.moved"))?;
-        } else {
-            clear(&inner, root, depth - 1, moved)?;
-            unlinkat(folder, name, AtFlags::REMOVEDIR)?;
-        }
-    }
-    Ok(())
-}
-
-/// Opens a folder for removal, and gives its owner all permissions.
-fn open_folder(above: impl AsFd, name: impl Arg) -> io::Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = openat(above, name, flags, Mode::empty())?;
-    if fstat(&folder)?.st_mode & PRIVATE != PRIVATE {
-        // Refer to the open folder, because its path may lead elsewhere by now.
-        let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
-        fs::set_permissions(path, Permissions::from_mode(PRIVATE))?;
-    }
-    Ok(folder)
-}
-
 #[cfg(test)]
 mod tests {
     use proto::ids::JobId;
 
     use super::*;
+    use crate::runtime::folder_names::task_of;
+    use crate::runtime::removal::open_folder;
+    use proto::ids::TaskIndex;
+    use rustix::fs::{Mode, OFlags, openat};
+    use std::ffi::OsStr;
 
     #[test]
     fn a_folder_name_identifies_its_task() {

@@ -5,20 +5,21 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use client::find;
 use proto::description::{
-    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, JobDescription, Options, Program,
-    Runtime as RuntimeKind, STDIN_INPUT, UMASK_VARIABLE,
+    ALL_CPUS, DEFAULT_CPU_MILLI, DEFAULT_UMASK, IN_START_FOLDER, Program, Runtime as RuntimeKind,
+    STDIN_INPUT, UMASK_VARIABLE,
 };
-use proto::ids::TaskIndex;
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 
+use super::context::Equipment;
 use super::folder::TaskFolder;
-use super::{Equipment, Task};
+use super::programs::look_up;
+use super::task::Task;
+use crate::inputs::placeholders::Places;
 use crate::inputs::{Missing, View};
 use crate::spawn::Command;
 use crate::spawn::processes::{MARK, OUTPUTS_VARIABLE};
@@ -33,8 +34,8 @@ const ARGUMENTS_BYTES: usize = 6 << 20;
 
 /// The parts of a command that differ between tasks or workers.
 pub(super) struct Invocation<'a> {
-    pub(super) task: &'a Task<'a>,
-    pub(super) places: &'a Places,
+    pub(crate) task: &'a Task<'a>,
+    pub(crate) places: &'a Places,
     pub(super) folder: &'a TaskFolder,
     /// The data fetched for the job; `None` if the job needs none.
     pub(super) view: Option<&'a View>,
@@ -43,47 +44,6 @@ pub(super) struct Invocation<'a> {
     /// The task's working folder.
     pub(super) start: PathBuf,
     pub(super) equipment: &'a Equipment,
-}
-
-/// The values of `{index}`, `{line}` and the columns of a table in one task.
-pub(crate) struct Places {
-    index: String,
-    /// `None` if the job has no lines.
-    line: Option<Vec<u8>>,
-    /// The placeholder and the value of each column.
-    fields: Vec<(String, Vec<u8>)>,
-}
-
-impl Places {
-    /// Returns the values for the task `origin` with this line.
-    pub(crate) fn new(
-        job: &JobDescription,
-        options: &Options,
-        origin: TaskIndex,
-        mut line: Option<Vec<u8>>,
-    ) -> Result<Places, Missing> {
-        let mut fields = Vec::new();
-        if let (Some(columns), Some(line)) = (&options.columns, &mut line) {
-            let field =
-                |at: u32| line.split(|it| *it == 0).nth(at as usize).unwrap_or_default().to_vec();
-            fields.extend(columns.iter().map(|(at, name)| (format!("{{{name}}}"), field(*at))));
-            line.iter_mut().filter(|it| **it == 0).for_each(|it| *it = b'\t');
-        }
-        if line.as_ref().is_some_and(|line| line.contains(&0)) {
-            let text = format!("line {} contains a NUL byte, which no argument can", origin.0 + 1);
-            return Err(Missing::Job(Cause::InputFailed, text));
-        }
-        Ok(Places { index: job.array.number(origin).to_string(), line, fields })
-    }
-
-    /// Substitutes the values into `text`. Returns `None` if the result is longer than `room`.
-    pub(crate) fn fill(&self, text: &[u8], room: usize) -> Option<Vec<u8>> {
-        let line = self.line.as_ref().map(|line| ("{line}", line.as_slice()));
-        let fields = self.fields.iter().map(|(place, field)| (place.as_str(), field.as_slice()));
-        let places: Vec<_> =
-            [("{index}", self.index.as_bytes())].into_iter().chain(line).chain(fields).collect();
-        substitute(text, &places, room)
-    }
 }
 
 impl Invocation<'_> {
@@ -228,16 +188,6 @@ pub(super) fn command_in(
     }
 }
 
-/// Returns the task that supplies the index and line of `task`: itself, or for a retry the original
-/// task.
-pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex, Missing> {
-    let Some(retry) = &job.retry else { return Ok(task) };
-    retry.origin(task).ok_or_else(|| {
-        let text = format!("job {} has no task that task {task} tries again", retry.job);
-        Missing::Job(Cause::NotStarted, text)
-    })
-}
-
 /// Returns the path of a task's progress file. It has a folder of its own because it is replaced by
 /// renaming.
 pub(super) fn progress(folder: &TaskFolder) -> PathBuf {
@@ -246,74 +196,4 @@ pub(super) fn progress(folder: &TaskFolder) -> PathBuf {
 
 fn into_bytes(path: PathBuf) -> Vec<u8> {
     path.into_os_string().into_vec()
-}
-
-/// Resolves a program, given as a path or as a name to look up in `path`.
-fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, Missing> {
-    let name = OsStr::from_bytes(program);
-    if program.contains(&b'/') {
-        return Ok(name.into());
-    }
-    let folders = path.map(|path| std::env::split_paths(path).collect::<Vec<PathBuf>>());
-    let mut candidates = folders.unwrap_or_default().into_iter().map(|folder| folder.join(name));
-    candidates.find(|candidate| is_executable(candidate)).ok_or_else(|| {
-        let text = format!(
-            "there is no program {name:?} in the PATH of this worker; a program of your own is \
-             uploaded with the job where it is given with a slash: ./{}",
-            name.display()
-        );
-        Missing::Job(Cause::NotStarted, text)
-    })
-}
-
-pub(super) fn is_executable(path: &Path) -> bool {
-    path.is_absolute()
-        && path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
-}
-
-/// Replaces every placeholder in `argument` with its value, without rescanning the values. Returns
-/// `None` if the result is longer than `room`.
-fn substitute(argument: &[u8], places: &[(&str, &[u8])], room: usize) -> Option<Vec<u8>> {
-    let (mut result, mut rest) = (Vec::with_capacity(argument.len()), argument);
-    while result.len() <= room
-        && let Some((&first, behind)) = rest.split_first()
-    {
-        let found = places.iter().find_map(|(place, value)| {
-            rest.strip_prefix(place.as_bytes()).map(|behind| (behind, *value))
-        });
-        if let Some((behind, value)) = found {
-            result.extend_from_slice(value);
-            rest = behind;
-        } else {
-            result.push(first);
-            rest = behind;
-        }
-    }
-    (result.len() <= room).then_some(result)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::substitute;
-
-    #[test]
-    fn every_placeholder_is_replaced_and_nothing_else() {
-        let index: (&str, &[u8]) = ("{index}", b"12");
-        let line: (&str, &[u8]) = ("{line}", b"a {index} \xff");
-        for (argument, wanted) in [
-            ("{index}", &b"12"[..]),
-            ("a{index}b{index}{index}", b"a12b1212"),
-            ("{{index}}", b"{12}"),
-            ("{index", b"{index"),
-            ("{Index}", b"{Index}"),
-            ("<{line}>{index}", b"<a {index} \xff>12"),
-            ("", b""),
-        ] {
-            let filled = substitute(argument.as_bytes(), &[index, line], wanted.len());
-            assert_eq!(filled.as_deref(), Some(wanted));
-        }
-        let filled = substitute(b"{line} {index}", &[index], 100);
-        assert_eq!(filled.as_deref(), Some(&b"{line} 12"[..]));
-        assert_eq!(substitute(&b"{index}".repeat(1 << 20), &[index], 100), None);
-    }
 }

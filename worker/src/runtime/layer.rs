@@ -11,7 +11,7 @@ use std::path::Path;
 
 use mount::Overlay;
 
-use super::Cancel;
+use super::cancel::Cancel;
 use super::folder::TaskFolder;
 use super::own_inputs::OwnInputs;
 use crate::spawn::TaskUser;

@@ -15,18 +15,22 @@ use std::path::{Path, PathBuf};
 use proto::limits::{LINK_TARGET_BYTES, NAME_BYTES, TREE_DEPTH};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, fstat, openat, readlinkat, statat};
 
+use super::cancel::Cancel;
 use super::folder::TaskFolder;
 use super::pattern::Pattern;
-use super::{Cancel, PATH_BYTES};
+use crate::inputs::placeholders::PATH_BYTES;
 
 /// The maximum number of outputs of one task. It equals the limit for an input, because outputs may
 /// become inputs.
 const ENTRIES: usize = 4_000_000;
+
 /// The maximum number of links to folders that are followed. Links can multiply a folder without
 /// bound.
 const FOLLOWED_FOLDERS: usize = 4_096;
+
 /// The names of standard output and standard error in `job:JOB/TASK/…`.
 pub(super) const STREAMS: [&[u8]; 2] = [b"stdout", b"stderr"];
+
 /// The folder of outputs, relative to the scratch folder.
 const OUTPUTS: &[u8] = b"outputs";
 

@@ -20,8 +20,9 @@ use proto::ids::{FileId, Incarnation, LogIndex, NodeId};
 use proto::mark::{MarkWriter, prefix};
 use proto::status::{Cause, TaskState};
 
+use super::cancel::Cancel;
 use super::fold::unnamed_file;
-use super::{Cancel, Ending, Runtime, Task};
+use super::task::{Ending, Runtime, Task};
 
 /// The number of prefixes that are sorted in memory: 16 MiB.
 const RUN_PREFIXES: usize = 1 << 21;

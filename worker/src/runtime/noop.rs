@@ -7,7 +7,8 @@ use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::Duration;
 
-use super::{Cancel, Ending, Runtime, Task};
+use super::cancel::Cancel;
+use super::task::{Ending, Runtime, Task};
 
 /// Executes tasks that only sleep.
 #[derive(Debug)]

@@ -23,15 +23,18 @@ use proto::segment::{Output, OutputContent, OutputEntry, TREE_OUTPUT};
 use proto::status::{Cause, OutputKind, TaskState};
 use rustix::fs::{FileType, OFlags, fstat};
 
+use super::cancel::Cancel;
 use super::folder::TaskFolder;
 use super::listing::{Kind, Listed, Listing, STREAMS, Sources, open_inside, open_root, shown};
-use super::{Cancel, Ending};
+use super::task::Ending;
 use crate::spawn::TaskUser;
 
 /// The maximum number of concurrent uploads for one task. Each holds a file descriptor.
 const UNDER_WAY: usize = 64;
+
 /// The maximum number of notes about one task's outputs. A final note counts the rest.
 const NOTES: usize = 20;
+
 /// The bytes available for names and contents, after the entries for the streams and a tree.
 const ROOM: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUTPUT.len());
 

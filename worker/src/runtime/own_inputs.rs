@@ -10,13 +10,10 @@ use std::path::{Path, PathBuf};
 
 use proto::ids::TaskIndex;
 
-use super::Cancel;
+use super::cancel::Cancel;
 use super::folder::TaskFolder;
-use super::invocation::Places;
+use crate::inputs::placeholders::{PATH_BYTES, Places};
 use crate::inputs::{Missing, View};
-
-/// The longest path that Linux accepts.
-pub(crate) const PATH_BYTES: usize = 4095;
 
 /// The mode of a folder that all may read and none may write.
 const READABLE_FOLDER: u32 = 0o555;

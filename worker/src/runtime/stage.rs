@@ -8,8 +8,8 @@ use std::{fs, io};
 use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
 use proto::status::Cause;
 
-use super::Cancel;
-use super::command::Obstacle;
+use super::cancel::Cancel;
+use super::error::Obstacle;
 use super::folder::TaskFolder;
 use super::layer::Layer;
 use super::listing::Sources;

@@ -8,19 +8,25 @@ mod outputs;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use proto::description::{Array, JobDescription, Program, Retry};
-use proto::ids::{Incarnation, JobId};
-use proto::segment::OutputContent;
+use client::Client;
+use node::clock::Clock;
+use proto::description::{Array, JobDescription, Program, Retry, Runtime as RuntimeKind};
+use proto::ids::{Incarnation, JobId, TaskIndex};
+use proto::segment::{Output, OutputContent};
+use proto::status::{Cause, TaskState};
+use proto::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
 use crate::config::{InputsWay, WorkerConfig};
-use crate::logic::{EXIT_NOT_STARTED, Event};
+use crate::inputs::Inputs;
+use crate::logic::job::JobSpec;
+use crate::logic::{EXIT_NOT_STARTED, Event, TaskEnd};
 use crate::slots::Slots;
-use crate::spawn::{HelperProgram, helper_main};
+use crate::spawn::{HelperProgram, Spawner, helper_main};
 
 #[test]
 #[ignore = "is the helper of the tests below"]

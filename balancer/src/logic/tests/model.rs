@@ -26,12 +26,15 @@ use proto::status::{ErrorCode, Order, Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::super::{Balancer, Counters, Event, MASTER_LINK};
 use super::scene::{Door, ended, grant, job_record, master, read, run, runs_in, setting};
+use crate::logic::balancer::{Balancer, Counters, Event, MASTER_LINK};
 
 const JOB: JobId = JobId(0x0b);
+
 const TASKS: u64 = 50;
+
 const GRANTED_AT: u64 = 6;
+
 const SLOTS: usize = 2;
 
 /// A model of a worker, as a balancer sees it.

@@ -25,10 +25,11 @@ use proto::status::{ErrorCode, FeedKind, Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use super::super::explain::Explanation;
-use super::super::{Balancer, Event, MASTER_LINK, Setting};
+use crate::logic::balancer::{Balancer, Event, MASTER_LINK, Setting};
+use crate::logic::explain::Explanation;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
+
 const BALANCER: NodeId = NodeId(0xba);
 
 /// A dispatch as a worker receives it.

@@ -6,7 +6,7 @@ use proto::ids::NodeId;
 use proto::messages::node::SilentWorker;
 use proto::time::{Duration, Instant};
 
-use super::{Standing, Worker, Workers};
+use super::{Standing, Telling, Worker, Workers};
 
 /// How long a worker must be unresponsive to count as gone. This is longer than a reboot takes.
 const GONE: Duration = Duration::from_secs(60);
@@ -16,13 +16,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of workers in one report. The rest follow in later reports.
 const AT_ONCE: usize = 64;
-
-/// The time of the next report, and the number of gone workers already reported in this round.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Telling {
-    due: Instant,
-    told: usize,
-}
 
 impl Workers {
     /// Returns the group's workers that are not gone, including unresponsive ones.

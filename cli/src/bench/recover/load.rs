@@ -10,6 +10,7 @@ use node::clock::Clock;
 use proto::description::{JobDescription, Program, Runtime};
 use proto::ids::JobId;
 use proto::status::TaskState;
+use proto::time::Duration;
 
 use crate::bench::cluster::BenchCluster;
 use crate::bench::noop::new_job;
@@ -69,7 +70,7 @@ impl Load {
         cluster.client().submit(submission).asked()?;
         let load = Load { job, log, settled: 0 };
         while load.ended(cluster.client())? == 0 {
-            std::thread::park_timeout(super::LOOK.to_std());
+            std::thread::park_timeout(LOOK.to_std());
         }
         Ok(load)
     }
@@ -97,10 +98,10 @@ impl Load {
         let newest = || Ok::<_, Failure>(self.begun(worker)?.last().copied());
         let before = newest()?;
         while newest()? == before {
-            if clock.now().0 > super::PATIENCE.0 {
+            if clock.now().0 > PATIENCE.0 {
                 return Err(Failure::failed(format!("{worker} begins no more tasks")));
             }
-            std::thread::park_timeout(super::LOOK.to_std());
+            std::thread::park_timeout(LOOK.to_std());
         }
         Ok(())
     }
@@ -206,6 +207,12 @@ fn reruns(log: &[u8], moments: &[Moment]) -> Result<Vec<u64>, Failure> {
     }
     Ok(counts)
 }
+
+/// A timeout that is longer than any recovery.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The polling interval.
+pub(super) const LOOK: Duration = Duration::from_millis(2);
 
 #[cfg(test)]
 mod tests {

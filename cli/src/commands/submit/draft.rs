@@ -2,11 +2,9 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::Read;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks,
@@ -20,15 +18,17 @@ use proto::ids::JobId;
 use proto::time::Duration;
 
 use super::array::Numbers;
-use super::inputs::{self, Input};
+use super::inputs::Input;
+use super::layers::{claim_input, read_all, standard_input};
 use super::needed::Cluster;
-use super::{layers, notes};
+use super::{inputs, layers, notes};
 use crate::commands::source::tidy_path;
 use crate::failure::{During, Failure};
 use crate::flags::{Limits, Submit};
 
 /// The maximum size of a list read from standard input or a pipe.
 const INPUT_BYTES: u64 = 1 << 30;
+
 const THREADS_VARIABLE: &str = "OMP_NUM_THREADS";
 
 /// A job that is ready to be uploaded.
@@ -346,32 +346,6 @@ fn look_up(program: &OsStr) -> Result<PathBuf, Failure> {
         Failure::usage(format!("there is no program {program:?} on this machine's PATH"))
             .hint("without --upload, each worker searches its own PATH")
     })
-}
-
-/// Claims standard input, which only one flag may use.
-fn claim_input(flag: &str) -> Result<std::io::StdinLock<'static>, Failure> {
-    static IS_CLAIMED: AtomicBool = AtomicBool::new(false);
-    if IS_CLAIMED.swap(true, Ordering::Relaxed) {
-        return Err(Failure::usage(format!("{flag} and another flag both ask for standard input"))
-            .hint("give one of them a file"));
-    }
-    Ok(std::io::stdin().lock())
-}
-
-pub(super) fn standard_input(flag: &str, limit: u64) -> Result<Vec<u8>, Failure> {
-    read_all(claim_input(flag)?, flag, limit)
-}
-
-fn read_all(from: impl Read, flag: &str, limit: u64) -> Result<Vec<u8>, Failure> {
-    let mut content = Vec::new();
-    from.take(limit + 1)
-        .read_to_end(&mut content)
-        .during(|| format!("read the input of {flag}"))?;
-    if content.len() as u64 > limit {
-        return Err(Failure::usage(format!("the input of {flag} has more than {limit} bytes"))
-            .hint("put it into a file and name that"));
-    }
-    Ok(content)
 }
 
 /// Copies standard input into an anonymous temporary file.

@@ -8,14 +8,16 @@ use std::path::Path;
 use node::text;
 use toml::{Table, Value};
 
-use super::draft::{self, Planned, standard_input};
-use super::layers;
+use super::draft::Planned;
+use super::layers::standard_input;
 use super::needed::Cluster;
+use super::{draft, layers};
 use crate::failure::Failure;
 use crate::flags::Submit;
 
 /// The maximum size of the file.
 const FILE_BYTES: u64 = 16 << 20;
+
 /// The flags that apply to the whole command and not to one job.
 const NOT_OF_A_JOB: [&str; 5] = ["file", "wait", "dry-run", "json", "cluster"];
 

@@ -4,18 +4,19 @@ use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, FromArgMatches};
 use node::text;
 
-use super::draft::standard_input;
 use super::inputs;
-use crate::failure::Failure;
+use crate::failure::{During, Failure};
 use crate::flags::{Limits, Submit};
 use crate::output;
 
 /// The maximum size of a script that is read into memory.
 const SCRIPT_BYTES: u64 = 16 << 20;
+
 const DIRECTIVE: &str = "#REMUDA";
 
 /// Parses words as the flags of `remuda submit`. The error is a single line.
@@ -188,4 +189,30 @@ fn add<T, K: PartialEq>(top: Vec<T>, mut base: Vec<T>, key: impl Fn(&T) -> K) ->
     base.retain(|it| !taken.contains(&key(it)));
     base.extend(top);
     base
+}
+
+/// Claims standard input, which only one flag may use.
+pub(super) fn claim_input(flag: &str) -> Result<std::io::StdinLock<'static>, Failure> {
+    static IS_CLAIMED: AtomicBool = AtomicBool::new(false);
+    if IS_CLAIMED.swap(true, Ordering::Relaxed) {
+        return Err(Failure::usage(format!("{flag} and another flag both ask for standard input"))
+            .hint("give one of them a file"));
+    }
+    Ok(std::io::stdin().lock())
+}
+
+pub(super) fn standard_input(flag: &str, limit: u64) -> Result<Vec<u8>, Failure> {
+    read_all(claim_input(flag)?, flag, limit)
+}
+
+pub(super) fn read_all(from: impl Read, flag: &str, limit: u64) -> Result<Vec<u8>, Failure> {
+    let mut content = Vec::new();
+    from.take(limit + 1)
+        .read_to_end(&mut content)
+        .during(|| format!("read the input of {flag}"))?;
+    if content.len() as u64 > limit {
+        return Err(Failure::usage(format!("the input of {flag} has more than {limit} bytes"))
+            .hint("put it into a file and name that"));
+    }
+    Ok(content)
 }

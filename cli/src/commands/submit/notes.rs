@@ -3,22 +3,18 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use client::{CheckedDraft, Client, LinesFrom, Tasks};
+use client::{CheckedDraft, LinesFrom, Tasks};
 use proto::description::WORKDIR_INPUT;
-use proto::ids::JobId;
-use proto::status::Reason;
 
-use super::draft::Planned;
 use super::layers::start_of;
 use crate::commands::connect::Asked;
-use crate::commands::waiting;
 use crate::failure::Failure;
 use crate::flags::Submit;
-use crate::output;
 use crate::quantity::shown_bytes;
 
 /// A `--workdir` larger than this gets a note about its size.
 const LARGE_BYTES: u64 = 1 << 30;
+
 const SHELLS: [&str; 5] = ["sh", "bash", "dash", "zsh", "ksh"];
 
 /// Returns the notes that need no cluster.
@@ -169,26 +165,4 @@ fn first_line(draft: &CheckedDraft) -> Option<String> {
     };
     let line = start.split(|it| *it == b'\n').next()?;
     Some(std::ffi::OsStr::from_bytes(line).to_string_lossy().into_owned())
-}
-
-/// Prints a note if no worker is large enough for a task, or if a dependency has already failed.
-pub(super) fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), Failure> {
-    if !planned.flags.wait && !planned.draft.options().after.is_empty() {
-        waiting::note_if_stuck(client, job)?;
-    }
-    let limits = &planned.flags.limits;
-    if limits.cpus.is_none_or(|milli| milli <= 1_000) && limits.mem.is_none() {
-        return Ok(());
-    }
-    let told = client.explained_by_masters(job, None).asked()?.told;
-    if let Some(told) = told.iter().find(|it| it.reason == Reason::TooLarge) {
-        output::note(&format!(
-            "no worker is large enough for these tasks: the largest has {}; they wait \
-                for a larger one (remuda explain {job})",
-            told.text
-        ));
-    } else if told.iter().any(|it| it.reason == Reason::NoWorker) {
-        output::note("the cluster has no worker: the tasks wait for one that is large enough");
-    }
-    Ok(())
 }

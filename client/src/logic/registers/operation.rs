@@ -10,12 +10,13 @@ use node::logic::refusal::Refusal;
 use proto::ids::{NodeId, RingVersion};
 use proto::messages::register::{RegisterRead, RegisterWrite};
 use proto::record::encode;
-use proto::register::{Tag, majority};
+use proto::register::{Tag, majority, part_count, part_of, replicas};
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::WireUuid;
 
-use super::{Found, Place, RegisterError};
+use super::result::{Found, RegisterError};
+use crate::logic::rings::RingAnswer;
 
 /// The time after which a request is resent, in case it was lost. It doubles with each attempt, up
 /// to [`DOUBLINGS`] times.
@@ -351,6 +352,23 @@ fn record_of((address, version, kind): (u64, RingVersion, &Kind), phase: &Phase)
                 ..Default::default()
             };
             encode(&write, &[value])
+        }
+    }
+}
+
+/// The replicas of a register in one ring version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    version: RingVersion,
+    pub(super) replicas: Vec<NodeId>,
+}
+
+impl Place {
+    pub(super) fn of(known: &RingAnswer, address: u64) -> Place {
+        let part = part_of(address, part_count(&known.ring));
+        match known.of_part(part) {
+            Some(ring) => Place { version: ring.version(), replicas: replicas(ring, part) },
+            None => Place { version: known.ring.version(), replicas: Vec::new() },
         }
     }
 }

@@ -11,7 +11,7 @@ use proto::status::{ErrorCode, RingUse};
 use proto::wire::WireUuid;
 
 use super::*;
-use crate::logic::rings::OlderVersion;
+use crate::logic::rings::{OlderVersion, RingAnswer};
 
 const REGISTER: u64 = 7;
 

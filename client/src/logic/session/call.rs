@@ -7,10 +7,10 @@ use proto::ids::RequestId;
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
+use super::Exchange;
+use super::timeouts::{ATTEMPT, FOR_EVER};
 use crate::logic::answers::{Answer, BadAnswer};
 use crate::logic::jobs::{NotSendable, Request};
-
-use super::{ATTEMPT, Exchange, FOR_EVER};
 
 /// The ID of a call, unique within its [`Session`](super::Session). Unlike a request ID, it stays
 /// the same when the request is reissued under a new number.

@@ -11,7 +11,7 @@ use proto::messages::job::ListEnd;
 use proto::record::{Message, Record, RecordError, set_number};
 use proto::time::Duration;
 
-use super::FOR_EVER;
+use super::timeouts::FOR_EVER;
 use crate::logic::answers::{Answer, AnswerReader, BadAnswer};
 use crate::logic::jobs::{NotSendable, Request};
 

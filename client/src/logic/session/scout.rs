@@ -6,39 +6,16 @@
 //! later on costs [`super::ATTEMPT`].
 
 use node::logic::calls::{CallPolicy, FailedCall};
-use node::logic::network::Link;
-use proto::ids::RequestId;
 use proto::messages::session::Ping;
 use proto::record::encode;
 use proto::time::{Duration, Instant};
 
-use super::{FOR_EVER, PROBE_ATTEMPT, Session, lines};
+use super::timeouts::{FOR_EVER, PROBE_ATTEMPT};
+use super::{Session, lines};
 
 /// The delay before the second address is tried. It is longer than an intercontinental connection
 /// takes, and too short for a user to notice.
 pub(super) const SCOUT_AFTER: Duration = Duration::from_millis(150);
-
-/// The state of the second, parallel connection attempt.
-#[derive(Debug)]
-pub(super) struct Scouting {
-    /// The link that the session does not use.
-    pub(super) link: Link,
-    /// The time at which to try a second address. `None` if that is unnecessary or already in
-    /// progress.
-    pub(super) due: Option<Instant>,
-    /// The probe in flight to the second address.
-    pub(super) probe: Option<RequestId>,
-    /// The number of consecutive addresses whose nodes are alive but know no masters.
-    passed_over: usize,
-    /// True if no address led to a master, so that the next probe is delayed.
-    pub(super) is_resting: bool,
-}
-
-impl Scouting {
-    pub(super) fn new(link: Link) -> Scouting {
-        Scouting { link, due: None, probe: None, passed_over: 0, is_resting: false }
-    }
-}
 
 impl Session {
     /// Schedules the second attempt, after a probe was sent to open the session.
@@ -138,6 +115,7 @@ mod tests {
 
     use super::*;
     use crate::logic::jobs::Request;
+    use node::logic::network::Link;
 
     const LINKS: [Link; 2] = [Link(3), Link(4)];
     const PATIENCE: Duration = Duration::from_secs(30);

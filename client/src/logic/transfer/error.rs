@@ -5,8 +5,6 @@ use std::fmt;
 use proto::ids::{BlockId, FileId};
 use proto::status::ErrorCode;
 
-use super::TRANSFERS;
-
 /// The reason why a transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferError {
@@ -85,3 +83,6 @@ impl fmt::Display for TransferError {
 }
 
 impl std::error::Error for TransferError {}
+
+/// The maximum number of concurrent puts and gets. Further ones are refused.
+pub(super) const TRANSFERS: usize = 65_536;

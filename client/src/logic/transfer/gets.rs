@@ -5,7 +5,6 @@
 //! requests in flight.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -18,11 +17,10 @@ use proto::record::encode;
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::Instant;
 
+use super::get_state::{Expected, Fetch, Get, HEAD, Target, Tried};
+use super::ids::{FetchKey, GetId};
 use super::nodes::Asked;
-use super::{BlockFile, FetchKey, GetId, Output, REST, Transfer, TransferError, wrong_bytes};
-
-/// The index of the first block fetched for a file. It is either the whole file or its manifest.
-pub(super) const HEAD: usize = usize::MAX;
+use super::{BlockFile, Output, REST, Transfer, TransferError, wrong_bytes};
 
 /// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
 /// lets several nodes send at once.
@@ -34,116 +32,6 @@ const UNKNOWN_LENGTH: u64 = 512 << 10;
 /// The error text for a block that is missing but may come back.
 const AWAY: &str = "the storage nodes that may have it were silent and are off the ring: start them \
                     again, or give them up with `remuda ring remove`";
-
-/// The kind of block that a fetch expects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Expected {
-    Kind(BlockKind),
-    /// Content or a manifest: the head of a file.
-    Either,
-}
-
-/// The state of a fetch at one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tried {
-    No,
-    /// The request is queued or in flight.
-    Asked,
-    NotFound,
-    Failed,
-}
-
-#[derive(Debug)]
-struct Fetch {
-    block: BlockId,
-    expected: Expected,
-    length: u64,
-    /// The nodes to try, starting with the owners in the newest version.
-    places: Vec<(NodeId, Tried)>,
-    owner_count: usize,
-    /// The number of leading `places` that decide whether the block is missing. The rest are tried
-    /// only if one of these fails.
-    needed_count: usize,
-    /// True if the block may exist only on nodes that were removed as unresponsive.
-    is_away: bool,
-    /// True if all nodes have denied having the block, and the owners are being queried again.
-    is_second_look: bool,
-    /// The time of the first failure, if any.
-    failing_since: Option<Instant>,
-    is_resting: bool,
-}
-
-impl Fetch {
-    /// Returns the states of the nodes that must deny having the block before it counts as missing.
-    fn needed(&self) -> impl Iterator<Item = Tried> {
-        self.places.iter().take(self.needed_count).map(|(_, tried)| *tried)
-    }
-
-    /// Returns the number of leading `places` that may be queried.
-    fn asked_count(&self) -> usize {
-        let has_failed = self.needed().any(|tried| tried == Tried::Failed);
-        if has_failed { self.places.len() } else { self.needed_count }
-    }
-}
-
-/// The object that a get fetches.
-#[derive(Debug)]
-enum Target {
-    Block,
-    File { file: FileId, range: Range<u64> },
-}
-
-#[derive(Debug)]
-struct Get {
-    target: Target,
-    manifest: Option<Arc<Manifest>>,
-    /// The blocks that were not requested yet.
-    blocks: Range<usize>,
-    fetches: usize,
-    /// The bytes that were requested or delivered but not consumed.
-    unconsumed: u64,
-    delivered: u64,
-}
-
-/// The gets in progress.
-#[derive(Debug, Default)]
-pub(super) struct Gets {
-    gets: BTreeMap<GetId, Get>,
-    fetches: BTreeMap<FetchKey, Fetch>,
-    /// The gets with blocks that were not requested yet.
-    growing: BTreeSet<GetId>,
-    without_ring: BTreeSet<FetchKey>,
-    resting: BTreeSet<(Instant, FetchKey)>,
-}
-
-impl Gets {
-    pub(super) fn len(&self) -> usize {
-        self.gets.len()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.gets.is_empty()
-    }
-
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.resting.first().map(|(due, _)| *due)
-    }
-
-    pub(super) fn check_invariants(&self) {
-        for (key, fetch) in &self.fetches {
-            assert!(self.gets.contains_key(&key.get), "{key:?} belongs to a get");
-            let waits = self.without_ring.contains(key)
-                || fetch.is_resting
-                || fetch.places.iter().any(|(_, tried)| *tried == Tried::Asked);
-            assert!(waits, "{key:?} waits for nothing");
-        }
-        for (id, get) in &self.gets {
-            let keys = FetchKey { get: *id, index: 0 }..=FetchKey { get: *id, index: HEAD };
-            assert_eq!(self.fetches.range(keys).count(), get.fetches, "fetches of {id:?}");
-            assert!(get.fetches > 0 || !get.blocks.is_empty(), "{id:?} has ended");
-        }
-    }
-}
 
 impl Transfer {
     pub(super) fn begin_block(
@@ -636,12 +524,5 @@ impl Transfer {
             get.delivered += content.len() as u64;
             self.outputs.push_back(Output::Piece { get: id, offset, content });
         }
-    }
-}
-
-impl Get {
-    fn new(target: Target) -> Get {
-        let blocks = 0..0;
-        Get { target, manifest: None, blocks, fetches: 0, unconsumed: 0, delivered: 0 }
     }
 }

@@ -10,7 +10,7 @@ use node::logic::network::{Link, NetworkEffect, Peer};
 use proto::ids::{NodeId, RequestId, RingVersion};
 use proto::time::{Duration, Instant};
 
-use super::{BlockKey, FetchKey};
+use super::ids::{BlockKey, FetchKey};
 use crate::logic::registers::AskKey;
 
 /// The maximum number of content bytes in flight to or from one node. This is eight blocks, a
@@ -23,6 +23,7 @@ const WINDOW_REQUESTS: usize = 4096;
 /// The initial window sizes. A storage node syncs many small blocks together, but reads only a few
 /// at once for one peer.
 const FIRST_PUTS: usize = 512;
+
 const FIRST_GETS: usize = 64;
 
 /// How long a node that reports `unavailable` is retried, which is enough for it to learn a newer

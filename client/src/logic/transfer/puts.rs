@@ -4,7 +4,7 @@
 //! stored only when every replica is confirmed durable. See [`super::nodes`] for the requests in
 //! flight.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use proto::ids::{BlockId, NodeId, RequestId};
 use proto::messages::file::{BlockPut, BlockQuery, BlockStored};
@@ -13,13 +13,12 @@ use proto::status::ErrorCode;
 use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of};
 
+use super::ids::{BlockKey, PutId};
 use super::nodes::Asked;
-use super::{
-    BlockKey, Output, PutId, PutReport, PutTerms, REST, SourceBlock, Transfer, TransferError,
+use super::put_state::{
+    ACTIVE_BLOCKS, ActiveBlock, Place, PlaceState, Put, PutReport, PutTerms, SourceBlock,
 };
-
-/// The maximum number of blocks that are being queried or sent, over all puts.
-const ACTIVE_BLOCKS: usize = 16_384;
+use super::{Output, REST, Transfer, TransferError};
 
 /// The maximum number of blocks per query, which is 64 KiB of UUIDs.
 const QUERY_BLOCKS: usize = 4096;
@@ -27,120 +26,6 @@ const QUERY_BLOCKS: usize = 4096;
 /// How many blocks without room on their nodes are skipped in search of a block that fits. This
 /// keeps one slow node from delaying blocks for other nodes.
 const LOOKED_AT: usize = 64;
-
-/// The state of a block at one node that should hold it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PlaceState {
-    /// A query whether the node has the block is pending.
-    Asked,
-    /// The node lacks the block.
-    Absent,
-    /// The block is being read from the source.
-    Reading(RequestId),
-    /// The block is in flight.
-    Sent(RequestId),
-    /// The node confirmed that the block is durable.
-    Durable,
-    /// The node cannot take the block.
-    Failed,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
-    node: NodeId,
-    /// The dead owner for which this node takes a hand-off, or nil if the node is an owner.
-    hand_off: NodeId,
-    state: PlaceState,
-}
-
-/// A block that is being queried or sent.
-#[derive(Debug)]
-struct ActiveBlock {
-    source: SourceBlock,
-    terms: PutTerms,
-    places: Vec<Place>,
-    /// The remaining nodes for a hand-off, with the preferred node last.
-    spare: Vec<NodeId>,
-    replicas: usize,
-    /// The time of the first failure since the last success, if any.
-    failing_since: Option<Instant>,
-    was_sent: bool,
-    disk_full: bool,
-    /// The lowest stamp of any replica, or `None` until a node has the block.
-    stamp: Option<u64>,
-}
-
-impl ActiveBlock {
-    fn count(&self, is: impl Fn(PlaceState) -> bool) -> usize {
-        self.places.iter().filter(|place| is(place.state)).count()
-    }
-
-    /// Records the stamp of a durable replica.
-    fn stamped(&mut self, stamp: u64) {
-        self.stamp = Some(self.stamp.map_or(stamp, |lowest| lowest.min(stamp)));
-    }
-
-    fn place(&mut self, node: NodeId) -> Option<&mut Place> {
-        self.places.iter_mut().rev().find(|place| place.node == node)
-    }
-}
-
-/// A put that has not ended.
-#[derive(Debug)]
-struct Put {
-    blocks: Vec<SourceBlock>,
-    terms: PutTerms,
-    /// The index of the first block that was not started.
-    next: usize,
-    /// The indexes of blocks that duplicate an earlier one. A file of zeros sends only one block.
-    doubles: BTreeSet<usize>,
-    unfinished: usize,
-    report: PutReport,
-}
-
-/// The puts in progress.
-#[derive(Debug, Default)]
-pub(super) struct Puts {
-    puts: BTreeMap<PutId, Put>,
-    unstarted: VecDeque<PutId>,
-    active: BTreeMap<BlockKey, ActiveBlock>,
-    /// The blocks to send whose content was not requested from the source yet.
-    ready: BTreeSet<BlockKey>,
-    without_ring: BTreeSet<BlockKey>,
-    resting: BTreeSet<(Instant, BlockKey)>,
-}
-
-impl Puts {
-    pub(super) fn len(&self) -> usize {
-        self.puts.len()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.puts.is_empty()
-    }
-
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.resting.first().map(|(due, _)| *due)
-    }
-
-    pub(super) fn check_invariants(&self) {
-        for (key, block) in &self.active {
-            let put = self.puts.get(&key.put);
-            assert!(put.is_some_and(|put| key.index < put.next), "{key:?} belongs to a put");
-            let live = block.count(|state| state != PlaceState::Failed);
-            let is_bounded = live <= block.replicas || block.terms.is_only_found;
-            assert!(is_bounded, "{key:?} is on its way to too many nodes");
-            let waits = self.without_ring.contains(key)
-                || self.ready.contains(key)
-                || self.resting.iter().any(|(_, it)| it == key);
-            assert!(waits || live > 0, "{key:?} waits for nothing");
-        }
-        for put in self.puts.values() {
-            assert!(put.unfinished > 0, "a finished put is kept");
-        }
-        assert!(self.active.len() <= ACTIVE_BLOCKS, "too many blocks at a time");
-    }
-}
 
 impl Transfer {
     pub(super) fn begin_put(&mut self, put: PutId, blocks: Vec<SourceBlock>, terms: PutTerms) {

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use proto::ids::LogIndex;
 use proto::status::Role;
 
-use super::super::nodes::Registration;
 use super::*;
+use crate::logic::registration::Registration;
 
 /// Creates `count` groups. `workers` gives the group and slot count of each worker.
 fn groups(count: u64, workers: &[(u64, u32)]) -> Nodes {

@@ -1,11 +1,18 @@
 //! Tests of `apply`, including a comparison with a simple model that has one array element per
 //! task.
 
+mod changes;
+mod departures;
+mod explaining;
+mod groups;
+mod rings;
+
 use proptest::prelude::*;
 use proto::description::{Input, InputSource, JobDescription, Noop, Runtime};
 use proto::ids::{FileId, Incarnation, NodeId, RequestId};
 use proto::messages::job::JobSubmit;
-use proto::name::{self, Pointer};
+use proto::name;
+use proto::name::Pointer;
 use proto::record::{Records, encode};
 use proto::status::{ProgramKind, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
@@ -13,13 +20,7 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 use super::*;
 use crate::logic::commands::Write;
 use crate::logic::driven::{job_record, reported};
-use crate::logic::nodes::Registration;
-
-mod changes;
-mod departures;
-mod explaining;
-mod groups;
-mod rings;
+use crate::logic::registration::Registration;
 
 /// A cluster to which a test applies entries one at a time.
 struct Driven {

@@ -10,8 +10,9 @@ use proto::status::ErrorCode;
 
 use super::*;
 use crate::logic::cluster::{Cluster, FORMAT};
-use crate::logic::commands::{Asker, ClientChange, Command, JobChange, Output};
+use crate::logic::commands::{Asker, ClientChange, Command, JobChange};
 use crate::logic::driven::job_record;
+use crate::logic::output::Output;
 
 const QUOTA: u128 = FINISHED_JOBS as u128;
 

@@ -1,20 +1,23 @@
 //! Tests when merges start, which results take effect, and how merges handle lost workers and
 //! forgotten jobs.
 
-use proto::ids::{Incarnation, NodeId};
+use proto::ids::{FileId, Incarnation, LogIndex, NodeId};
 use proto::record::Records;
-use proto::status::{Cause, JobState, Role, TaskState};
+use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::time::{Duration, Instant};
 
 use super::patience::Patience;
 use super::*;
-use crate::logic::cluster::FeedEntry;
-use crate::logic::commands::{ClientChange, Command, JobChange, ReportedSegment, Write};
+use crate::logic::cluster::{Cluster, FeedEntry};
+use crate::logic::commands::{
+    ClientChange, Command, JobChange, ReportedRun, ReportedSegment, Write,
+};
 use crate::logic::driven::{Driven, WORKER, reported};
-use crate::logic::jobs::ReportedRun;
-use crate::logic::nodes::Registration;
+use crate::logic::output::Output;
+use crate::logic::registration::Registration;
 
 const JOB: JobId = JobId(1);
+
 const GROUP: u64 = 1;
 
 /// The number of tasks per job.

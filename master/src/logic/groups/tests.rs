@@ -2,10 +2,11 @@
 
 use proto::status::Role;
 
-use super::super::nodes::Registration;
 use super::*;
+use crate::logic::registration::Registration;
 
 const FIRST: NodeId = NodeId(1);
+
 const SECOND: NodeId = NodeId(2);
 
 fn register(nodes: &mut Nodes, node: NodeId, incarnation: u64, index: u64) {

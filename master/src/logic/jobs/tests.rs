@@ -1,6 +1,7 @@
 //! Tests each rule for counting attempts, on a single job.
 
 use proto::description::{JobDescription, Noop, Runtime};
+use proto::ids::FileId;
 
 use super::*;
 use crate::logic::driven::reported;

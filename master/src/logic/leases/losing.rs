@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use proto::ids::NodeId;
 use proto::time::{Duration, Instant};
 
-use super::super::balance;
-use super::super::commands::Command;
-use super::super::grants::Grants;
-use super::super::nodes::{Node, Nodes};
-use super::{ALL_GROUPS, Leases, Proposal, Proposed};
+use super::{ALL_GROUPS, BackOff, Leases, Proposal, Proposed};
+use crate::logic::balance;
+use crate::logic::commands::Command;
+use crate::logic::grants::Grants;
+use crate::logic::nodes::{Node, Nodes};
 
 /// How long all leases must have been held before workers are moved. Also the minimum time between
 /// two entries that move workers.
@@ -27,16 +27,6 @@ pub(super) const FIRST_REST: Duration = Duration::from_secs(20);
 
 /// The maximum number of doublings, which gives about twenty minutes.
 const DOUBLINGS: u32 = 6;
-
-/// The backoff of a balancer whose group was dissolved because it reached no worker. It gets no
-/// workers during this time.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct BackOff {
-    /// The number of earlier backoffs since the balancer last reached a worker.
-    times: u32,
-    /// The end of the backoff.
-    until: Instant,
-}
 
 impl Leases {
     /// Returns the other groups whose lease is held, each with whether its primary reaches a

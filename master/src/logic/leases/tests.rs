@@ -1,15 +1,18 @@
 //! Tests renewals, promotions and the leader's proposals on a simulated clock.
 
+mod losing;
+
 use proto::ids::LogIndex;
 
-use super::super::nodes::{Node, Registration};
 use super::*;
+use crate::logic::nodes::Node;
+use crate::logic::registration::Registration;
 
 const PRIMARY: NodeId = NodeId(1);
-const AUXILIARY: NodeId = NodeId(2);
-const TERM: Option<Term> = Some(Term(3));
 
-mod losing;
+const AUXILIARY: NodeId = NodeId(2);
+
+const TERM: Option<Term> = Some(Term(3));
 
 /// A leader with one group, and the commands that it proposed.
 struct Scene {

@@ -1,6 +1,7 @@
 //! Tests that paged replies end at the right place and that the next page continues there.
 
 use proto::ids::LogIndex;
+use proto::messages::job::ListEnd;
 
 use super::*;
 use crate::logic::commands::Write;

@@ -7,10 +7,10 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
-use super::{ANSWER_BYTES, Answer, Surroundings, job_status, list_end, ranges_of};
+use super::context::{ANSWER_BYTES, Answer, Surroundings, job_status, list_end, ranges_of};
 use crate::logic::cluster::Cluster;
-use crate::logic::commands::Output;
 use crate::logic::jobs::Job;
+use crate::logic::output::Output;
 
 pub(super) fn answer(
     record: &Record<'_>,

@@ -7,8 +7,9 @@ use proto::ids::NodeId;
 use proto::limits;
 use proto::status::ErrorCode;
 
-use super::super::commands::{Output, RingChange};
 use super::{CHANGE_VERSIONS, Membership, Rings, Standing};
+use crate::logic::commands::RingChange;
+use crate::logic::output::Output;
 
 /// The refusal of a change.
 type Refusal = Output;

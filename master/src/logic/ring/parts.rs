@@ -8,43 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::{NodeId, RingVersion, StoreId};
-use proto::messages::node::RegisterMove;
-use proto::register::{self, Part};
+use proto::register;
+use proto::register::Part;
 use proto::ring::Ring;
-use serde::{Deserialize, Serialize};
 
-use super::{Place, Rings, placement};
-
-/// Consecutive register shards with the same active version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PartRun {
-    /// The number of shards.
-    pub(super) count: u32,
-    /// The active version.
-    pub(super) version: RingVersion,
-}
-
-/// The move of a register shard whose contents are stored on a majority of the new version's
-/// replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartMove {
-    /// The number of the shard.
-    pub part: u32,
-    /// The version that the shard leaves.
-    pub from: RingVersion,
-    /// The version that becomes active.
-    pub to: RingVersion,
-}
-
-impl From<&RegisterMove> for PartMove {
-    fn from(item: &RegisterMove) -> PartMove {
-        PartMove {
-            part: item.part,
-            from: RingVersion(item.from_version),
-            to: RingVersion(item.to_version),
-        }
-    }
-}
+use super::{PartRun, Place, Rings, placement};
+use crate::logic::commands::PartMove;
 
 /// The replicas of a shard. The store is included because a node with a new store has lost its
 /// data.
@@ -67,7 +36,7 @@ impl Rings {
 
     /// Activates new versions for moved shards. Ignores a move unless it starts at the active
     /// version and leads to a newer, existing one.
-    pub(in super::super) fn activate(&mut self, moves: &[PartMove]) {
+    pub(crate) fn activate(&mut self, moves: &[PartMove]) {
         let mut active = self.active();
         for it in moves {
             let Some(version) = active.get_mut(it.part as usize) else { continue };

@@ -13,10 +13,11 @@ use proto::status::{RingUse, Role};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::super::nodes::{Node, Nodes, Registration};
-use super::super::storage_watch::StorageWatch;
-use super::super::sweeps::Sweeps;
 use super::{Place, Rings};
+use crate::logic::nodes::{Node, Nodes};
+use crate::logic::registration::Registration;
+use crate::logic::storage_watch::StorageWatch;
+use crate::logic::sweeps::Sweeps;
 
 /// The number of replicas of a file if there are enough storage nodes.
 pub const REPLICAS: u32 = 2;

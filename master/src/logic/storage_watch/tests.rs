@@ -3,11 +3,12 @@
 use proto::ids::LogIndex;
 use proto::status::Role;
 
-use super::super::cluster::Cluster;
-use super::super::nodes::Registration;
 use super::*;
+use crate::logic::cluster::Cluster;
+use crate::logic::registration::Registration;
 
 const GRACE: Duration = Duration::from_secs(300);
+
 const TERM: Option<Term> = Some(Term(4));
 
 /// A leader that watches storage nodes. Each node's store ID equals its number.

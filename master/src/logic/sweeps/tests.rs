@@ -2,14 +2,17 @@
 //! accepted.
 
 use proto::ids::Incarnation;
-use proto::name::{self, Pointer};
-use proto::status::{JobState, TaskState};
+use proto::name;
+use proto::name::Pointer;
+use proto::status::{ErrorCode, JobState, TaskState};
 
 use super::*;
-use crate::logic::commands::{ClientChange, Command, JobChange, RingChange, Write};
+use crate::logic::commands::{ClientChange, Command, JobChange, ReportedRun, RingChange, Write};
 use crate::logic::driven::{Driven, WORKER, reported};
+use crate::logic::output::Output;
 
 const JOB: JobId = JobId(1);
+
 const PAGE: FileId = FileId(70);
 
 impl Driven {

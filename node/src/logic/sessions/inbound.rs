@@ -6,9 +6,10 @@ use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
 
+use super::state::{Admission, Heard, InboundState, Session};
 use super::{
-    ANSWERED_ERRORS_PER_FRAME, Admission, Deliver, Heard, Inbound, NetworkEvent, Outgoing, Peer,
-    RoutingId, Sender, Sessions, claimed_type, is_error_reply, mismatch,
+    ANSWERED_ERRORS_PER_FRAME, Deliver, Inbound, NetworkEvent, Outgoing, Peer, RoutingId, Sender,
+    Sessions, claimed_type, is_error_reply, mismatch,
 };
 use crate::logic::outgoing::Packing;
 use crate::logic::refusal::{Refusal, read_text};
@@ -21,29 +22,6 @@ const STRANGER_BYTES: usize = 1 << 20;
 /// Those tiers send listings, not files, so this holds the replies to one window of requests.
 /// Clients are numerous, so one that never reads must not use much memory.
 const CLIENT_BYTES: usize = 16 << 20;
-
-#[derive(Debug)]
-pub(super) struct InboundState {
-    pub(super) route: RoutingId,
-    pub(super) outgoing: Outgoing,
-    /// `None` before `hello`. Until then the peer may send only records without appended fields.
-    pub(super) session: Option<Session>,
-    /// The value of `frames_heard` at this peer's last frame.
-    heard_at: u64,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Session {
-    pub(super) sender: Sender,
-    heard: Heard,
-}
-
-impl InboundState {
-    pub(super) fn idle_key(&self, inbound: Inbound) -> (bool, u64, Inbound) {
-        let of_tier = self.session.is_some_and(|it| it.sender.role != Role::Client);
-        (of_tier, self.heard_at, inbound)
-    }
-}
 
 impl Sessions {
     pub(super) fn receive_inbound(&mut self, id: &[u8], frame: &[u8], deliver: &mut Deliver<'_>) {

@@ -8,31 +8,13 @@ use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
 
+use super::state::{Admission, Heard, LinkState, State};
 use super::{
-    ANSWERED_ERRORS_PER_FRAME, Admission, Deliver, HELLO_AGAIN, Heard, Link, NetworkEvent,
-    Outgoing, Peer, Sender, Sessions, SocketChange, is_error_reply, mismatch,
+    ANSWERED_ERRORS_PER_FRAME, Deliver, HELLO_AGAIN, Link, NetworkEvent, Outgoing, Peer, Sender,
+    Sessions, SocketChange, is_error_reply, mismatch,
 };
 use crate::logic::outgoing::Packing;
 use crate::logic::refusal::{Refusal, read_text};
-
-#[derive(Debug)]
-pub(super) struct LinkState {
-    pub(super) outgoing: Outgoing,
-    state: State,
-    /// The node that replied last and its newest record. A restarted node has a higher generation;
-    /// a different node has unrelated generations.
-    peer: Option<(Sender, Heard)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    /// Waiting for the reply to `hello`, which is resent at `again`.
-    Greeting {
-        again: Instant,
-    },
-    Connected,
-    Refused,
-}
 
 impl Sessions {
     pub(super) fn open(&mut self, now: Instant, link: Link, address: String) -> SocketChange {

@@ -9,9 +9,11 @@ use proto::status::{ErrorCode, OfferState};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
+use super::Reconcile;
+use super::context::Scene;
 use super::peers::{LONGEST_PAUSE, Offer};
-use super::{Reconcile, Scene};
-use crate::logic::{Effect, Form, Pending, Ticket};
+use crate::logic::works::Pending;
+use crate::logic::{Effect, Form, Ticket};
 
 /// The maximum number of blocks in one offer.
 const OFFER_COUNT: usize = 1024;

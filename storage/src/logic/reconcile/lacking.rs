@@ -3,7 +3,8 @@
 use proto::ids::{BlockId, NodeId};
 use proto::messages::file::LackingReplica;
 
-use super::{Item, Reconcile, Scene};
+use super::context::Scene;
+use super::{Item, Reconcile};
 
 /// The maximum number of blocks in one reply.
 const NAMED: usize = 4_096;

@@ -10,7 +10,7 @@ use node::logic::network::{Link, Peer as NetworkPeer};
 use proto::ids::{BlockId, NodeId, RequestId};
 use proto::time::{Duration, Instant};
 
-use super::Scene;
+use super::context::Scene;
 use crate::logic::Ticket;
 
 /// The largest number of nodes that get blocks at the same time.

@@ -8,7 +8,7 @@ use proto::limits;
 use proto::messages::register::RegisterEntry;
 use proto::register::{Part, part_of};
 
-use crate::registers::{Change, Recovered, Register};
+use crate::logic::register_changes::{Change, Recovered, Register};
 
 /// One page of a shard's registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

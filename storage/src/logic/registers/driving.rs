@@ -4,9 +4,10 @@ use proto::messages::node::RingReply;
 use proto::record::{Message, Record};
 use proto::time::Instant;
 
-use super::super::{Effect, Storage};
 use super::{Act, Registers};
-use crate::registers::Recovered;
+use crate::logic::Effect;
+use crate::logic::register_changes::Recovered;
+use crate::logic::storage::Storage;
 
 impl Storage {
     /// Loads the registers that recovery found. Call this before handling any event.

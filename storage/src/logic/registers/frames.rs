@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use proto::ids::RingVersion;
-use proto::limits;
 use proto::messages::register::{RegisterCopy, RegisterEntry, RegisterSeal};
-use proto::record;
 use proto::register::{Part, Tag, part_of};
 use proto::wire::{WireUuid, bytes_of, items_of};
+use proto::{limits, record};
 
-use crate::registers::Register;
+use crate::logic::register_changes::Register;
 
 /// Encodes a `register_seal`.
 pub(super) fn encode_seal(part: Part, version: RingVersion, first_address: u64) -> Vec<u8> {

@@ -22,7 +22,7 @@ use proto::time::{Duration, Instant};
 
 use super::copies::Page;
 use super::parts::Parts;
-use crate::registers::Register;
+use crate::logic::register_changes::Register;
 
 /// The maximum number of concurrent moves on one node. Each holds a few pages in memory.
 pub(super) const MOVES_AT_ONCE: usize = 16;

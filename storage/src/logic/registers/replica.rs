@@ -15,9 +15,9 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, bytes_of};
 
-use super::super::Asker;
 use super::{Act, Origin, Purpose, Registers, frames};
-use crate::registers::{Change, ChangeError, Register};
+use crate::logic::asker::Asker;
+use crate::logic::register_changes::{Change, ChangeError, Register};
 
 /// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
 /// once.

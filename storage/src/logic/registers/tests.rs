@@ -6,16 +6,15 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use proto::ids::{RingVersion, StoreId};
-use proto::limits;
 use proto::messages::register::{RegisterCopy, RegisterSeal};
-use proto::record;
 use proto::register::{Part, Tag, replicas};
 use proto::status::ErrorCode;
 use proto::time::Duration;
+use proto::{limits, record};
 
 use self::world::{Got, World};
 use super::frames;
-use crate::registers::{Recovered, Register};
+use crate::logic::register_changes::{Recovered, Register};
 
 const SECOND: Duration = Duration::from_millis(1_000);
 

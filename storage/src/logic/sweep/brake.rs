@@ -10,7 +10,7 @@ use proto::ids::BlockId;
 
 /// The deletions that wait for a second live set to confirm them.
 #[derive(Debug, Default)]
-pub(super) struct Brake {
+pub(in crate::logic) struct Brake {
     /// The blocks that the last live set would have deleted, sorted.
     withheld: Vec<BlockId>,
     alert: Option<String>,
@@ -41,7 +41,7 @@ impl Brake {
         agreed
     }
 
-    pub(super) fn take_alert(&mut self) -> Option<String> {
+    pub(in crate::logic) fn take_alert(&mut self) -> Option<String> {
         self.alert.take()
     }
 }

@@ -8,8 +8,9 @@ mod planted;
 mod registers;
 mod stories;
 
-use cluster_tests::report::Happening;
-use cluster_tests::runs::{Outcome, World, run_while};
+use cluster_tests::kind::World;
+use cluster_tests::report::{Happening, Outcome};
+use cluster_tests::runs::run_while;
 use cluster_tests::scenarios;
 use cluster_tests::trace::Print;
 

@@ -8,8 +8,8 @@ use proto::description::{ALL_CPUS, Calls};
 use proto::name::Pointer;
 
 use crate::logic::capacity::{DEVICE_VARIABLE, DeviceVariables};
-use crate::runtime::Task;
-use crate::runtime::invocation::is_executable;
+use crate::runtime::programs::is_executable;
+use crate::runtime::task::Task;
 
 /// The variables that limit the threads of numerical libraries, which otherwise start one per core.
 const THREAD_VARIABLES: [&str; 8] = [

@@ -8,9 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use proto::ids::JobId;
 use proto::status::Cause;
 use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -18,14 +16,17 @@ use rustix::net::{SendFlags, send};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::environment::Environment;
+use super::state::{Folder, Interpreter};
 use super::wire::{self, Garbled, Report};
 use crate::cgroup::Cgroup;
-use crate::inputs::{LineReader, Prepared};
-use crate::runtime::command::{Excess, Memory, Obstacle, SAMPLE, timespec};
+use crate::runtime::cancel::Cancel;
+use crate::runtime::command::{SAMPLE, timespec};
+use crate::runtime::context::Equipment;
+use crate::runtime::error::Obstacle;
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::invocation::{command_in, shared_environment};
-use crate::runtime::{Cancel, Equipment};
-use crate::spawn::{Answer, Running, TellsStart};
+use crate::runtime::memory::{Excess, Memory};
+use crate::spawn::{Answer, TellsStart};
 
 const AGENT: &str = include_str!("agent.py");
 
@@ -38,64 +39,6 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The maximum number of bytes read from the socket before they are handled.
 const READ_BYTES: u64 = 1 << 20;
-
-/// A stored file or tree that the interpreter may read.
-#[derive(Debug)]
-pub(super) struct Shown {
-    prepared: Prepared,
-    /// The mount's count of failed reads at the time the file was provided.
-    failure_count: u64,
-}
-
-impl From<Prepared> for Shown {
-    fn from(prepared: Prepared) -> Shown {
-        Shown { failure_count: prepared.failure_count(), prepared }
-    }
-}
-
-/// The job that an interpreter has loaded.
-#[derive(Debug)]
-pub(super) struct Loaded {
-    pub(super) job: JobId,
-    pub(super) items: Option<Arc<LineReader>>,
-    /// The files that the job's function refers to.
-    pub(super) files: Vec<Shown>,
-}
-
-/// The folder of an interpreter, removed on drop.
-#[derive(Debug)]
-struct Folder(Option<TaskFolder>);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if let Some(Err(error)) = self.0.take().map(TaskFolder::remove) {
-            tracing::warn!(%error, "cannot remove the folder of an interpreter");
-        }
-    }
-}
-
-/// An interpreter. Dropping it kills the process and its descendants, then drops the other fields.
-#[derive(Debug)]
-pub(super) struct Interpreter {
-    running: Running,
-    cgroup: Option<Cgroup>,
-    folder: Folder,
-    socket: UnixStream,
-    incoming: Vec<u8>,
-    /// The number of bytes of `incoming` that were handled.
-    handled: usize,
-    outgoing: Vec<u8>,
-    /// False once the agent's end of the socket is closed.
-    is_open: bool,
-    process: Option<(u32, OwnedFd)>,
-    exit_code: Option<i32>,
-    sample_due: Instant,
-    code: Vec<Shown>,
-    pub(super) environment: Environment,
-    pub(super) loaded: Option<Loaded>,
-    /// The files that the calls of the current batch requested.
-    pub(super) files: Vec<Shown>,
-}
 
 impl Interpreter {
     /// Starts the first candidate of the environment that has the right version.

@@ -11,7 +11,7 @@ use proto::status::Cause;
 use proto::time::{Duration, Instant};
 
 use super::environment::Environment;
-use super::interpreter::Interpreter;
+use super::state::Interpreter;
 use crate::inputs::LineReader;
 
 /// How long an interpreter may be idle before it is stopped.

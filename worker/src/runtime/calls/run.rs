@@ -17,14 +17,20 @@ use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::interpreter::{Interpreter, Loaded, START};
+use super::interpreter::START;
+use super::state::{Interpreter, Loaded};
 use super::wire::{self, Batch, Report, Usage};
 use crate::inputs::Missing;
+use crate::inputs::placeholders::origin;
 use crate::logic::{CrashedTask, RunningStage, TaskEnd};
 use crate::running::{Listed, RunningTask};
-use crate::runtime::command::{EXIT_KILLED, Obstacle, SAMPLE};
-use crate::runtime::invocation::{origin, progress};
-use crate::runtime::{Cancel, Ending, Equipment, Following, Task, name_of, outputs};
+use crate::runtime::cancel::Cancel;
+use crate::runtime::command::{EXIT_KILLED, SAMPLE};
+use crate::runtime::context::Equipment;
+use crate::runtime::error::Obstacle;
+use crate::runtime::invocation::progress;
+use crate::runtime::task::{Ending, Following, Task};
+use crate::runtime::{name_of, outputs};
 
 /// The time from sending a batch to its deadline: twice the length of a piece.
 const BATCH: Duration = Duration::from_millis(10);

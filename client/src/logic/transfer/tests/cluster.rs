@@ -18,9 +18,11 @@ use proto::status::{BlockKind, ErrorCode, RingUse, Role};
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, items_of};
 
-use super::super::{GetId, Output, PutId, PutReport, PutTerms, Transfer, TransferError};
 use crate::logic::files::{BlockSource, FilePlan, FilePlanner};
 use crate::logic::rings::{OlderVersion, RingAnswer};
+use crate::logic::transfer::ids::{GetId, PutId};
+use crate::logic::transfer::put_state::{PutReport, PutTerms};
+use crate::logic::transfer::{Output, Transfer, TransferError};
 
 /// The one-way latency.
 const LATENCY: Duration = Duration::from_micros(100);

@@ -12,8 +12,9 @@ use proto::limits::BLOCK_BYTES;
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::Duration;
 
-use super::{PutReport, PutTerms, TransferError};
-use cluster::{Cluster, Mood, id};
+use self::cluster::{Cluster, Mood, id};
+use super::TransferError;
+use super::put_state::{PutReport, PutTerms};
 
 fn bytes(length: usize, seed: u8) -> Vec<u8> {
     (0..length).map(|at| (at / 7) as u8 ^ (at >> 13) as u8 ^ seed).collect()
@@ -511,7 +512,7 @@ fn a_slow_reader_slows_the_network_down() {
 fn an_empty_put_succeeds_at_once() {
     let mut cluster = Cluster::new(1, 1);
     let mut effects: Vec<node::logic::network::NetworkEffect> = Vec::new();
-    let terms = super::PutTerms::default();
+    let terms = PutTerms::default();
     let put = cluster.transfer.put(cluster.now, Vec::new(), terms, &mut effects).unwrap();
     cluster.run();
     assert_eq!(cluster.stored[&put], Ok(PutReport::default()));

@@ -6,9 +6,10 @@ use proto::limits::BLOCK_BYTES;
 use proto::status::{BlockKind, ErrorCode, RingUse};
 use proto::time::Duration;
 
-use super::super::{PutTerms, Transfer, TransferError};
 use super::cluster::{Cluster, Mood, id};
 use super::{block_of, bytes, places};
+use crate::logic::transfer::put_state::PutTerms;
+use crate::logic::transfer::{Transfer, TransferError};
 
 fn ids(numbers: &[u128]) -> Vec<NodeId> {
     numbers.iter().copied().map(id).collect()

@@ -18,9 +18,9 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, items_of};
 
-use super::super::{Act, Registers};
-use crate::logic::Asker;
-use crate::registers::{Change, Job, JobDone, Recovered, Register};
+use crate::logic::asker::Asker;
+use crate::logic::register_changes::{Change, Job, JobDone, Recovered, Register};
+use crate::logic::registers::{Act, Registers};
 
 /// The client's node number.
 const CLIENT: u32 = 0;

@@ -11,14 +11,17 @@
 //! Otherwise they are materialised: fetched in full. Materialised files and folders are read-only
 //! because tasks share them, but a task that runs as root can still write to them.
 
+mod error;
 mod fetch;
 mod lines;
 pub(crate) mod locality;
 mod mounted;
+pub(crate) mod placeholders;
 mod results;
 #[cfg(test)]
 mod tests;
 mod trees;
+mod view;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -33,18 +36,19 @@ use node::clock::Clock;
 use proto::description::{Input, InputSource, JobDescription, Program, Runtime};
 use proto::ids::{Incarnation, JobId, TaskIndex};
 use proto::name::Pointer;
-use proto::status::Cause;
 use proto::time::{Duration, Instant};
 
+pub(crate) use self::error::Missing;
+use self::fetch::{Fetch, PASSABLE};
+use self::lines::LOOK;
+pub(crate) use self::lines::LineReader;
+use self::mounted::Mounted;
+pub use self::mounted::clean;
+pub(crate) use self::view::View;
 use crate::config::{InputsWay, MountWay, WorkerConfig};
 use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
 use crate::spawn::TaskUser;
-use fetch::Fetch;
-pub(crate) use lines::LineReader;
-use mounted::Mounted;
-pub use mounted::clean;
-use trees::Trees;
 
 /// How long a job's inputs stay after its last task here (estimated: longer than the gap between
 /// two dispatches of a job, shorter than an acceptable wait for disk space).
@@ -60,65 +64,11 @@ const TROUBLE_KNOWN: Duration = Duration::from_secs(1);
 /// during their fetch.
 const FETCHES: usize = 64;
 
-/// The interval at which a waiting slot checks whether its task was cancelled.
-const LOOK: StdDuration = StdDuration::from_millis(100);
-
 /// The interval between two checks for inputs to remove.
 const SWEEP: StdDuration = StdDuration::from_secs(5);
 
-/// The mode of folders that tasks of any user must be able to traverse.
-const PASSABLE: u32 = 0o711;
-
 /// The default limit for inputs, in percent of the space that is free at startup.
 const FREE_PERCENT: u64 = 80;
-
-/// The reason why the inputs of a task are unavailable.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Missing {
-    /// The job is at fault and would fail on any worker. Carries a message for the user.
-    Job(Cause, String),
-    /// Storage or this machine failed. Another attempt may succeed.
-    Trouble(String),
-    /// The task was cancelled.
-    Cancelled,
-}
-
-/// The prepared data that all tasks of a job share.
-#[derive(Debug)]
-pub(crate) struct View {
-    /// The job, merged with its stored description if it has one.
-    pub(crate) spec: JobSpec,
-    /// The folder that all tasks see as `$REMUDA_INPUTS`.
-    pub(crate) inputs: PathBuf,
-    /// The trees that per-task inputs come from.
-    trees: Trees,
-    /// The path of the program, if the job supplies it.
-    pub(crate) program: Option<PathBuf>,
-    lines: Option<LineReader>,
-    /// The inputs that are outputs of other jobs.
-    pub(crate) results: Vec<results::Results>,
-}
-
-impl View {
-    /// Returns the names of the inputs in the folder `inputs`.
-    pub(crate) fn common_names(&self) -> Vec<String> {
-        let named = self.spec.description.inputs.iter().filter(|input| input.entry.is_empty());
-        let unnamed = fetch::unnamed(&self.spec).into_iter().map(|file| file.to_string());
-        named.map(|input| input.name.clone()).chain(unnamed).collect()
-    }
-
-    /// Returns the path of a task's entry of a per-task input. Unless the tree is mounted, fetches
-    /// the entry to `at`, which must not exist yet.
-    pub(crate) fn entry(
-        &self,
-        input: &Input,
-        path: &[u8],
-        at: PathBuf,
-        cancel: &Cancel,
-    ) -> Result<PathBuf, Missing> {
-        self.trees.entry(input, path, at, cancel)
-    }
-}
 
 /// Statistics about inputs, for telemetry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

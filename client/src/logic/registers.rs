@@ -6,26 +6,24 @@
 //! the ring from the masters.
 
 mod operation;
+mod result;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 
 use node::logic::refusal::Refusal;
 use proto::ids::{NodeId, RingVersion};
 use proto::limits::REGISTER_VALUE_BYTES;
 use proto::messages::register::{RegisterValue, RegisterWritten};
-use proto::register::{Tag, part_count, part_of, replicas};
+use proto::register::Tag;
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
+use self::operation::{Kind, Operation, Place};
+use self::result::OPERATIONS;
+pub use self::result::{Found, RegisterError};
 use super::ring_view::RingView;
-use super::rings::RingAnswer;
-use operation::{Kind, Operation};
-
-/// The maximum number of concurrent operations. Further operations are refused.
-const OPERATIONS: usize = 4096;
 
 /// The delay before retrying a request that did not fit into the send queue.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
@@ -54,83 +52,6 @@ pub enum RegisterRequest {
     Local(NodeId),
 }
 
-/// A value that was read or written, with its tag.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
-    /// The tag of the write that produced the value, or the default if there was no write.
-    pub tag: Tag,
-    /// The value.
-    pub value: Vec<u8>,
-}
-
-impl Found {
-    /// Returns true if the register was ever written.
-    #[must_use]
-    pub fn is_written(&self) -> bool {
-        self.tag != Tag::default()
-    }
-}
-
-/// The reason why an operation failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RegisterError {
-    /// The value is too long for a register.
-    TooLong {
-        /// The length in bytes.
-        length: usize,
-    },
-    /// The node to inspect is not in the ring.
-    NoNode {
-        /// The node.
-        node: NodeId,
-    },
-    /// No master provided the ring within the timeout. A write has not taken effect.
-    NoRing,
-    /// No majority of the replicas answered within the timeout. A write has not taken effect.
-    Unavailable {
-        /// The register.
-        address: u64,
-        /// The last error.
-        why: String,
-    },
-    /// Some replicas may have the new value, but no majority confirmed it within the timeout. Other
-    /// clients may or may not read it.
-    OutcomeUnknown {
-        /// The register.
-        address: u64,
-        /// The last error.
-        why: String,
-    },
-    /// Too many operations are in progress.
-    TooMany,
-}
-
-impl fmt::Display for RegisterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RegisterError::TooLong { length } => write!(
-                f,
-                "the value has {length} bytes where a register holds at most {REGISTER_VALUE_BYTES}"
-            ),
-            RegisterError::NoNode { node } => {
-                write!(f, "the ring has no storage node {node}")
-            }
-            RegisterError::NoRing => f.write_str("no master tells where registers are"),
-            RegisterError::Unavailable { address, why } => {
-                write!(f, "register {address} is unavailable at present: {why}")
-            }
-            RegisterError::OutcomeUnknown { address, why } => {
-                write!(f, "whether register {address} was written is not known: {why}")
-            }
-            RegisterError::TooMany => {
-                write!(f, "more than {OPERATIONS} operations on registers are under way")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RegisterError {}
-
 /// The key that matches a replica's reply to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AskKey {
@@ -156,23 +77,6 @@ pub struct Ended {
     pub operation: OperationId,
     /// The value that was read or written, or the error.
     pub result: Result<Found, RegisterError>,
-}
-
-/// The replicas of a register in one ring version.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Place {
-    version: RingVersion,
-    replicas: Vec<NodeId>,
-}
-
-impl Place {
-    fn of(known: &RingAnswer, address: u64) -> Place {
-        let part = part_of(address, part_count(&known.ring));
-        match known.of_part(part) {
-            Some(ring) => Place { version: ring.version(), replicas: replicas(ring, part) },
-            None => Place { version: known.ring.version(), replicas: Vec::new() },
-        }
-    }
 }
 
 /// The register operations in progress.

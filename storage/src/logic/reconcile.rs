@@ -9,6 +9,7 @@
 //! See `docs/decisions/ring-changes.md` for why this suffices for joining, draining and repair, and
 //! `offers.rs` for the receiving side.
 
+mod context;
 mod driving;
 mod lacking;
 mod peers;
@@ -16,16 +17,17 @@ mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use node::logic::peers::Peers as Connections;
 use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::ring::Partition;
 use proto::time::{Duration, Instant};
 
+pub(super) use self::context::Scene;
 use self::peers::{LONGEST_PAUSE, Offer, Peers};
 use self::throttle::Throttle;
-use super::rings::Rings;
-use super::{Effect, Pending, Ticket, Upkeep, Works};
-use crate::disk::{Held, PutError};
+use super::works::Pending;
+use super::writes::PutError;
+use super::{Effect, Ticket, Upkeep};
+use crate::disk::Held;
 
 /// The number of blocks listed at once.
 const LIST_COUNT: usize = 1024;
@@ -44,18 +46,6 @@ const STRAY_PAUSE: Duration = Duration::from_millis(2_000);
 /// The interval between searches for blocks whose owners are stuck. A search over the maximum
 /// number of blocks takes an estimated millisecond.
 const LET_GO_PAUSE: Duration = Duration::from_millis(50);
-
-/// The parts of the node's state that the replica check uses.
-pub(super) struct Scene<'a> {
-    pub(super) now: Instant,
-    pub(super) own: NodeId,
-    pub(super) rings: &'a Rings,
-    /// The last garbage collection round that this node has finished.
-    pub(super) swept_round: u64,
-    pub(super) works: &'a mut Works,
-    pub(super) peers: &'a mut Connections,
-    pub(super) effects: &'a mut Vec<Effect>,
-}
 
 /// A block whose replicas are being checked.
 #[derive(Debug)]

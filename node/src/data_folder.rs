@@ -4,6 +4,7 @@
 //! makes the new incarnation durable before the node can send anything under it. See `identity` for
 //! the identity file. The tiers manage all other files.
 
+mod error;
 mod identity;
 
 use std::fs::{self, OpenOptions};
@@ -14,85 +15,10 @@ use proto::ids::{ClusterId, Incarnation, NodeId, StoreId};
 use proto::status::Role;
 use rustix::fs::FlockOperation;
 
+pub use self::error::DataFolderError;
+use self::error::LOCK;
+use self::identity::Identity;
 use crate::files::{Files, RealFiles};
-use identity::Identity;
-
-/// An error in opening or using a data folder.
-#[derive(Debug, thiserror::Error)]
-pub enum DataFolderError {
-    /// Another process has the folder open.
-    #[error(
-        "data folder {} is in use by {}: each daemon needs one of its own",
-        path.display(),
-        pid.map_or("another process".into(), |pid| format!("process {pid}"))
-    )]
-    InUse {
-        /// The folder.
-        path: PathBuf,
-        /// The ID of that process, if it could be read.
-        pid: Option<u32>,
-    },
-    /// The folder belongs to a node of another tier.
-    #[error(
-        "data folder {} belongs to a {found}, this is a {wanted}: name another folder",
-        path.display()
-    )]
-    OtherTier {
-        /// The folder.
-        path: PathBuf,
-        /// The folder's tier.
-        found: Role,
-        /// This process's tier.
-        wanted: Role,
-    },
-    /// The folder belongs to a node of another cluster.
-    #[error(
-        "data folder {} belongs to cluster {found}, this node is to be part of {wanted}: \
-         name another folder or correct the cluster",
-        path.display()
-    )]
-    OtherCluster {
-        /// The folder.
-        path: PathBuf,
-        /// The folder's cluster.
-        found: ClusterId,
-        /// The requested cluster.
-        wanted: ClusterId,
-    },
-    /// The folder has files but no identity. It belongs to another program, or its identity was
-    /// lost.
-    #[error(
-        "{} is not empty (it has {}) and not a data folder of Remuda: name another folder",
-        path.display(),
-        found.display()
-    )]
-    Foreign {
-        /// The folder.
-        path: PathBuf,
-        /// One of the files.
-        found: PathBuf,
-    },
-    /// The identity file is corrupt, was edited, or comes from a later version.
-    #[error(
-        "{}: {text}; put it back from a backup, or remove the whole folder, and the node joins as \
-         a new one",
-        path.display()
-    )]
-    Identity {
-        /// The identity file.
-        path: PathBuf,
-        /// A description of the problem.
-        text: String,
-    },
-    /// An I/O operation failed.
-    #[error("open data folder {}", path.display())]
-    Io {
-        /// The folder.
-        path: PathBuf,
-        /// The error, including the operation and the file.
-        source: io::Error,
-    },
-}
 
 /// An open data folder. Its lock is released on drop, or when the process ends for any reason.
 #[derive(Debug)]
@@ -176,9 +102,6 @@ fn make(path: &Path) -> io::Result<()> {
     }
     Ok(())
 }
-
-/// The name of the lock file, which holds the ID of the locking process.
-const LOCK: &str = "lock";
 
 /// The locked file.
 #[derive(Debug)]

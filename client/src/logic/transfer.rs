@@ -10,8 +10,11 @@
 //! ([`Output::FetchRing`]).
 
 mod error;
+mod get_state;
 mod gets;
+mod ids;
 mod nodes;
+mod put_state;
 mod puts;
 mod registers;
 #[cfg(test)]
@@ -31,109 +34,23 @@ use proto::record::{Message, Record, RecordError};
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::{Duration, Instant};
 
+use self::error::TRANSFERS;
+pub use self::error::TransferError;
+use self::get_state::Gets;
+use self::ids::{BlockKey, FetchKey};
+pub use self::ids::{GetId, PutId};
+use self::nodes::{Asked, Nodes, Overdue};
+use self::put_state::Puts;
+pub use self::put_state::{PutReport, PutTerms, SourceBlock};
 use super::registers::Registers;
 use super::ring_view::RingView;
 use super::rings::RingAnswer;
-pub use error::TransferError;
-use gets::Gets;
-use nodes::{Asked, Nodes, Overdue};
-use puts::Puts;
 
 /// The default time for which a block is retried, counted from its first failure.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 /// The delay before a block is retried after all of its nodes failed.
 const REST: Duration = Duration::from_millis(300);
-
-/// The maximum number of concurrent puts and gets. Further ones are refused.
-const TRANSFERS: usize = 65_536;
-
-/// The ID of a put, unique within its [`Transfer`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PutId(pub u64);
-
-/// The ID of a get, unique within its [`Transfer`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GetId(pub u64);
-
-/// A block of a put.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct BlockKey {
-    put: PutId,
-    index: usize,
-}
-
-/// A block of a get. `index` is [`gets::HEAD`] for the first block fetched for a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct FetchKey {
-    get: GetId,
-    index: usize,
-}
-
-/// A block to store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SourceBlock {
-    /// The ID, derived from the digest of the content.
-    pub block: BlockId,
-    /// The kind of the block.
-    pub kind: BlockKind,
-    /// The length in bytes.
-    pub length: u64,
-}
-
-/// The options of a put.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PutTerms {
-    /// The number of replicas per block: 1 to [`proto::limits::REPLICAS`], or 0 for the cluster's
-    /// default. A cluster with fewer nodes keeps one replica per node.
-    pub replica_count: u8,
-    /// True if the blocks are already stored and the put has no source. The put only queries for
-    /// them, so that each node that has a block stamps it. One replica is enough.
-    pub is_only_found: bool,
-}
-
-/// The statistics of a finished put.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PutReport {
-    /// The total number of blocks.
-    pub block_count: u64,
-    /// The total size of the blocks in bytes.
-    pub block_bytes: u64,
-    /// The number of blocks that were already durable on enough nodes, or that duplicate another
-    /// block of the put.
-    pub present_count: u64,
-    /// The total size of those blocks in bytes.
-    pub present_bytes: u64,
-    /// The number of bytes sent, counting each replica.
-    pub sent_bytes: u64,
-    /// The lowest number of durable replicas of any block, or 0 if nothing was stored.
-    pub replica_count: usize,
-    /// The lowest stamp of any replica. Pass it along when you ask the masters to refer to the
-    /// stored data. They refuse if it is too old.
-    pub stamp: u64,
-}
-
-impl PutReport {
-    /// Records a block with `count` durable replicas and the given stamp.
-    fn note_replicas(&mut self, count: usize, stamp: u64) {
-        (self.replica_count, self.stamp) = match self.replica_count {
-            0 => (count, stamp),
-            least => (least.min(count), self.stamp.min(stamp)),
-        };
-    }
-
-    /// Adds the statistics of another put.
-    pub fn add(&mut self, other: PutReport) {
-        self.block_count += other.block_count;
-        self.block_bytes += other.block_bytes;
-        self.present_count += other.present_count;
-        self.present_bytes += other.present_bytes;
-        self.sent_bytes += other.sent_bytes;
-        if other.replica_count > 0 {
-            self.note_replicas(other.replica_count, other.stamp);
-        }
-    }
-}
 
 /// The file in which a storage node on this machine keeps a requested block. The node is not
 /// trusted, so the path may lead to anything.

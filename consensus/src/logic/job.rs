@@ -2,13 +2,15 @@
 //!
 //! These are plain values that the logic creates. See `disk.rs` for their execution.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use proto::ids::LogIndex;
 use raft::eraftpb::Entry;
 
-use crate::ids::{BatchId, Term, TransferId};
-use crate::logic::SnapshotHead;
+use super::SnapshotHead;
+use super::identity::Identity;
+use super::ids::{BatchId, Term, TransferId};
 
 /// Work for the disk. Log jobs run in order; snapshot jobs may run concurrently with them.
 #[derive(Clone, Debug)]
@@ -155,5 +157,30 @@ impl Batch {
     #[must_use]
     pub fn entry_count(&self) -> usize {
         self.entries.len()
+    }
+}
+
+/// The state recovered from a member's folder. Pass it to [`crate::Member::new`].
+#[derive(Clone, Debug)]
+pub struct Recovered {
+    pub(crate) identity: Identity,
+    pub(crate) hard: HardState,
+    pub(crate) snapshot: Option<(SnapshotHead, Vec<u8>, std::ops::Range<usize>)>,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) damaged: Vec<PathBuf>,
+}
+
+impl Recovered {
+    /// Returns the identity stored in the folder.
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        self.identity
+    }
+
+    /// Returns the damaged snapshots that recovery skipped in favour of an older snapshot and more
+    /// of the log.
+    #[must_use]
+    pub fn damaged_snapshots(&self) -> &[PathBuf] {
+        &self.damaged
     }
 }

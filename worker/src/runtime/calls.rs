@@ -11,6 +11,7 @@ mod environment;
 mod interpreter;
 mod pool;
 mod run;
+mod state;
 mod wire;
 
 use std::os::fd::OwnedFd;
@@ -21,13 +22,16 @@ use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::Duration;
 
-use super::command::{Obstacle, REST};
-use super::{Cancel, Ending, Equipment, Following, Task};
+use self::environment::Environment;
+pub use self::pool::Pool;
+use self::run::Run;
+use self::state::Interpreter;
+use super::cancel::Cancel;
+use super::command::REST;
+use super::context::Equipment;
+use super::error::Obstacle;
+use super::task::{Ending, Following, Task};
 use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
-use environment::Environment;
-use interpreter::Interpreter;
-pub use pool::Pool;
-use run::Run;
 
 /// Runs `task` and as many of the following tasks as the interpreter starts in time.
 ///

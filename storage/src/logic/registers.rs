@@ -34,9 +34,10 @@ use proto::wire::bytes_of;
 use self::copies::{Copies, Page};
 use self::mover::{Ask, Mover, What};
 use self::parts::Parts;
+use super::Ticket;
 use super::admission::{Admission, Bounds};
-use super::{Asker, Ticket};
-use crate::registers::{Change, Job, JobDone, Recovered};
+use super::asker::Asker;
+use super::register_changes::{Change, ChangeError, Job, JobDone, Recovered};
 
 /// The limits for changes that are waiting for the disk.
 const BOUNDS: Bounds =
@@ -306,7 +307,7 @@ impl Registers {
     /// Describes damage or pending moves. Returns `None` if there are none.
     pub(super) fn explain(&self) -> Option<String> {
         if self.is_damaged {
-            return Some(crate::registers::ChangeError::Damaged.to_string());
+            return Some(ChangeError::Damaged.to_string());
         }
         let count = self.mover.count();
         (count > 0).then(|| format!("{count} parts of the registers are to be moved"))

@@ -5,7 +5,7 @@
 
 use proto::ids::LogIndex;
 
-use crate::ids::{LogTime, MemberId};
+use crate::logic::ids::{LogTime, MemberId};
 
 /// A state that is identical on all members, because they apply the same commands in the same
 /// order.

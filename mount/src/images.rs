@@ -8,30 +8,29 @@
 //! The caller decides which inputs to mount, for how long, and how to fall back without EROFS.
 
 mod building;
+mod error;
 mod reading;
 mod server;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 use proto::digest::Digest;
 use proto::ids::FileId;
 use proto::status::BlockKind;
 
-use crate::erofs;
-use crate::logic::image::{
-    Device, Gathering, GatheringError, Image, ImageError, Node, NodeKind, build,
-};
+use self::building::Builder;
+pub use self::error::{ImagesError, NotShown};
+use self::server::{Served, Server, Table};
+use crate::error::MountError;
+use crate::files::Files;
+use crate::logic::image::{Device, Gathering, GatheringError, Image, Node, NodeKind, build};
 use crate::logic::inputs::InputShown;
-use crate::mount::{Mount, MountError};
-use crate::mounting;
 use crate::serving::Serving;
-use building::Builder;
-use server::{Served, Server, Table};
+use crate::{erofs, mounting};
 
 /// The maximum number of mounted trees.
 pub const TREES: usize = 256;
@@ -42,61 +41,6 @@ const THREADS: usize = 4;
 /// The kernel's read-ahead in an image's primary file, in KiB. Excess read-ahead is fetched from
 /// storage, but all files in one read are fetched together.
 const READ_AHEAD_KIB: u32 = 128;
-
-/// The reason why images cannot be mounted on this system.
-#[derive(Debug, thiserror::Error)]
-pub enum ImagesError {
-    /// A folder cannot be used.
-    #[error("{operation} {}", path.display())]
-    Folder {
-        /// The operation that failed.
-        operation: &'static str,
-        /// The folder.
-        path: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// The hidden FUSE connection cannot be mounted.
-    #[error(transparent)]
-    Connection(#[from] MountError),
-    /// Mounting a test image failed.
-    #[error(transparent)]
-    Probe(NotShown),
-}
-
-/// The reason why a set of inputs cannot be mounted as an image.
-#[derive(Debug, thiserror::Error)]
-pub enum NotShown {
-    /// [`TREES`] trees are mounted, or the images have reached their memory limit.
-    #[error("as many trees are mounted as may be")]
-    Full,
-    /// [`Images::end`] was already called.
-    #[error("trees are not mounted any more")]
-    Ended,
-    /// The inputs or their trees are invalid or too large.
-    #[error(transparent)]
-    Gathering(#[from] GatheringError),
-    /// A tree file cannot be read at the moment.
-    #[error("the tree {tree} cannot be read; the log says why")]
-    Tree {
-        /// The tree file.
-        tree: FileId,
-    },
-    /// The image cannot be built.
-    #[error(transparent)]
-    Image(#[from] ImageError),
-    /// The kernel refused the mount.
-    #[error("{0}")]
-    Kernel(String),
-    /// The mount point cannot be used.
-    #[error("use {}", path.display())]
-    Folder {
-        /// The path.
-        path: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-}
 
 /// A mounted tree.
 #[derive(Debug)]
@@ -146,8 +90,8 @@ impl Images {
     /// # Errors
     /// [`ImagesError`] if the system, the kernel or this process's privileges do not allow it. The
     /// call mounts a test image to find out.
-    pub fn start(
-        mount: &Mount,
+    pub(crate) fn start(
+        files: &Arc<Files>,
         hidden: &Path,
         folder: &Path,
         readers: Option<(u32, u32)>,
@@ -163,10 +107,10 @@ impl Images {
         let hidden = mounting::prepare(&hidden).map_err(MountError::from)?;
         let own = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
         let owner = readers.unwrap_or(own);
-        let table = Arc::new(Table::new(Arc::clone(mount.files())));
+        let table = Arc::new(Table::new(Arc::clone(files)));
         let server = Server::new(Arc::clone(&table), own);
         let serving = Serving::start(server, hidden, THREADS, READ_AHEAD_KIB)?;
-        let builder = Builder::new(Arc::clone(mount.files()));
+        let builder = Builder::new(Arc::clone(files));
         let trees = Mutex::default();
         let images = Images { folder, owner, builder, table, trees, serving };
         images.probe().map_err(ImagesError::Probe)?;

@@ -1,0 +1,491 @@
+//! The balancer's state machine: its event handler, its timers and its requests to the masters.
+
+use fastrand::Rng;
+use node::logic::masters::Masters;
+use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
+use proto::ids::{Epoch, Incarnation, NodeId, RequestId};
+use proto::messages::job::ExplainQuery;
+use proto::messages::node::{LeaseRenew, NodeRegister, WorkersSilent};
+use proto::messages::session::ErrorReply;
+use proto::messages::task::TaskRun;
+use proto::record::{Message, Record, RecordError, encode, set_request_id};
+use proto::status::{ErrorCode, Role};
+use proto::time::{Duration, Instant};
+use proto::wire::bytes_of;
+use serde::Serialize;
+
+use super::feed::Feed;
+use super::lost::Lost;
+use super::seat::Seat;
+use super::tasks::Tasks;
+use super::workers::Workers;
+
+/// The link to a master.
+pub const MASTER_LINK: Link = Link(0);
+
+/// How long a registration may stay unanswered before the balancer tries another master.
+const REGISTER_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+/// The maximum number of jobs in a lease renewal. Jobs with the most running tasks come first.
+const RUNNING_JOBS: usize = 4_096;
+
+/// A balancer's identity and addresses.
+#[derive(Clone, Debug)]
+pub struct Setting {
+    /// The balancer's UUID.
+    pub node: NodeId,
+    /// The number of times that the balancer was started with its data folder.
+    pub incarnation: Incarnation,
+    /// The addresses of the masters.
+    pub masters: Vec<String>,
+    /// The address that workers connect to.
+    pub address: String,
+    /// The address on which telemetry is published, or empty if there is none.
+    pub telemetry_address: String,
+    /// The balancer's failure zone.
+    pub zone: String,
+}
+
+/// An input to the state machine.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// A network event.
+    Network(NetworkEvent<'a>),
+    /// A deadline passed.
+    Tick,
+}
+
+/// The state of the registration with the masters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Registering {
+    /// The registration is due at this time.
+    Due(Instant),
+    /// The registration was sent. The balancer tries another master at this time.
+    Sent(RequestId, Instant),
+    /// The registration was answered on this connection.
+    Done,
+}
+
+/// The state machine of a balancer.
+#[derive(Debug)]
+pub struct Balancer {
+    pub(super) setting: Setting,
+    pub(super) masters: Masters,
+    pub(super) registering: Registering,
+    last_request: RequestId,
+    pub(super) seat: Option<Seat>,
+    pub(super) feed: Feed,
+    pub(super) tasks: Tasks,
+    pub(super) workers: Workers,
+    pub(super) lost: Lost,
+    /// True if the last lease reply made this balancer the primary and named an auxiliary.
+    pub(super) has_auxiliary: bool,
+    /// The current sequence number for attempts dispatched under `attempt_epoch`.
+    pub(super) attempt_sequence: u32,
+    pub(super) attempt_epoch: Epoch,
+    pub(super) replan: Replan,
+    /// True if dispatching was allowed after the last event.
+    was_dealing: bool,
+    /// True if a worker has a free slot, so tasks should be recalled from another worker. The
+    /// search waits until `recall_from`.
+    pub(super) wants_recall: bool,
+    pub(super) recall_from: Instant,
+    /// When tasks stop waiting for the locations of their inputs.
+    pub(super) locality_due: Option<Instant>,
+    pub(super) counters: Counters,
+}
+
+/// Event counts since the balancer started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Counters {
+    /// Tasks dispatched.
+    pub dealt: u64,
+    /// Tasks dispatched to the machine that has most of their input bytes.
+    pub dealt_near: u64,
+    /// Tasks dispatched to another machine, because the best one had no free slot.
+    pub dealt_far: u64,
+    /// Tasks that returned to the queue for any reason.
+    pub requeued: u64,
+    /// Tasks whose worker became unresponsive or restarted, or whose dispatch was lost in transit.
+    pub asked: u64,
+    /// Workers that became unresponsive.
+    pub silent_workers: u64,
+    /// Runs that the balancer ordered workers to kill.
+    pub kill_orders: u64,
+    /// Recalls sent.
+    pub recalls: u64,
+    /// Leases lost to a newer epoch.
+    pub step_downs: u64,
+    /// Epochs in which this balancer became the primary.
+    pub promotions: u64,
+}
+
+impl Balancer {
+    /// Creates a balancer that is not connected yet. `random` adds jitter to its retries.
+    #[must_use]
+    pub fn new(setting: Setting, random: Rng) -> Balancer {
+        let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
+        Balancer {
+            setting,
+            masters,
+            registering: Registering::Due(Instant(0)),
+            last_request: RequestId(0),
+            seat: None,
+            feed: Feed::default(),
+            tasks: Tasks::default(),
+            workers: Workers::default(),
+            lost: Lost::default(),
+            has_auxiliary: false,
+            attempt_sequence: 0,
+            attempt_epoch: Epoch(0),
+            replan: Replan::Nothing,
+            was_dealing: false,
+            wants_recall: false,
+            recall_from: Instant(0),
+            locality_due: None,
+            counters: Counters::default(),
+        }
+    }
+
+    /// Handles one event and appends the resulting effects.
+    pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<NetworkEffect>) {
+        if let Event::Network(event) = event {
+            self.on_network(now, event, effects);
+        }
+        self.tick(now, effects);
+        let may_deal = self.may_deal(now);
+        if may_deal && !self.was_dealing {
+            self.replan = Replan::Everyone;
+        }
+        self.was_dealing = may_deal;
+        if may_deal {
+            self.deal(now, effects);
+        }
+    }
+
+    /// Returns when to call [`Balancer::handle`] with [`Event::Tick`] if no other event arrives.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let silence = self.workers.next_deadline();
+        let grace = self.seat.as_ref().and_then(Seat::grace_deadline);
+        let moved = self.tasks.moved_deadline();
+        let mut deadlines = vec![self.masters.next_deadline(), silence, grace, moved];
+        if self.was_dealing {
+            deadlines.push(self.wants_recall.then_some(self.recall_from));
+            deadlines.push(self.locality_due);
+        }
+        if self.masters.is_connected() {
+            match self.registering {
+                Registering::Due(at) | Registering::Sent(_, at) => deadlines.push(Some(at)),
+                Registering::Done => {
+                    deadlines.push(self.seat.as_ref().map(Seat::renew_deadline));
+                    deadlines.push(self.feed.next_deadline());
+                    if self.was_dealing {
+                        let more = self.tasks.has_questions() || self.workers.has_questions();
+                        deadlines.push(self.lost.next_deadline(more));
+                    }
+                }
+            }
+        }
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns true while this balancer holds the group's lease.
+    #[must_use]
+    pub fn is_primary(&self, now: Instant) -> bool {
+        self.seat.as_ref().is_some_and(|seat| seat.holds_lease(now))
+    }
+
+    /// Returns the balancer's group and the newest known epoch, or `None` before registration.
+    #[must_use]
+    pub fn group(&self) -> Option<(u64, Epoch)> {
+        self.seat.as_ref().map(|seat| (seat.group, seat.epoch))
+    }
+
+    /// Returns the jobs and tasks of the group.
+    #[must_use]
+    pub fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// Returns the number of known workers in the group.
+    #[must_use]
+    pub fn worker_count(&self) -> usize {
+        self.workers.count()
+    }
+
+    /// Returns the number of workers that sent a message within the worker timeout.
+    #[must_use]
+    pub fn reachable_count(&self) -> usize {
+        self.workers.reachable_count()
+    }
+
+    /// Returns the total number of slots of the reachable workers.
+    #[must_use]
+    pub fn slot_count(&self) -> u32 {
+        self.workers.slot_count()
+    }
+
+    /// Returns the event counts since the start.
+    #[must_use]
+    pub fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    /// Returns the known addresses of the masters.
+    #[must_use]
+    pub fn masters(&self) -> &[String] {
+        self.masters.addresses()
+    }
+
+    /// True if this balancer is the primary and its group has an auxiliary.
+    #[must_use]
+    pub fn has_auxiliary(&self) -> bool {
+        self.has_auxiliary
+    }
+
+    /// Checks the whole state and panics if an invariant is broken.
+    pub fn check_invariants(&self) {
+        self.tasks.check_invariants();
+        assert!(!self.was_dealing || self.seat.is_some(), "a balancer without a seat deals");
+        assert!(
+            !self.was_dealing || self.replan == Replan::Nothing,
+            "what changed was not planned for"
+        );
+    }
+
+    /// Returns true if this balancer may dispatch, recall and kill tasks and query outcomes. It must
+    /// hold the lease and know every grant that an earlier primary had.
+    pub(super) fn may_deal(&self, now: Instant) -> bool {
+        let holder = self.seat.as_ref().filter(|seat| seat.holds_lease(now));
+        holder.is_some_and(|seat| self.feed.reaches(seat.known_from()))
+    }
+
+    fn next_request(&mut self) -> RequestId {
+        self.last_request = self.last_request.next();
+        self.last_request
+    }
+
+    fn on_network(
+        &mut self,
+        now: Instant,
+        event: NetworkEvent<'_>,
+        effects: &mut Vec<NetworkEffect>,
+    ) {
+        match event {
+            NetworkEvent::Connected { link: MASTER_LINK, masters, .. } => {
+                self.masters.connected(now, &masters);
+                self.registering = Registering::Due(now);
+                self.feed.disconnected();
+                self.lost.disconnected();
+                if let Some(seat) = &mut self.seat {
+                    seat.disconnected();
+                }
+            }
+            NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
+            NetworkEvent::Refused { link: MASTER_LINK, .. } => self.masters.fail(now, effects),
+            NetworkEvent::Record { sender, record } => {
+                // Treat a malformed record as lost in transit.
+                let _ = self.on_record(now, &sender, &record, effects);
+            }
+            NetworkEvent::Gone { sender } => self.workers.disconnected(sender.node, sender.peer),
+            NetworkEvent::Overflowing { peer } => self.workers.overflowing(peer),
+            NetworkEvent::Connected { .. }
+            | NetworkEvent::Masters { .. }
+            | NetworkEvent::Refused { .. }
+            | NetworkEvent::Joined { .. } => {}
+        }
+    }
+
+    fn on_record(
+        &mut self,
+        now: Instant,
+        sender: &Sender,
+        record: &Record<'_>,
+        effects: &mut Vec<NetworkEffect>,
+    ) -> Result<(), RecordError> {
+        match sender.peer {
+            Peer::Link(MASTER_LINK) => self.on_master_record(now, record, effects),
+            Peer::Link(_) => Ok(()),
+            Peer::Inbound(peer) if sender.role == Role::Worker => {
+                self.on_worker_record(now, sender, peer, record, effects)
+            }
+            Peer::Inbound(_) if record.message_type() == ExplainQuery::TYPE => {
+                let reply = self.explain_reply(now, record)?;
+                effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
+                Ok(())
+            }
+            Peer::Inbound(_) => {
+                refuse(sender, record, effects);
+                Ok(())
+            }
+        }
+    }
+
+    /// Does the work that is due: links, registration, lease, feed, queries and worker timeouts.
+    pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+        for worker in self.workers.fall_silent(now) {
+            self.counters.silent_workers += u64::from(self.workers.is_ours(worker));
+            self.give_up(worker);
+        }
+        let feed = &self.feed;
+        let is_known = |seat: &Seat| feed.reaches(seat.known_from().max(seat.held_back()));
+        let known = self.workers.heard_lately(now);
+        if self.seat.as_mut().is_some_and(|seat| seat.end_grace(now, is_known(seat), known)) {
+            self.tasks.end_doubt();
+            self.replan = Replan::Everyone;
+        }
+        // A worker answers a new epoch with its task list at once, not with its next heartbeat.
+        if let Some(epoch) = self.seat.as_mut().and_then(Seat::take_announcement) {
+            let ours = self.workers.nodes().into_iter().filter(|&node| self.workers.is_ours(node));
+            effects
+                .extend(ours.filter_map(|node| Some(self.workers.get(node)?.notice(epoch, &[]))));
+        }
+        let is_primary = self.seat.as_ref().is_some_and(Seat::is_primary);
+        if self.tasks.end_moved(now, is_primary) {
+            self.replan = Replan::Everyone;
+        }
+        let is_unanswered = match self.registering {
+            Registering::Sent(_, until) => now >= until,
+            Registering::Due(_) => false,
+            Registering::Done => self.seat.as_ref().is_some_and(|seat| seat.is_unanswered(now)),
+        };
+        if self.masters.is_connected() && is_unanswered {
+            self.masters.fail(now, effects);
+        }
+        self.masters.tick(now, effects);
+        if !self.masters.is_connected() {
+            return;
+        }
+        match self.registering {
+            Registering::Due(at) if now >= at => self.register(now, effects),
+            Registering::Due(_) | Registering::Sent(..) => {}
+            Registering::Done => self.ask(now, effects),
+        }
+    }
+
+    pub(super) fn register(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+        let request = self.next_request();
+        self.registering = Registering::Sent(request, now + REGISTER_TIMEOUT);
+        let register = NodeRegister {
+            role: Role::Balancer.to_wire(),
+            incarnation: self.setting.incarnation.0,
+            ..NodeRegister::default()
+        };
+        let (address, telemetry) = (&self.setting.address, &self.setting.telemetry_address);
+        let parts = [address.as_bytes(), telemetry.as_bytes(), self.setting.zone.as_bytes()];
+        self.send_master(encode(&register, &parts), request, effects);
+    }
+
+    /// Sends the requests that are due to the masters: lease renewal, feed pull and outcome query.
+    fn ask(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+        let request = self.next_request();
+        let may_deal = self.may_deal(now);
+        let Some(seat) = &mut self.seat else { return };
+        if seat.renew(now, request) {
+            let renewal = self.renewal();
+            self.send_master(renewal, request, effects);
+            if may_deal {
+                self.tell_gone(now, effects);
+            }
+        }
+        let Some(seat) = &self.seat else { return };
+        let (group, epoch) = (seat.group, seat.epoch);
+        let request = self.next_request();
+        let incarnation = self.setting.incarnation;
+        if let Some(pull) = self.feed.pull(now, group, incarnation, request) {
+            self.masters.send(pull, effects);
+        }
+        let request = self.next_request();
+        let (tasks, workers) = (&self.tasks, &self.workers);
+        let next = |limit| tasks.questions(limit).or_else(|| workers.questions(limit));
+        if may_deal && let Some(question) = self.lost.ask(now, (group, epoch), request, next) {
+            self.masters.send(question, effects);
+        }
+    }
+
+    /// Reports workers that are gone to the masters.
+    fn tell_gone(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+        let gone = self.workers.take_gone(now);
+        let Some(seat) = self.seat.as_ref().filter(|_| !gone.is_empty()) else { return };
+        let (group, epoch) = (seat.group, seat.epoch.0);
+        let silent = WorkersSilent { group, epoch, ..WorkersSilent::default() };
+        self.masters.send(encode(&silent, &[bytes_of(&gone)]), effects);
+    }
+
+    fn renewal(&self) -> Vec<u8> {
+        let running = self.workers.running_counts().into_iter().filter_map(|(id, count)| {
+            // Tasks may have ended since the heartbeats.
+            let task_count = count.min(self.tasks.job(id)?.busy_count());
+            (task_count > 0).then(|| TaskRun {
+                job_uuid: id.to_wire(),
+                task_count,
+                ..TaskRun::default()
+            })
+        });
+        let mut running: Vec<TaskRun> = running.collect();
+        let dealt_count =
+            self.tasks.jobs().map(|(_, job)| job.busy_count()).fold(0, u64::saturating_add);
+        running.sort_by_key(|run| std::cmp::Reverse(run.task_count));
+        running.truncate(RUNNING_JOBS);
+        let count = |workers: usize| u32::try_from(workers).unwrap_or(u32::MAX);
+        let renew = LeaseRenew {
+            group: self.seat.as_ref().map_or(0, |seat| seat.group),
+            incarnation: self.setting.incarnation.0,
+            epoch: self.seat.as_ref().map_or(0, Seat::asked_epoch),
+            worker_count: count(self.workers.count()),
+            reachable_count: count(self.workers.reachable_count()),
+            slot_count: self.workers.slot_count(),
+            dealt_count,
+            ..LeaseRenew::default()
+        };
+        encode(&renew, &[bytes_of(&running)])
+    }
+
+    fn send_master(
+        &self,
+        mut record: Vec<u8>,
+        request: RequestId,
+        effects: &mut Vec<NetworkEffect>,
+    ) {
+        set_request_id(&mut record, request);
+        self.masters.send(record, effects);
+    }
+}
+
+/// Sends an error reply for a record that balancers do not handle.
+pub(super) fn refuse(sender: &Sender, record: &Record<'_>, effects: &mut Vec<NetworkEffect>) {
+    if record.message_type() == ErrorReply::TYPE {
+        return;
+    }
+    let refusal = ErrorReply {
+        code: ErrorCode::UnknownType.to_wire(),
+        refused_type: record.message_type(),
+        ..ErrorReply::default()
+    };
+    let text = "this is a balancer: ask one of the masters that its hello_reply names";
+    let mut reply = encode(&refusal, &[text.as_bytes(), b""]);
+    set_request_id(&mut reply, record.request_id());
+    effects.push(NetworkEffect::Send { to: sender.peer, record: reply });
+}
+
+/// The workers whose share may have changed since the last plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replan {
+    /// No worker.
+    Nothing,
+    /// One worker.
+    Worker(NodeId),
+    /// Possibly all workers.
+    Everyone,
+}
+
+impl Replan {
+    pub(super) fn and_worker(self, worker: NodeId) -> Replan {
+        match self {
+            Replan::Nothing => Replan::Worker(worker),
+            Replan::Worker(other) if other == worker => self,
+            _ => Replan::Everyone,
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The state of each granted task of one job: waiting, dispatched or finished.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
+use proto::time::Instant;
+
+use super::held::Dealt;
+use super::moved::Moves;
+use super::near::{Locality, Near};
+use super::plan::Needs;
+use super::ranges::Ranges;
+use super::waiting::Waiting;
+
+/// The job data that comes with a grant.
+#[derive(Clone, Copy, Debug)]
+pub struct GrantedJob<'a> {
+    /// The job.
+    pub job: JobId,
+    /// The job's `job_submit` record.
+    pub record: &'a [u8],
+    /// The number of tasks in the job.
+    pub task_count: u64,
+    /// The priority. Jobs with higher values are dispatched first.
+    pub priority: i32,
+    /// True if the job is held: none of its tasks is dispatched until it is released.
+    pub is_held: bool,
+    /// The needs of one task.
+    pub needs: Needs,
+    /// True if the tasks read inputs from storage or use registers.
+    pub has_inputs: bool,
+    /// The minimum epoch for attempts of a range that moved here from another group. 0 if the range
+    /// did not move.
+    pub move_number: Epoch,
+    /// The job's `--at-most` limits.
+    pub at_most: &'a [(String, u64)],
+}
+
+/// The state of a job that has tasks granted to this group.
+#[derive(Clone, Debug)]
+pub struct JobTasks {
+    /// The `job_submit` record.
+    pub record: Vec<u8>,
+    /// The number of tasks in the job, including those of other groups.
+    pub task_count: u64,
+    /// The log index of the job's first grant. Among jobs of equal priority, older ones come first.
+    pub index: LogIndex,
+    /// The priority. Jobs with higher values are dispatched first.
+    pub priority: i32,
+    /// True if the job is held: none of its tasks is dispatched until it is released.
+    pub is_held: bool,
+    /// The needs of one task.
+    pub needs: Needs,
+    /// True if the tasks read inputs from storage.
+    pub(super) has_inputs: bool,
+    /// The locations of the inputs.
+    pub(super) near: Near,
+    /// All granted tasks. Used to ignore a repeated grant.
+    pub(super) granted: Ranges,
+    /// The tasks that wait for dispatch.
+    pub(super) waiting: Waiting,
+    /// The ranges that moved here from another group.
+    pub(super) moves: Moves,
+    /// The dispatched runs that are not settled, by first task.
+    pub(super) dealt: BTreeMap<u64, Dealt>,
+    /// The number of tasks in `dealt` that occupy or wait for a slot.
+    pub(super) busy_count: u64,
+    /// The number of the job's last dispatch.
+    pub(super) served: u64,
+    /// The mean time that a task occupies its slot, in microseconds. `None` until a task has ended.
+    pub(super) mean_us: Option<f64>,
+    /// The job's `--at-most` limits.
+    pub(super) at_most: Vec<(String, u64)>,
+    /// The workers that cannot access the folder in which the tasks start.
+    pub(super) refused_by: BTreeSet<NodeId>,
+}
+
+/// The state of one task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The task was not granted to this group.
+    Unknown,
+    /// The task waits for dispatch.
+    Waiting,
+    /// The task is dispatched.
+    Dealt(Dealt),
+    /// The task has an outcome.
+    Settled,
+}
+
+impl JobTasks {
+    pub(super) fn new(job: &GrantedJob<'_>, index: LogIndex) -> JobTasks {
+        JobTasks {
+            record: job.record.to_vec(),
+            task_count: job.task_count,
+            index,
+            priority: job.priority,
+            is_held: job.is_held,
+            needs: job.needs,
+            has_inputs: job.has_inputs,
+            near: Near::default(),
+            granted: Ranges::default(),
+            waiting: Waiting::default(),
+            moves: Moves::default(),
+            dealt: BTreeMap::new(),
+            busy_count: 0,
+            served: 0,
+            mean_us: None,
+            at_most: job.at_most.to_vec(),
+            refused_by: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the number of waiting tasks.
+    #[must_use]
+    pub fn pending_count(&self) -> u64 {
+        self.waiting.count()
+    }
+
+    /// Returns the number of waiting tasks that may be dispatched now, provided that the lease is
+    /// valid and the job is not held.
+    #[must_use]
+    pub fn open_count(&self) -> u64 {
+        self.waiting.open_count()
+    }
+
+    /// Returns true if a task is in doubt: an earlier primary may have dispatched it, and workers
+    /// still have time to list it.
+    #[must_use]
+    pub fn is_doubtful(&self, task: u64) -> bool {
+        self.waiting.is_doubtful(task)
+    }
+
+    /// Returns the number of tasks that occupy or wait for a slot on a worker.
+    #[must_use]
+    pub fn busy_count(&self) -> u64 {
+        self.busy_count
+    }
+
+    /// Returns the number of the job's last dispatch. Later dispatches have higher numbers.
+    #[must_use]
+    pub fn served(&self) -> u64 {
+        self.served
+    }
+
+    /// Returns the mean time that a task occupies its slot, in microseconds.
+    #[must_use]
+    pub fn mean_us(&self) -> Option<f64> {
+        self.mean_us
+    }
+
+    /// Returns the state of a task.
+    #[must_use]
+    pub fn place(&self, task: u64) -> Place {
+        if let Some((_, dealt)) = self.overlaps(&(task..task.saturating_add(1))).first() {
+            return Place::Dealt(*dealt);
+        }
+        match (self.granted.contains(task), self.waiting.contains(task)) {
+            (false, _) => Place::Unknown,
+            (true, true) => Place::Waiting,
+            (true, false) => Place::Settled,
+        }
+    }
+
+    /// Returns the tasks whose input locations should be requested from a worker now.
+    pub(super) fn question(&mut self, now: Instant) -> Option<Range<u64>> {
+        let may_ask = self.has_inputs && !self.is_held;
+        may_ask.then(|| self.near.question(now, &self.waiting, self.task_count)).flatten()
+    }
+
+    /// Takes up to `limit` dispatchable tasks, preferring those with local inputs.
+    pub(super) fn take_waiting(
+        &mut self,
+        limit: u64,
+        from: Meant,
+    ) -> Option<(Range<u64>, Locality)> {
+        let (near, waiting) = (&mut self.near, &mut self.waiting);
+        let Meant { machine, is_only_near } = from;
+        let here = near.take_here(machine, waiting, limit).map(|it| (it, Locality::Here));
+        if here.is_some() || is_only_near {
+            return here;
+        }
+        let elsewhere = near.take_elsewhere(waiting, limit).map(|it| (it, Locality::Elsewhere));
+        elsewhere.or_else(|| Some((waiting.take_first(limit)?, Locality::Any)))
+    }
+
+    pub(super) fn clip(&self, range: &Range<u64>) -> Range<u64> {
+        range.start.min(self.task_count)..range.end.min(self.task_count)
+    }
+
+    /// Returns the parts of dispatched runs that overlap `range`, in order.
+    pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, Dealt)> {
+        let before = self.dealt.range(..range.start).next_back().map(|(&first, _)| first);
+        self.dealt
+            .range(before.unwrap_or(range.start)..range.end.max(range.start))
+            .map(|(&first, dealt)| (first.max(range.start)..dealt.end.min(range.end), *dealt))
+            .filter(|(piece, _)| piece.start < piece.end)
+            .collect()
+    }
+}
+
+/// The locality preference of a dispatch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Meant {
+    /// The machine whose local tasks are dispatched first.
+    pub(super) machine: MachineId,
+    /// True if only tasks that are local to `machine` may be dispatched.
+    pub(super) is_only_near: bool,
+}
+
+impl JobTasks {
+    pub(super) fn counted(&self) -> u64 {
+        self.busy_count() + self.waiting.doubtful_count()
+    }
+}

@@ -1,0 +1,99 @@
+//! Starts a cluster of the right shape for each benchmark, and runs the benchmark on it.
+
+use super::cluster::{MASTERS, Room, Shape, TheDead, print_sync};
+use super::report::Printer;
+use super::{
+    dependencies, files, idle, latency, locality, noop, python, recover, registers, scale, spawn,
+    speedup, submit,
+};
+use crate::failure::{During, Failure};
+use crate::flags::{Bench, Figure};
+
+/// The benchmarks of `remuda bench all`, in the order in which they run.
+const ALL: [Figure; 11] = [
+    Figure::Noop,
+    Figure::Spawn,
+    Figure::Latency,
+    Figure::Submit,
+    Figure::Speedup,
+    Figure::Files,
+    Figure::Registers,
+    Figure::Locality,
+    Figure::Idle,
+    Figure::Recover,
+    Figure::Scale,
+];
+
+/// The numbers of masters for benchmarks that show the cost of replication. The default comes last.
+const REPLICATION: [u32; 3] = [1, 5, MASTERS];
+
+/// Runs the selected benchmarks, each on a new cluster.
+pub(crate) fn run(flags: &Bench) -> Result<(), Failure> {
+    if cfg!(debug_assertions) {
+        eprintln!("warning: this is not a release build; measure with target/release/remuda");
+    }
+    let printer = Printer { json: flags.json, masters: None };
+    let room = Room::open(flags)?;
+    match flags.figure {
+        Figure::All => ALL.iter().try_for_each(|figure| take(*figure, &room, flags, printer)),
+        figure => take(figure, &room, flags, printer),
+    }
+}
+
+fn take(figure: Figure, room: &Room, flags: &Bench, printer: Printer) -> Result<(), Failure> {
+    let shape = Shape::of(flags);
+    match figure {
+        Figure::Speedup => speedup::run(room, shape.masters, printer),
+        Figure::Dependencies => dependencies::run(room, shape, printer),
+        Figure::Scale => scale::run(room, shape, flags.tasks, printer),
+        Figure::Python => python::run(room, shape, flags.tasks, printer),
+        Figure::Script => python::run_script(room, shape.masters, printer),
+        Figure::Locality => locality::run(room, shape.masters, printer),
+        Figure::Noop | Figure::Latency | Figure::Submit if flags.masters.is_none() => {
+            REPLICATION.iter().try_for_each(|masters| {
+                let printer = Printer { masters: Some(*masters), ..printer };
+                take_on(room, Shape { masters: *masters, ..shape }, figure, flags, printer)
+            })
+        }
+        Figure::Recover if shape.masters < MASTERS => {
+            Err(Failure::usage("with one master there is no other to take over from it")
+                .hint("leave --masters out"))
+        }
+        figure => take_on(room, shape, figure, flags, printer),
+    }
+}
+
+/// Runs one benchmark on a new cluster.
+fn take_on(
+    room: &Room,
+    shape: Shape,
+    figure: Figure,
+    flags: &Bench,
+    printer: Printer,
+) -> Result<(), Failure> {
+    let dead = if figure == Figure::Recover { TheDead::StayDead } else { TheDead::ComeBack };
+    // Measure files through sockets, as between machines.
+    let machines: &[&str] = if figure == Figure::Files { &["--machines", "apart"] } else { &[] };
+    let cluster = room.start_with(shape, dead, machines)?;
+    let sync = print_sync(&cluster, printer)?;
+    match figure {
+        Figure::Noop => noop::run(&cluster, flags, printer)?,
+        Figure::Spawn => spawn::run(&cluster, shape, flags, printer)?,
+        Figure::Latency => latency::run(&cluster, sync, printer)?,
+        Figure::Submit => submit::run(&cluster, printer)?,
+        Figure::Files => files::run(&cluster, printer)?,
+        Figure::Registers => registers::run(&cluster, sync, printer)?,
+        Figure::Idle => idle::run(&cluster, printer)?,
+        Figure::Recover => recover::run(&cluster, flags, printer)?,
+        Figure::Speedup
+        | Figure::Dependencies
+        | Figure::Scale
+        | Figure::Locality
+        | Figure::Python
+        | Figure::Script
+        | Figure::All => {
+            unreachable!("they have no cluster of their own")
+        }
+    }
+    cluster.end().during(|| "end the cluster".into())
+}

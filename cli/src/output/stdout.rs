@@ -1,0 +1,38 @@
+//! Writes to standard output. A closed pipe ends the command without an error.
+
+use std::io::Write;
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
+
+use super::notes::IS_LINE_OPEN;
+use super::style;
+use crate::failure::Failure;
+
+/// Writes text to standard output and flushes it.
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_bytes(text.as_bytes())
+}
+
+/// Writes bytes to standard output and flushes them.
+pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    let mut stdout = std::io::stdout().lock();
+    stdout
+        .write_all(bytes)
+        .and_then(|()| stdout.flush())
+        .map_err(|error| Failure::output(&error))?;
+    wrote(style::Stream::Output, bytes);
+    Ok(())
+}
+
+/// Records if these bytes leave an unfinished line on the stream that receives notes.
+pub(crate) fn wrote(stream: style::Stream, bytes: &[u8]) {
+    static IS_ONE_PLACE: LazyLock<bool> = LazyLock::new(|| {
+        let place = |stream| rustix::fs::fstat(stream).map(|it| (it.st_dev, it.st_ino));
+        place(rustix::stdio::stdout()) == place(rustix::stdio::stderr())
+    });
+    if let Some(last) =
+        bytes.last().filter(|_| matches!(stream, style::Stream::Error) || *IS_ONE_PLACE)
+    {
+        IS_LINE_OPEN.store(*last != b'\n', Ordering::Relaxed);
+    }
+}

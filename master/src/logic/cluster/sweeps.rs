@@ -1,0 +1,116 @@
+//! Starts rounds of garbage collection, and records their live sets.
+
+use std::sync::Arc;
+
+use proto::description::{Options, Runtime};
+use proto::ids::{FileId, JobId, LogIndex};
+use proto::status::ErrorCode;
+
+use super::Cluster;
+use crate::logic::commands::ReportedRun;
+use crate::logic::folds::internal_job;
+use crate::logic::jobs::Job;
+use crate::logic::output::Output;
+use crate::logic::submissions::digest;
+use crate::logic::sweeps::{FIRST_REST_US, PERIOD_KEY, PERIOD_S, SECOND_US, Sweeps};
+
+/// The maximum backoff.
+const LONGEST_REST_US: u64 = 600 * SECOND_US;
+
+impl Cluster {
+    /// Returns the interval between rounds, in microseconds.
+    #[must_use]
+    pub fn sweep_period_us(&self) -> u64 {
+        self.setting(PERIOD_KEY, PERIOD_S).saturating_mul(SECOND_US)
+    }
+
+    /// Returns true for an internal job, which users cannot see.
+    pub(in crate::logic) fn is_internal(&self, job: JobId) -> bool {
+        self.folds.is_task(job) || self.sweeps.is_task(job)
+    }
+
+    /// Starts a round, or retries building the live set of the current round. A repeated command
+    /// has no effect.
+    pub(in crate::logic) fn sweep(&mut self, round: u64, index: LogIndex, log_time_us: u64) {
+        if self.sweeps.next(0).is_none_or(|(next, _)| next != round) {
+            return;
+        }
+        if round > self.sweeps.round() {
+            let Sweeps { target, let_go, .. } = self.sweeps;
+            let (begun, begun_us) = (round - 1, log_time_us);
+            self.sweeps = Sweeps { begun, begun_us, target, let_go, ..Sweeps::default() };
+        }
+        let name = format!("mark for sweep round {round}");
+        let failures = self.sweeps.failures;
+        let mut options = Options::default();
+        options.follows_output_trees = self.format >= 2;
+        let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round }, &options);
+        if self.jobs.contains_key(&task) {
+            // A user's job already has this UUID.
+            return self.rest_mark(log_time_us);
+        }
+        self.sweeps.task = Some(task);
+        let submitted = digest(&resolved.record);
+        self.jobs.insert(task, Arc::new(Job::new(resolved, submitted, index, log_time_us)));
+        self.grant_more(task, index);
+    }
+
+    fn rest_mark(&mut self, log_time_us: u64) {
+        let rest_us = FIRST_REST_US.saturating_mul(1 << self.sweeps.failures.min(16));
+        self.sweeps.rests_until_us = log_time_us.saturating_add(rest_us.min(LONGEST_REST_US));
+        self.sweeps.failures = self.sweeps.failures.saturating_add(1);
+    }
+
+    /// Removes the internal job that has finished. If it produced no live set, the round backs off
+    /// and retries.
+    pub(in crate::logic) fn mark_task_ended(&mut self, task: JobId, log_time_us: u64) {
+        self.jobs.remove(&task);
+        self.sweeps.task = None;
+        if self.sweeps.mark.is_empty() {
+            self.rest_mark(log_time_us);
+        }
+    }
+
+    /// Stores the live set that a worker built for a round.
+    pub(in crate::logic) fn end_mark(
+        &mut self,
+        round: u64,
+        pages: Vec<FileId>,
+        index: LogIndex,
+    ) -> Output {
+        if pages.is_empty() {
+            return Output::refused(ErrorCode::Invalid, "a mark has one page at least");
+        }
+        if round == self.sweeps.round() && self.sweeps.begun > 0 && self.sweeps.mark.is_empty() {
+            self.sweeps.mark = pages.into();
+        }
+        Output::Marked { index }
+    }
+
+    /// Refuses a request whose files may have been deleted since they were stored.
+    pub(in crate::logic) fn refuse_lapsed(&self, stored_round: u64) -> Option<Output> {
+        self.sweeps.may_lack(stored_round).then(|| {
+            let text = format!(
+                "what it names was stored in sweep round {stored_round}, and this is round {}: some \
+                 of it may have been deleted meanwhile, store it again",
+                self.sweeps.round()
+            );
+            Output::refused(ErrorCode::Lapsed, text)
+        })
+    }
+
+    /// Returns the run as a lost attempt if its output may have been deleted, and `None` otherwise.
+    pub(in crate::logic) fn as_kept(&self, run: &ReportedRun) -> Option<ReportedRun> {
+        let is_lapsed = !run.segment.is_nil() && self.sweeps.may_lack(run.stored_round);
+        is_lapsed.then(|| run.in_vain())
+    }
+
+    /// Panics if the state of garbage collection is inconsistent.
+    pub(in crate::logic) fn check_sweeps(&self) {
+        if let Some(task) = self.sweeps.task {
+            let job = self.jobs.get(&task).expect("the job that marks is a job");
+            assert!(!self.jobs_by_index.contains_key(&job.index) || !job.state.is_final());
+        }
+        assert!(self.sweeps.let_go <= self.sweeps.round(), "let go of in a round to come");
+    }
+}

@@ -1,0 +1,480 @@
+//! The master's state machine: its event handler, its timers, and its use of the Raft log.
+
+use std::collections::BTreeMap;
+
+use consensus::{LogTime, Member, MemberChange, MemberId, Ticket};
+use node::logic::network::{Greeting, Link, NetworkEvent, Peer};
+use proto::ids::{ClusterId, JobId, MachineId, RequestId, StoreId};
+use proto::limits;
+use proto::status::Role;
+use proto::time::{Duration, Instant};
+
+use super::assignments::{Assignments, Running};
+use super::cluster::{Cluster, FORMAT};
+use super::commands::Command;
+use super::effects::{Effect, Event, Setting, send};
+use super::feeds::Feeds;
+use super::folds::patience::Patience;
+use super::frames::Frames;
+use super::leases::Leases;
+use super::members::Members;
+use super::open_queries::Questions;
+use super::registration::Registration;
+use super::reply_target::Waiting;
+use super::roots::Roots;
+use super::silence::Silences;
+use super::storage_watch::StorageWatch;
+use super::windows::Windows;
+
+/// How long the leader waits before it proposes the next data format again.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The minimum interval between entries that forget jobs, so that an idle cluster writes few
+/// entries. A minute is negligible, because a job is kept for at least an hour.
+const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A master.
+pub struct Master {
+    pub(super) setting: Setting,
+    pub(super) cluster_uuid: ClusterId,
+    pub(super) member: Member<Cluster>,
+    pub(super) members: Members,
+    last_ticket: u64,
+    pub(super) waiting: BTreeMap<Ticket, Waiting>,
+    pub(super) questions: Questions,
+    pub(super) windows: Windows,
+    /// The earliest time at which the next data format may be proposed.
+    upgrade_due: Instant,
+    pub(super) feeds: Feeds,
+    pub(super) frames: Frames,
+    /// The balancers' leases. Used only by the leader.
+    pub(super) leases: Leases,
+    /// The reports of storage nodes. Used only by the leader.
+    pub(super) storage: StorageWatch,
+    /// How long frames with segments have been refused. Used only by the leader.
+    pub(super) segment_patience: Patience,
+    /// The latest log time, and the local time at which this master learned it.
+    log_clock: (LogTime, Instant),
+    /// The time of the latest event.
+    pub(super) now: Instant,
+    /// True while an entry that forgets jobs is in flight.
+    pub(super) is_retaining: bool,
+    /// The earliest time at which the next entry that forgets jobs may be proposed.
+    pub(super) retention_due: Instant,
+    /// True while a garbage collection entry is in flight.
+    pub(super) is_sweeping: bool,
+    /// The roots that are being served to the worker that builds the live set.
+    pub(super) roots: Option<Roots>,
+    /// The number of running tasks per job, as each balancer group last reported it.
+    pub(super) running: Running,
+    /// The workers to notify when they are moved to another group.
+    pub(super) assignments: Assignments,
+    /// The workers that were recently logged as unresponsive. Used only by the leader.
+    pub(super) silences: Silences,
+    pub(super) is_registered: bool,
+    pub(super) register_due: Instant,
+    /// The masters' addresses for the greeting, with the leader first.
+    pub(super) addresses: String,
+}
+
+impl Master {
+    /// Creates a master from the Raft member that was recovered from disk.
+    #[must_use]
+    pub fn new(
+        setting: Setting,
+        cluster_uuid: ClusterId,
+        member: Member<Cluster>,
+        random: fastrand::Rng,
+    ) -> Master {
+        let members = Members::new(&setting, random);
+        let storage = StorageWatch::new(setting.repair_grace);
+        Master {
+            setting,
+            cluster_uuid,
+            member,
+            members,
+            last_ticket: 0,
+            waiting: BTreeMap::new(),
+            questions: Questions::default(),
+            windows: Windows::default(),
+            upgrade_due: Instant(0),
+            feeds: Feeds::default(),
+            frames: Frames::default(),
+            leases: Leases::default(),
+            storage,
+            segment_patience: Patience::default(),
+            log_clock: (LogTime::default(), Instant(0)),
+            now: Instant(0),
+            is_retaining: false,
+            retention_due: Instant(0),
+            is_sweeping: false,
+            roots: None,
+            running: Running::default(),
+            assignments: Assignments::default(),
+            silences: Silences::default(),
+            is_registered: false,
+            register_due: Instant(0),
+            addresses: String::new(),
+        }
+    }
+
+    /// Returns the replicated state as far as this master has applied it.
+    #[must_use]
+    pub fn cluster(&self) -> &Cluster {
+        self.member.state()
+    }
+
+    /// Returns the Raft member.
+    #[must_use]
+    pub fn member(&self) -> &Member<Cluster> {
+        &self.member
+    }
+
+    /// Handles one event and appends the resulting effects.
+    pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
+        self.now = now;
+        match event {
+            Event::Network(event) => self.on_network(now, event, effects),
+            Event::Disk(done) => self.consensus(now, consensus::Event::Disk(done), effects),
+            // The member announces the Raft membership on its first event.
+            Event::Tick => self.consensus(now, consensus::Event::Tick, effects),
+        }
+        let is_due = self.member.next_deadline().is_some_and(|due| now >= due);
+        if is_due {
+            self.consensus(now, consensus::Event::Tick, effects);
+        }
+        self.tick(now, effects);
+    }
+
+    /// Returns when to call [`Master::handle`] with [`Event::Tick`] if nothing else happens.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let register = (!self.is_registered).then_some(self.register_due);
+        let leases = self.leases.next_deadline();
+        let (member, members) = (self.member.next_deadline(), self.members.next_deadline());
+        let (storage, retention) = (self.storage.next_deadline(), self.next_retention());
+        // An overdue round is waiting for storage nodes. Their reports are events, so it needs no
+        // deadline.
+        let sweep = self.next_sweep().map(|(_, due)| due).filter(|due| *due > self.now);
+        let questions = self.questions.next_deadline();
+        let deadlines = [member, questions, members, register, leases, storage, retention, sweep];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns the current log time in microseconds. The leader knows it; a follower extrapolates
+    /// from the last entry with its own clock.
+    pub(super) fn log_time_us(&self) -> u64 {
+        let (stamp, at) = self.log_clock;
+        let known = self.member.leader_time(self.now).map(|time| time.0);
+        known.unwrap_or_else(|| stamp.0.saturating_add(self.now.since(at).as_micros()))
+    }
+
+    /// Returns when to forget jobs next, or `None` if this master is not the leader or no job will
+    /// become due.
+    fn next_retention(&self) -> Option<Instant> {
+        // No job expires while a master with an older data format is a member.
+        let may_expire = self.leads() && self.cluster().format >= 2;
+        let due = self.cluster().expiry_due_us().filter(|_| may_expire)?;
+        let wait = Duration::from_micros(due.saturating_sub(self.log_time_us()));
+        (!self.is_retaining).then(|| self.retention_due.max(self.now + wait))
+    }
+
+    /// Proposes to forget the jobs that are due, if any.
+    pub(super) fn retain(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if self.next_retention().is_some_and(|due| now >= due) {
+            self.is_retaining = true;
+            self.retention_due = now + RETENTION_INTERVAL;
+            let jobs = self.cluster().due_jobs(self.log_time_us());
+            self.invoke(now, &Command::Expire { jobs }, Waiting::Retention, effects);
+        }
+    }
+
+    /// Proposes this version's data format once every master has announced that it can read it.
+    fn upgrade(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let is_due = self.cluster().format < FORMAT && self.leads() && now >= self.upgrade_due;
+        if is_due && self.member.members().keys().all(|id| self.members.format_of(*id) >= FORMAT) {
+            self.upgrade_due = now + UPGRADE_INTERVAL;
+            tracing::info!(format = FORMAT, "every master reads the new data format");
+            self.invoke(now, &Command::Upgrade { format: FORMAT }, Waiting::Nobody, effects);
+        }
+    }
+
+    /// Returns the next garbage collection round to propose and its due time, or `None` if this
+    /// master is not the leader.
+    fn next_sweep(&self) -> Option<(u64, Instant)> {
+        if !self.leads() || self.is_sweeping {
+            return None;
+        }
+        let cluster = self.cluster();
+        let (round, due_us) = cluster.sweeps.next(cluster.sweep_period_us())?;
+        let wait = Duration::from_micros(due_us.saturating_sub(self.log_time_us()));
+        Some((round, self.now + wait))
+    }
+
+    /// Returns true if the round may start, because all storage nodes have finished the previous
+    /// one. Without storage nodes there is nothing to collect.
+    fn may_sweep(&self, round: u64) -> bool {
+        let Cluster { sweeps, rings, .. } = self.cluster();
+        let last = sweeps.round();
+        let is_over = round == last || last == 1 || self.storage.is_swept(rings, last);
+        is_over && rings.newest().0 > 0
+    }
+
+    /// Proposes the next garbage collection entry if it is due.
+    pub(super) fn sweep(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let due = self.next_sweep().filter(|(_, due)| now >= *due);
+        if let Some((round, _)) = due.filter(|(round, _)| self.may_sweep(*round)) {
+            self.is_sweeping = true;
+            self.invoke(now, &Command::Sweep { round }, Waiting::Sweep, effects);
+        }
+        self.drop_roots();
+    }
+
+    /// Returns the number of running tasks of a job, as the balancers reported it.
+    pub(super) fn running_count(&self, job: JobId) -> u64 {
+        self.running.count(self.now, job)
+    }
+
+    /// Panics if any part of the state is inconsistent.
+    pub fn check_invariants(&self) {
+        self.member.check_invariants();
+        self.cluster().check_invariants();
+        self.questions.check_invariants();
+    }
+
+    /// Returns true if this master believes that it is the leader.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.member.role() == consensus::Role::Leader
+    }
+
+    fn next_ticket(&mut self) -> Ticket {
+        self.last_ticket += 1;
+        Ticket(self.last_ticket)
+    }
+
+    pub(super) fn invoke(
+        &mut self,
+        now: Instant,
+        command: &Command,
+        who: Waiting,
+        effects: &mut Vec<Effect>,
+    ) {
+        let ticket = self.next_ticket();
+        self.wait(ticket, who);
+        let command = command.encode();
+        self.consensus(now, consensus::Event::Invoke { ticket, command }, effects);
+    }
+
+    pub(super) fn read(&mut self, now: Instant, who: Waiting, effects: &mut Vec<Effect>) {
+        let ticket = self.next_ticket();
+        self.wait(ticket, who);
+        self.consensus(now, consensus::Event::Read { ticket }, effects);
+    }
+
+    /// Starts a read that may wait for the next heartbeat.
+    pub(super) fn read_patiently(&mut self, now: Instant, who: Waiting, effects: &mut Vec<Effect>) {
+        let ticket = self.next_ticket();
+        self.wait(ticket, who);
+        self.consensus(now, consensus::Event::PatientRead { ticket }, effects);
+    }
+
+    pub(super) fn change_members(
+        &mut self,
+        now: Instant,
+        change: MemberChange,
+        who: Waiting,
+        effects: &mut Vec<Effect>,
+    ) {
+        let ticket = self.next_ticket();
+        self.wait(ticket, who);
+        self.consensus(now, consensus::Event::ChangeMembers { ticket, change }, effects);
+    }
+
+    fn on_network(&mut self, now: Instant, event: NetworkEvent<'_>, effects: &mut Vec<Effect>) {
+        match event {
+            NetworkEvent::Connected { link, masters, again, .. } => {
+                self.members.connected(now, link, &masters, effects);
+                if again {
+                    self.unreachable(now, link, effects);
+                }
+            }
+            NetworkEvent::Masters { link, masters } => self.members.named(link, &masters),
+            NetworkEvent::Overflowing { peer: Peer::Link(link) } => {
+                self.unreachable(now, link, effects);
+            }
+            NetworkEvent::Refused { link, .. } => self.members.refused(now, link, effects),
+            NetworkEvent::Record { sender, record } => {
+                if let Err(error) = self.on_record(now, &sender, &record, effects) {
+                    self.refuse(&sender, &record, &error.into(), effects);
+                }
+            }
+            NetworkEvent::Joined { sender, address, .. } if sender.role == Role::Master => {
+                self.members.arrived(sender.peer, address);
+            }
+            NetworkEvent::Joined { sender, .. } => self.assignments.joined(&sender),
+            NetworkEvent::Gone { sender } => {
+                self.members.left(sender.peer);
+                self.assignments.left(&sender);
+                self.feeds.forget(sender.peer);
+                self.frames.forget(sender.peer);
+                self.questions.forget(sender.peer);
+                self.windows.forget(sender.peer);
+            }
+            NetworkEvent::Overflowing { .. } => {}
+        }
+    }
+
+    /// Notifies Raft that messages sent on a link may have been lost.
+    fn unreachable(&mut self, now: Instant, link: Link, effects: &mut Vec<Effect>) {
+        for member in self.members.behind(link) {
+            self.consensus(now, consensus::Event::Unreachable(member), effects);
+        }
+    }
+
+    /// Passes an event to the Raft member and handles its effects.
+    pub(super) fn consensus(
+        &mut self,
+        now: Instant,
+        event: consensus::Event,
+        effects: &mut Vec<Effect>,
+    ) {
+        let mut wanted = Vec::new();
+        self.member.handle(now, event, &mut wanted);
+        if self.member.log_time() != self.log_clock.0 {
+            self.log_clock = (self.member.log_time(), now);
+        }
+        for effect in wanted {
+            match effect {
+                consensus::Effect::Send { to, bytes } => {
+                    self.members.send(to, &bytes, effects);
+                }
+                consensus::Effect::Disk(job) => effects.push(Effect::Disk(Box::new(job))),
+                consensus::Effect::Completed { ticket, index, output } => {
+                    if let Some(who) = self.waited(ticket) {
+                        self.on_completed(who, index, output, effects);
+                    }
+                }
+                consensus::Effect::Changed { ticket, index } => {
+                    if let Some(who) = self.waited(ticket) {
+                        self.on_changed(&who, index, effects);
+                    }
+                }
+                consensus::Effect::Failed { ticket, failure } => {
+                    if let Some(who) = self.waited(ticket) {
+                        self.on_failed(now, &who, failure, effects);
+                    }
+                }
+                consensus::Effect::ReadReady { ticket, .. } => {
+                    if let Some(who) = self.waited(ticket) {
+                        self.on_read_ready(who, effects);
+                    }
+                }
+                consensus::Effect::Applied { .. } | consensus::Effect::Installed { .. } => {
+                    self.on_applied(effects);
+                }
+                consensus::Effect::LeaderChanged { .. } => self.locate_masters(effects),
+                consensus::Effect::MembersChanged { members } => {
+                    self.members.changed(now, &members, effects);
+                    self.locate_masters(effects);
+                }
+                consensus::Effect::Halt { reason } => effects.push(Effect::Halt(reason)),
+            }
+        }
+    }
+
+    /// Updates the links to the masters, and the addresses in the greeting, with the leader first.
+    pub(super) fn locate_masters(&mut self, effects: &mut Vec<Effect>) {
+        self.members.locate(self.member.members(), &self.member.state().nodes, effects);
+        let mut masters: Vec<MemberId> = self.member.members().keys().copied().collect();
+        masters.sort_by_key(|id| Some(*id) != self.member.leader());
+        let addresses = masters.into_iter().filter_map(|id| self.members.address_of(id));
+        self.addresses = addresses.collect::<Vec<_>>().join(",");
+        self.greet(effects);
+    }
+
+    /// Updates the greeting that new peers receive.
+    fn greet(&self, effects: &mut Vec<Effect>) {
+        effects.push(Effect::Greet(Greeting {
+            applied_index: self.cluster().applied,
+            window: limits::CLIENT_WINDOW,
+            masters: self.addresses.clone(),
+        }));
+    }
+
+    /// Answers the requests that were waiting for the state to advance.
+    fn on_applied(&mut self, effects: &mut Vec<Effect>) {
+        self.answer_waiting(effects);
+        self.tell_assignments(effects);
+        self.answer_feeds(effects);
+        self.greet(effects);
+    }
+
+    pub(super) fn answer_feeds(&mut self, effects: &mut Vec<Effect>) {
+        for (peer, request, record) in self.feeds.answers(self.member.state()) {
+            send(peer, request, record, effects);
+        }
+    }
+
+    /// Does the timed work: this master's own registration, links, joining, promotions and lease
+    /// expiry.
+    pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        // Register only as a voter. A learner in the roster would suggest that the cluster can
+        // survive the loss of another master.
+        let members = self.member.members();
+        let votes = members.get(&self.setting.member).is_some_and(|info| info.voter);
+        if !self.is_registered && now >= self.register_due && votes {
+            self.register_due = now + Duration::from_secs(6);
+            let registration = Registration {
+                node: self.setting.node,
+                role: Role::Master,
+                incarnation: self.setting.incarnation,
+                address: self.setting.address.clone(),
+                telemetry_address: self.setting.telemetry_address.clone(),
+                zone: self.setting.zone.clone(),
+                machine: MachineId(0),
+                slot_count: 0,
+                cpu_milli: 0,
+                capacity_bytes: 0,
+                member: self.setting.member.0,
+                store: StoreId(0),
+                weight: 0,
+            };
+            let command = Command::Register(registration);
+            self.invoke(now, &command, Waiting::OwnRegistration, effects);
+        } else if !self.is_registered && now >= self.register_due {
+            self.register_due = now + Duration::from_millis(200);
+        }
+        self.answer_watching(now, effects);
+        self.upgrade(now, effects);
+        self.retain(now, effects);
+        self.sweep(now, effects);
+        self.members.tick(now, &self.setting, self.cluster_uuid, effects);
+        self.members.search(now, self.member.leader(), effects);
+        let term = self.leads().then(|| self.member.term());
+        let Cluster { nodes, grants, rings, .. } = self.member.state();
+        let of_storage = self.storage.tick(now, term, rings);
+        for (group, serial, command) in self.leases.tick(now, term, nodes, grants) {
+            tracing::info!(?command, "proposed");
+            self.invoke(now, &command, Waiting::Group(group, serial), effects);
+        }
+        for (matter, command) in of_storage {
+            tracing::info!(?command, "proposed");
+            self.invoke(now, &command, Waiting::Storage(matter), effects);
+        }
+        if self.leads()
+            && let Some(change) = self.members.promotion(now, self.member.members())
+        {
+            self.change_members(now, change, Waiting::Promotion, effects);
+        }
+    }
+}
+
+impl Master {
+    /// Pushes the new group to each worker that was moved.
+    pub(super) fn tell_assignments(&mut self, effects: &mut Vec<Effect>) {
+        for (peer, worker) in self.assignments.news(&self.member.state().nodes) {
+            self.reply_registered(peer, RequestId(0), worker, effects);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The result of applying a command.
+
+use proto::ids::{JobId, LogIndex, RingVersion};
+use proto::messages::session::Done;
+use proto::record::{RecordError, encode};
+use proto::status::ErrorCode;
+use serde::{Deserialize, Serialize};
+
+/// A run in a reply. It must be dispatched again, or it already had an outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnsweredRun {
+    /// The job.
+    pub job: JobId,
+    /// The tasks.
+    pub tasks: std::ops::Range<u64>,
+    /// The attempt that was reported.
+    pub attempt: u64,
+}
+
+/// The result of applying a command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Output {
+    /// The job was accepted.
+    Accepted {
+        /// The job.
+        job: JobId,
+        /// The log index of the submission.
+        index: LogIndex,
+    },
+    /// The job is in a final state.
+    Cancelled {
+        /// The job.
+        job: JobId,
+    },
+    /// The job was changed as requested.
+    Changed {
+        /// The job.
+        job: JobId,
+    },
+    /// A record to send to the client unchanged.
+    Reply {
+        /// The encoded record. At most 1 KiB, because the masters remember it.
+        record: Vec<u8>,
+    },
+    /// The jobs that were due have been forgotten.
+    Retained {
+        /// True if the entry reached its limit, so more jobs may be due.
+        is_more: bool,
+    },
+    /// The result of a keyspace transaction.
+    Transaction {
+        /// True if all conditions held.
+        is_applied: bool,
+        /// The log index of the entry.
+        index: LogIndex,
+    },
+    /// The node is in the roster.
+    Registered {
+        /// The log index of the entry that registered this incarnation.
+        index: LogIndex,
+    },
+    /// The reply to a status frame or to a balancer's report of lost runs.
+    Runs {
+        /// The log index of the entry.
+        index: LogIndex,
+        /// The runs that are unfinished and must be dispatched again.
+        again: Vec<AnsweredRun>,
+        /// The runs that already had an outcome. Their new reports were discarded.
+        refused: Vec<AnsweredRun>,
+    },
+    /// The node is no longer in the roster.
+    NodeForgotten {
+        /// The log index of the entry.
+        index: LogIndex,
+    },
+    /// The result of a merge.
+    Folded {
+        /// The log index of the entry.
+        index: LogIndex,
+        /// True if the merged segment is listed.
+        is_listed: bool,
+    },
+    /// The ring was changed as requested.
+    RingChanged {
+        /// The newest ring version.
+        version: RingVersion,
+        /// The log index of the entry.
+        index: LogIndex,
+    },
+    /// The moves of register shards were processed. The ring shows which version is active for each
+    /// shard.
+    RegistersActivated {
+        /// The log index of the entry.
+        index: LogIndex,
+    },
+    /// The round has a live set, or has already ended.
+    Marked {
+        /// The log index of the entry.
+        index: LogIndex,
+    },
+    /// A command that the leader itself proposed took effect or was outdated.
+    Noted,
+    /// The command was refused.
+    Refused {
+        /// The error code.
+        code: ErrorCode,
+        /// The error message.
+        text: String,
+    },
+}
+
+impl Output {
+    /// Returns the reply to a change that has no other result.
+    #[must_use]
+    pub fn done(index: LogIndex) -> Output {
+        Output::Reply { record: encode(&Done { index: index.0, ..Done::default() }, &[]) }
+    }
+
+    /// Creates a refusal.
+    #[must_use]
+    pub fn refused(code: ErrorCode, text: impl Into<String>) -> Output {
+        Output::Refused { code, text: text.into() }
+    }
+}
+
+impl From<RecordError> for Output {
+    fn from(error: RecordError) -> Output {
+        Output::refused(ErrorCode::Malformed, error.to_string())
+    }
+}

@@ -1,0 +1,91 @@
+//! Records the recipient of each reply while its request waits for the log.
+
+use consensus::Term;
+use node::logic::network::{Peer, Sender};
+use proto::ids::{Epoch, Incarnation, NodeId, RequestId, StoreId};
+use proto::record::Record;
+use proto::time::Instant;
+
+use super::leases::Serial;
+use super::storage_watch::Matter;
+
+/// The party that waits for the result of a command or a read.
+#[derive(Clone, Debug)]
+pub(super) enum Waiting {
+    /// The peer that sent a request.
+    Peer(Waiter),
+    /// This master, for its own registration.
+    OwnRegistration,
+    /// This master, for a promotion of members.
+    Promotion,
+    /// This master, for a proposal about a balancer group.
+    Group(u64, Serial),
+    /// This master, for an entry that forgets jobs.
+    Retention,
+    /// This master, for a garbage collection round.
+    Sweep,
+    /// The result is ignored. This master proposes the command again if it is lost.
+    Nobody,
+    /// This master, for a proposal about storage nodes.
+    Storage(Matter),
+}
+
+/// A peer that waits for a reply.
+#[derive(Clone, Debug)]
+pub(super) struct Waiter {
+    pub(super) peer: Peer,
+    pub(super) request: RequestId,
+    pub(super) wanted: Wanted,
+}
+
+/// The kind of reply that a peer waits for.
+#[derive(Clone, Debug)]
+pub(super) enum Wanted {
+    /// The result of a client's change.
+    Change,
+    /// The result of a node's registration.
+    Registration { node: NodeId, incarnation: Incarnation },
+    /// The reply to a worker's status frame.
+    Frame { incarnation: Incarnation, frame: u64 },
+    /// The unfinished runs among those that a balancer reported as lost.
+    Unfinished,
+    /// The renewal of a balancer's lease.
+    Lease(LeaseWanted),
+    /// The instructions and the lease for a storage node.
+    Told(TellWanted),
+    /// The activation of register shards that a storage node moved.
+    Activation,
+    /// The answer to this query, from a state that includes all previously acknowledged changes.
+    Answer(Vec<u8>),
+    /// The admission of a new master.
+    Place,
+}
+
+/// A balancer's request for a lease.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaseWanted {
+    pub(super) node: NodeId,
+    pub(super) incarnation: Incarnation,
+    /// The epoch that the balancer holds, or 0 for an auxiliary.
+    pub(super) epoch: Epoch,
+    /// The time at which the request arrived, during the Raft term `term`.
+    pub(super) asked_at: Instant,
+    pub(super) term: Term,
+}
+
+impl Waiting {
+    /// Creates a waiter for the sender of `record`.
+    pub(super) fn peer(sender: &Sender, record: &Record<'_>, wanted: Wanted) -> Waiting {
+        Waiting::Peer(Waiter { peer: sender.peer, request: record.request_id(), wanted })
+    }
+}
+
+/// A storage report that waits for its reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TellWanted {
+    pub(super) node: NodeId,
+    pub(super) incarnation: Incarnation,
+    pub(super) store: StoreId,
+    /// The Raft term in which the report arrived.
+    pub(super) term: Term,
+}

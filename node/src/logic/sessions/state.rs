@@ -1,0 +1,96 @@
+//! The state of one connection, inbound or outbound.
+
+use proto::ids::Generation;
+use proto::record::Envelope;
+use proto::status::Role;
+use proto::time::Instant;
+
+use super::{Inbound, Outgoing, RoutingId, Sender};
+
+/// The generation and sequence number of the newest record received in one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Heard {
+    pub(super) generation: Generation,
+    pub(super) sequence: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// The record is new, and `missing` records before it were lost.
+    Next {
+        missing: u64,
+    },
+    Repeated,
+    OldGeneration,
+    NewGeneration,
+}
+
+impl Heard {
+    pub(super) fn from(envelope: Envelope) -> Heard {
+        let Envelope { generation, sequence, .. } = envelope;
+        Heard { generation: Generation(generation), sequence }
+    }
+
+    /// Classifies a record and stores its sequence number if it is new. Records from a sender that
+    /// does not number them (always generation 0) are always new.
+    pub(super) fn admit(&mut self, envelope: Envelope) -> Admission {
+        let Heard { generation, sequence } = Heard::from(envelope);
+        if generation < self.generation {
+            return Admission::OldGeneration;
+        }
+        if generation > self.generation {
+            return Admission::NewGeneration;
+        }
+        if generation.0 == 0 {
+            return Admission::Next { missing: 0 };
+        }
+        if sequence <= self.sequence {
+            return Admission::Repeated;
+        }
+        let missing = sequence - self.sequence - 1;
+        self.sequence = sequence;
+        Admission::Next { missing }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct InboundState {
+    pub(super) route: RoutingId,
+    pub(super) outgoing: Outgoing,
+    /// `None` before `hello`. Until then the peer may send only records without appended fields.
+    pub(super) session: Option<Session>,
+    /// The value of `frames_heard` at this peer's last frame.
+    pub(super) heard_at: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Session {
+    pub(super) sender: Sender,
+    pub(super) heard: Heard,
+}
+
+impl InboundState {
+    pub(super) fn idle_key(&self, inbound: Inbound) -> (bool, u64, Inbound) {
+        let of_tier = self.session.is_some_and(|it| it.sender.role != Role::Client);
+        (of_tier, self.heard_at, inbound)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct LinkState {
+    pub(super) outgoing: Outgoing,
+    pub(super) state: State,
+    /// The node that replied last and its newest record. A restarted node has a higher generation;
+    /// a different node has unrelated generations.
+    pub(super) peer: Option<(Sender, Heard)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// Waiting for the reply to `hello`, which is resent at `again`.
+    Greeting {
+        again: Instant,
+    },
+    Connected,
+    Refused,
+}

@@ -1,0 +1,151 @@
+//! Repairs a damaged block with a replica from another node.
+
+use proto::ids::BlockId;
+use proto::limits;
+use proto::status::BlockKind;
+use proto::time::{Duration, Instant};
+
+use super::Storage;
+use crate::disk::{Held, ReadError};
+use crate::logic::fetches::{FetchError, Sources};
+use crate::logic::mend::{DAMAGED, Damage};
+use crate::logic::works::Pending;
+use crate::logic::writes::{Put, PutError, Stored};
+use crate::logic::{Effect, Ticket};
+
+/// The delay before the first retry. It doubles up to [`LONGEST_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(1_000);
+
+/// The maximum delay before a retry.
+const LONGEST_PAUSE: Duration = Duration::from_millis(60_000);
+
+impl Storage {
+    /// Handles a failed read, and schedules a repair if the block is damaged or unreadable.
+    pub(in crate::logic) fn not_read(&mut self, now: Instant, block: BlockId, error: ReadError) {
+        if matches!(error, ReadError::Damaged | ReadError::Failed) {
+            self.spoiled(now, block, None, error);
+        }
+    }
+
+    /// Schedules the repair of a damaged or unreadable block. `held` is its metadata, if known.
+    pub(in crate::logic) fn spoiled(
+        &mut self,
+        now: Instant,
+        block: BlockId,
+        held: Option<Held>,
+        error: ReadError,
+    ) {
+        // Keep offering an unreadable block to nodes that lack it: a later read may succeed, and
+        // this may be the last replica.
+        if error == ReadError::Damaged {
+            self.reconcile.lost(block);
+        }
+        if self.mends.damaged.len() >= DAMAGED {
+            return;
+        }
+        let (stamp, replica_count) = held.map_or((0, 0), |it| (it.stamp, it.replica_count));
+        let pause = FIRST_PAUSE;
+        let damage = Damage { stamp, replica_count, due: now, pause, is_fetched: false };
+        self.mends.damaged.entry(block).or_insert(damage);
+    }
+
+    /// Starts the repairs that are due.
+    pub(in crate::logic) fn mend(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        while let Some(rings) = self.membership.rings()
+            && let Some(block) = self.mends.due(now)
+            && let Some(damage) = self.mends.damaged.get_mut(&block)
+        {
+            // If the replica count is unknown, assume the maximum.
+            let replica_count = match damage.replica_count {
+                0 => limits::REPLICAS as u8,
+                count => count,
+            };
+            let owners = rings.owners(block, replica_count);
+            if !owners.contains(&self.membership.node()) {
+                self.mends.damaged.remove(&block);
+                continue;
+            }
+            damage.is_fetched = true;
+            let sources = self.membership.others_with(block);
+            self.fetch_to_mend(now, block, sources, effects);
+        }
+    }
+
+    fn fetch_to_mend(
+        &mut self,
+        now: Instant,
+        block: BlockId,
+        sources: Sources,
+        effects: &mut Vec<Effect>,
+    ) {
+        let ticket = self.works.begin(Pending::Mend { block });
+        let version = self.membership.version();
+        let failed =
+            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
+        if let Some(failed) = failed {
+            self.works.end(ticket);
+            self.mend_failed(now, block, failed.error);
+        }
+    }
+
+    /// Stores the replacement for a damaged block that another node sent.
+    pub(in crate::logic) fn mend_came(
+        &mut self,
+        ticket: Ticket,
+        block: BlockId,
+        rest: Sources,
+        (kind, content): (BlockKind, &[u8]),
+        effects: &mut Vec<Effect>,
+    ) {
+        self.works.end(ticket);
+        let Some(damage) = self.mends.damaged.get(&block) else { return };
+        // A touch that raised the stamp may have been lost together with the block.
+        let stamp = damage.stamp.max(self.sweep.round());
+        let replica_count = self.wanted_replicas(damage.replica_count);
+        let ticket = self.works.begin(Pending::MendPut { block, rest });
+        let content = content.to_vec();
+        effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
+    }
+
+    /// Handles the result of storing a replacement. Tries the next node if it was damaged too.
+    pub(in crate::logic) fn mend_stored(
+        &mut self,
+        now: Instant,
+        block: BlockId,
+        rest: Sources,
+        result: Result<Stored, PutError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        match result {
+            Ok(_) => {
+                tracing::info!(%block, "a damaged block is mended");
+                self.mends.damaged.remove(&block);
+                self.mends.mended_count += 1;
+                self.expectations.settle(block);
+                self.membership.report_soon(now);
+            }
+            Err(PutError::WrongDigest | PutError::TooLarge) => {
+                self.fetch_to_mend(now, block, rest, effects);
+            }
+            Err(PutError::DiskFull | PutError::Failed) => {
+                self.mend_failed(now, block, FetchError::Unavailable);
+            }
+        }
+    }
+
+    /// Schedules a retry of a failed repair.
+    pub(in crate::logic) fn mend_failed(
+        &mut self,
+        now: Instant,
+        block: BlockId,
+        error: FetchError,
+    ) {
+        let Some(damage) = self.mends.damaged.get_mut(&block) else { return };
+        if error == FetchError::NotFound {
+            tracing::error!(%block, "a block is damaged here and no other node has it");
+        }
+        damage.is_fetched = false;
+        damage.due = now + damage.pause;
+        damage.pause = Duration(damage.pause.times(2).0.min(LONGEST_PAUSE.0));
+    }
+}

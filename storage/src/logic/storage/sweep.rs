@@ -1,0 +1,65 @@
+//! Reads the pages of a live set, from the disk or from other nodes.
+
+use proto::ids::BlockId;
+use proto::time::Instant;
+
+use super::Storage;
+use crate::logic::effects::Sifted;
+use crate::logic::sweep::{REST, Step};
+use crate::logic::works::Pending;
+use crate::logic::{Effect, Ticket};
+
+impl Storage {
+    /// Suspends garbage collection for a few rounds. Call this if recovery skipped damaged records,
+    /// which may have held stamps.
+    pub fn distrust_stamps(&mut self) {
+        self.sweep.distrusts_stamps = true;
+    }
+
+    /// Handles the result of reading or verifying a live set page. On failure, fetches the page
+    /// from other nodes.
+    pub(in crate::logic) fn page_read(
+        &mut self,
+        now: Instant,
+        (ticket, block): (Ticket, BlockId),
+        is_there: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if is_there {
+            self.works.end(ticket);
+            return self.sweep.page_came(ticket, &mut self.works, effects);
+        }
+        let sources = self.membership.others_with(block);
+        let version = self.membership.version();
+        let failed =
+            self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
+        self.fetched(now, failed, effects);
+    }
+
+    /// Schedules a retry for a page that no node could provide.
+    pub(in crate::logic) fn page_failed(&mut self, now: Instant, ticket: Ticket) {
+        self.works.end(ticket);
+        if self.sweep.step == Step::Reads(ticket) {
+            self.sweep.step = Step::Rests(now + REST);
+        }
+    }
+
+    /// Handles the result of searching a page.
+    pub(in crate::logic) fn sifted(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        found: Option<Sifted>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(Pending::Sift { page }) = self.works.end(ticket) else {
+            panic!("the edge searched what nobody asked for");
+        };
+        self.sweep.sifted(now, (page, ticket), found, &mut self.works, effects);
+    }
+
+    /// Takes the alert for operators that is raised when the node withholds a mass deletion.
+    pub fn take_alert(&mut self) -> Option<String> {
+        self.sweep.brake.take_alert()
+    }
+}

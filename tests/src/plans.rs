@@ -1,0 +1,159 @@
+//! The work and the settings that a seed draws for the simulated processes.
+
+use client::logic::files::FilePlanner;
+use client::logic::jobs::{Change, RingOrder, Submission};
+use fastrand::Rng;
+use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
+use proto::ids::{FileId, JobId};
+use proto::status::RingAction;
+use proto::time::Duration;
+
+use crate::planted::Planted;
+use crate::process::id::node_id;
+
+/// A job that a client will submit.
+#[derive(Clone, Debug)]
+pub(crate) struct JobPlan {
+    /// The job's UUID, which stays the same across restarts.
+    pub(crate) job: JobId,
+    /// The delay between the client's start and the submission.
+    pub(crate) after: Duration,
+    /// The behaviour of the tasks.
+    pub(crate) noop: Noop,
+    /// The number of retries of a failed task.
+    pub(crate) retries: u32,
+    /// The number of tasks.
+    pub(crate) task_count: u64,
+    /// The delay between the job's acceptance and its cancellation, if any.
+    pub(crate) cancel_after: Option<Duration>,
+    /// Other changes, each with its delay after acceptance. Every hold is followed by a release.
+    pub(crate) changes: Vec<(Duration, Change)>,
+    /// True if the client has the job forgotten after reading its results.
+    pub(crate) is_forgotten: bool,
+    /// The number of GPUs per task.
+    pub(crate) gpus: u64,
+    /// True if the tasks lend their slots, as calls do that wait for other calls.
+    pub(crate) lends: bool,
+    /// A job of the same client that must end before this one starts.
+    pub(crate) awaits: Option<JobId>,
+    /// The maximum number of tasks that may run at once.
+    pub(crate) at_most: Option<u64>,
+}
+
+impl JobPlan {
+    /// Creates a plan that only submits the job.
+    pub(crate) fn new(job: JobId, after: Duration, noop: Noop, task_count: u64) -> JobPlan {
+        JobPlan {
+            job,
+            after,
+            noop,
+            retries: 0,
+            task_count,
+            cancel_after: None,
+            changes: Vec::new(),
+            is_forgotten: false,
+            gpus: 0,
+            lends: false,
+            awaits: None,
+            at_most: None,
+        }
+    }
+
+    pub(crate) fn submission(&self) -> Submission {
+        let description = JobDescription {
+            retries: self.retries,
+            // Faults may kill workers any number of times.
+            max_crashes: 1_000,
+            resources: (self.gpus > 0).then(|| ("gpu".to_owned(), self.gpus)).into_iter().collect(),
+            environment: self.lends.then(|| ("LENDS".into(), String::new())).into_iter().collect(),
+            ..JobDescription::new(Runtime::Noop(self.noop))
+        };
+        let mut options = Options::default();
+        options.after.extend(self.awaits.map(|job| After { job, is_any_end: true }));
+        options.at_most.extend(self.at_most.map(|count| (String::new(), count)));
+        let short = "a noop description is short";
+        let plain = Submission::new(self.job, &description, self.task_count, Vec::new());
+        let description = FullDescription::new(description, &options).encode().expect(short);
+        Submission { description, ..plain.expect(short) }
+    }
+
+    /// Returns the plan as altered by an injected bug.
+    pub(crate) fn mistaken(&self, planted: Option<Planted>) -> JobPlan {
+        JobPlan {
+            awaits: self.awaits.filter(|_| planted != Some(Planted::LostDependency)),
+            at_most: self.at_most.map(|it| it + u64::from(planted == Some(Planted::LooseLimit))),
+            ..self.clone()
+        }
+    }
+}
+
+/// A file that a client will store.
+#[derive(Clone, Debug)]
+pub(crate) struct FileWish {
+    /// The delay between the client's start and the upload.
+    pub(crate) after: Duration,
+    /// The seed of the content.
+    pub(crate) seed: u64,
+    /// The length in bytes.
+    pub(crate) length: usize,
+}
+
+impl FileWish {
+    pub(crate) fn content(&self) -> Vec<u8> {
+        let mut content = vec![0; self.length];
+        Rng::with_seed(self.seed).fill(&mut content);
+        content
+    }
+
+    /// Returns the file's UUID and content.
+    pub(crate) fn named(&self) -> (FileId, Vec<u8>) {
+        let content = self.content();
+        (FilePlanner::plan(&content).expect("the files of a run are short").file, content)
+    }
+}
+
+/// A ring change to request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Order {
+    /// The delay after the client's start.
+    pub(crate) after: Duration,
+    /// The kind of change.
+    pub(crate) action: RingAction,
+    /// The index of the storage node, whose ID is that of its first disk. `None` means all nodes.
+    pub(crate) place: Option<usize>,
+    /// True if the change may start while an earlier one is in progress.
+    pub(crate) is_forced: bool,
+}
+
+impl Order {
+    /// Converts the change to the client library's type.
+    pub(crate) fn wish(&self) -> RingOrder {
+        let node = self.place.map(|place| node_id(b's', place, 0));
+        RingOrder { is_forced: self.is_forced, ..RingOrder::new(self.action, node) }
+    }
+}
+
+/// The workload of a client.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    /// The maximum number of pending requests.
+    pub(crate) window: u64,
+    /// The mean pause between two requests.
+    pub(crate) pause: Duration,
+    /// The largest amount to transfer.
+    pub(crate) largest: u64,
+}
+
+/// The consensus settings of a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tuning {
+    /// The size of each log file, in bytes.
+    pub(crate) log_file_bytes: u32,
+    /// The bytes of log entries after which a snapshot is taken.
+    pub(crate) snapshot_after: usize,
+    /// The bytes of log entries kept from before a snapshot.
+    pub(crate) trailing: usize,
+}
+
+/// The prefix of the keys.
+pub(crate) const KEYS: &[u8] = b"number/";

@@ -1,0 +1,194 @@
+//! The events that a simulated process receives, and its requests to the world.
+
+use std::ops::Range;
+
+use client::logic::answers::JobSummary;
+use master::logic::cluster::Cluster;
+use proto::ids::{BlockId, FileId, JobId, NodeId};
+
+use super::storage_jobs;
+use crate::bank::{Answer, Transfer};
+use crate::checkers::Violation;
+use crate::checkers::deals::Deal;
+use crate::checkers::history::Applied;
+use crate::network::Source;
+use crate::report::Happening;
+
+/// The length of one of a process's queues and its stated bound.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Queue {
+    /// A description of the queue's content.
+    pub(crate) name: &'static str,
+    /// The current length.
+    pub(crate) length: usize,
+    /// The maximum allowed length.
+    pub(crate) bound: usize,
+}
+
+/// An event that the world delivers to a process.
+pub(crate) enum Event<'a> {
+    /// The process's deadline has passed.
+    Tick,
+    /// A frame arrived.
+    Arrived {
+        /// The sender.
+        source: Source,
+        /// The bytes of the frame.
+        frame: &'a [u8],
+    },
+    /// The disk thread has finished a batch of jobs.
+    Worked(Done),
+    /// The workload is ending: clients should finish their work and start no more.
+    Finish,
+}
+
+/// A request from a process to the world.
+#[derive(Debug)]
+pub(crate) enum Request {
+    /// Open a link's socket.
+    Open { link: u32, generation: u64, routing_id: Vec<u8>, address: String },
+    /// Close a link's socket.
+    Close { link: u32, last_frames: Vec<Vec<u8>> },
+    /// Hand a job to the disk thread.
+    Work(Job),
+    /// Pass an observation to the checkers.
+    Note(Note),
+    /// The process exits with an error.
+    GiveUp {
+        /// The error message.
+        reason: String,
+        /// True if a disk error is the cause.
+        is_disk: bool,
+    },
+}
+
+/// An observation for the checkers.
+#[derive(Debug)]
+pub(crate) enum Note {
+    /// A member applied an entry.
+    Applied(Applied),
+    /// A member restored its state from a snapshot.
+    Restored {
+        /// The log index of the snapshot.
+        index: u64,
+        /// The digest of the state.
+        state: u64,
+    },
+    /// A member became the leader.
+    Leads {
+        /// The term that it leads.
+        term: u64,
+    },
+    /// A member sees a complete configuration in which all members are voters.
+    Votes,
+    /// A client sends a request for the first time.
+    Sent(Transfer),
+    /// A client received a reply.
+    Acknowledged {
+        /// The request.
+        transfer: Transfer,
+        /// The reply.
+        answer: Answer,
+    },
+    /// A client requests the sum of all accounts.
+    AuditSent {
+        /// The client.
+        client: u64,
+    },
+    /// A client received the sum.
+    Audited {
+        /// The client.
+        client: u64,
+        /// The log index of the newest command included in the sum.
+        index: u64,
+        /// The sum.
+        sum: u64,
+    },
+    /// A master has applied more of the log.
+    State(Box<Cluster>),
+    /// A submission was acknowledged to a client.
+    Accepted {
+        /// The job.
+        job: JobId,
+        /// The log index of the job's entry.
+        index: u64,
+    },
+    /// A client received a job's status.
+    Told {
+        /// The client's node ID, which changes with each restart.
+        client: NodeId,
+        /// The status.
+        summary: Box<JobSummary>,
+    },
+    /// A file was acknowledged to a client as stored.
+    Stored {
+        /// The file.
+        file: FileId,
+        /// All of its blocks.
+        blocks: Vec<BlockId>,
+    },
+    /// The process detected a violation.
+    Broken(Violation),
+    /// A stored file was not found, or could not be read after all faults had ended.
+    Unreadable {
+        /// The file.
+        file: FileId,
+        /// The error that the client received.
+        why: String,
+    },
+    /// A client requests a file from a single storage node.
+    Asked {
+        /// The file.
+        file: FileId,
+    },
+    /// The storage node replied that there is no such file.
+    NotFound {
+        /// The file.
+        file: FileId,
+    },
+    /// A master's state names new segments.
+    Segments(Vec<FileId>),
+    /// A balancer dispatches tasks.
+    Dealt(Deal),
+    /// A worker starts tasks.
+    Begins {
+        /// Their job.
+        job: JobId,
+        /// The tasks.
+        tasks: Range<u64>,
+        /// The attempt.
+        attempt: u64,
+    },
+    /// An increment of a counter in the report.
+    Count(Happening, u64),
+}
+
+/// A job of a disk thread.
+#[derive(Debug)]
+pub(crate) enum Job {
+    /// A job of a bank member.
+    Member(consensus::Job<crate::bank::Bank>),
+    /// A job of a master.
+    Master(Box<consensus::Job<::master::logic::cluster::Cluster>>),
+    /// A job of a storage node.
+    Storage(storage_jobs::StorageJob),
+}
+
+impl Job {
+    /// Returns the blocks that the job deletes from a storage node.
+    pub(crate) fn deleted(&self) -> Vec<BlockId> {
+        match self {
+            Job::Storage(job) => job.deleted(),
+            Job::Member(_) | Job::Master(_) => Vec::new(),
+        }
+    }
+}
+
+/// The results of one batch of a disk thread.
+#[derive(Debug)]
+pub(crate) enum Done {
+    /// The results for a bank member or a master.
+    Member(Vec<consensus::Done>),
+    /// The results for a storage node.
+    Storage(storage_jobs::StorageDone),
+}

@@ -1,0 +1,187 @@
+//! Describes a simulated process, so that it can be started again after a crash.
+
+use std::collections::BTreeSet;
+
+use node::logic::network::NetworkLimits;
+use proto::ids::{ClusterId, FileId};
+use proto::time::{Duration, Instant};
+use storage::logic::StorageLimits;
+
+use crate::disk::SimFiles;
+use crate::plans::{FileWish, JobPlan, Order, Plan, Tuning};
+use crate::planted::Planted;
+
+/// The parameters with which a process is started and restarted.
+#[derive(Clone, Debug)]
+pub(crate) enum Recipe {
+    /// A member of the replicated bank.
+    Member {
+        /// The zero-based index among the members.
+        place: usize,
+    },
+    /// A client of the bank.
+    Client {
+        /// The zero-based index among the bank's clients.
+        place: usize,
+        /// The client's workload.
+        plan: Plan,
+    },
+    /// A master.
+    Master {
+        /// The zero-based index among the masters.
+        place: usize,
+    },
+    /// A balancer.
+    Balancer {
+        /// The zero-based index among the balancers.
+        place: usize,
+    },
+    /// A worker.
+    Worker {
+        /// The zero-based index among the workers.
+        place: usize,
+        /// The number of tasks that the worker runs at once.
+        slot_count: u32,
+        /// True if the worker is faulty, so that every task fails on it.
+        is_ill: bool,
+    },
+    /// A storage node.
+    Storage {
+        /// The zero-based index among the storage nodes.
+        place: usize,
+        /// The time of the first start.
+        after: Duration,
+    },
+    /// A client that changes the ring of storage nodes.
+    RingClient {
+        /// The zero-based index among the ring clients.
+        place: usize,
+        /// The ring changes to request, in order.
+        orders: Vec<Order>,
+    },
+    /// A client that submits jobs and waits for them.
+    JobClient {
+        /// The zero-based index among the job clients.
+        place: usize,
+        /// The jobs to submit.
+        jobs: Vec<JobPlan>,
+        /// True if the client also sends the masters the requests that its jobs do not need.
+        is_curious: bool,
+    },
+    /// A client that stores and reads files.
+    FileClient {
+        /// The zero-based index among the file clients.
+        place: usize,
+        /// The files to store.
+        files: Vec<FileWish>,
+    },
+    /// A client that repeatedly writes one key.
+    KeyClient {
+        /// The zero-based index among the key clients.
+        place: usize,
+        /// The delay before the first write.
+        after: Duration,
+        /// The pause between two writes.
+        pause: Duration,
+        /// The number of writes.
+        count: u64,
+        /// The number of segments that triggers a merge, which the client sets first. 0 keeps the
+        /// default.
+        fold_at: u64,
+    },
+    /// A client that reads the same files without the client library.
+    ForeignClient {
+        /// The zero-based index among the clients of this kind.
+        place: usize,
+        /// The files that another client stores.
+        files: Vec<FileWish>,
+        /// The number of storage nodes.
+        node_count: usize,
+    },
+}
+
+impl Recipe {
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Recipe::Member { place } | Recipe::Master { place } => format!("m{}", place + 1),
+            Recipe::Client { place, .. } | Recipe::JobClient { place, .. } => {
+                format!("c{}", place + 1)
+            }
+            Recipe::FileClient { place, .. } => format!("f{}", place + 1),
+            Recipe::KeyClient { place, .. } => format!("k{}", place + 1),
+            Recipe::ForeignClient { place, .. } => format!("x{}", place + 1),
+            Recipe::Balancer { place } => format!("b{}", place + 1),
+            Recipe::Worker { place, .. } => format!("w{}", place + 1),
+            Recipe::Storage { place, .. } => format!("s{}", place + 1),
+            Recipe::RingClient { place, .. } => format!("r{}", place + 1),
+        }
+    }
+
+    /// Returns the address on which the process listens, or "" if it does not listen.
+    pub(crate) fn address(&self) -> String {
+        match self {
+            Recipe::Client { .. }
+            | Recipe::JobClient { .. }
+            | Recipe::FileClient { .. }
+            | Recipe::KeyClient { .. }
+            | Recipe::RingClient { .. }
+            | Recipe::ForeignClient { .. } => String::new(),
+            _ => format!("sim://{}", self.name()),
+        }
+    }
+
+    /// Returns true if the guarantees of the process depend on its disk.
+    pub(crate) fn has_disk(&self) -> bool {
+        matches!(self, Recipe::Member { .. } | Recipe::Master { .. } | Recipe::Storage { .. })
+    }
+}
+
+/// Returns the address of the storage node with index `place`.
+pub(crate) fn storage_address(place: usize) -> String {
+    Recipe::Storage { place, after: Duration::ZERO }.address()
+}
+
+/// The environment of a starting process.
+pub(crate) struct Start<'a> {
+    /// The time on the process's own clock.
+    pub(crate) now: Instant,
+    /// The machine's disk.
+    pub(crate) files: &'a SimFiles,
+    /// The number of starts, including this one.
+    pub(crate) life: u64,
+    /// The seed of the process's random number generator.
+    pub(crate) seed: u64,
+    /// The number of members in the cluster.
+    pub(crate) member_count: usize,
+    /// The limits of the process's connections.
+    pub(crate) limits: NetworkLimits,
+    /// The consensus settings of the members.
+    pub(crate) tuning: Tuning,
+    /// True if an earlier process on this machine created the data folder.
+    pub(crate) has_folder: bool,
+    /// True if the process bootstraps the cluster when it has no data folder.
+    pub(crate) is_founder: bool,
+    /// The number of disks that the machine lost before this one.
+    pub(crate) disk: u64,
+    /// The limits of a storage node.
+    pub(crate) storage: StorageLimits,
+    /// How long masters wait for an unresponsive ring member.
+    pub(crate) grace: Duration,
+    /// The files that were acknowledged to a client.
+    pub(crate) stored_files: &'a BTreeSet<FileId>,
+    /// The injected bug, if any.
+    pub(crate) planted: Option<Planted>,
+}
+
+/// The cluster that all processes of a run belong to.
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x5e1f);
+
+/// Returns the addresses of `count` masters.
+pub(crate) fn masters(count: usize) -> Vec<String> {
+    (0..count).map(|place| Recipe::Master { place }.address()).collect()
+}
+
+/// Returns the cluster ID stored in the data folder, or zero if the folder is new.
+pub(crate) fn cluster_of(start: &Start<'_>) -> ClusterId {
+    if start.has_folder { CLUSTER } else { ClusterId(0) }
+}

@@ -1,0 +1,87 @@
+//! The inputs that all tasks of a job share.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::{Client, Lineage};
+use proto::description::{Input, InputSource, ResultsInput, Retry};
+use proto::ids::FileId;
+
+use super::error::Missing;
+use super::lines::LineReader;
+use crate::logic::job::JobSpec;
+use crate::runtime::Cancel;
+
+/// The prepared data that all tasks of a job share.
+#[derive(Debug)]
+pub(crate) struct View {
+    /// The job, merged with its stored description if it has one.
+    pub(crate) spec: JobSpec,
+    /// The folder that all tasks see as `$REMUDA_INPUTS`.
+    pub(crate) inputs: PathBuf,
+    /// The trees that per-task inputs come from.
+    pub(super) trees: Trees,
+    /// The path of the program, if the job supplies it.
+    pub(crate) program: Option<PathBuf>,
+    pub(super) lines: Option<LineReader>,
+    /// The inputs that are outputs of other jobs.
+    pub(crate) results: Vec<Results>,
+}
+
+impl View {
+    /// Returns the names of the inputs in the folder `inputs`.
+    pub(crate) fn common_names(&self) -> Vec<String> {
+        let named = self.spec.description.inputs.iter().filter(|input| input.entry.is_empty());
+        let unnamed = unnamed(&self.spec).into_iter().map(|file| file.to_string());
+        named.map(|input| input.name.clone()).chain(unnamed).collect()
+    }
+
+    /// Returns the path of a task's entry of a per-task input. Unless the tree is mounted, fetches
+    /// the entry to `at`, which must not exist yet.
+    pub(crate) fn entry(
+        &self,
+        input: &Input,
+        path: &[u8],
+        at: PathBuf,
+        cancel: &Cancel,
+    ) -> Result<PathBuf, Missing> {
+        self.trees.entry(input, path, at, cancel)
+    }
+}
+
+/// The location of a job's trees.
+#[derive(Debug)]
+pub(super) enum Trees {
+    /// Mounted in this folder, each under the name of its input.
+    Shown(PathBuf),
+    /// Only in storage.
+    Stored(Arc<Client>),
+}
+
+/// An input that consists of the outputs of another job.
+#[derive(Debug)]
+pub(crate) struct Results {
+    pub(super) input: ResultsInput,
+    pub(super) client: Arc<Client>,
+    pub(super) lineage: Lineage,
+    /// The local path, if all tasks share the input.
+    pub(super) shared: Option<PathBuf>,
+    /// The task indices selected for the reading job, or for its original if it is a retry.
+    pub(super) chosen: Option<Retry>,
+}
+
+/// Returns the input files that a dispatch lists but the description does not name. A dispatch
+/// lists all input files, for locality.
+pub(super) fn unnamed(spec: &JobSpec) -> BTreeSet<FileId> {
+    let inputs = spec.description.inputs.iter();
+    let named: BTreeSet<FileId> = inputs
+        .filter_map(|input| match &input.source {
+            InputSource::File { file, .. } => Some(*file),
+            InputSource::Tree { tree, .. } => Some(*tree),
+            InputSource::Name(_) => None,
+        })
+        .collect();
+    let listed = spec.input_files.iter().copied();
+    listed.filter(|file| !file.is_nil() && !named.contains(file)).collect()
+}

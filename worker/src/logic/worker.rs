@@ -1,0 +1,632 @@
+//! The worker's state machine: its events, its effects and its timers.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use client::logic::rings::read_ring;
+use fastrand::Rng;
+use node::logic::masters::Masters;
+use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer};
+use proto::ids::{ClusterId, Epoch, Incarnation, JobId, MachineId, NodeId, RequestId, TaskIndex};
+use proto::messages::node::{NodeRegistered, RingReply};
+use proto::messages::session::ErrorReply;
+use proto::messages::task::{
+    TaskRecall, TaskRun, WorkerHeartbeatReply, WorkerRequest, WorkerStatusReply,
+};
+use proto::record::{Message, Record, RecordError};
+use proto::segment::Output;
+use proto::status::{Cause, TaskState};
+use proto::time::{Duration, Instant};
+use proto::wire::items_of;
+
+use super::accounting::Accounting;
+use super::balancers::{Balancers, Heartbeat, Membership};
+use super::capacity;
+use super::capacity::{Capacity, DeviceVariables, Offer};
+use super::held::Held;
+use super::job::JobSpec;
+use super::packing::{OUTPUT_BYTES, Packing};
+use super::results::{RESULT_BYTES, Results};
+use super::storing::Storing;
+
+/// The link to a master.
+pub(super) const MASTER_LINK: Link = Link(0);
+
+/// The maximum number of runs that a worker holds. It keeps a heartbeat below a megabyte.
+pub(super) const HELD_RUNS: usize = 20_000;
+
+/// The maximum number of jobs whose averages are kept.
+pub(super) const MEANS: usize = 20_000;
+
+/// How long a stopping worker tries to deliver its results after its last task has ended.
+pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The fixed parameters of a worker.
+#[derive(Clone, Debug)]
+pub struct Setting {
+    /// The worker's UUID.
+    pub node: NodeId,
+    /// The number of times that the worker was started with its data folder.
+    pub incarnation: Incarnation,
+    /// The cluster that the data folder belongs to; nil before the first contact.
+    pub cluster: ClusterId,
+    /// The addresses of the masters.
+    pub masters: Vec<String>,
+    /// The address that the worker listens on.
+    pub address: String,
+    /// The address that telemetry is published on, or empty.
+    pub telemetry_address: String,
+    /// The failure zone.
+    pub zone: String,
+    /// The machine that the worker runs on; nil if unknown.
+    pub machine: MachineId,
+    /// The number of tasks that run at a time.
+    pub slot_count: u32,
+    /// The thousandths of a CPU that all tasks together may use.
+    pub cpu_milli: u64,
+    /// The bytes of memory that all tasks together may use.
+    pub memory_bytes: u64,
+    /// The named resources.
+    pub offer: Offer,
+}
+
+/// The result of one execution of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskEnd {
+    /// The slot that executed the task.
+    pub slot: u32,
+    /// The task.
+    pub task: TaskIndex,
+    /// Done, failed or lost; or returned, if this worker cannot see the folder of `--in-place`.
+    pub state: TaskState,
+    /// The exit code, or the negated signal number if a signal ended the task.
+    pub exit_code: i32,
+    /// The reason, if the state alone does not explain it.
+    pub cause: Cause,
+    /// The start time, in microseconds since 1970.
+    pub start_unix_us: u64,
+    /// The run time.
+    pub wall: Duration,
+    /// The CPU time used.
+    pub cpu: Duration,
+    /// The peak resident memory, in bytes.
+    pub peak_memory_bytes: u64,
+    /// The outputs: either packed, within the limits for one task, or already durable in storage.
+    pub outputs: Vec<Output>,
+    /// The lowest stamp of the durable outputs; `u64::MAX` if there are none.
+    pub stored_round: u64,
+}
+
+/// An attempt that was running when an earlier incarnation of this worker died.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CrashedTask {
+    /// The job.
+    pub job: JobId,
+    /// The task.
+    pub task: TaskIndex,
+    /// The attempt.
+    pub attempt: u64,
+}
+
+/// An input to the state machine.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// A network event.
+    Network(NetworkEvent<'a>),
+    /// Tasks have ended. The tasks of each slot are in index order.
+    Ended {
+        /// The results of the tasks.
+        ends: Vec<TaskEnd>,
+        /// The cancelled slots that will not start their remaining tasks.
+        given_up: Vec<u32>,
+    },
+    /// A task is running much longer than its predecessors, so the rest of its piece was taken back
+    /// from the slot.
+    TakenBack {
+        /// The slot, which continues the long task.
+        slot: u32,
+        /// The tasks that were taken back.
+        tasks: Range<u64>,
+    },
+    /// A task has started or stopped waiting for other tasks, which may use its slot in the
+    /// meantime.
+    Lent {
+        /// The task's slot.
+        slot: u32,
+        /// True while the task waits.
+        is_lent: bool,
+    },
+    /// The worker has found out which tasks were running when earlier incarnations died.
+    Crashed {
+        /// The tasks, in any order.
+        tasks: Vec<CrashedTask>,
+    },
+    /// The disk became too full to start tasks, or has room again.
+    Room {
+        /// True if the disk is too full.
+        is_short: bool,
+    },
+    /// The worker has a scheduled stop.
+    Leaves {
+        /// The time of the stop.
+        at: Instant,
+    },
+    /// A deadline has passed.
+    Tick,
+    /// The operator stops the worker. Unstarted tasks are returned, and running tasks are lost.
+    Stop,
+}
+
+/// An action for the I/O code to perform.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect {
+    /// A network action.
+    Network(NetworkEffect),
+    /// Execute tasks in a slot, one after the other.
+    Start {
+        /// The slot.
+        slot: u32,
+        /// The job.
+        spec: Arc<JobSpec>,
+        /// The tasks that were taken back.
+        tasks: Range<u64>,
+        /// The attempt.
+        attempt: u64,
+        /// The environment variables that name the tasks' devices.
+        devices: DeviceVariables,
+    },
+    /// Stop the task in a slot, report it as lost, and skip the slot's remaining tasks.
+    Cancel {
+        /// The slot.
+        slot: u32,
+    },
+    /// Record that the data folder belongs to this cluster.
+    Join {
+        /// The cluster.
+        cluster: ClusterId,
+    },
+    /// Log a one-sentence warning for the operator.
+    Warn(String),
+}
+
+/// The moving averages over a job's tasks, which predict its next task.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Means {
+    /// The run time in microseconds.
+    pub(super) wall_us: f64,
+    /// The bytes that the outputs take in a segment.
+    pub(super) output_bytes: f64,
+    /// The time when the job's first task ended here.
+    pub(super) since: Instant,
+}
+
+/// The state of a worker.
+#[derive(Debug)]
+pub struct Worker {
+    pub(super) setting: Setting,
+    pub(super) masters: Masters,
+    /// The time of the next registration, or the timeout of the pending one.
+    pub(super) register_due: Instant,
+    pub(super) is_register_pending: bool,
+    pub(super) membership: Membership,
+    pub(super) balancers: Balancers,
+    pub(super) held: Held,
+    pub(super) capacity: Capacity,
+    /// The averages of each job.
+    pub(super) means: BTreeMap<JobId, Means>,
+    pub(super) results: Results,
+    /// The timeout of the frame in flight; `None` if a frame is yet to be sent.
+    pub(super) frame_due: Option<Instant>,
+    /// The earliest time to resend the frame to a busy master.
+    pub(super) frame_not_before: Option<Instant>,
+    /// The time since which no task has been running or waiting.
+    pub(super) idle_since: Option<Instant>,
+    /// The time when the last frame was built.
+    pub(super) last_frame: Option<Instant>,
+    pub(super) accounting: Accounting,
+    pub(super) packing: Packing,
+    pub(super) storing: Storing,
+    /// The finished tasks not yet reported to the balancers, by job, with their total run time.
+    pub(super) freed: BTreeMap<JobId, (u64, Vec<TaskRun>)>,
+    /// The deadline for reporting `freed`; `None` if it is empty.
+    pub(super) free_due: Option<Instant>,
+    /// The value of `refusing` that the balancers last got.
+    told_refusing: u8,
+    last_request: RequestId,
+    /// The text of the last refusal from a master.
+    pub(super) last_refusal: Option<String>,
+    /// True if the disk is too full to start tasks.
+    pub(super) is_short_of_room: bool,
+    /// The number of tasks that have ended here.
+    pub(super) ended_count: u64,
+    /// The time when a stopping worker gives up delivering its results.
+    pub(super) stop_at: Option<Instant>,
+    /// The time of the scheduled stop.
+    leaves_at: Option<Instant>,
+}
+
+impl Worker {
+    /// Creates an unconnected worker. `random` adds jitter to its retries.
+    #[must_use]
+    pub fn new(setting: Setting, random: Rng) -> Worker {
+        let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
+        let Setting { slot_count, cpu_milli, memory_bytes, .. } = setting;
+        let capacity = Capacity::new(slot_count, cpu_milli, memory_bytes, setting.offer.clone());
+        Worker {
+            setting,
+            masters,
+            register_due: Instant(0),
+            is_register_pending: false,
+            membership: Membership::default(),
+            balancers: Balancers::default(),
+            held: Held::default(),
+            capacity,
+            means: BTreeMap::new(),
+            results: Results::default(),
+            frame_due: None,
+            frame_not_before: None,
+            idle_since: None,
+            last_frame: None,
+            accounting: Accounting::default(),
+            packing: Packing::default(),
+            storing: Storing::new(),
+            freed: BTreeMap::new(),
+            free_due: None,
+            told_refusing: 0,
+            last_request: RequestId(0),
+            last_refusal: None,
+            is_short_of_room: false,
+            ended_count: 0,
+            stop_at: None,
+            leaves_at: None,
+        }
+    }
+
+    /// Handles one event and appends the resulting effects.
+    ///
+    /// A balancer gets completions first, then settled runs, then the inventory. That way no
+    /// message shows an older state than the one before it.
+    pub fn handle(&mut self, now: Instant, event: Event<'_>, effects: &mut Vec<Effect>) {
+        let mut network = Vec::new();
+        if matches!(event, Event::Network(_)) {
+            // The event may cause messages to balancers, and earlier completions must precede them.
+            self.tell_freed(&mut network);
+        }
+        match event {
+            Event::Network(event) => self.on_network(now, event, effects, &mut network),
+            Event::Ended { ends, given_up } => {
+                ends.into_iter().for_each(|end| self.on_end(now, end));
+                given_up.iter().for_each(|&slot| self.on_given_up(slot, &mut network));
+            }
+            Event::TakenBack { slot, tasks } => self.on_taken_back(slot, tasks, &mut network),
+            Event::Lent { slot, is_lent } => self.on_lent(now, slot, is_lent, &mut network),
+            Event::Crashed { tasks } => tasks.into_iter().for_each(|task| self.on_crash(task)),
+            Event::Room { is_short } => self.on_room(is_short, effects, &mut network),
+            Event::Leaves { at } => self.leaves_at = Some(at),
+            Event::Tick => {}
+            Event::Stop => self.stop(now, effects, &mut network),
+        }
+        if !self.capacity.is_busy() {
+            self.stop_at = self.stop_at.map(|at| at.min(now + STOP_PATIENCE));
+        }
+        self.tell_or_gather_freed(now, &mut network);
+        self.tick_masters(now, &mut network);
+        self.store_segments(now, effects, &mut network);
+        // After `store_segments`, which frees memory for more outputs.
+        self.start_tasks(effects);
+        let next = self.held.next().filter(|_| self.free_slot_count() > 0 && !self.is_full());
+        if next.is_some_and(|run| self.capacity.needs_lenders_resource(&run.spec.description)) {
+            // The tasks that the lender waits for must not queue behind this one.
+            self.return_waiting(&mut network);
+        }
+        self.send_frame(now, &mut network);
+        self.tick_balancers(now, &mut network);
+        effects.extend(network.into_iter().map(Effect::Network));
+    }
+
+    /// Returns the time at which to call [`Worker::handle`] with [`Event::Tick`] if nothing else
+    /// happens.
+    #[must_use]
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        let has_master = self.masters.is_connected();
+        let register = has_master.then_some(self.register_due);
+        let pause = self.frame_pause(now).filter(|_| !self.results.is_empty());
+        let frame = self.frame_not_before.or(self.frame_due).or(pause);
+        let balancers = self.balancers.next_deadline().filter(|_| self.membership.assignment != 0);
+        let storing = self.storing.next_deadline(now, has_master);
+        let segments =
+            [self.accounting.next_deadline(), self.packing.next_deadline(self.idle_since), storing];
+        let stop_at = self.stop_at.filter(|&stop_at| stop_at > now);
+        let masters = self.masters.next_deadline();
+        let all = [masters, register, frame, balancers, stop_at, self.free_due];
+        all.into_iter().chain(segments).flatten().min()
+    }
+
+    /// Returns true if a stopping worker has delivered everything or has timed out.
+    #[must_use]
+    pub fn is_finished(&self, now: Instant) -> bool {
+        let is_delivered = self.results.is_empty()
+            && self.accounting.is_empty()
+            && self.packing.is_empty()
+            && !self.capacity.is_busy();
+        self.stop_at.is_some_and(|stop_at| is_delivered || now >= stop_at)
+    }
+
+    /// Returns the held tasks, for `explain` and telemetry.
+    #[must_use]
+    pub fn held(&self) -> &Held {
+        &self.held
+    }
+
+    /// Returns the worker's named resources.
+    #[must_use]
+    pub fn resources(&self) -> &BTreeMap<String, capacity::Resource> {
+        &self.setting.offer.resources
+    }
+
+    /// Returns the number of free slots.
+    #[must_use]
+    pub fn free_slot_count(&self) -> u32 {
+        self.capacity.free_slot_count()
+    }
+
+    /// Returns the number of tasks that have ended since startup, with any outcome.
+    #[must_use]
+    pub fn ended_count(&self) -> u64 {
+        self.ended_count
+    }
+
+    /// Returns true until the masters have acknowledged all tasks from [`Event::Crashed`].
+    #[must_use]
+    pub fn owes_evidence(&self) -> bool {
+        self.results.crash_count() > 0
+    }
+
+    /// Returns the bytes of unacknowledged outcomes, and of outputs and accounting that are not
+    /// durable yet.
+    #[must_use]
+    pub fn result_bytes(&self) -> usize {
+        let segments = self.storing.bytes();
+        self.results.bytes() + self.accounting.bytes() + self.packing.bytes() + segments
+    }
+
+    /// Returns one sentence on why the worker does not run more tasks.
+    #[must_use]
+    pub fn explain(&self) -> String {
+        if self.stop_at.is_some() {
+            return "it is stopping".into();
+        }
+        if self.membership.assignment == 0 {
+            let refusal = self.last_refusal.as_deref().map(|text| format!(": {text}"));
+            let known = self.setting.masters.join(", ");
+            let refusal = refusal.unwrap_or_default();
+            return format!("it is not registered with a master ({known}){refusal}");
+        }
+        if self.balancers.is_empty() {
+            return format!("group {} has no balancer at present", self.membership.group);
+        }
+        if self.is_short_of_room {
+            return "the disk of its data folder is full: it begins no tasks until there is room"
+                .into();
+        }
+        if self.is_refusing() {
+            let (bytes, tasks) = (self.result_bytes(), self.packing.task_count());
+            let trouble = self.storing.trouble().map(|text| format!(": {text}"));
+            let trouble = trouble.unwrap_or_default();
+            return format!(
+                "{bytes} bytes of its results are not acknowledged yet, outputs of {tasks} tasks \
+                 are not on storage{trouble}"
+            );
+        }
+        match self.held.next() {
+            None => "it was dealt nothing more".into(),
+            Some(_) if self.free_slot_count() == 0 => "all slots are busy".into(),
+            Some(run) => {
+                format!(
+                    "the next task, of job {}, waits for CPUs, memory or resources",
+                    run.spec.job
+                )
+            }
+        }
+    }
+
+    /// Checks the whole state and panics if an invariant is broken.
+    pub fn check_invariants(&self) {
+        self.held.check_invariants();
+        self.results.check_invariants();
+        self.accounting.check_invariants();
+        self.packing.check_invariants();
+        self.storing.check_invariants();
+        self.capacity.check_invariants(self.held.slots().map(|(slot, _)| slot));
+        assert_eq!(
+            self.freed.is_empty(),
+            self.free_due.is_none(),
+            "the balancers will be told what became free"
+        );
+        if !self.is_refusing() && !self.capacity.is_busy() {
+            assert!(self.held.next().is_none(), "tasks wait while every slot is free");
+        }
+    }
+
+    fn on_network(
+        &mut self,
+        now: Instant,
+        event: NetworkEvent<'_>,
+        effects: &mut Vec<Effect>,
+        network: &mut Vec<NetworkEffect>,
+    ) {
+        if self.storing.handle(now, &event, network) {
+            return;
+        }
+        match event {
+            NetworkEvent::Connected { link: MASTER_LINK, masters, cluster, .. } => {
+                self.masters.connected(now, &masters);
+                self.storing.master_changed(now);
+                self.is_register_pending = false;
+                self.register_due = now;
+                (self.frame_due, self.frame_not_before) = (None, None);
+                if self.setting.cluster.is_nil() && !cluster.is_nil() {
+                    self.setting.cluster = cluster;
+                    effects.push(Effect::Join { cluster });
+                }
+            }
+            NetworkEvent::Connected { link, .. } => self.balancers.connected(now, link),
+            NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
+            NetworkEvent::Refused { link: MASTER_LINK, text, .. } => {
+                self.last_refusal = Some(text);
+                self.masters.fail(now, network);
+            }
+            NetworkEvent::Refused { link, .. } => self.balancers.refused(now, link, network),
+            NetworkEvent::Record { sender, record } => {
+                // Unreadable records were already counted during framing. A record with malformed
+                // parts is treated as lost.
+                let Peer::Link(link) = sender.peer else { return };
+                let _ = if link == MASTER_LINK {
+                    self.on_master_record(now, &record, network)
+                } else if self.balancers.has(link) {
+                    self.on_balancer_record(now, link, &record, effects, network)
+                } else {
+                    Ok(())
+                };
+            }
+            NetworkEvent::Masters { .. }
+            | NetworkEvent::Joined { .. }
+            | NetworkEvent::Gone { .. }
+            | NetworkEvent::Overflowing { .. } => {}
+        }
+    }
+
+    fn on_master_record(
+        &mut self,
+        now: Instant,
+        record: &Record<'_>,
+        network: &mut Vec<NetworkEffect>,
+    ) -> Result<(), RecordError> {
+        if record.message_type() != ErrorReply::TYPE {
+            self.masters.answered(now);
+        }
+        match record.message_type() {
+            NodeRegistered::TYPE => {
+                let (registered, [balancers]) = record.open::<NodeRegistered, 1>()?;
+                self.on_registered(now, &registered, balancers, network);
+            }
+            WorkerStatusReply::TYPE => {
+                let (reply, [runs]) = record.open::<WorkerStatusReply, 1>()?;
+                self.on_acknowledged(now, &reply, items_of(runs).unwrap_or_default(), network);
+            }
+            RingReply::TYPE => self.storing.ring_answered(now, read_ring(record).ok(), network),
+            ErrorReply::TYPE => self.on_refused(now, record, network)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_balancer_record(
+        &mut self,
+        now: Instant,
+        link: Link,
+        record: &Record<'_>,
+        effects: &mut Vec<Effect>,
+        network: &mut Vec<NetworkEffect>,
+    ) -> Result<(), RecordError> {
+        match record.message_type() {
+            WorkerRequest::TYPE => self.on_deal(now, link, record, effects, network)?,
+            WorkerHeartbeatReply::TYPE => {
+                let (reply, [runs]) = record.open::<WorkerHeartbeatReply, 1>()?;
+                self.balancers.answered(now, link, reply.last_deal);
+                let membership = self.balancers.former(link).unwrap_or(&mut self.membership);
+                if reply.assignment != membership.assignment {
+                    // The balancer belongs to another group or does not hold the lease.
+                    return Ok(());
+                }
+                let is_news = Epoch(reply.epoch) > membership.epoch;
+                membership.epoch = membership.epoch.max(Epoch(reply.epoch));
+                if Epoch(reply.epoch) == membership.epoch {
+                    // Ignore orders from a balancer that was replaced or holds no lease.
+                    self.obey(items_of(runs).unwrap_or_default(), effects);
+                }
+                if is_news {
+                    // The next inventory is the barrier: after it, older epochs are refused.
+                    self.balancers.hurry(now);
+                }
+            }
+            TaskRecall::TYPE => {
+                let (recall, [runs]) = record.open::<TaskRecall, 1>()?;
+                let membership = self.balancers.former(link).unwrap_or(&mut self.membership);
+                if Epoch(recall.epoch) >= membership.epoch {
+                    self.give_back(link, items_of(runs).unwrap_or_default(), network);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns true if the worker currently accepts no new tasks.
+    pub(super) fn is_refusing(&self) -> bool {
+        self.stop_at.is_some()
+            || self.is_full()
+            || self.result_bytes() >= RESULT_BYTES
+            || self.held.run_count() >= HELD_RUNS
+    }
+
+    /// Returns true if the output buffer or the disk is full, so that no task may start.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_short_of_room || self.packing.bytes() >= OUTPUT_BYTES
+    }
+
+    fn on_room(
+        &mut self,
+        is_short: bool,
+        effects: &mut Vec<Effect>,
+        network: &mut Vec<NetworkEffect>,
+    ) {
+        let said = match is_short {
+            true => "the disk of the data folder is full: no tasks are begun until there is room",
+            false => "there is room on the disk of the data folder again: tasks are begun",
+        };
+        if is_short != self.is_short_of_room {
+            self.is_short_of_room = is_short;
+            effects.push(Effect::Warn(said.to_owned()));
+        }
+        if is_short {
+            // Balancers do not recall tasks that fit the worker's slots, so return them unasked.
+            self.return_waiting(network);
+        }
+    }
+
+    fn tick_balancers(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
+        if self.membership.assignment == 0 {
+            return;
+        }
+        let refusing = if self.stop_at.is_some() { 2 } else { u8::from(self.is_refusing()) };
+        if refusing != self.told_refusing {
+            self.told_refusing = refusing;
+            self.balancers.hurry(now);
+        }
+        let heartbeat = Heartbeat {
+            incarnation: self.setting.incarnation,
+            membership: self.membership,
+            slot_count: self.setting.slot_count,
+            free_slot_count: self.free_slot_count(),
+            cpu_milli: self.setting.cpu_milli,
+            memory_bytes: self.setting.memory_bytes,
+            loans: self.capacity.loans(),
+            resources: self.capacity.amounts(),
+            machine: self.setting.machine,
+            refusing,
+            left_us: self.leaves_at.map_or(0, |at| at.since(now).0.max(1)),
+        };
+        if self.balancers.next_deadline().is_some_and(|due| due <= now) {
+            // The inventory shows these completions, so they must be sent first.
+            self.tell_freed(network);
+        }
+        self.balancers.tick(now, &heartbeat, &self.held, network);
+    }
+
+    pub(super) fn next_request(&mut self) -> RequestId {
+        self.last_request = self.last_request.next();
+        self.last_request
+    }
+}

@@ -1,0 +1,72 @@
+//! The state of a warm Python interpreter. See `interpreter.rs` for its operations.
+
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use proto::ids::JobId;
+use proto::time::Instant;
+
+use super::environment::Environment;
+use crate::cgroup::Cgroup;
+use crate::inputs::{LineReader, Prepared};
+use crate::runtime::folder::TaskFolder;
+use crate::spawn::Running;
+
+/// A stored file or tree that the interpreter may read.
+#[derive(Debug)]
+pub(super) struct Shown {
+    pub(super) prepared: Prepared,
+    /// The mount's count of failed reads at the time the file was provided.
+    pub(super) failure_count: u64,
+}
+
+impl From<Prepared> for Shown {
+    fn from(prepared: Prepared) -> Shown {
+        Shown { failure_count: prepared.failure_count(), prepared }
+    }
+}
+
+/// The job that an interpreter has loaded.
+#[derive(Debug)]
+pub(super) struct Loaded {
+    pub(super) job: JobId,
+    pub(super) items: Option<Arc<LineReader>>,
+    /// The files that the job's function refers to.
+    pub(super) files: Vec<Shown>,
+}
+
+/// The folder of an interpreter, removed on drop.
+#[derive(Debug)]
+pub(super) struct Folder(pub(super) Option<TaskFolder>);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.take().map(TaskFolder::remove) {
+            tracing::warn!(%error, "cannot remove the folder of an interpreter");
+        }
+    }
+}
+
+/// An interpreter. Dropping it kills the process and its descendants, then drops the other fields.
+#[derive(Debug)]
+pub(super) struct Interpreter {
+    pub(super) running: Running,
+    pub(super) cgroup: Option<Cgroup>,
+    pub(super) folder: Folder,
+    pub(super) socket: UnixStream,
+    pub(super) incoming: Vec<u8>,
+    /// The number of bytes of `incoming` that were handled.
+    pub(super) handled: usize,
+    pub(super) outgoing: Vec<u8>,
+    /// False once the agent's end of the socket is closed.
+    pub(super) is_open: bool,
+    pub(super) process: Option<(u32, OwnedFd)>,
+    pub(super) exit_code: Option<i32>,
+    pub(super) sample_due: Instant,
+    pub(super) code: Vec<Shown>,
+    pub(super) environment: Environment,
+    pub(super) loaded: Option<Loaded>,
+    /// The files that the calls of the current batch requested.
+    pub(super) files: Vec<Shown>,
+}

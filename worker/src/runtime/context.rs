@@ -1,0 +1,75 @@
+//! The resources that all runtimes of a worker share.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::Client;
+use node::clock::Clock;
+use proto::ids::{Incarnation, NodeId};
+
+use super::calls::Pool;
+use crate::inputs::Inputs;
+use crate::running::Running;
+use crate::spawn::Spawner;
+
+/// The services that the runtimes of all slots share.
+#[derive(Clone, Debug)]
+pub struct Equipment {
+    /// The worker's clock.
+    pub clock: Clock,
+    /// The idle interpreters. They must be dropped before the fields below.
+    pub interpreters: Pool,
+    /// The folder of the worker's executable, which tasks may want to call.
+    pub programs: Option<PathBuf>,
+    /// The environment variables that describe the user of tasks.
+    pub account: Vec<(&'static str, OsString)>,
+    /// The starter of processes.
+    pub spawner: Spawner,
+    /// The client for storage and the masters.
+    pub client: Arc<Client>,
+    /// The list of running tasks.
+    pub running: Running,
+    /// The provider of the tasks' inputs.
+    pub inputs: Inputs,
+    /// The comma-separated addresses of the masters, for tasks that act as clients.
+    pub cluster: String,
+    /// The worker's UUID and incarnation; zero if no requests are made in its name.
+    pub worker: (NodeId, Incarnation),
+}
+
+impl Equipment {
+    /// Creates the shared services for a cluster with masters at these addresses.
+    #[must_use]
+    pub fn new(
+        clock: Clock,
+        spawner: Spawner,
+        client: Arc<Client>,
+        inputs: Inputs,
+        masters: &[String],
+    ) -> Equipment {
+        let (running, cluster) = (Running::default(), masters.join(","));
+        let worker = (NodeId(0), Incarnation(0));
+        let program = std::env::current_exe().ok();
+        let programs = program.and_then(|program| Some(program.parent()?.to_owned()));
+        let interpreters = Pool::default();
+        Equipment {
+            clock,
+            interpreters,
+            programs,
+            account: crate::spawn::account::variables(spawner.user()),
+            spawner,
+            client,
+            running,
+            inputs,
+            cluster,
+            worker,
+        }
+    }
+
+    /// Sets the identity of the registered worker, in whose name merges are reported.
+    #[must_use]
+    pub fn of_worker(self, node: NodeId, incarnation: Incarnation) -> Equipment {
+        Equipment { worker: (node, incarnation), ..self }
+    }
+}

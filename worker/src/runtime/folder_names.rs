@@ -1,0 +1,23 @@
+//! Converts between a task and the name of its folder.
+
+use std::ffi::OsStr;
+
+use proto::ids::TaskIndex;
+
+use crate::logic::CrashedTask;
+
+/// Returns the name of a task's folder.
+pub(crate) fn name_of(task: &CrashedTask) -> String {
+    format!("{}-{}-{}", task.job, task.task, task.attempt)
+}
+
+/// Parses the name of a task's folder.
+pub(crate) fn task_of(name: &OsStr) -> Option<CrashedTask> {
+    let mut parts = name.to_str()?.rsplitn(3, '-');
+    let (attempt, task, job) = (parts.next()?, parts.next()?, parts.next()?);
+    Some(CrashedTask {
+        job: job.parse().ok()?,
+        task: TaskIndex(task.parse().ok()?),
+        attempt: attempt.parse().ok()?,
+    })
+}

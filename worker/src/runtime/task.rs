@@ -1,0 +1,117 @@
+//! A task as a runtime receives it, and its result.
+
+use std::ops::Range;
+
+use proto::ids::TaskIndex;
+use proto::segment::Output;
+use proto::status::{Cause, TaskState};
+use proto::time::{Duration, Instant};
+
+use super::cancel::Cancel;
+use crate::logic::TaskEnd;
+use crate::logic::job::JobSpec;
+
+/// The tasks of a piece after the current one, for a runtime that takes several at a time.
+pub trait Following {
+    /// Claims all unstarted tasks and returns their number.
+    fn claim(&mut self) -> u64;
+    /// Gives back `tasks`, an unstarted suffix of the claimed tasks.
+    fn give_back(&mut self, tasks: Range<u64>);
+    /// Delivers the results of the tasks before the current one.
+    fn tell(&mut self, ends: &mut Vec<TaskEnd>);
+    /// Lends the slot while the current task waits for other tasks.
+    ///
+    /// # Errors
+    /// Returns a message for the user if the worker has too many loans.
+    fn lend(&mut self) -> Result<(), String>;
+    /// Ends the loan, if there is one.
+    fn reclaim(&mut self);
+}
+
+/// One task to execute.
+#[derive(Clone, Copy, Debug)]
+pub struct Task<'a> {
+    /// The job.
+    pub spec: &'a JobSpec,
+    /// The task's index.
+    pub index: TaskIndex,
+    /// The attempt.
+    pub attempt: u64,
+    /// The environment variables that name the task's devices.
+    pub devices: &'a [(String, String)],
+    /// The start time.
+    pub started: Instant,
+}
+
+/// The result of a task as a runtime returns it, without the start and run time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ending {
+    /// Done, failed, lost or returned.
+    pub state: TaskState,
+    /// The exit code, or the negated signal number if a signal ended the task.
+    pub exit_code: i32,
+    /// The reason, if the state alone does not explain it.
+    pub cause: Cause,
+    /// The CPU time used.
+    pub cpu: Duration,
+    /// The peak resident memory, in bytes.
+    pub peak_memory_bytes: u64,
+    /// The outputs: either packed, within the limits for one task, or already durable in storage.
+    pub outputs: Vec<Output>,
+    /// The lowest stamp of the durable outputs; `u64::MAX` if there are none.
+    pub stored_round: u64,
+}
+
+impl Ending {
+    /// Returns the result of a task that exited by itself without outputs.
+    #[must_use]
+    pub fn exit(exit_code: i32) -> Ending {
+        let state = if exit_code == 0 { TaskState::Done } else { TaskState::Failed };
+        Ending {
+            state,
+            exit_code,
+            cause: Cause::None,
+            cpu: Duration::ZERO,
+            peak_memory_bytes: 0,
+            outputs: Vec::new(),
+            stored_round: u64::MAX,
+        }
+    }
+
+    /// Returns the result of a task that did not exit by itself.
+    #[must_use]
+    pub fn of(state: TaskState, exit_code: i32, cause: Cause) -> Ending {
+        Ending { state, cause, ..Ending::exit(exit_code) }
+    }
+
+    /// Adds the slot, the task's index and its times.
+    pub(super) fn at(
+        self,
+        slot: u32,
+        task: TaskIndex,
+        start_unix_us: u64,
+        wall: Duration,
+    ) -> TaskEnd {
+        let Ending { state, exit_code, cause, cpu, peak_memory_bytes, outputs, stored_round } =
+            self;
+        TaskEnd {
+            slot,
+            task,
+            state,
+            exit_code,
+            cause,
+            start_unix_us,
+            wall,
+            cpu,
+            peak_memory_bytes,
+            outputs,
+            stored_round,
+        }
+    }
+}
+
+/// Executes tasks of one kind, one at a time, on the thread of one slot.
+pub trait Runtime: Send {
+    /// Executes a task and blocks until it ends. A cancelled task ends soon, as lost.
+    fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending;
+}
