@@ -135,7 +135,7 @@ pub(crate) struct OneJob {
 /// `remuda cancel`.
 #[derive(Debug, Args)]
 pub(crate) struct Cancel {
-    /// The jobs: of each its UUID or a unique prefix of it, its name, or `last`
+    /// Jobs: UUID or unique UUID prefix, name, or `last` for each
     #[arg(required = true, value_name = "JOB")]
     pub(crate) jobs: Vec<String>,
     #[command(flatten)]
@@ -366,7 +366,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = number(1u32..=4096, "default: as many as cores, shared among the workers"))]
     pub(crate) slots: Option<u32>,
-    /// Tasks of a job of noop, python or spawn, of the largest of scale [default: 10^6, 10^6, 10000, 10^8]
+    /// Tasks per job for noop, python and spawn, and in the largest job of scale [default: 10^6, 10^6, 10000, 10^8]
     #[arg(long, value_name = "N", value_parser = number(1..=TASKS_PER_JOB, ""))]
     pub(crate) tasks: Option<u64>,
     /// Jobs to run for noop and spawn; the median is reported

@@ -24,7 +24,7 @@ where
         _ => {
             let (first, last) = (range.start(), range.end());
             let note = if note.is_empty() { String::new() } else { format!(" ({note})") };
-            Err(format!("a whole number from {first} to {last} is wanted{note}"))
+            Err(format!("expected a whole number from {first} to {last}{note}"))
         }
     }
 }
@@ -35,7 +35,7 @@ pub(crate) fn register(text: &str) -> Result<u64, String> {
     // The standard library would also accept a sign.
     let is_number = digits.bytes().all(|it| it.is_ascii_hexdigit());
     let address = is_number.then(|| u64::from_str_radix(digits, radix).ok()).flatten();
-    address.ok_or_else(|| "a number from 0 to 2^64-1 is wanted, decimal or 0x1f".to_owned())
+    address.ok_or_else(|| "expected a number from 0 to 2^64-1, decimal or 0x1f".to_owned())
 }
 
 /// Parses a named resource with its amount: `gpu=2`, or `a100` for an amount of 1.
@@ -67,7 +67,7 @@ pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
     if text == "all" {
         return Ok(proto::description::ALL_CPUS);
     }
-    let wrong = "a number of CPUs is wanted, such as 2 or 0.5";
+    let wrong = "expected a number of CPUs, such as 2 or 0.5";
     let milli = scaled(text, 1_000).ok_or(wrong)?;
     match u32::try_from(milli) {
         Ok(0) => Err("a task takes at least a thousandth of a CPU: 0.001".to_owned()),

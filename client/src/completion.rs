@@ -81,7 +81,7 @@ impl<T> Drop for Completer<T> {
 
 /// The receiving half. Call [`Pending::wait`], or `await` it under any executor.
 #[derive(Debug)]
-#[must_use = "what was begun goes on, but nobody learns how it ended"]
+#[must_use = "the operation continues, but its result is lost"]
 pub struct Pending<T>(Arc<Shared<T>>);
 
 impl<T> Pending<T> {

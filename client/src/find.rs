@@ -58,7 +58,7 @@ pub enum FindError {
     #[error("no cluster is named, none is in this folder or above it, and none runs")]
     None,
     /// The text does not identify a cluster.
-    #[error("{0:?} is no known cluster, no file and no address (tcp://HOST:PORT)")]
+    #[error("{0:?} is not a known cluster, a file or an address (tcp://HOST:PORT)")]
     Unknown(String),
     /// A cluster file cannot be read.
     #[error("read {}", path.display())]

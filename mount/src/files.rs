@@ -142,7 +142,7 @@ impl Files {
         let folder = match Folder::decode(&bytes) {
             Ok(folder) => folder,
             Err(error) => {
-                tracing::warn!(%tree, %error, "a file is no tree");
+                tracing::warn!(%tree, %error, "a file is not a tree");
                 return Ok(None);
             }
         };

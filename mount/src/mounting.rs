@@ -70,7 +70,7 @@ pub enum MountingError {
         at: PathBuf,
     },
     /// The path is not a folder.
-    #[error("{} is no folder", at.display())]
+    #[error("{} is not a folder", at.display())]
     NotAFolder {
         /// The path.
         at: PathBuf,

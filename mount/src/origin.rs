@@ -108,7 +108,7 @@ fn shown(inputs: Vec<Input>) -> Result<Vec<(String, InputShown)>, OriginError> {
         }
         InputSource::Tree { tree, length } => Ok((input.name, InputShown::Tree { tree, length })),
         InputSource::Name(name) => {
-            Err(OriginError::Failed(format!("nobody resolved the name {name:?} of an input")))
+            Err(OriginError::Failed(format!("the name {name:?} of an input was not resolved")))
         }
     };
     inputs.into_iter().map(shown).collect()

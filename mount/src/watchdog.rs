@@ -56,7 +56,7 @@ impl Watchdog {
             loop {
                 match begin(&folders) {
                     Ok(child) => beat(child, &ended),
-                    Err(error) => tracing::warn!(%error, "nobody watches over the mounts"),
+                    Err(error) => tracing::warn!(%error, "the mounts have no watchdog"),
                 }
                 if ended.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
                     return;

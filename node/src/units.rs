@@ -40,11 +40,9 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     let unit = BYTES.iter().find(|(name, _)| *name == unit);
     let bytes = unit.and_then(|(_, size)| scaled(number, *size));
     match bytes {
-        Some(0) => {
-            Err("0 bytes leave no room: at least 1 is wanted, such as 512M or 4G".to_owned())
-        }
+        Some(0) => Err("expected a size above 0, such as 512M or 4G".to_owned()),
         Some(bytes) => Ok(bytes),
-        None => Err("a size is wanted, such as 512M, 4G or 1.5GiB".to_owned()),
+        None => Err("expected a size, such as 512M, 4G or 1.5GiB".to_owned()),
     }
 }
 
@@ -53,7 +51,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 /// # Errors
 /// A message that describes the valid forms.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "a duration with its units is wanted, such as 90s, 5m or 1h30m".to_owned();
+    let wrong = || "expected a duration with units, such as 90s, 5m or 1h30m".to_owned();
     let mut rest = text;
     let mut units = TIMES;
     let mut micros = 0u64;
@@ -71,7 +69,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         (rest, units) = (behind, later);
     }
     if micros == 0 {
-        return Err("a duration above 0 is wanted, such as 90s, 5m or 1h30m".to_owned());
+        return Err("expected a duration above 0, such as 90s, 5m or 1h30m".to_owned());
     }
     Ok(Duration::from_micros(micros))
 }

@@ -97,14 +97,22 @@ pub fn has(need: Need) -> bool {
     }
     let required = std::env::var("REMUDA_REQUIRE").unwrap_or_default();
     assert!(!lists(&required, need), "this machine has no {}, which is required", need.name());
+    skip(need.name());
+    false
+}
+
+/// Records that the calling test is skipped, because the machine lacks the named feature.
+///
+/// # Panics
+/// Panics if the file that `REMUDA_SKIPPED` names cannot be written.
+pub fn skip(missing: &str) {
     let thread = std::thread::current();
-    let line = format!("{}: no {} here\n", thread.name().unwrap_or("a test"), need.name());
+    let line = format!("{}: no {missing} here\n", thread.name().unwrap_or("a test"));
     eprint!("skipped {line}");
     if let Some(path) = std::env::var_os("REMUDA_SKIPPED") {
         let file = OpenOptions::new().create(true).append(true).open(path);
         file.and_then(|mut file| file.write_all(line.as_bytes())).expect("note the skipped test");
     }
-    false
 }
 
 fn lists(required: &str, need: Need) -> bool {

@@ -100,7 +100,7 @@ fn printed(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal> {
     let left = END_BYTES.saturating_sub(pull.offset).min(OUTPUT_CHUNK_BYTES as u64);
     let content = read(path(&found), pull.offset, usize::try_from(left).unwrap_or(0));
     let content = content.map_err(|error| {
-        let text = format!("what task {task} of job {job} printed cannot be read: {error}");
+        let text = format!("cannot read the output of task {task} of job {job}: {error}");
         refused(ErrorCode::Unavailable, text)
     })?;
     let chunk = OutputChunk {

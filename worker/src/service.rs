@@ -289,7 +289,7 @@ impl Service {
             if let Some(evidence) = self.evidence.take_if(|_| !self.logic.owes_evidence())
                 && let Err(error) = evidence.forget()
             {
-                tracing::warn!(%error, "what an earlier start died with will be told again");
+                tracing::warn!(%error, "the crashed tasks of an earlier start will be reported again");
             }
             self.look_around(&mut effects);
             self.perform(&mut effects)?;

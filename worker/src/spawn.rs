@@ -186,7 +186,7 @@ impl Spawner {
             if let Err(error) = crate::runtime::remove_folder(&path) {
                 // The next start tries again, and new tasks get folders of their own.
                 tracing::warn!(folder = %path.display(), %error,
-                    "what a task left cannot be removed");
+                    "cannot remove a task's files");
             }
         }
         if killed > 0 {

@@ -145,7 +145,7 @@ impl Recover<'_> {
         let moment = self.load.moment(self.cluster.client())?;
         self.moments.push(moment);
         let raw = i32::try_from(pid).ok().and_then(Pid::from_raw);
-        let process = raw.ok_or_else(|| Failure::failed(format!("{pid} is no process")))?;
+        let process = raw.ok_or_else(|| Failure::failed(format!("{pid} is not a process")))?;
         kill_process(process, Signal::KILL).during(|| format!("kill process {pid}"))?;
         Ok(self.clock.now())
     }
@@ -251,7 +251,7 @@ impl Recover<'_> {
 
 fn chosen(processes: &[(String, u32)], round: u32) -> Result<(String, u32), Failure> {
     let found = processes.iter().cycle().nth(round as usize % processes.len().max(1));
-    found.cloned().ok_or_else(|| Failure::failed("there is no process to kill"))
+    found.cloned().ok_or_else(|| Failure::failed("there is not a process to kill"))
 }
 
 /// A tracker for the longest stall between events.

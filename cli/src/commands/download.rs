@@ -69,7 +69,7 @@ pub(super) fn is_link(target: &[u8]) -> Failure {
         "this is a symbolic link to {target:?}; links in stored folders are not \
                 followed"
     ))
-    .hint("name what it leads to, or get the whole folder")
+    .hint("use the path of the link's target, or get the whole folder")
 }
 
 /// Streams a file to standard output. Pieces that arrive out of order are buffered; the client's

@@ -210,7 +210,7 @@ impl Words<'_> {
             Reason::Cancelled => plain("never executed: the job was cancelled"),
             Reason::Held => (
                 "the job is on hold: no more of its tasks are started".to_owned(),
-                Some(format!("let it go on: remuda release {id}")),
+                Some(format!("resume it: remuda release {id}")),
             ),
             Reason::After => {
                 let (other, state) =
@@ -256,13 +256,13 @@ impl Words<'_> {
                     "finished on {}; the masters have not recorded the outcome yet",
                     self.name(told.subject)
                 );
-                (beside(format!("{words}, the masters have no outcome yet")), None)
+                (beside(words), None)
             }
             Reason::AtWorker => {
                 let worker = self.name(told.subject);
                 match number {
                     _ if told.tier == Role::Balancer => (format!("assigned to {worker}"), None),
-                    0 => (beside(format!("next at {worker}")), None),
+                    0 => (beside(format!("next on {worker}")), None),
                     _ => (beside(format!("queued on {worker} behind {}", tasks(number))), None),
                 }
             }
@@ -273,7 +273,7 @@ impl Words<'_> {
             Reason::FarFromInputs => {
                 let worker = self.name(told.subject);
                 let why = "no machine with more of its input data had a free slot";
-                (format!("placed at {worker}, as {why}"), None)
+                (format!("placed on {worker}, because {why}"), None)
             }
             Reason::Inputs => {
                 let worker = self.name(told.subject);
@@ -303,7 +303,7 @@ impl Words<'_> {
                     "{worker} no longer has it; the balancer is asking the masters for the \
                 outcome"
                 );
-                (format!("{words} of it"), None)
+                (words, None)
             }
             Reason::NoWorker => {
                 let advice = "start one: remuda serve worker --config FILE".to_owned();
@@ -335,16 +335,11 @@ impl Words<'_> {
                 let advice = "check the free space of the storage nodes (remuda df) and of the \
                 workers' disks";
                 let words = match number {
-                    1 => format!(
-                        "{} accepts no tasks: its results cannot be stored or recorded, or its \
-                disk is full",
-                        self.name(told.subject)
-                    ),
-                    number => format!("{number} workers take no tasks"),
+                    1 => format!("{} accepts no tasks", self.name(told.subject)),
+                    number => format!("{number} workers accept no tasks"),
                 };
-                let words = format!(
-                    "{words}: results are neither stored nor recorded, or a worker's disk is full"
-                );
+                let words =
+                    format!("{words}: results cannot be stored or recorded, or a disk is full");
                 (beside(words), Some(advice.to_owned()))
             }
             Reason::Retried => {

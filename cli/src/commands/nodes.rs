@@ -113,7 +113,7 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
             "{} still responds and cannot be forgotten",
             described(node)
         ))
-        .hint("stop it first; what is listed and answers is part of the cluster"));
+        .hint("stop it first"));
     }
     let mut forgotten = Vec::new();
     let mut failure = None;

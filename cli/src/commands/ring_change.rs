@@ -87,7 +87,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
         RingAction::Add | RingAction::Drain | RingAction::Remove => {
             format!(
                 "all blocks and registers are in place for ring version {version}; \
-                {moved} moved"
+                {moved} moved\n"
             )
         }
         RingAction::Rebalance => format!("all blocks were looked at; {moved} were moved\n"),
@@ -95,7 +95,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
             let of = |it: &RingStanding| (damaged(it), mended(it));
             let ((damaged, mended), (damaged_before, mended_before)) = (of(&after), of(&before));
             format!(
-                "the digests of all blocks were checked: {} were damaged, {} were mended\n",
+                "the digests of all blocks were checked: {} were damaged, {} were repaired\n",
                 damaged.saturating_sub(damaged_before),
                 mended.saturating_sub(mended_before)
             )
@@ -120,7 +120,7 @@ fn said(action: RingAction, node: &str, before: RingVersion, version: RingVersio
         }
         RingAction::Add => format!("{node} is a member by ring version {version}"),
         RingAction::Drain => format!("{node} is moving its data away in ring version {version}"),
-        RingAction::Remove => format!("{node} is no member any more by ring version {version}"),
+        RingAction::Remove => format!("{node} is no longer a member in ring version {version}"),
     }
 }
 

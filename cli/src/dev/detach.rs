@@ -75,7 +75,7 @@ pub(crate) fn let_go(folder: &Path, addresses: &str) -> Result<(), Failure> {
     stdout
         .write_all(addresses.as_bytes())
         .and_then(|()| stdout.flush())
-        .during(|| "answer whoever started this cluster".into())?;
+        .during(|| "answer the command that started this cluster".into())?;
     rustix::stdio::dup2_stderr(&log).during(failed)?;
     rustix::stdio::dup2_stdout(&log).during(failed)
 }

@@ -8,8 +8,8 @@ use super::lookup::plan_of;
 use super::registry;
 use crate::failure::Failure;
 
-/// The timeout for the supervisor to exit, meant to cover the shutdown of all its processes.
-const PATIENCE_SECONDS: u32 = 60;
+/// The timeout for the supervisor to exit. It stops four tiers in turn, each within 17 s.
+const PATIENCE_SECONDS: u32 = 75;
 
 /// Stops the cluster of a folder. Succeeds if the cluster is not running.
 pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {

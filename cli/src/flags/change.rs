@@ -36,7 +36,7 @@ pub(crate) struct Priority {
     /// New priority; jobs with a higher priority start first. Jobs start with 0 unless `submit
     /// --priority` sets another
     #[arg(value_name = "N", allow_negative_numbers = true)]
-    #[arg(value_parser = number(i32::MIN..=i32::MAX, "a job begins with 0; higher is dealt first"))]
+    #[arg(value_parser = number(i32::MIN..=i32::MAX, "the default is 0; a higher priority starts first"))]
     pub(crate) priority: i32,
     #[command(flatten)]
     pub(crate) listing: Listing,

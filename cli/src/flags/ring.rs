@@ -10,7 +10,7 @@ use crate::quantity::number;
 pub(crate) enum Ring {
     /// Show the storage nodes, their data, and the progress of ring changes
     Status(Listing),
-    /// List the blocks that have fewer replicas than they should
+    /// List the blocks that have too few replicas
     #[command(
         after_help = "Missing replicas are created automatically when a node can take them. A \
                 file of up to 4 MiB is a single block with the same UUID."
@@ -93,7 +93,7 @@ pub(crate) struct DrainNode {
 pub(crate) struct RemoveNode {
     /// Storage node: UUID, unique UUID prefix or address
     pub(crate) node: String,
-    /// Do it although it answers, or an earlier change is under way
+    /// Proceed even if the node responds or an earlier change is in progress
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

@@ -35,8 +35,7 @@ impl Storage {
         } else if version > own {
             format!("this node knows version {own} of the ring and asks for {version}")
         } else if !self.membership.has_lease(now) {
-            "this node has not been heard by the masters lately, or is no member of the ring"
-                .to_owned()
+            "this node has lost contact with the masters, or is not a member of the ring".to_owned()
         } else {
             return true;
         };

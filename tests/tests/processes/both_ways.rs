@@ -151,7 +151,7 @@ fn a_task_reads_more_than_its_memory() {
     let shape = [&SMALL[..6], &["--workers", "1", "--slots", "1", "--inputs", "erofs"]].concat();
     let cluster = Cluster::start(&shape);
     if !cluster.log("worker-1").contains("memory limits of tasks are enforced by cgroups") {
-        return eprintln!("skipped: no cgroups of memory here");
+        return cluster_tests::needs::skip("cgroups of memory");
     }
     let folder = cluster.place().join("folder");
     fs::create_dir(&folder).unwrap();

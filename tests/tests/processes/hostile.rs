@@ -192,7 +192,7 @@ fn a_fork_bomb_fails_and_leaves_no_process_behind() {
     let data = cluster.place().join("worker");
     let mut worker = Worker::start(&cluster, &data, "slots = 1\ntask_processes = 100", None);
     if !worker.said().contains("processes of tasks are bounded by cgroups") {
-        eprintln!("skipped: no cgroups of processes here");
+        cluster_tests::needs::skip("cgroups of processes");
         return;
     }
     let variable = format!("BOMB={}", cluster.place().display());

@@ -257,7 +257,7 @@ fn clients_that_never_read_use_bounded_memory_and_block_no_others() {
     // Add a client that follows a task's output and then hangs.
     let script = "head -c 100000000 /dev/zero | tr '\\0' a | fold -w 1000; sleep 600";
     let loud = cluster.submit(&["--", "sh", "-c", script]);
-    let mut command = cluster.command(&["logs", "--follow", &loud, "0"]);
+    let mut command = cluster.command(&["logs", "--follow", &format!("{loud}/0")]);
     let mut follower =
         command.stdout(std::process::Stdio::piped()).spawn().expect("run the program");
     let frozen = Frozen::freeze(follower.id());

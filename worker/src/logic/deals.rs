@@ -34,7 +34,7 @@ impl Worker {
         let end = request.first_task.checked_add(request.task_count);
         let end = end.filter(|&end| request.task_count > 0 && end <= request.job_task_count);
         let Some(end) = end.filter(|&end| end <= limits::TASKS_PER_JOB) else {
-            let text = "the tasks that are dealt are not tasks of the job";
+            let text = "the dispatched tasks are not tasks of the job";
             refuse(link, record, ErrorCode::Invalid, text.into(), network);
             return Ok(());
         };

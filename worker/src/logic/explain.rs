@@ -73,7 +73,7 @@ impl Worker {
                             add(Reason::Inputs, current, attempt, String::new());
                         }
                         Some(RunningStage::Outputs) => {
-                            let text = "what it wrote is being stored".to_owned();
+                            let text = "its outputs are being stored".to_owned();
                             add(Reason::Reporting, current, attempt, text);
                         }
                         Some(RunningStage::Executed) | None => {
@@ -104,7 +104,7 @@ impl Worker {
     /// Returns the reason why results are not delivered yet.
     fn explain_results(&self) -> String {
         if let Some(trouble) = self.storing.trouble() {
-            return format!("what tasks wrote cannot be stored: {trouble}");
+            return format!("outputs of tasks cannot be stored: {trouble}");
         }
         match (self.masters.is_connected(), &self.last_refusal) {
             (true, _) => format!("{} bytes of results are on their way", self.result_bytes()),

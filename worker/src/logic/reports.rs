@@ -256,7 +256,7 @@ impl Worker {
                         outcomes.into_iter().for_each(|outcome| self.results.add(outcome));
                     }
                     Stored::Failed(why) => effects.push(Effect::Warn(format!(
-                        "what tasks left is not on storage yet and is tried again: {why}"
+                        "outputs of tasks are not stored yet; retrying: {why}"
                     ))),
                 }
             } else if let Some(segment) = self.packing.next_segment(now, self.idle_since) {

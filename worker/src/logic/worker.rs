@@ -420,7 +420,7 @@ impl Worker {
             );
         }
         match self.held.next() {
-            None => "it was dealt nothing more".into(),
+            None => "it has no more tasks".into(),
             Some(_) if self.free_slot_count() == 0 => "all slots are busy".into(),
             Some(run) => {
                 format!(

@@ -112,7 +112,7 @@ impl CommandRuntime {
         drop((running, cgroup));
         if let Err(error) = folder.unmark() {
             // The task may have removed the file itself.
-            tracing::debug!(%error, "what tells that a task runs cannot be removed");
+            tracing::debug!(%error, "cannot remove a task's pid file");
         }
         let ended = self.blame_inputs(task, prepared, failures, ended);
         Ok(self.blame_disk(task, folder, ended))
@@ -266,7 +266,7 @@ impl CommandRuntime {
             if sample_due <= now {
                 sample_due = now + SAMPLE;
                 if let Err(error) = folder.thin_streams() {
-                    tracing::warn!(%error, "what a task prints is not bounded");
+                    tracing::warn!(%error, "cannot limit a task's output");
                 }
                 memory.look(group);
                 is_crowded |= crowded(running);
@@ -385,7 +385,7 @@ impl Runtime for CommandRuntime {
             }
             Err(Obstacle::HelperDied) => {
                 if let Err(error) = self.equipment.spawner.kill_left_over(folder.path()) {
-                    tracing::warn!(%error, "a task that nobody watches runs on");
+                    tracing::warn!(%error, "a task keeps running without supervision");
                 }
                 Ending::of(TaskState::Lost, 0, Cause::CutOff)
             }

@@ -62,10 +62,10 @@ enum NotFolded {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The worker's disk failed.
-    #[error("what is folded cannot be kept on this worker's disk")]
+    #[error("cannot write the merged segment to this worker's disk")]
     Disk(#[from] io::Error),
     /// A part that this merge wrote cannot be decoded.
-    #[error("what was gathered cannot be read")]
+    #[error("cannot read the collected results")]
     Part(#[from] SegmentError),
 }
 
@@ -133,7 +133,7 @@ impl FoldRuntime {
         let request = self.request((job, fold), FileId(0), 0, 0);
         if let Err(error) = wait(self.client.begin(request), cancel) {
             let error = node::log::chain(&error);
-            tracing::debug!(%job, fold, %error, "nobody was told that a fold came to nothing");
+            tracing::debug!(%job, fold, %error, "cannot report a failed merge");
         }
     }
 }

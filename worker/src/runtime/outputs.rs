@@ -97,7 +97,7 @@ pub(super) fn gather(
         }
         Err(NotGathered::Machine(why)) => {
             tracing::warn!(folder = %folder.path().display(), why,
-                "what a task wrote cannot be kept; the attempt is lost");
+                "cannot keep a task's outputs; the attempt is lost");
             Ending::of(TaskState::Lost, 0, Cause::OutputFailed)
         }
     }

@@ -147,7 +147,7 @@ fn wait_killing(pid: Pid) -> io::Result<Usage> {
         }
         std::thread::park_timeout(WAIT_PAUSE);
     }
-    Err(io::Error::other("somebody else traces it"))
+    Err(io::Error::other("another process traces it"))
 }
 
 /// Calls `wait4` for one child, or for any if `pid` is -1.

@@ -30,8 +30,7 @@ const FILE_WINDOW: u64 = 8 * limits::BLOCK_BYTES as u64;
 const UNKNOWN_LENGTH: u64 = 512 << 10;
 
 /// The error text for a block that is missing but may come back.
-const AWAY: &str = "the storage nodes that may have it were silent and are off the ring: start them \
-                    again, or give them up with `remuda ring remove`";
+const AWAY: &str = "the storage nodes that may have it stopped responding and left the ring: start them again, or give them up with `remuda ring remove`";
 
 impl Transfer {
     pub(super) fn begin_block(

@@ -110,7 +110,7 @@ impl Transfer {
         block.spare.reverse();
         if placement.owners.len() < replicas {
             let why = format!(
-                "the ring has {} storage nodes where {replicas} replicas are wanted",
+                "the ring has {} storage nodes, but {replicas} replicas were requested",
                 placement.owners.len()
             );
             self.rest_put(now, key, &why);

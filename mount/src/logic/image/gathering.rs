@@ -19,7 +19,7 @@ pub enum GatheringError {
     #[error(transparent)]
     NotShowable(#[from] NotShowable),
     /// A file referenced as a tree is not a tree.
-    #[error("the file {0} is no tree")]
+    #[error("the file {0} is not a tree")]
     NotATree(FileId),
     /// There are more than [`NODES`] nodes.
     #[error("there are more than {NODES} entries")]

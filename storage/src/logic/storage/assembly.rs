@@ -122,7 +122,7 @@ impl Storage {
                 self.fail_assembly(id, ErrorCode::TooLarge, text, effects);
             }
             Holds::NoManifest => {
-                let text = "what is stored under this UUID is not a manifest of this version";
+                let text = "the block with this UUID is not a manifest of this version";
                 self.fail_assembly(id, ErrorCode::Invalid, text, effects);
             }
         }

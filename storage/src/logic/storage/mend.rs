@@ -118,7 +118,7 @@ impl Storage {
     ) {
         match result {
             Ok(_) => {
-                tracing::info!(%block, "a damaged block is mended");
+                tracing::info!(%block, "a damaged block was repaired");
                 self.mends.damaged.remove(&block);
                 self.mends.mended_count += 1;
                 self.expectations.settle(block);
