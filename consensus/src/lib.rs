@@ -15,8 +15,7 @@
 //! - `snapshot`, `identity`, `record`: the other on-disk formats.
 //! - `disk`, `disk_thread`: job execution and group commit.
 //!
-//! `examples/bank` is a complete example, with a state machine, a member process, clients and
-//! killed processes.
+//! `tests/src/bank.rs` is a small state machine, and `tests/src/process/member.rs` its driver.
 //!
 //! Connections may lose messages, but must deliver the messages of one sender in order and without
 //! duplicates. A message of an earlier connection must never arrive after one of a later

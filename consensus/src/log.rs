@@ -430,7 +430,8 @@ impl Log {
 
     /// Returns the number of files in use.
     #[must_use]
-    pub fn file_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn file_count(&self) -> usize {
         self.older.len() + 1
     }
 

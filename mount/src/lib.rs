@@ -42,7 +42,7 @@ pub use crate::counters::MountCounters;
 pub use crate::error::MountError;
 pub use crate::images::{Images, ImagesError, NotShown, TREES, clean_trees};
 pub use crate::logic::inputs::{InputShown, NotShowable};
-pub use crate::mount::{Mount, MountConfig, THREADS, can_mount};
+pub use crate::mount::{Mount, MountConfig, THREADS};
 pub use crate::mounting::{MountingError, clean};
 pub use crate::overlay::{Overlay, clean_overlays};
 pub use crate::watchdog::{WATCHDOG, Watchdog, watchdog_main};

@@ -19,7 +19,6 @@ use crate::images::{Images, ImagesError, clean_trees};
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InputShown, NotShowable};
 use crate::mounting;
-use crate::mounting::Visible;
 use crate::origin::Origin;
 use crate::serving::Serving;
 use crate::view::View;
@@ -253,22 +252,4 @@ impl Drop for Mount {
         // folder.
         self.view.files().blocks().leave_disk();
     }
-}
-
-/// Checks that this process can mount, by trying it in a temporary folder.
-///
-/// # Errors
-/// A human-readable reason.
-pub fn can_mount() -> Result<(), String> {
-    let bits = node::random::bits().map_err(|error| node::log::chain(&error))?;
-    let folder = std::env::temp_dir().join(format!("remuda-mount-{bits:032x}"));
-    std::fs::create_dir(&folder).map_err(|error| node::log::chain(&error))?;
-    let mounted = mounting::mount(&folder, Visible::by_rights());
-    let tried = match mounted {
-        Ok(_kernel) => mounting::unmount(&folder).map_err(|error| node::log::chain(&error)),
-        Err(error) => Err(node::log::chain(&error)),
-    };
-    // Ignore a failure: the folder is either empty again or not ours to clean.
-    let _ = std::fs::remove_dir(&folder);
-    tried
 }

@@ -24,7 +24,6 @@ mod polled;
 pub mod pool;
 pub mod pubsub;
 pub mod random;
-pub mod rpc;
 pub mod stop;
 pub mod text;
 pub mod units;

@@ -1,4 +1,4 @@
-//! Parses a job's sizes and durations, for the command line and for Python.
+//! Parses sizes and durations, for the command line, configuration files and Python.
 
 use proto::time::Duration;
 
@@ -26,8 +26,10 @@ const TIMES: &[(&str, u64)] = &[
     ("d", 86_400_000_000),
     ("h", 3_600_000_000),
     ("m", 60_000_000),
+    ("min", 60_000_000),
     ("s", 1_000_000),
     ("ms", 1_000),
+    ("us", 1),
 ];
 
 /// Parses a size in bytes, such as `512MiB`, `4G`, `1.5G` or `100000`.
@@ -35,11 +37,7 @@ const TIMES: &[(&str, u64)] = &[
 /// # Errors
 /// A message that describes the valid forms.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let digits = text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = BYTES.iter().find(|(name, _)| *name == unit);
-    let bytes = unit.and_then(|(_, size)| scaled(number, *size));
-    match bytes {
+    match any_bytes(text) {
         Some(0) => Err("expected a size above 0, such as 512M or 4G".to_owned()),
         Some(bytes) => Ok(bytes),
         None => Err("expected a size, such as 512M, 4G or 1.5GiB".to_owned()),
@@ -51,27 +49,36 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 /// # Errors
 /// A message that describes the valid forms.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "expected a duration with units, such as 90s, 5m or 1h30m".to_owned();
-    let mut rest = text;
-    let mut units = TIMES;
-    let mut micros = 0u64;
-    while !rest.is_empty() {
-        let digits = rest.find(|it: char| it.is_ascii_alphabetic()).ok_or_else(wrong)?;
-        let (number, behind) = rest.split_at(digits);
-        let length = behind.find(|it: char| !it.is_ascii_alphabetic()).unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(length);
-        // Allow each unit once, in descending order: `30m1h` is probably a typo.
-        let at = units.iter().position(|(name, _)| *name == unit).ok_or_else(wrong)?;
-        let (now, later) = units.split_at(at + 1);
-        let size = now.last().map_or(0, |(_, size)| *size);
-        let part = scaled(number, size).ok_or_else(wrong)?;
-        micros = micros.checked_add(part).ok_or_else(wrong)?;
-        (rest, units) = (behind, later);
+    match any_micros(text) {
+        Some(0) => Err("expected a duration above 0, such as 90s, 5m or 1h30m".to_owned()),
+        Some(micros) => Ok(Duration::from_micros(micros)),
+        None => Err("expected a duration with units, such as 90s, 5m or 1h30m".to_owned()),
     }
-    if micros == 0 {
-        return Err("expected a duration above 0, such as 90s, 5m or 1h30m".to_owned());
+}
+
+/// Parses a size that may be 0.
+pub(crate) fn any_bytes(text: &str) -> Option<u64> {
+    let digits = text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let (_, size) = BYTES.iter().find(|(name, _)| *name == unit.trim_end())?;
+    scaled(number.trim(), *size)
+}
+
+/// Parses a duration that may be 0, in microseconds.
+pub(crate) fn any_micros(text: &str) -> Option<u64> {
+    let (mut rest, mut longer, mut micros) = (text.trim(), u64::MAX, 0u64);
+    loop {
+        let (number, tail) = rest.split_at(rest.find(|it: char| it.is_ascii_alphabetic())?);
+        let length = tail.find(|it: char| !it.is_ascii_alphabetic()).unwrap_or(tail.len());
+        let (unit, tail) = tail.split_at(length);
+        // Units must get shorter: `30m1h` is probably a typo.
+        let &(_, size) = TIMES.iter().find(|&&(name, size)| name == unit && size < longer)?;
+        micros = micros.checked_add(scaled(number.trim(), size)?)?;
+        if tail.is_empty() {
+            return Some(micros);
+        }
+        (rest, longer) = (tail, size);
     }
-    Ok(Duration::from_micros(micros))
 }
 
 /// Multiplies a decimal number by `unit` exactly and rounds the result down. Returns `None` for an
@@ -80,7 +87,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn scaled(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let is_number = |text: &str| {
-        (1..=18).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
+        (1..=20).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
     };
     if !is_number(whole) || !is_number(fraction) {
         return None;
@@ -101,6 +108,7 @@ mod tests {
         for (text, size) in [
             ("100", 100),
             ("4G", 4 << 30),
+            ("4 GiB", 4 << 30),
             ("512MiB", 512 << 20),
             ("1.5K", 1536),
             ("2GB", 2_000_000_000),
@@ -108,7 +116,7 @@ mod tests {
         ] {
             assert_eq!(bytes(text), Ok(size), "{text}");
         }
-        for text in ["", "0", "0G", "G", "4 G", "4g", "4GiBs", "-4G", "99999999999T", "1.2.3M"] {
+        for text in ["", "0", "0G", "G", "4 0G", "4g", "4GiBs", "-4G", "99999999999T", "1.2.3M"] {
             assert!(bytes(text).is_err(), "{text}");
         }
     }
@@ -118,6 +126,8 @@ mod tests {
         for (text, millis) in [
             ("90s", 90_000),
             ("5m", 300_000),
+            (" 5 min", 300_000),
+            ("1 h 30 min", 5_400_000),
             ("1h30m", 5_400_000),
             ("2d", 172_800_000),
             ("500ms", 500),
@@ -126,7 +136,9 @@ mod tests {
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
-        for text in ["", "0s", "90", "s", "30m1h", "1h1h", "1 h", "1w", "-1s", "999999999999999d"] {
+        for text in
+            ["", "0s", "90", "s", "30m1h", "1h1h", "1m1min", "1w", "-1s", "999999999999999d"]
+        {
             assert!(duration(text).is_err(), "{text}");
         }
     }

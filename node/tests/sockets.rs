@@ -3,12 +3,15 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod rpc;
+
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use self::rpc::{RpcClient, RpcError};
 use node::clock::Clock;
 use node::exposure::Exposure;
 use node::logic::backoff::Backoff;
@@ -19,7 +22,6 @@ use node::logic::network::{
 use node::logic::refusal::Refusal;
 use node::logic::sessions::{Route, Sessions, SocketChange, Source};
 use node::network::{Network, NetworkError};
-use node::rpc::{RpcClient, RpcError};
 use node::waker::Waker;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{ClusterId, Incarnation, NodeId, RequestId};

@@ -3,14 +3,12 @@
 //! For a dispatched task, the explanation names the worker, which knows more. For a waiting task,
 //! it lists everything that must change before the task can be dispatched.
 
-use std::fmt;
-
 use node::logic::explanations::{Room, Why, explain_reply};
 use proto::description::JobDescription;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
 use proto::record::{Record, RecordError, set_request_id};
-use proto::status::{Reason as WireReason, TaskState};
+use proto::status::Reason;
 use proto::time::{Duration, Instant};
 
 use super::Stage;
@@ -21,123 +19,7 @@ use super::plan::Needs;
 use super::seat::Seat;
 use super::workers::Standing;
 
-/// The reason why a task is not finished, as far as a balancer knows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Explanation {
-    /// The job was never granted to this group, or it has ended.
-    UnknownJob,
-    /// The task has not been granted to this group.
-    NotGranted,
-    /// The task has an outcome.
-    Settled,
-    /// The task is queued or running on a worker.
-    Dealt {
-        /// The worker.
-        worker: NodeId,
-        /// The attempt.
-        attempt: u64,
-    },
-    /// The task has ended, but the worker has not yet reported that the masters recorded its
-    /// outcome.
-    Ended {
-        /// The worker.
-        worker: NodeId,
-        /// The attempt.
-        attempt: u64,
-    },
-    /// The worker no longer has the task. The balancer is asking the masters if it has an outcome.
-    Asked {
-        /// The worker that had the task.
-        worker: NodeId,
-        /// The attempt.
-        attempt: u64,
-        /// The state that the balancer reports to the masters for the attempt.
-        state: TaskState,
-    },
-    /// The task waits at the balancer.
-    Waiting(Reason),
-}
-
-/// The reason why a task waits.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reason {
-    /// The balancer is not in a group yet, because it cannot reach a master.
-    NoSeat,
-    /// The balancer does not hold the lease: it is the auxiliary, or cannot reach the leader.
-    NoLease,
-    /// The balancer has not yet read the grants of an earlier primary.
-    FeedBehind,
-    /// The job is held until it is released.
-    Held,
-    /// An earlier primary, or the group that first had the grant, may have dispatched the task.
-    /// Workers get a grace period to report it.
-    Grace {
-        /// Jobs granted up to this log index are held back.
-        up_to: LogIndex,
-    },
-    /// No worker has sent anything recently.
-    NoWorker,
-    /// No worker that accepts tasks is large enough.
-    TooLarge,
-    /// Every worker that is large enough is busy.
-    Busy {
-        /// The number of waiting tasks of jobs with a higher priority.
-        before: u64,
-    },
-}
-
 impl Balancer {
-    /// Explains why a task is not finished.
-    #[must_use]
-    pub fn explain(&self, now: Instant, job: JobId, task: TaskIndex) -> Explanation {
-        let Some(known) = self.tasks.job(job) else {
-            return Explanation::UnknownJob;
-        };
-        match known.place(task.0) {
-            Place::Unknown => Explanation::NotGranted,
-            Place::Settled => Explanation::Settled,
-            Place::Waiting => {
-                let is_doubtful = known.is_doubtful(task.0);
-                Explanation::Waiting(self.reason(now, job, known, is_doubtful))
-            }
-            Place::Dealt(dealt) => {
-                let (worker, attempt) = (dealt.worker, dealt.attempt);
-                match dealt.stage {
-                    Stage::Busy => Explanation::Dealt { worker, attempt },
-                    Stage::Free => Explanation::Ended { worker, attempt },
-                    Stage::Asked(state) => Explanation::Asked { worker, attempt, state },
-                }
-            }
-        }
-    }
-
-    fn reason(&self, now: Instant, id: JobId, job: &JobTasks, is_doubtful: bool) -> Reason {
-        let Some(seat) = &self.seat else { return Reason::NoSeat };
-        if !seat.holds_lease(now) {
-            return Reason::NoLease;
-        }
-        if !self.may_deal(now) {
-            return Reason::FeedBehind;
-        }
-        if job.is_held {
-            return Reason::Held;
-        }
-        if is_doubtful {
-            return Reason::Grace { up_to: seat.held_back() };
-        }
-        if self.workers.reachable_count() == 0 {
-            return Reason::NoWorker;
-        }
-        let nodes = self.workers.nodes();
-        let views =
-            nodes.iter().filter_map(|&node| self.workers.view(node, seat.epoch, &self.tasks));
-        let large_enough = views.filter(|view| view.room.holds(&job.needs));
-        if large_enough.count() == 0 {
-            return Reason::TooLarge;
-        }
-        Reason::Busy { before: self.count_before(id, job) }
-    }
-
     /// Returns the other jobs with dispatchable tasks that fit at least one worker.
     fn rivals(&self, id: JobId) -> impl Iterator<Item = &JobTasks> {
         let is_rival = move |(other, job): &(JobId, &JobTasks)| {
@@ -177,16 +59,16 @@ impl Balancer {
             let one = |reason| Why::new(reason, task.0, 1);
             return match job.place(task.0) {
                 Place::Unknown => Vec::new(),
-                Place::Settled => vec![one(WireReason::Finished)],
+                Place::Settled => vec![one(Reason::Finished)],
                 Place::Waiting => {
                     let is_doubtful = job.is_doubtful(task.0);
-                    self.explain_waiting(now, id, job, is_doubtful, &one(WireReason::Next))
+                    self.explain_waiting(now, id, job, is_doubtful, &one(Reason::Next))
                 }
                 Place::Dealt(dealt) => {
                     let placed = match dealt.locality {
                         Locality::Any => None,
-                        Locality::Here => Some(WireReason::NearInputs),
-                        Locality::Elsewhere => Some(WireReason::FarFromInputs),
+                        Locality::Here => Some(Reason::NearInputs),
+                        Locality::Elsewhere => Some(Reason::FarFromInputs),
                     };
                     let number = if dealt.stage == Stage::Busy { 0 } else { dealt.attempt };
                     let at = Why { number, ..one(reason_of(dealt.stage)) };
@@ -217,7 +99,7 @@ impl Balancer {
                 (piece.start.min(first), count + (piece.end - piece.start))
             });
             if count > 0 {
-                let next = Why::new(WireReason::Next, first, count);
+                let next = Why::new(Reason::Next, first, count);
                 all.extend(self.explain_waiting(now, id, job, is_doubtful, &next));
             }
         }
@@ -237,28 +119,28 @@ impl Balancer {
         let with = |reason| Why { reason, ..next.clone() };
         let Some(seat) = &self.seat else {
             let text = "it has not been able to register with the masters".to_owned();
-            return vec![Why { text, ..with(WireReason::NoBalancer) }];
+            return vec![Why { text, ..with(Reason::NoBalancer) }];
         };
         if !seat.holds_lease(now) {
             let text = "it does not hold the lease of its group".to_owned();
-            return vec![Why { number: seat.group, text, ..with(WireReason::NoBalancer) }];
+            return vec![Why { number: seat.group, text, ..with(Reason::NoBalancer) }];
         }
         if !self.may_deal(now) {
             let text = "it still reads what the masters granted".to_owned();
-            return vec![Why { text, ..with(WireReason::TakingOver) }];
+            return vec![Why { text, ..with(Reason::TakingOver) }];
         }
         if job.is_held {
-            return vec![with(WireReason::Held)];
+            return vec![with(Reason::Held)];
         }
         if is_doubtful {
             let until = seat.grace_deadline().or(self.tasks.moved_deadline());
             let left = until.map_or(0, |until| until.since(now).as_millis());
-            return vec![Why { number: left, ..with(WireReason::TakingOver) }];
+            return vec![Why { number: left, ..with(Reason::TakingOver) }];
         }
         if let Some((name, most, used)) = self.tasks.usage().tightest(job)
             && used >= most
         {
-            return vec![Why { number: most, text: name.to_owned(), ..with(WireReason::AtMost) }];
+            return vec![Why { number: most, text: name.to_owned(), ..with(Reason::AtMost) }];
         }
         self.explain_workers(seat, id, job, next)
     }
@@ -268,7 +150,7 @@ impl Balancer {
         let with = |reason| Why { reason, ..next.clone() };
         let key = |(_, _, room): &(NodeId, Standing, Needs)| (room.cpu_milli, room.memory_bytes);
         let Some((largest, _, room)) = self.workers.rooms().max_by_key(key) else {
-            return vec![with(WireReason::NoWorker)];
+            return vec![with(Reason::NoWorker)];
         };
         let mut large: Vec<(NodeId, Standing)> = self
             .workers
@@ -280,25 +162,25 @@ impl Balancer {
         if large.is_empty() && self.workers.rooms().any(|(_, _, room)| room.holds(&timeless)) {
             return vec![Why {
                 number: job.needs.time.as_millis() / 1_000,
-                ..with(WireReason::NoTime)
+                ..with(Reason::NoTime)
             }];
         }
         if large.is_empty() {
             let Needs { cpu_milli, memory_bytes, .. } = room;
             let text = format!("{}{}", Room { cpu_milli, memory_bytes }, resources_of(job));
-            let too_large = with(WireReason::TooLarge);
+            let too_large = with(Reason::TooLarge);
             return vec![Why { subject: largest, number: cpu_milli, text, ..too_large }];
         }
         let number = large.len() as u64;
         large.retain(|(node, _)| !job.refused_by.contains(node));
         if large.is_empty() {
-            return vec![Why { number, ..with(WireReason::NoFolder) }];
+            return vec![Why { number, ..with(Reason::NoFolder) }];
         }
         let mut whys = Vec::new();
         let mut full = large.iter().filter(|(_, it)| *it == Standing::Full).map(|(node, _)| *node);
         if let Some(first) = full.next() {
             let number = 1 + full.count() as u64;
-            whys.push(Why { subject: first, number, ..with(WireReason::WorkersFull) });
+            whys.push(Why { subject: first, number, ..with(Reason::WorkersFull) });
         }
         let takes = large.iter().filter(|(_, it)| *it == Standing::Takes).map(|(node, _)| *node);
         let views = takes.filter_map(|node| self.workers.view(node, seat.epoch, &self.tasks));
@@ -306,13 +188,13 @@ impl Balancer {
         if views.is_empty() {
             if whys.is_empty() {
                 let text = "those that are large enough stop or were cut off".to_owned();
-                whys.push(Why { text, ..with(WireReason::NoWorker) });
+                whys.push(Why { text, ..with(Reason::NoWorker) });
             }
             return whys;
         }
         let before = self.count_before(id, job);
         if before > 0 {
-            whys.push(Why { number: before, ..with(WireReason::Behind) });
+            whys.push(Why { number: before, ..with(Reason::Behind) });
         }
         if views.iter().all(|view| view.free_lanes(&job.needs) == 0) {
             let busy = self.tasks.jobs().map(|(_, job)| job.busy_count()).sum();
@@ -322,7 +204,7 @@ impl Balancer {
                 1 => "another job of the same priority takes turns with it".to_owned(),
                 count => format!("{count} other jobs of the same priority take turns with it"),
             };
-            whys.push(Why { number: busy, text, ..with(WireReason::SlotsBusy) });
+            whys.push(Why { number: busy, text, ..with(Reason::SlotsBusy) });
         }
         if whys.is_empty() {
             whys.push(next.clone());
@@ -332,63 +214,11 @@ impl Balancer {
 }
 
 /// Returns the reason to report for dispatched tasks in this stage.
-fn reason_of(stage: Stage) -> WireReason {
+fn reason_of(stage: Stage) -> Reason {
     match stage {
-        Stage::Busy => WireReason::AtWorker,
-        Stage::Free => WireReason::Reporting,
-        Stage::Asked(_) => WireReason::Asked,
-    }
-}
-
-impl fmt::Display for Explanation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Explanation::UnknownJob => f.write_str("the job ended, or was never granted here"),
-            Explanation::NotGranted => {
-                f.write_str("the masters have not granted it yet: a large job is granted in parts")
-            }
-            Explanation::Settled => f.write_str("it has its outcome"),
-            Explanation::Dealt { worker, attempt } => {
-                write!(f, "worker {worker} has it as attempt {attempt}")
-            }
-            Explanation::Ended { worker, attempt } => write!(
-                f,
-                "attempt {attempt} ended at worker {worker}, which waits for the masters to \
-                 record it"
-            ),
-            Explanation::Asked { worker, attempt, state } => write!(
-                f,
-                "attempt {attempt} at worker {worker} counts as {state}; the masters are asked \
-                 whether it has an outcome"
-            ),
-            Explanation::Waiting(reason) => write!(f, "it waits: {reason}"),
-        }
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Reason::NoSeat => f.write_str("this balancer has not been able to register yet"),
-            Reason::NoLease => f.write_str("this balancer does not hold the lease of its group"),
-            Reason::FeedBehind => {
-                f.write_str("this balancer is still reading what the masters granted")
-            }
-            Reason::Held => f.write_str("its job is held"),
-            Reason::Grace { up_to } => write!(
-                f,
-                "an earlier primary (of what was granted up to log index {up_to}) or another \
-                 group may have dealt it, and workers have their time to list what they hold"
-            ),
-            Reason::NoWorker => f.write_str("no worker can be reached"),
-            Reason::TooLarge => f.write_str(
-                "no worker that takes tasks has the CPUs and memory that one of them needs",
-            ),
-            Reason::Busy { before } => write!(
-                f,
-                "the workers have enough to do, and {before} tasks of other jobs come first"
-            ),
-        }
+        Stage::Busy => Reason::AtWorker,
+        Stage::Free => Reason::Reporting,
+        Stage::Asked(_) => Reason::Asked,
     }
 }
 

@@ -8,16 +8,15 @@ mod scene;
 mod takeover;
 
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer, Sender};
-use proto::ids::{JobId, LogIndex, NodeId, RequestId};
+use proto::ids::{JobId, NodeId, RequestId};
 use proto::messages::node::{FeedPull, LeaseRenew, NodeRegister, RunsLost};
 use proto::messages::session::ErrorReply;
 use proto::messages::task::{TaskRecall, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::{Message, encode};
-use proto::status::{ErrorCode, Order, TaskState, Verdict};
+use proto::status::{ErrorCode, Order, Reason, TaskState, Verdict};
 use proto::time::Duration;
 
 use self::scene::{Scene, Turn, grant, job_record, run};
-use super::explain::{Explanation, Reason};
 use super::*;
 
 const JOB: JobId = JobId(0x0b);
@@ -51,9 +50,9 @@ fn tasks_are_dispatched_in_order_one_per_slot_until_the_rate_is_known() {
     scene.free(&worker, 20_000, &[run(JOB, 0..2, deals[0].attempt)]);
     assert_eq!(scene::tasks_of(&scene.deals()), [(2, 12)]);
     scene.settled(&worker, &[run(JOB, 0..2, deals[0].attempt)], Verdict::Final);
-    assert_eq!(scene.explain(JOB, 0), Explanation::Settled);
-    assert!(matches!(scene.explain(JOB, 2), Explanation::Dealt { .. }));
-    assert_eq!(scene.explain(JOB, 12), Explanation::Waiting(Reason::Busy { before: 0 }));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
+    assert_eq!(scene.explain(JOB, 2), Some(Reason::AtWorker));
+    assert_eq!(scene.explain(JOB, 12), Some(Reason::SlotsBusy));
 }
 
 #[test]
@@ -69,7 +68,7 @@ fn an_echoed_dispatch_missing_from_the_inventory_is_dispatched_again() {
     scene.heartbeat(&worker, 1, first.number, &[]);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     assert_eq!(runs[0].state, TaskState::Returned.to_wire());
-    assert!(matches!(scene.explain(JOB, 0), Explanation::Asked { .. }));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::Asked));
     scene.fates(request, &runs);
     let second = scene.deals().remove(0);
     assert!(second.attempt > first.attempt);
@@ -110,7 +109,7 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     assert_eq!(scene::tasks_of(&deals), [(1, 2)]);
     assert_eq!(deals[0].worker, other.node);
     assert!(deals[0].attempt > first.attempt);
-    assert_eq!(scene.explain(JOB, 0), Explanation::Settled);
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
     // The worker was only cut off and still runs both tasks. One is finished, and the other was
     // dispatched elsewhere.
     scene.heartbeat(&silent, 2, 0, &[run(JOB, 0..2, first.attempt)]);
@@ -131,7 +130,7 @@ fn a_worker_that_returns_during_the_outcome_query_keeps_its_tasks() {
     assert!(scene.orders(&worker).is_empty(), "a healthy run is not killed");
     scene.fates(request, &runs);
     assert!(scene.deals().is_empty(), "it is not dealt twice");
-    assert!(matches!(scene.explain(JOB, 0), Explanation::Dealt { .. }));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
 }
 
 #[test]
@@ -175,9 +174,9 @@ fn a_query_is_resent_with_the_same_id_until_it_is_answered() {
     let (repeated, _, _) = scene.asked_with_runs::<RunsLost>().expect("the question again");
     assert_eq!(repeated, request);
     scene.fates(RequestId(request.0 + 77), &[]);
-    assert!(matches!(scene.explain(JOB, 0), Explanation::Asked { .. }), "another one's answer");
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::Asked), "another one's answer");
     scene.fates(request, &[]);
-    assert_eq!(scene.explain(JOB, 0), Explanation::Settled);
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
 }
 
 #[test]
@@ -216,7 +215,7 @@ fn a_late_message_never_requeues_a_settled_task() {
     scene.returned(&worker, &[run(JOB, 0..1, deal.attempt)]);
     scene.heartbeat(&worker, 1, 1, &[]);
     assert!(scene.deals().is_empty());
-    assert_eq!(scene.explain(JOB, 0), Explanation::Settled);
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
 }
 
 #[test]
@@ -233,7 +232,7 @@ fn tasks_of_an_ended_job_get_kill_orders_at_once_and_on_heartbeats() {
     assert!(orders.iter().all(|order| order.state == Order::Kill.to_wire()));
     scene.heartbeat(&worker, 2, 1, &[run(JOB, 0..2, deal.attempt)]);
     assert_eq!(scene.orders(&worker).len(), 1, "the first order may have been lost");
-    assert_eq!(scene.explain(JOB, 0), Explanation::UnknownJob);
+    assert_eq!(scene.explain(JOB, 0), None);
 }
 
 #[test]
@@ -242,10 +241,10 @@ fn a_repeated_batch_does_not_bring_an_ended_job_back() {
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
     scene.feed(20, &[scene::ended(JOB, 20)], &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
-    assert_eq!(scene.explain(JOB, 0), Explanation::UnknownJob);
+    assert_eq!(scene.explain(JOB, 0), None);
     // A batch that matches no pull on this connection is ignored.
     scene.batch(RequestId(9_999), 30, 0, None, &[grant(OTHER, 25, 0..2)], &[job_record(2)]);
-    assert_eq!(scene.explain(OTHER, 0), Explanation::UnknownJob);
+    assert_eq!(scene.explain(OTHER, 0), None);
 }
 
 #[test]
@@ -267,7 +266,7 @@ fn the_oldest_page_of_a_complete_feed_sets_the_feed_position() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 4, 0, &[]);
     assert!(scene.deals().is_empty(), "what the leader knew at the lease is not known here yet");
-    assert_eq!(scene.explain(JOB, 0), Explanation::Waiting(Reason::FeedBehind));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::TakingOver));
     scene.batch(request, 50, 0, None, &[grant(OTHER, 45, 0..1)], &[job_record(1)]);
     assert_eq!(scene.deals().len(), 2, "both jobs");
 }
@@ -297,7 +296,7 @@ fn a_new_epoch_waits_for_inventories_before_dispatching_old_grants() {
     scene.heartbeat(&worker, 3, 0, &[held]);
     assert!(scene.orders(&worker).is_empty());
     assert!(scene.deals().is_empty());
-    assert_eq!(scene.explain(JOB, 1), Explanation::Waiting(Reason::Grace { up_to: LogIndex(6) }));
+    assert_eq!(scene.explain(JOB, 1), Some(Reason::TakingOver));
     // An earlier primary cannot have dispatched tasks granted after this lease began.
     scene.feed(20, &[grant(OTHER, 9, 0..1)], &[job_record(1)]);
     assert_eq!(scene.deals().iter().map(|deal| deal.job).collect::<Vec<_>>(), [OTHER]);
@@ -326,8 +325,8 @@ fn an_auxiliary_tracks_tasks_but_never_acts() {
     let worker = scene.worker(1, 1);
     let held = [run(JOB, 0..1, 1 << 32), run(OTHER, 0..1, 1 << 32)];
     scene.heartbeat(&worker, 2, 0, &held);
-    assert!(matches!(scene.explain(JOB, 0), Explanation::Dealt { .. }));
-    assert_eq!(scene.explain(JOB, 1), Explanation::Waiting(Reason::NoLease));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
+    assert_eq!(scene.explain(JOB, 1), Some(Reason::NoBalancer));
     assert!(scene.orders(&worker).is_empty());
     scene.is_primary = 0;
     scene.wait_renewing(Duration::from_secs(5));
@@ -352,7 +351,7 @@ fn dispatching_stops_when_the_lease_expires_and_resumes_on_renewal() {
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     scene.heartbeat(&worker, 1, 0, &[]);
     assert!(scene.deals().is_empty());
-    assert_eq!(scene.explain(JOB, 0), Explanation::Waiting(Reason::NoLease));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::NoBalancer));
     scene.answer_lease();
     assert_eq!(scene.deals().len(), 1);
 }

@@ -81,7 +81,7 @@ fn get(flags: &GetRegister) -> Result<(), Failure> {
     let client = connect(&flags.listing.place)?;
     let address = flags.address;
     let (found, whose) = match &flags.node {
-        None => (read(&client, address)?, "nobody wrote".to_owned()),
+        None => (read(&client, address)?, "no value was ever written to".to_owned()),
         Some(node) => {
             let roster = client.nodes().asked()?;
             let node = named(&roster, node)?.node;

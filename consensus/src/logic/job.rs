@@ -152,12 +152,6 @@ impl Batch {
     pub fn size(&self) -> usize {
         self.entries.iter().map(|entry| entry.data.len()).sum()
     }
-
-    /// Returns the number of entries.
-    #[must_use]
-    pub fn entry_count(&self) -> usize {
-        self.entries.len()
-    }
 }
 
 /// The state recovered from a member's folder. Pass it to [`crate::Member::new`].

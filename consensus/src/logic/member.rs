@@ -638,7 +638,8 @@ impl<S: StateMachine> Member<S> {
 
     /// Computes the digest of the state.
     #[must_use]
-    pub fn state_digest(&self) -> [u8; 32] {
+    #[cfg(test)]
+    pub(crate) fn state_digest(&self) -> [u8; 32] {
         self.machine.digest()
     }
 

@@ -92,11 +92,6 @@ impl Folds {
         self.folds.get(&(job, number))
     }
 
-    /// Iterates over the pending merges, each with its job and number.
-    pub fn iter(&self) -> impl Iterator<Item = (JobId, u64, &Fold)> {
-        self.folds.iter().map(|(&(job, number), fold)| (job, number, fold))
-    }
-
     /// Removes a job's segments from the counts. The inverse of `add`.
     pub(super) fn remove(&mut self, id: JobId, job: &Job) {
         self.listed = self.listed.saturating_sub(job.segments.len() as u64);

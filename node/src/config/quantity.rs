@@ -19,18 +19,11 @@ const TIME: Units = &[
 const BYTES: Units =
     &[("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
 
-/// Parses a decimal number and a unit without rounding. The value must be a whole number of the
-/// smallest unit.
-fn parse(text: &str, units: Units) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, unit) = text.split_at(digits);
-    let (_, size) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let scale = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let (whole, fraction): (u128, u128) = (whole.parse().ok()?, fraction.parse().ok()?);
-    let parts = whole.checked_mul(scale)?.checked_add(fraction)?.checked_mul(u128::from(*size))?;
-    (parts % scale == 0).then(|| u64::try_from(parts / scale).ok())?
+/// Parses a quantity with `read`. Refuses one without a unit, and one that is rounded down to 0.
+fn parse(text: &str, read: fn(&str) -> Option<u64>) -> Option<u64> {
+    let has_unit = text.contains(|it: char| it.is_ascii_alphabetic());
+    read(text)
+        .filter(|&value| has_unit && (value > 0 || !text.contains(|it| ('1'..='9').contains(&it))))
 }
 
 /// Formats `value` in the largest unit that divides it.
@@ -55,7 +48,7 @@ pub mod span {
     /// Fails if the text is not a number with a time unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let span = super::parse(&text, super::TIME).map(Duration::from_micros);
+        let span = super::parse(&text, crate::units::any_micros).map(Duration::from_micros);
         let expected = "a time such as \"250 ms\" or \"5 min\" (us, ms, s, min, h, d)";
         span.ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }
@@ -81,7 +74,7 @@ pub mod bytes {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         let text = String::deserialize(deserializer)?;
         let expected = "a size such as \"64 MiB\" (B, KiB, MiB, GiB, TiB)";
-        super::parse(&text, super::BYTES)
+        super::parse(&text, crate::units::any_bytes)
             .ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }
 
@@ -97,26 +90,27 @@ pub mod bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::units::{any_bytes, any_micros};
 
     #[test]
     fn quantities_are_parsed_exactly() {
         let good = [
             ("250 ms", 250_000),
             ("250ms", 250_000),
+            ("5m", 300_000_000),
             ("0.9 s", 900_000),
             ("0.000001 s", 1),
             (" 7 d ", 604_800_000_000),
             ("0 s", 0),
         ];
         for (text, micros) in good {
-            assert_eq!(parse(text, TIME), Some(micros), "{text}");
+            assert_eq!(parse(text, any_micros), Some(micros), "{text}");
         }
-        assert_eq!(parse("1.5 KiB", BYTES), Some(1536));
+        assert_eq!(parse("1.5 KiB", any_bytes), Some(1536));
         let bad = [
             "",
             "3",
             "s",
-            "3 m",
             "3 S",
             "-3 s",
             "1.2.3 s",
@@ -129,10 +123,10 @@ mod tests {
             "٣ s",
         ];
         for text in bad {
-            assert_eq!(parse(text, TIME), None, "{text}");
+            assert_eq!(parse(text, any_micros), None, "{text}");
         }
-        assert_eq!(parse("0.3 B", BYTES), None);
-        assert_eq!(parse(&format!("0.{} s", "0".repeat(60)), TIME), None);
+        assert_eq!(parse("0.3 B", any_bytes), None);
+        assert_eq!(parse(&format!("0.{} s", "0".repeat(60)), any_micros), None);
     }
 
     #[test]
@@ -140,8 +134,8 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         for _ in 0..1_000 {
             let value = rng.u64(..) >> rng.u32(0..64);
-            for units in [TIME, BYTES] {
-                assert_eq!(parse(&format(value, units), units), Some(value));
+            for (units, read) in [(TIME, any_micros as fn(&str) -> _), (BYTES, any_bytes)] {
+                assert_eq!(parse(&format(value, units), read), Some(value));
             }
         }
         assert_eq!(format(90_000_000, TIME), "90 s");

@@ -167,6 +167,6 @@ impl Tier for BalancerProcess {
     }
 
     fn explain(&self, job: JobId, task: TaskIndex) -> String {
-        self.logic.explain(self.now, job, task).to_string()
+        format!("{:?}", self.logic.explain_tasks(self.now, job, Some(task)))
     }
 }

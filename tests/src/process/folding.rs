@@ -2,10 +2,11 @@
 //! library.
 //!
 //! A merge reads the segments that the masters list and keeps the accepted result of each task. It
-//! stores these as one segment and reports that segment to the masters. See
-//! `worker/src/runtime/fold.rs` for the production merge, which uses files on a real disk.
+//! stores these as one segment and reports that segment to the masters.
+//! The merging itself is the production code in `worker/src/logic/merger.rs`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::io::Cursor;
 use std::ops::Range;
 
 use client::logic::answers::Answer;
@@ -18,10 +19,10 @@ use client::owned_output;
 use fastrand::Rng;
 use node::logic::network::{NetworkEffect, NetworkLimits};
 use proto::ids::{FileId, Incarnation, JobId, NodeId};
-use proto::segment;
-use proto::segment::{AccountingEntry, NewSection, Output, Segment, TaskOutputs};
+use proto::segment::{AccountingEntry, Segment, TaskOutputs};
 use proto::status::{Cause, ErrorCode, TaskState};
 use proto::time::{Duration, Instant};
+use worker::logic::merger::Gathered;
 use worker::logic::{CrashedTask, TaskEnd};
 
 use super::Edge;
@@ -71,7 +72,7 @@ struct Fold {
     /// The segments to merge, with the accepted tasks of each.
     listed: Vec<(FileId, Vec<Range<u64>>)>,
     read_count: usize,
-    found: BTreeMap<u64, (AccountingEntry, Vec<Output>)>,
+    found: Option<Gathered<Cursor<Vec<u8>>>>,
     step: Step,
     /// True if the masters replaced the old segments with the merged one.
     is_listed: bool,
@@ -129,7 +130,7 @@ impl Folder {
             after: 0,
             listed: Vec::new(),
             read_count: 0,
-            found: BTreeMap::new(),
+            found: Gathered::new(Cursor::default(), job).ok(),
             step: Step::List(None),
             is_listed: false,
         });
@@ -331,45 +332,38 @@ impl Fold {
         }
     }
 
-    /// Collects the accepted tasks of a segment. Keeps the last attempt of each task, preferring
-    /// attempts with outputs.
+    /// Passes the accepted tasks of a segment to the production merger.
     fn gather(&mut self, bytes: &[u8]) {
-        let (_, counted) = &self.listed[self.read_count];
-        let segment = Segment::open(bytes).expect("what was read was verified");
+        let (_, accepted) = &self.listed[self.read_count];
+        let found = self.found.as_mut().expect("the merge is reading");
+        let segment = Segment::open(bytes).expect("the transfer verified the bytes");
+        found.begin_segment(self.read_count as u64);
         for section in segment.sections().iter().filter(|section| section.job == self.job) {
-            for &entry in section.entries {
-                let AccountingEntry { task_index, attempt, .. } = entry;
-                if !counted.iter().any(|tasks| tasks.contains(&task_index)) {
-                    continue;
+            let mut entries = section.entries.to_vec();
+            entries
+                .retain(|entry| accepted.iter().any(|tasks| tasks.contains(&{ entry.task_index })));
+            let outputs = entries.iter().map(|&AccountingEntry { task_index, attempt, .. }| {
+                let outputs = section.outputs_of(proto::ids::TaskIndex(task_index));
+                TaskOutputs {
+                    task_index,
+                    attempt,
+                    outputs: outputs.map(|it| owned_output(&it)).collect(),
                 }
-                let outputs = section.outputs().filter(|it| it.task.0 == task_index);
-                let outputs = outputs.filter(|it| it.attempt == attempt);
-                let found = (entry, outputs.map(|it| owned_output(&it)).collect());
-                let rank = |(entry, outputs): &(AccountingEntry, Vec<Output>)| {
-                    (!outputs.is_empty(), entry.attempt)
-                };
-                let known = self.found.get(&task_index);
-                if known.is_none_or(|known| rank(known) <= rank(&found)) {
-                    self.found.insert(task_index, found);
-                }
-            }
+            });
+            let outputs = outputs.collect();
+            found.add(entries, outputs).expect("writing to memory succeeds");
         }
     }
 
-    /// Encodes the collected results as one segment and returns the next step.
+    /// Finishes the merged segment and returns the next step.
     fn merged(&mut self) -> Step {
-        if self.found.is_empty() {
+        let Some(found) = self.found.take().filter(|found| !found.is_empty()) else {
             return Step::Tell(None, FileId(0), self.listed.len() as u64, 0);
-        }
-        let (mut entries, mut outputs) = (Vec::new(), Vec::new());
-        for (task_index, (entry, of_task)) in std::mem::take(&mut self.found) {
-            if !of_task.is_empty() {
-                outputs.push(TaskOutputs { task_index, attempt: entry.attempt, outputs: of_task });
-            }
-            entries.push(entry);
-        }
-        let section = NewSection { job: self.job, entries: &entries, outputs: &outputs };
-        let content = segment::encode(&[section]);
+        };
+        let content = found
+            .merge(Cursor::default(), || false)
+            .expect("a merge in memory succeeds")
+            .into_inner();
         let plan = FilePlanner::plan(&content).expect("the segments of a run are short");
         Step::Store(None, content, plan)
     }

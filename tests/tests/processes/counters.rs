@@ -6,19 +6,10 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
-use node::clock::Clock;
-use node::logic::backoff::Backoff;
-use node::logic::calls::CallPolicy;
-use node::logic::network::Identity;
-use node::rpc::RpcClient;
-use proto::ids::{ClusterId, Incarnation, NodeId};
-use proto::messages::file::{StorageCounters, StorageQuery, StorageSpace};
-use proto::record::encode;
-use proto::status::Role;
+use proto::messages::file::StorageCounters;
 use proto::time::Duration;
-use proto::wire::items_of;
 
-use crate::cluster::{Cluster, LONG};
+use crate::cluster::Cluster;
 
 /// The interval between samples of the sockets.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -27,8 +18,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[track_caller]
 pub(crate) fn storage_counters(cluster: &Cluster) -> StorageCounters {
     let mut sum = StorageCounters::default();
-    for node in cluster.tier("storage") {
-        let of = ask(&node.address);
+    let masters = cluster.tier("master").into_iter().map(|it| it.address).collect();
+    let client = client::Client::connect(masters).expect("a client");
+    for (_, state) in client.storage().expect("the masters answer") {
+        let of = state.expect("a storage node answers").counters;
         sum.block_count += of.block_count;
         sum.block_bytes += of.block_bytes;
         sum.put_count += of.put_count;
@@ -38,28 +31,6 @@ pub(crate) fn storage_counters(cluster: &Cluster) -> StorageCounters {
         sum.damaged_count += of.damaged_count;
     }
     sum
-}
-
-fn ask(address: &str) -> StorageCounters {
-    let identity = Identity {
-        node: NodeId::from_random(node::random::bits().expect("random bits")),
-        role: Role::Client,
-        cluster: ClusterId::default(),
-        incarnation: Incarnation::default(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        address: String::new(),
-    };
-    let policy = CallPolicy { timeout: LONG, attempts: 3, patience: LONG };
-    let backoff = Backoff { first: Duration::from_millis(10), longest: Duration::from_millis(100) };
-    let addresses = vec![address.to_owned()];
-    let client = RpcClient::new(identity, Clock::start(), addresses, policy, backoff);
-    client
-        .expect("a client")
-        .call(encode(&StorageQuery::default(), &[]), |answer| {
-            let (_, [counters]) = answer.open::<StorageSpace, 1>()?;
-            Ok(items_of::<StorageCounters>(counters).and_then(|it| it.first().copied()))
-        })
-        .expect("a storage node answers")
 }
 
 /// Both ends of a connection, as `ss` prints them.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use ::mount::{InputShown, Mount, MountConfig, THREADS, can_mount};
+use ::mount::{InputShown, Mount, MountConfig, THREADS};
 use client::Client;
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
@@ -553,7 +553,6 @@ fn an_in_process_mount_can_be_unmounted_and_started_again() {
     if !has(Need::Fuse) {
         return;
     }
-    assert_eq!(can_mount(), Ok(()));
     let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let place = place.path().canonicalize().unwrap();
     let (at, cache) = (place.join("mnt"), place.join("cache"));

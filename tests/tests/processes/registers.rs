@@ -73,7 +73,7 @@ fn register_errors_are_reported_clearly() {
     let cluster = Cluster::start(FIVE);
     let empty = cluster.run(&["register", "get", "5"]);
     assert_eq!((empty.exit, empty.stdout.as_str()), (1, ""));
-    assert!(empty.stderr.contains("nobody wrote register 5"), "{empty:?}");
+    assert!(empty.stderr.contains("no value was ever written to register 5"), "{empty:?}");
     let place = cluster.place();
     std::fs::write(place.join("fits"), vec![b'x'; 64 << 10]).expect("write a file");
     std::fs::write(place.join("long"), vec![b'x'; (64 << 10) + 1]).expect("write a file");

@@ -18,6 +18,7 @@ mod execution;
 mod explain;
 pub mod held;
 pub mod job;
+pub mod merger;
 pub mod packing;
 mod reports;
 pub mod results;

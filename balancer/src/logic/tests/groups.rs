@@ -5,11 +5,10 @@ use proto::ids::{JobId, RequestId};
 use proto::messages::node::{FeedItem, FeedPull, LeaseRenew, NodeRegister, RunsLost};
 use proto::messages::task::{TaskRun, WorkerHeartbeat};
 use proto::record::encode;
-use proto::status::{ErrorCode, Order, TaskState, Verdict};
+use proto::status::{ErrorCode, Order, Reason, TaskState, Verdict};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::super::explain::{Explanation, Reason};
 use super::scene::{Scene, ended, grant, job_record, run, tasks_of};
 
 const JOB: JobId = JobId(0x0b);
@@ -75,7 +74,7 @@ fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
     let (mut scene, worker) = heir();
     assert!(scene.deals().is_empty(), "whoever has it may list it");
     let place = scene.explain(JOB, 50);
-    assert!(matches!(place, Explanation::Waiting(Reason::Grace { .. })), "{place:?}");
+    assert_eq!(place, Some(Reason::TakingOver), "{place:?}");
     // Ordinary grants are still dispatched in the meantime.
     scene.feed(21, &[grant(OTHER, 21, 0..1)], &[job_record(1)]);
     assert_eq!(tasks_of(&scene.deals()), [(0, 1)]);
@@ -92,7 +91,7 @@ fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
     let deals = scene.deals();
     assert_eq!(tasks_of(&deals), [(52, 53)]);
     assert_eq!(deals[0].attempt >> 32, MOVE, "higher than every attempt of the lost group");
-    assert_eq!(scene.explain(JOB, 50), Explanation::Settled);
+    assert_eq!(scene.explain(JOB, 50), Some(Reason::Finished));
 }
 
 #[test]
@@ -106,14 +105,15 @@ fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
         scene.heartbeat_with(&moved_here, beat, &[], &running);
         scene.wait_beating(500, &worker, &own, &[]);
     }
-    assert!(matches!(scene.explain(JOB, 51), Explanation::Dealt { attempt: OLD, .. }));
+    let place = scene.balancer.tasks().job(JOB).unwrap().place(51);
+    assert!(matches!(place, crate::logic::job_tasks::Place::Dealt(run) if run.attempt == OLD));
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(50, 1), (53, 1)]);
     scene.fates(request, &[]);
     assert!(scene.orders(&moved_here).is_empty() && scene.deals().is_empty());
     scene.settled(&moved_here, &running, Verdict::Final);
-    assert_eq!(scene.explain(JOB, 51), Explanation::Settled);
+    assert_eq!(scene.explain(JOB, 51), Some(Reason::Finished));
     // A worker that was cut off lists a task that has an outcome by now, and gets a kill order.
     let late = scene.worker(3, 1);
     let beat = WorkerHeartbeat { assignment: 20, ..scene.beat(&late, 2) };
@@ -185,7 +185,7 @@ fn the_auxiliary_assumes_that_a_moved_range_was_dispatched() {
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 5, 10);
     scene.wait_renewing(Duration::from_millis(300));
     assert!(scene.deals().is_empty());
-    assert!(matches!(scene.explain(JOB, 999), Explanation::Waiting(Reason::Grace { .. })));
+    assert_eq!(scene.explain(JOB, 999), Some(Reason::TakingOver));
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn runs_of_other_groups_occupy_slots_and_are_left_alone() {
     assert!(scene.orders(&worker).is_empty(), "they are not of this group's");
     let deals = scene.deals();
     assert_eq!(tasks_of(&deals), [(0, 1)], "three of four slots are taken");
-    assert_eq!(scene.explain(JOB, 7), Explanation::NotGranted);
+    assert_eq!(scene.explain(JOB, 7), None);
     // A foreign task ends and frees its slot.
     scene.free(&worker, 10, &[run(OTHER, 0..1, OLD)]);
     assert_eq!(tasks_of(&scene.deals()), [(1, 2)]);
@@ -341,7 +341,7 @@ fn a_worker_of_another_group_is_not_counted_and_gets_no_epoch() {
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 0)));
     assert_eq!((scene.balancer.worker_count(), scene.balancer.slot_count()), (0, 0));
     assert!(scene.deals().is_empty() && scene.orders(&worker).is_empty());
-    assert!(matches!(scene.explain(JOB, 0), Explanation::Waiting(Reason::NoWorker)));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::NoWorker));
 }
 
 #[test]

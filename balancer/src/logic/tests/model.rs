@@ -590,7 +590,7 @@ proptest! {
         if !world.finish() {
             let open: Vec<_> = (0..TASKS)
                 .map(proto::ids::TaskIndex)
-                .map(|task| (task, world.balancer.explain(world.now, JOB, task)))
+                .map(|task| (task, world.balancer.explain_tasks(world.now, JOB, Some(task))))
                 .filter(|(task, _)| !world.done.contains(&task.0))
                 .collect();
             prop_assert!(false, "not finished: {open:?}");

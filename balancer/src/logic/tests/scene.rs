@@ -26,7 +26,6 @@ use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
 use crate::logic::balancer::{Balancer, Event, MASTER_LINK, Setting};
-use crate::logic::explain::Explanation;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 
@@ -270,10 +269,9 @@ impl Scene {
         }
     }
 
-    pub(super) fn explain(&self, job: JobId, task: u64) -> Explanation {
-        let explanation = self.balancer.explain(self.now, job, TaskIndex(task));
-        assert!(!explanation.to_string().is_empty());
-        explanation
+    pub(super) fn explain(&self, job: JobId, task: u64) -> Option<proto::status::Reason> {
+        let reasons = self.balancer.explain_tasks(self.now, job, Some(TaskIndex(task)));
+        reasons.first().map(|it| it.reason)
     }
 
     // The masters.

@@ -5,11 +5,10 @@ use proto::ids::JobId;
 use proto::messages::node::RunsLost;
 use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
 use proto::record::encode;
-use proto::status::{FeedKind, Verdict};
+use proto::status::{FeedKind, Reason, Verdict};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::super::explain::Explanation;
 use super::scene::{Scene, grant, job_record, read, run, tasks_of};
 
 const JOB: JobId = JobId(0x0b);
@@ -55,7 +54,7 @@ fn a_new_primary_announces_its_epoch_and_dispatches_once_the_workers_have_answer
     scene.fates(request, &[run(JOB, 77..78, 0)]);
     let deals = scene.deals();
     assert_eq!((tasks_of(&deals), deals[0].attempt >> 32), (vec![(77, 78)], 2));
-    assert_eq!(scene.explain(JOB, 100), Explanation::Settled);
+    assert_eq!(scene.explain(JOB, 100), Some(Reason::Finished));
 }
 
 impl Scene {
@@ -91,7 +90,7 @@ fn the_grace_period_ends_when_all_workers_have_sent_inventories() {
     assert_eq!(scene.doubted(), None);
     scene.lists(&other, 2, &[]);
     assert_eq!(scene.doubted().expect("a question"), [(0, 3), (5, TASKS - 5)]);
-    assert!(matches!(scene.explain(JOB, 3), Explanation::Dealt { .. }), "it is listed");
+    assert_eq!(scene.explain(JOB, 3), Some(Reason::AtWorker), "it is listed");
 }
 
 #[test]
@@ -242,7 +241,7 @@ fn the_grace_period_begins_when_the_feed_has_been_read() {
     scene.wait_renewing(Duration::from_millis(500));
     scene.heartbeat(&worker, 4, 0, &held);
     assert!(scene.deals().is_empty());
-    assert!(matches!(scene.explain(JOB, 0), Explanation::Dealt { .. }));
+    assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
     for _ in 0..6 {
         scene.wait_renewing(Duration::from_millis(500));
         scene.heartbeat(&worker, 4, 0, &held);

@@ -1,4 +1,4 @@
-//! A blocking client for tools and tests, which sends one request at a time with retries.
+//! A blocking client for tests, which sends one request at a time with retries.
 //!
 //! It only adds waiting to [`Calls`] and [`Network`]. Code with its own event loop uses those two
 //! directly.
@@ -8,20 +8,20 @@ use std::io;
 use proto::ids::RequestId;
 use proto::record::{Record, RecordError};
 
-use crate::clock::Clock;
-use crate::logic::backoff::Backoff;
-use crate::logic::calls::{
+use node::clock::Clock;
+use node::logic::backoff::Backoff;
+use node::logic::calls::{
     CallCounters, CallError, CallLimits, CallPolicy, Calls, FailedCall, Handled,
 };
-use crate::logic::network::{Identity, Link, NetworkEvent};
-use crate::network::{Network, NetworkError};
-use crate::random;
+use node::logic::network::{Identity, Link, NetworkEvent};
+use node::network::{Network, NetworkError};
+use node::random;
 
 const LINK: Link = Link(0);
 
 /// The error of a failed request.
 #[derive(Debug, thiserror::Error)]
-pub enum RpcError {
+pub(crate) enum RpcError {
     /// The request timed out or was refused.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -32,7 +32,7 @@ pub enum RpcError {
 
 /// An error in creating a client.
 #[derive(Debug, thiserror::Error)]
-pub enum RpcClientError {
+pub(crate) enum RpcClientError {
     /// The network could not be set up.
     #[error(transparent)]
     Network(#[from] NetworkError),
@@ -43,7 +43,7 @@ pub enum RpcClientError {
 
 /// A client for the nodes of one tier, at any of several addresses.
 #[derive(Debug)]
-pub struct RpcClient {
+pub(crate) struct RpcClient {
     network: Network,
     clock: Clock,
     calls: Calls,
@@ -56,7 +56,7 @@ impl RpcClient {
     ///
     /// # Errors
     /// [`RpcClientError`] if the network or the random generator cannot be set up.
-    pub fn new(
+    pub(crate) fn new(
         identity: Identity,
         clock: Clock,
         addresses: Vec<String>,
@@ -73,13 +73,13 @@ impl RpcClient {
 
     /// Returns the request totals so far.
     #[must_use]
-    pub fn counters(&self) -> &CallCounters {
+    pub(crate) fn counters(&self) -> &CallCounters {
         self.calls.counters()
     }
 
     /// Returns the network, for access to its counters.
     #[must_use]
-    pub fn network(&self) -> &Network {
+    pub(crate) fn network(&self) -> &Network {
         &self.network
     }
 
@@ -88,7 +88,7 @@ impl RpcClient {
     ///
     /// # Errors
     /// [`RpcError`] if the request times out or is refused, or if `read` fails.
-    pub fn call<T>(
+    pub(crate) fn call<T>(
         &mut self,
         record: Vec<u8>,
         mut read: impl FnMut(&Record<'_>) -> Result<Option<T>, RecordError>,
