@@ -15,7 +15,7 @@ use proto::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::config::Config;
-use crate::logic::{Balancer, Counters, Event, MASTER_LINK, Setting};
+use crate::logic::{Balancer, BalancerParams, Counters, Event, MASTER_LINK};
 
 /// The interval at which the status is published if nothing important changes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
     let Config { node: settings, balancer } = config;
     let folder = daemon::open_folder_below_masters(&settings, Role::Balancer)?;
     let daemon = Daemon::listen(&settings, Role::Balancer, folder, &stop)?;
-    let setting = Setting {
+    let setting = BalancerParams {
         node: daemon.folder.node(),
         incarnation: daemon.folder.incarnation(),
         masters: settings.masters,
@@ -81,7 +81,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
         zone: balancer.zone,
     };
     let logic = Balancer::new(setting, daemon::generator()?);
-    let mut service = Service { stop, daemon, logic, shown: Shown::default() };
+    let mut service = Service { stop, daemon, logic, shown: PublishedStatus::default() };
     while !service.stop.is_requested() {
         service.turn()?;
     }
@@ -91,7 +91,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
 
 /// The last published status, and when the next one is due.
 #[derive(Debug, Default)]
-struct Shown {
+struct PublishedStatus {
     due: Instant,
     epoch: u64,
     is_primary: bool,
@@ -102,7 +102,7 @@ struct Service {
     stop: Stop,
     daemon: Daemon,
     logic: Balancer,
-    shown: Shown,
+    shown: PublishedStatus,
 }
 
 impl Service {
@@ -166,7 +166,7 @@ impl Service {
                 "the primary {verb} auxiliary"
             );
         }
-        self.shown = Shown {
+        self.shown = PublishedStatus {
             has_auxiliary: status.has_auxiliary,
             due: now + STATUS_INTERVAL,
             epoch: status.epoch,
@@ -181,7 +181,7 @@ impl Service {
 
 impl Status {
     /// Returns the status if it is due or something important has changed.
-    fn of_change(logic: &Balancer, now: Instant, shown: &Shown) -> Option<Status> {
+    fn of_change(logic: &Balancer, now: Instant, shown: &PublishedStatus) -> Option<Status> {
         let (_, epoch) = logic.group().unwrap_or_default();
         let is_news = (logic.is_primary(now), epoch.0) != (shown.is_primary, shown.epoch)
             || logic.has_auxiliary() != shown.has_auxiliary;

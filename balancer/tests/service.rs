@@ -31,7 +31,7 @@ const JOB: JobId = JobId(0x0b);
 const LINK: Link = Link(1);
 
 /// A generous timeout that only a hung balancer reaches.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn identity(node: u128, role: Role) -> Identity {
     Identity {
@@ -120,8 +120,8 @@ fn it_dispatches_to_a_worker_and_stops() {
 
     let mut worker = Network::client(identity(2, Role::Worker), clock).unwrap();
     let (mut address, mut is_open) = (None, false);
-    let (mut dealt, mut snapshot) = (None, None);
-    while (dealt.is_none() || snapshot.is_none()) && clock.now().0 < PATIENCE.0 {
+    let (mut dispatched, mut snapshot) = (None, None);
+    while (dispatched.is_none() || snapshot.is_none()) && clock.now().0 < TIMEOUT.0 {
         let mut effects = Vec::new();
         let soon = Some(clock.now() + Duration::from_millis(5));
         master.poll(soon, &mut |event| {
@@ -148,7 +148,7 @@ fn it_dispatches_to_a_worker_and_stops() {
                 }
             }
             NetworkEvent::Record { record, .. } => match record.message_type() {
-                WorkerRequest::TYPE => dealt = Some(record.read::<WorkerRequest>().unwrap()),
+                WorkerRequest::TYPE => dispatched = Some(record.read::<WorkerRequest>().unwrap()),
                 TelemetrySnapshot::TYPE => {
                     snapshot = Some(record.read::<TelemetrySnapshot>().unwrap());
                 }
@@ -161,10 +161,13 @@ fn it_dispatches_to_a_worker_and_stops() {
     }
     stop.request();
     balancer.join().unwrap().unwrap();
-    let dealt = dealt.expect("a deal");
-    assert_eq!(JobId::from(dealt.job_uuid), JOB);
-    assert_eq!(({ dealt.first_task }, { dealt.task_count }, { dealt.job_task_count }), (0, 2, 3));
-    assert_eq!(({ dealt.attempt }, { dealt.epoch }), ((1 << 32) | 1, 1));
+    let dispatched = dispatched.expect("a deal");
+    assert_eq!(JobId::from(dispatched.job_uuid), JOB);
+    assert_eq!(
+        ({ dispatched.first_task }, { dispatched.task_count }, { dispatched.job_task_count }),
+        (0, 2, 3)
+    );
+    assert_eq!(({ dispatched.attempt }, { dispatched.epoch }), ((1 << 32) | 1, 1));
     assert_eq!({ snapshot.expect("a snapshot").incarnation }, 1);
 }
 

@@ -110,13 +110,13 @@ impl Failure {
 }
 
 /// An extension trait that adds the attempted action to an error.
-pub(crate) trait During<T> {
+pub(crate) trait Context<T> {
     /// Converts an error to a failure whose message begins with "cannot" and the action.
-    fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
+    fn context(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
 }
 
-impl<T, E: Error> During<T> for Result<T, E> {
-    fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure> {
+impl<T, E: Error> Context<T> for Result<T, E> {
+    fn context(self, what: impl FnOnce() -> String) -> Result<T, Failure> {
         self.map_err(|error| {
             Failure::failed(format!("cannot {}: {}", what(), node::log::chain(&error)))
         })
@@ -131,7 +131,7 @@ mod tests {
     fn a_failure_names_the_action_and_all_causes() {
         let inner = io::Error::new(io::ErrorKind::NotFound, "not there");
         let outer = node::log::LogError::Open { path: "x".into(), source: inner };
-        let failure = Err::<(), _>(outer).during(|| "start".into()).unwrap_err();
+        let failure = Err::<(), _>(outer).context(|| "start".into()).unwrap_err();
         assert_eq!(failure, Failure::failed("cannot start: open log file x: not there"));
     }
 

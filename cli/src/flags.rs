@@ -89,9 +89,9 @@ pub(crate) enum Command {
     /// Check the health of every node; exit code 1 if anything is degraded or down
     #[command(after_help = "Exit codes: 0 all is well, 1 something is degraded or down, 2 wrong \
                             usage, 3 no master answers.")]
-    Health(Listing),
+    Health(OutputArgs),
     /// Show the used and free space of the storage nodes
-    Df(Listing),
+    Df(OutputArgs),
     /// Add, drain or remove storage nodes, and watch their data move
     #[command(subcommand)]
     Ring(Ring),
@@ -115,7 +115,7 @@ pub(crate) enum Command {
 
 /// Which cluster is meant.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Where {
+pub(crate) struct ClusterArgs {
     /// Cluster to use: node addresses (tcp://HOST:PORT, comma-separated), the folder of a local
     /// cluster, a file, or a name [default: $REMUDA_CLUSTER, else the nearest .remuda folder, else
     /// the only running local cluster]
@@ -129,7 +129,7 @@ pub(crate) struct OneJob {
     /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda cancel`.
@@ -139,7 +139,7 @@ pub(crate) struct Cancel {
     #[arg(required = true, value_name = "JOB")]
     pub(crate) jobs: Vec<String>,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda status`.
@@ -149,7 +149,7 @@ pub(crate) struct Status {
     #[arg(default_value = "last")]
     pub(crate) job: String,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda jobs`.
@@ -160,7 +160,7 @@ pub(crate) struct Jobs {
     #[arg(value_parser = number(1..=u32::MAX, "default: 100"))]
     pub(crate) limit: u32,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda tasks`.
@@ -179,17 +179,17 @@ pub(crate) struct Tasks {
     #[arg(long, conflicts_with_all = ["state", "running"])]
     pub(crate) failed: bool,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// How and from where something is listed.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Listing {
+pub(crate) struct OutputArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda nodes`.
@@ -202,7 +202,7 @@ pub(crate) struct Nodes {
     #[arg(long)]
     pub(crate) follow: bool,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// The subcommands of `remuda nodes`.
@@ -222,7 +222,7 @@ pub(crate) struct ForgetNodes {
     #[arg(required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda put`.
@@ -243,7 +243,7 @@ pub(crate) struct Put {
     #[arg(value_parser = number(1..=REPLICAS as u8, "default: the cluster's"))]
     pub(crate) replicas: Option<u8>,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda get`.
@@ -255,7 +255,7 @@ pub(crate) struct Get {
     /// Destination: a new file or folder, or an existing folder [default: current folder]
     pub(crate) to: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda cat`.
@@ -264,7 +264,7 @@ pub(crate) struct Cat {
     /// The file: name:NAME[/PATH], file:UUID[/PATH], or job:JOB/TASK/stdout and the like
     pub(crate) source: OsString,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda ls`.
@@ -275,7 +275,7 @@ pub(crate) struct Ls {
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) source: OsString,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda rm`.
@@ -284,7 +284,7 @@ pub(crate) struct Rm {
     /// Name to remove; the prefix name: is optional
     pub(crate) name: String,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda mount`.
@@ -305,7 +305,7 @@ pub(crate) struct Mount {
     #[arg(long, value_name = "BYTES", default_value = "4G", value_parser = crate::quantity::bytes)]
     pub(crate) cache_size: u64,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// The available benchmarks.

@@ -11,17 +11,17 @@ use proto::segment::{AccountingEntry, Section};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::listed::{Listed, Segments};
+use crate::listed::{SegmentCache, SegmentMap};
 
 /// A reader of the accounting entries of a job.
 #[derive(Debug)]
 pub struct Accounting<'a> {
     client: &'a Client,
-    listed: Listed,
+    listed: SegmentMap,
     /// Runs of tasks, each with the segment that is recorded for it, in task order.
     runs: Vec<(Range<u64>, FileId)>,
     /// The cached entries, sorted by task and attempt.
-    segments: Segments<Vec<AccountingEntry>>,
+    segments: SegmentCache<Vec<AccountingEntry>>,
     /// The index in `runs` of the run that is being read.
     at: usize,
     next_task: u64,
@@ -35,9 +35,9 @@ impl Client {
     pub fn accounting(&self, job: JobId) -> Result<Accounting<'_>, ClientError> {
         let mut accounting = Accounting {
             client: self,
-            listed: Listed::new(job),
+            listed: SegmentMap::new(job),
             runs: Vec::new(),
-            segments: Segments::new(job),
+            segments: SegmentCache::new(job),
             at: 0,
             next_task: 0,
         };

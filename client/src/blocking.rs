@@ -21,7 +21,7 @@ use crate::logic::files::{FilePlan, FilePlanner};
 use crate::logic::jobs::{
     Change, Compare, JobSelector, Request, Submission, Until, Write as KeyWrite,
 };
-use crate::logic::registers::{Found, RegisterRequest};
+use crate::logic::registers::{RegisterRequest, TaggedValue};
 use crate::logic::rings::RingAnswer;
 use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
@@ -30,13 +30,13 @@ use crate::service::{Caller, Command, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
 
 /// The default timeout after which the masters count as unreachable.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The default size limit for a file that is fetched into memory.
 pub const MEMORY_LIMIT: u64 = 1 << 30;
 
 /// The result of an operation in progress. Block on it or await it.
-pub type Begun<T> = Pending<Result<T, ClientError>>;
+pub type PendingResult<T> = Pending<Result<T, ClientError>>;
 
 /// A page of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct Page<T, N> {
 #[derive(Debug)]
 pub struct Client {
     service: ServiceHandle,
-    patience: Duration,
+    timeout: Duration,
     /// The writer ID for registers. It is new at each start, because a writer numbers its writes.
     writer: u128,
     terms: PutTerms,
@@ -70,6 +70,17 @@ impl Client {
         Client::connect_from(addresses, node::machine::id(""))
     }
 
+    /// Sets the timeout after which the masters, or the replicas of a register, count as
+    /// unreachable.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// The name of [`Client::set_timeout`] in release 0.1.0.
+    pub fn set_patience(&mut self, timeout: Duration) {
+        self.set_timeout(timeout);
+    }
+
     /// Works like [`Client::connect`], on a machine that the operator has named. The client reads
     /// blocks of storage nodes on the same machine directly from their files.
     ///
@@ -80,17 +91,11 @@ impl Client {
         let service = ServiceHandle::start(addresses, machine)?;
         Ok(Client {
             service,
-            patience: PATIENCE,
+            timeout: DEFAULT_TIMEOUT,
             writer,
             terms: PutTerms::default(),
             modes: Modes::Exact,
         })
-    }
-
-    /// Sets the timeout after which the masters, or the replicas of a register, count as
-    /// unreachable.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.patience = patience;
     }
 
     /// Sets the number of replicas for files that are stored from now on: 1 to
@@ -109,7 +114,7 @@ impl Client {
 
     /// Starts a request to the masters.
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
-    pub fn begin(&self, request: Request) -> Begun<Answer> {
+    pub fn begin(&self, request: Request) -> PendingResult<Answer> {
         let (reply, pending) = completion();
         match Exchange::of(&request) {
             Ok(exchange) => self.call(exchange, Caller::Answer(reply)),
@@ -120,7 +125,7 @@ impl Client {
 
     pub(crate) fn call(&self, exchange: Exchange, reply: Caller) {
         // If the thread has ended, `reply` is dropped and the caller gets `Closed`.
-        let _ = self.service.tell(Command::Call { exchange, patience: self.patience, reply });
+        let _ = self.service.tell(Command::Call { exchange, timeout: self.timeout, reply });
     }
 
     fn request(&self, request: Request) -> Result<Answer, ClientError> {
@@ -230,12 +235,12 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub fn segments(&self, job: JobId, after: u64) -> Result<Page<SegmentTasks, u64>, ClientError> {
-        self.segments_of_fold(job, after, 0)
+        self.segments_of_merge(job, after, 0)
     }
 
     /// Works like [`Client::segments`]. If `fold` is the number of a merge, lists only the segments
     /// that the merge replaces.
-    pub(crate) fn segments_of_fold(
+    pub(crate) fn segments_of_merge(
         &self,
         job: JobId,
         after: u64,
@@ -342,10 +347,14 @@ impl Client {
         }
     }
 
-    pub(crate) fn begin_register(&self, address: u64, request: RegisterRequest) -> Begun<Found> {
+    pub(crate) fn begin_register(
+        &self,
+        address: u64,
+        request: RegisterRequest,
+    ) -> PendingResult<TaggedValue> {
         let (reply, pending) = completion();
-        let patience = self.patience;
-        let _ = self.service.tell(Command::Register { address, request, patience, reply });
+        let timeout = self.timeout;
+        let _ = self.service.tell(Command::Register { address, request, timeout, reply });
         pending
     }
 
@@ -353,7 +362,11 @@ impl Client {
         self.writer
     }
 
-    pub(crate) fn begin_put(&self, plan: FilePlan, source: Box<dyn Source>) -> Begun<PutReport> {
+    pub(crate) fn begin_put(
+        &self,
+        plan: FilePlan,
+        source: Box<dyn Source>,
+    ) -> PendingResult<PutReport> {
         let (reply, pending) = completion();
         let terms = self.terms;
         let _ = self.service.tell(Command::Put { plan, source, terms, reply });
@@ -361,7 +374,7 @@ impl Client {
     }
 
     /// Starts a search for blocks. Nodes that have a block stamp it as if it were stored now.
-    pub(crate) fn begin_find(&self, blocks: &[BlockId]) -> Begun<PutReport> {
+    pub(crate) fn begin_find(&self, blocks: &[BlockId]) -> PendingResult<PutReport> {
         let kind = BlockKind::Content;
         let source = |&block| SourceBlock { block, kind, length: 0 };
         let blocks = blocks.iter().map(source).collect();
@@ -382,7 +395,7 @@ impl Client {
     pub fn begin_put_bytes(
         &self,
         content: impl Into<Arc<[u8]>>,
-    ) -> Result<(FileId, Begun<PutReport>), ClientError> {
+    ) -> Result<(FileId, PendingResult<PutReport>), ClientError> {
         let content = content.into();
         let plan = FilePlanner::plan(&content)?;
         let file = plan.file;
@@ -407,7 +420,7 @@ impl Client {
     pub fn begin_put_file(
         &self,
         path: &Path,
-    ) -> Result<(FileId, u64, Begun<PutReport>), ClientError> {
+    ) -> Result<(FileId, u64, PendingResult<PutReport>), ClientError> {
         let plan = plan_file(path)?;
         let (file, length) = (plan.file, plan.length);
         let source = Box::new(LocalFile(path.to_owned()));
@@ -426,7 +439,7 @@ impl Client {
 
     /// Starts fetching a range of a file into memory. The range is clipped to the file and may then
     /// have at most `limit` bytes.
-    pub fn begin_get(&self, file: FileId, range: Range<u64>, limit: u64) -> Begun<Vec<u8>> {
+    pub fn begin_get(&self, file: FileId, range: Range<u64>, limit: u64) -> PendingResult<Vec<u8>> {
         let (reply, pending) = completion();
         let sink = Sink::Memory { range: range.clone(), limit, content: Vec::new(), reply };
         let _ = self.service.tell(Command::GetFile { file, range, length: None, sink });
@@ -458,7 +471,7 @@ impl Client {
     }
 
     /// Starts fetching one block of a known kind.
-    pub fn begin_read_block(&self, block: BlockId, kind: BlockKind) -> Begun<Vec<u8>> {
+    pub fn begin_read_block(&self, block: BlockId, kind: BlockKind) -> PendingResult<Vec<u8>> {
         let (reply, pending) = completion();
         let (range, limit) = (0..u64::MAX, MEMORY_LIMIT);
         let sink = Sink::Memory { range, limit, content: Vec::new(), reply };

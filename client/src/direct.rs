@@ -24,7 +24,7 @@ use crate::service::new_network;
 const POLICY: CallPolicy = CallPolicy {
     timeout: Duration::from_millis(1_000),
     attempts: 2,
-    patience: Duration::from_millis(2_000),
+    total_timeout: Duration::from_millis(2_000),
 };
 
 /// The delays between attempts.
@@ -42,7 +42,7 @@ const MASTERS: usize = 64;
 
 /// The response of a node to a request.
 #[derive(Debug)]
-pub(crate) enum Heard<'a, 'r> {
+pub(crate) enum NodeReply<'a, 'r> {
     /// One record of the reply.
     Record(&'a Record<'r>),
     /// The node refused the request.
@@ -53,7 +53,7 @@ pub(crate) enum Heard<'a, 'r> {
 
 /// The caller's verdict after it has processed a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Took<T> {
+pub(crate) enum ReadProgress<T> {
     /// More records of the same reply follow.
     More,
     /// The reply is complete.
@@ -64,7 +64,7 @@ pub(crate) enum Took<T> {
 
 /// A set of direct connections to the nodes of a cluster.
 #[derive(Debug)]
-pub(crate) struct Direct {
+pub(crate) struct DirectConnections {
     network: Network,
     clock: Clock,
     calls: Calls,
@@ -75,17 +75,17 @@ pub(crate) struct Direct {
     masters: Vec<String>,
 }
 
-impl Direct {
+impl DirectConnections {
     /// Creates a set without connections.
     ///
     /// # Errors
     /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket or
     /// random numbers.
-    pub(crate) fn new() -> Result<Direct, ClientError> {
+    pub(crate) fn new() -> Result<DirectConnections, ClientError> {
         let clock = Clock::start();
         let random = random::generator().map_err(ClientError::Start)?;
         let limits = CallLimits { calls: AT_ONCE, bytes: usize::MAX };
-        Ok(Direct {
+        Ok(DirectConnections {
             network: new_network(clock)?,
             clock,
             calls: Calls::new(BACKOFF, limits, random),
@@ -106,11 +106,11 @@ impl Direct {
     }
 
     /// Sends each request to its address, several at a time. Passes every response to `each` with
-    /// the index of its request, until `each` returns [`Took::Enough`].
+    /// the index of its request, until `each` returns [`ReadProgress::Enough`].
     pub(crate) fn ask<T>(
         &mut self,
         questions: Vec<(&str, Vec<u8>)>,
-        each: &mut dyn FnMut(usize, Heard<'_, '_>) -> Took<T>,
+        each: &mut dyn FnMut(usize, NodeReply<'_, '_>) -> ReadProgress<T>,
     ) -> Option<T> {
         let mut in_flight: BTreeMap<RequestId, usize> = BTreeMap::new();
         let mut waiting = questions.into_iter().enumerate();
@@ -122,7 +122,7 @@ impl Direct {
             {
                 match self.send(address, record) {
                     Ok(request) => drop(in_flight.insert(request, at)),
-                    Err(_) => drop(each(at, Heard::Silence)),
+                    Err(_) => drop(each(at, NodeReply::Silence)),
                 }
             }
             if in_flight.is_empty() || enough.is_some() {
@@ -131,25 +131,25 @@ impl Direct {
             let failed = self.turn(None, &mut |request, record| {
                 let Some(&at) = in_flight.get(&request) else { return true };
                 let took = match enough {
-                    Some(_) => Took::All,
-                    None => each(at, Heard::Record(record)),
+                    Some(_) => ReadProgress::All,
+                    None => each(at, NodeReply::Record(record)),
                 };
-                if let Took::More = took {
+                if let ReadProgress::More = took {
                     return false;
                 }
                 in_flight.remove(&request);
-                if let Took::Enough(value) = took {
+                if let ReadProgress::Enough(value) = took {
                     enough = Some(value);
                 }
                 true
             });
             for FailedCall { request, error } in failed {
                 let Some(at) = in_flight.remove(&request) else { continue };
-                let _: Took<T> = match &error {
+                let _: ReadProgress<T> = match &error {
                     CallError::GaveUp { last: Some(_), .. } | CallError::Refused(_) => {
-                        each(at, Heard::Refused)
+                        each(at, NodeReply::Refused)
                     }
-                    _ => each(at, Heard::Silence),
+                    _ => each(at, NodeReply::Silence),
                 };
             }
         }
@@ -182,12 +182,12 @@ impl Direct {
                 let link = match self.lines.len() >= LINES {
                     // `LINES` exceeds `AT_ONCE`, so the least recently used connection is idle.
                     true => self.lines.pop_front().map_or(Link(next), |(_, link)| {
-                        self.calls.remove_line(link, &mut effects, &mut Vec::new());
+                        self.calls.remove_endpoint(link, &mut effects, &mut Vec::new());
                         link
                     }),
                     false => Link(next),
                 };
-                self.calls.set_line(link, vec![address.to_owned()]);
+                self.calls.set_endpoint(link, vec![address.to_owned()]);
                 (address.to_owned(), link)
             }
         };

@@ -10,10 +10,10 @@ use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::status::{Reason, Role, TaskState};
 
 use crate::blocking::Client;
-use crate::direct::{Direct, Heard, Took};
+use crate::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
 use crate::logic::answers::{Answer, JobSummary, NodeSummary, OutcomeRun};
-use crate::logic::explain::{Reply, Told, explain_query, merge, read_reply};
+use crate::logic::explain::{Reply, ReportedReason, explain_query, merge, read_reply};
 use crate::logic::jobs::{JobSelector, Request};
 use crate::logic::live::{Activity, activity_query, read_activities};
 
@@ -22,7 +22,7 @@ const WORKERS: usize = 64;
 
 /// The combined report of all tiers on a task or a whole job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explained {
+pub struct TaskExplanation {
     /// The job.
     pub job: JobSummary,
     /// The outcome of the task according to the masters, if the query was for a task.
@@ -32,7 +32,7 @@ pub struct Explained {
     /// The memory that a task requires, in bytes, or 0 if the job does not specify it.
     pub memory_bytes: u64,
     /// The reasons, most important first.
-    pub told: Vec<Told>,
+    pub told: Vec<ReportedReason>,
     /// The matching tasks that the queried workers are running now.
     pub running: Vec<(NodeId, Activity)>,
     /// The nodes that did not reply to the query.
@@ -51,7 +51,7 @@ impl Client {
         &self,
         job: JobSelector,
         task: Option<TaskIndex>,
-    ) -> Result<Explained, ClientError> {
+    ) -> Result<TaskExplanation, ClientError> {
         let summary = self.status(job)?;
         let job = summary.job;
         if let Some(task) = task.filter(|task| task.0 >= summary.task_count) {
@@ -63,7 +63,7 @@ impl Client {
             None => None,
         };
         let description = self.describe(JobSelector::Id(job))?.description;
-        let mut explained = Explained {
+        let mut explained = TaskExplanation {
             job: summary,
             task: outcome,
             cpu_milli: u64::from(description.cpu_milli),
@@ -81,7 +81,7 @@ impl Client {
             return Ok(explained);
         }
         explained.nodes = self.nodes()?;
-        let mut direct = Direct::new()?;
+        let mut direct = DirectConnections::new()?;
         let query = explain_query(job, task, LogIndex(0));
         let balancers = ask_balancers(&mut direct, &query, master.group, task, &mut explained);
         let workers = ask_workers(&mut direct, &query, &balancers, task, &mut explained);
@@ -107,19 +107,19 @@ impl Client {
 
 /// Queries the balancers. Uses the reply of each group's primary, or else any reply from the group.
 fn ask_balancers(
-    direct: &mut Direct,
+    direct: &mut DirectConnections,
     query: &[u8],
     group: Option<u64>,
     task: Option<TaskIndex>,
-    explained: &mut Explained,
-) -> Vec<Told> {
+    explained: &mut TaskExplanation,
+) -> Vec<ReportedReason> {
     let is_asked = |it: &&NodeSummary| {
         // A large job can be split among several groups, but a task belongs to one.
         let is_its_group = task.is_none() || group.is_none_or(|group| group == it.group);
         it.role == Role::Balancer && !it.address.is_empty() && is_its_group
     };
     let asked: Vec<NodeSummary> = explained.nodes.iter().filter(is_asked).cloned().collect();
-    let mut by_group: BTreeMap<u64, (bool, Vec<Told>)> = BTreeMap::new();
+    let mut by_group: BTreeMap<u64, (bool, Vec<ReportedReason>)> = BTreeMap::new();
     for (node, reply) in ask(direct, &asked, query, &mut explained.silent) {
         let heard = by_group.entry(node.group).or_default();
         // Prefer the primary: an auxiliary knows where tasks are, but not what happens next.
@@ -132,13 +132,13 @@ fn ask_balancers(
 
 /// Queries the workers that the balancers name, for their reasons and their running tasks.
 fn ask_workers(
-    direct: &mut Direct,
+    direct: &mut DirectConnections,
     query: &[u8],
-    balancers: &[Told],
+    balancers: &[ReportedReason],
     task: Option<TaskIndex>,
-    explained: &mut Explained,
-) -> Vec<Told> {
-    let has_tasks = |it: &&Told| {
+    explained: &mut TaskExplanation,
+) -> Vec<ReportedReason> {
+    let has_tasks = |it: &&ReportedReason| {
         matches!(it.reason, Reason::AtWorker | Reason::Reporting | Reason::WorkersFull)
     };
     let named: BTreeSet<NodeId> =
@@ -152,14 +152,14 @@ fn ask_workers(
     let questions = replies.iter().map(|(node, _)| (&*node.address, activity_query(Some(job))));
     let running = &mut explained.running;
     direct.ask(questions.collect(), &mut |at, heard| {
-        if let Heard::Record(record) = heard
+        if let NodeReply::Record(record) = heard
             && let (Ok(activities), Some((node, _))) = (read_activities(record), replies.get(at))
         {
             let is_it = |it: &Activity| it.job == job && task.is_none_or(|task| task == it.task);
             let wanted = activities.into_iter().filter(is_it);
             running.extend(wanted.map(|activity| (node.node, activity)));
         }
-        Took::<()>::All
+        ReadProgress::<()>::All
     });
     running.sort_by_key(|(_, activity)| (activity.task, activity.attempt));
     told
@@ -167,7 +167,7 @@ fn ask_workers(
 
 /// Queries nodes and adds those that do not reply to `silent`.
 fn ask<'a>(
-    direct: &mut Direct,
+    direct: &mut DirectConnections,
     nodes: &'a [NodeSummary],
     query: &[u8],
     silent: &mut Vec<NodeSummary>,
@@ -175,16 +175,16 @@ fn ask<'a>(
     let questions = nodes.iter().map(|node| (&*node.address, query.to_vec())).collect();
     let mut replies = Vec::new();
     direct.ask(questions, &mut |at, heard| {
-        let Some(node) = nodes.get(at) else { return Took::<()>::All };
+        let Some(node) = nodes.get(at) else { return ReadProgress::<()>::All };
         match heard {
             // Treat an unreadable reply as a missing reply.
-            Heard::Record(record) => match read_reply(record, node.role) {
+            NodeReply::Record(record) => match read_reply(record, node.role) {
                 Ok(reply) => replies.push((node, reply)),
                 Err(_) => silent.push(node.clone()),
             },
-            Heard::Refused | Heard::Silence => silent.push(node.clone()),
+            NodeReply::Refused | NodeReply::Silence => silent.push(node.clone()),
         }
-        Took::All
+        ReadProgress::All
     });
     replies
 }

@@ -15,6 +15,12 @@ use proto::status::{BlockKind, Role};
 use rustix::fs::FlockOperation;
 use serde::Deserialize;
 
+/// The name of [`ClusterAddresses`] in release 0.1.0.
+pub use self::ClusterAddresses as Found;
+
+/// The name of [`ClusterLookup`] in release 0.1.0.
+pub use self::ClusterLookup as Surroundings;
+
 /// The default folder of a local cluster.
 pub const LOCAL_FOLDER: &str = ".remuda";
 
@@ -29,7 +35,7 @@ const ADDRESSES: usize = 256;
 
 /// A cluster that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct ClusterAddresses {
     /// The addresses of its nodes as `tcp://HOST:PORT`. These are the masters, if known.
     pub addresses: Vec<String>,
     /// The folder of a local cluster.
@@ -83,7 +89,7 @@ pub enum FindError {
 
 /// The settings that select a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct ClusterLookup {
     /// The value of `--cluster`.
     pub flag: Option<String>,
     /// The value of `REMUDA_CLUSTER`.
@@ -96,14 +102,14 @@ pub struct Surroundings {
     pub names: Option<PathBuf>,
 }
 
-impl Surroundings {
+impl ClusterLookup {
     /// Reads the settings of this process. An empty variable counts as unset.
     #[must_use]
-    pub fn of_process(flag: Option<String>) -> Surroundings {
+    pub fn of_process(flag: Option<String>) -> ClusterLookup {
         let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
         let registry = path("XDG_RUNTIME_DIR").map(|folder| folder.join("remuda"));
         let home = || path("HOME").map(|home| home.join(".config"));
-        Surroundings {
+        ClusterLookup {
             flag,
             variable: std::env::var(VARIABLE).ok().filter(|it| !it.is_empty()),
             folder: std::env::current_dir().unwrap_or_default(),
@@ -116,10 +122,10 @@ impl Surroundings {
     ///
     /// # Errors
     /// [`FindError`].
-    pub fn find(&self) -> Result<Found, FindError> {
+    pub fn find(&self) -> Result<ClusterAddresses, FindError> {
         let said = self.flag.as_ref().or(self.variable.as_ref());
         if let Some(text) = said.filter(|text| !text.is_empty()) {
-            return self.find_said(text);
+            return self.find_by_selector(text);
         }
         for folder in self.folder.ancestors() {
             let local = folder.join(LOCAL_FOLDER);
@@ -140,7 +146,7 @@ impl Surroundings {
     }
 
     /// Resolves NAME, FILE or ADDRESS[,ADDRESS…].
-    fn find_said(&self, text: &str) -> Result<Found, FindError> {
+    fn find_by_selector(&self, text: &str) -> Result<ClusterAddresses, FindError> {
         if text.contains("://") {
             let addresses: Vec<String> =
                 text.split(',').map(str::trim).map(str::to_owned).collect();
@@ -148,7 +154,7 @@ impl Surroundings {
             {
                 return Err(FindError::Unknown(text.to_owned()));
             }
-            return Ok(Found { addresses, folder: None });
+            return Ok(ClusterAddresses { addresses, folder: None });
         }
         let path = self.folder.join(text);
         // Another user's cluster folder cannot be entered.
@@ -200,7 +206,7 @@ impl Surroundings {
     fn running_anywhere(&self) -> Result<Vec<Local>, FindError> {
         let (session, mut all) = (self.session(), self.running()?);
         if !session.is_empty() {
-            let common = Surroundings { registry: common_registry(), ..self.clone() }.running();
+            let common = ClusterLookup { registry: common_registry(), ..self.clone() }.running();
             let is_seen = |it: &Local| {
                 it.cluster.split('@').nth(1).is_none_or(|of| of.is_empty() || of == session)
             };
@@ -292,7 +298,7 @@ struct Process {
     listen: String,
 }
 
-fn find_local(folder: &Path) -> Result<Found, FindError> {
+fn find_local(folder: &Path) -> Result<ClusterAddresses, FindError> {
     if !is_held(folder) {
         return Err(FindError::Stopped(folder.to_owned()));
     }
@@ -316,7 +322,7 @@ pub struct ClusterFile {
 ///
 /// # Errors
 /// [`FindError`].
-pub fn read_cluster_file(path: &Path) -> Result<Found, FindError> {
+pub fn read_cluster_file(path: &Path) -> Result<ClusterAddresses, FindError> {
     let file: ClusterFile = read_toml(path)?;
     checked(path, file.addresses, None)
 }
@@ -325,14 +331,14 @@ fn checked(
     path: &Path,
     addresses: Vec<String>,
     folder: Option<PathBuf>,
-) -> Result<Found, FindError> {
+) -> Result<ClusterAddresses, FindError> {
     let wrong = |why: String| FindError::File { path: path.to_owned(), why };
     if addresses.is_empty() || addresses.len() > ADDRESSES {
         return Err(wrong(format!("it names {} addresses", addresses.len())));
     }
     match addresses.iter().find_map(|address| Some((address, check_address(address).err()?))) {
         Some((address, expected)) => Err(wrong(format!("{address:?} is not {expected}"))),
-        None => Ok(Found { addresses, folder }),
+        None => Ok(ClusterAddresses { addresses, folder }),
     }
 }
 
@@ -363,7 +369,7 @@ mod tests {
     /// A temporary folder, and settings that refer to nothing outside it.
     struct Here {
         outer: tempfile::TempDir,
-        around: Surroundings,
+        around: ClusterLookup,
     }
 
     fn here() -> Here {
@@ -373,7 +379,7 @@ mod tests {
         let folder = outer.path().join("work/deep");
         fs::create_dir_all(&folder).unwrap();
         let names = Some(outer.path().join("names"));
-        let around = Surroundings { folder, registry, names, ..Surroundings::default() };
+        let around = ClusterLookup { folder, registry, names, ..ClusterLookup::default() };
         Here { outer, around }
     }
 
@@ -399,8 +405,8 @@ mod tests {
             symlink(folder, self.around.registry.join(cluster)).unwrap();
         }
 
-        fn find(&self, flag: &str) -> Result<Found, FindError> {
-            Surroundings { flag: Some(flag.to_owned()), ..self.around.clone() }.find()
+        fn find(&self, flag: &str) -> Result<ClusterAddresses, FindError> {
+            ClusterLookup { flag: Some(flag.to_owned()), ..self.around.clone() }.find()
         }
     }
 
@@ -437,7 +443,7 @@ mod tests {
         here.list("aaaa", &outer);
         let (near, lock) = here.cluster("work/.remuda", 5);
         let found = here.around.find().unwrap();
-        assert_eq!(found, Found { addresses: address(5), folder: Some(near.clone()) });
+        assert_eq!(found, ClusterAddresses { addresses: address(5), folder: Some(near.clone()) });
         drop(lock);
         assert!(matches!(here.around.find(), Err(FindError::Stopped(folder)) if folder == near));
     }

@@ -12,14 +12,14 @@ use proto::status::BlockKind;
 use proto::wire::items_of;
 
 use crate::blocking::Client;
-use crate::direct::Direct;
+use crate::direct::DirectConnections;
 use crate::error::ClientError;
 use crate::logic::answers::NodeSummary;
 use crate::nodes::ask_each;
 
 /// An under-replicated block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LackingBlock {
+pub struct UnderReplicatedBlock {
     /// The UUID of the block. For a single-block file or a manifest, it is also the UUID of the
     /// file.
     pub block: BlockId,
@@ -37,11 +37,11 @@ pub struct LackingBlock {
 
 /// A list of under-replicated blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lacking {
+pub struct UnderReplicated {
     /// The total number of such blocks.
     pub total: u64,
     /// The first few blocks from each node, sorted by UUID.
-    pub blocks: Vec<LackingBlock>,
+    pub blocks: Vec<UnderReplicatedBlock>,
 }
 
 impl Client {
@@ -50,10 +50,12 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::answering`].
-    pub fn lacking(&self, nodes: &[NodeSummary]) -> Result<Lacking, ClientError> {
+    pub fn lacking(&self, nodes: &[NodeSummary]) -> Result<UnderReplicated, ClientError> {
         let request = encode(&LackingQuery::default(), &[]);
-        let mut all = Lacking::default();
-        for lacking in ask_each(&mut Direct::new()?, nodes, &request, read).into_iter().flatten() {
+        let mut all = UnderReplicated::default();
+        for lacking in
+            ask_each(&mut DirectConnections::new()?, nodes, &request, read).into_iter().flatten()
+        {
             all.total += lacking.total;
             all.blocks.extend(lacking.blocks);
         }
@@ -62,14 +64,14 @@ impl Client {
     }
 }
 
-fn read(record: &Record<'_>) -> Result<Lacking, RecordError> {
+fn read(record: &Record<'_>) -> Result<UnderReplicated, RecordError> {
     let (list, [replicas]) = record.open::<LackingList, 1>()?;
-    let mut blocks: BTreeMap<BlockId, LackingBlock> = BTreeMap::new();
+    let mut blocks: BTreeMap<BlockId, UnderReplicatedBlock> = BTreeMap::new();
     for replica in items_of::<LackingReplica>(replicas).unwrap_or_default() {
         let block = BlockId::from(replica.block_uuid);
         let part = RecordError::Part { message_type: LackingList::TYPE, part: "replicas" };
         let kind = BlockKind::from_wire(replica.kind).ok_or(part)?;
-        let lacking = blocks.entry(block).or_insert_with(|| LackingBlock {
+        let lacking = blocks.entry(block).or_insert_with(|| UnderReplicatedBlock {
             block,
             kind,
             bytes: replica.length.into(),
@@ -79,5 +81,5 @@ fn read(record: &Record<'_>) -> Result<Lacking, RecordError> {
         });
         lacking.missing.push(replica.owner_uuid.into());
     }
-    Ok(Lacking { total: list.block_total, blocks: blocks.into_values().collect() })
+    Ok(UnderReplicated { total: list.block_total, blocks: blocks.into_values().collect() })
 }

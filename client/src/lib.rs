@@ -77,11 +77,13 @@ mod writer;
 
 pub use crate::accounting::Accounting;
 pub use crate::awaited::Awaited;
-pub use crate::blocking::{Begun, Client, MEMORY_LIMIT, PATIENCE, Page, Piece, Pieces};
+pub use crate::blocking::{
+    Client, DEFAULT_TIMEOUT, MEMORY_LIMIT, Page, PendingResult, Piece, Pieces,
+};
 pub use crate::completion::{Closed, Pending};
 pub use crate::error::ClientError;
-pub use crate::explain::Explained;
-pub use crate::lacking::{Lacking, LackingBlock};
+pub use crate::explain::TaskExplanation;
+pub use crate::lacking::{UnderReplicated, UnderReplicatedBlock};
 pub use crate::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
@@ -91,7 +93,7 @@ pub use crate::nodes::{NodeState, StorageState, survey};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};
 pub use crate::outputs::{Lineage, Outputs, output_length};
 pub use crate::partial::{abandon_downloads, remove_leftovers};
-pub use crate::referred::Referred;
+pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;
 pub use crate::results::{Arrival, Results};
 pub use crate::retry::Retried;
@@ -103,3 +105,21 @@ pub use crate::upload::{
 };
 pub use crate::watch::{Interest, Kept, News, Watch};
 pub use crate::writer::FileWriter;
+
+/// The name of [`PendingResult`] in release 0.1.0.
+pub use self::PendingResult as Begun;
+
+/// The name of [`TaskExplanation`] in release 0.1.0.
+pub use self::TaskExplanation as Explained;
+
+/// The name of [`ReferencedBlocks`] in release 0.1.0.
+pub use self::ReferencedBlocks as Referred;
+
+/// The name of [`UnderReplicated`] in release 0.1.0.
+pub use self::UnderReplicated as Lacking;
+
+/// The name of [`UnderReplicatedBlock`] in release 0.1.0.
+pub use self::UnderReplicatedBlock as LackingBlock;
+
+/// The name of [`DEFAULT_TIMEOUT`] in release 0.1.0.
+pub use self::DEFAULT_TIMEOUT as PATIENCE;

@@ -25,7 +25,7 @@ const KEPT: usize = 4_096;
 
 /// A reader of the masters' list that maps a job's tasks to segments.
 #[derive(Debug)]
-pub(crate) struct Listed {
+pub(crate) struct SegmentMap {
     job: JobId,
     /// The start of the last page that was read. New items are on that page or after it.
     page: u64,
@@ -33,10 +33,10 @@ pub(crate) struct Listed {
     seen: BTreeMap<u64, u64>,
 }
 
-impl Listed {
+impl SegmentMap {
     /// Creates a reader for a job without fetching anything.
-    pub(crate) fn new(job: JobId) -> Listed {
-        Listed { job, page: 0, seen: BTreeMap::new() }
+    pub(crate) fn new(job: JobId) -> SegmentMap {
+        SegmentMap { job, page: 0, seen: BTreeMap::new() }
     }
 
     /// Returns the new items of the list, in task order.
@@ -50,7 +50,7 @@ impl Listed {
         Ok(self.read_new(client)?.into_iter().map(|it| (it.tasks, it.segment)).collect())
     }
 
-    /// Works like [`Listed::read`]. An error leaves the reader unchanged.
+    /// Works like [`SegmentMap::read`]. An error leaves the reader unchanged.
     pub(crate) fn read_new(&mut self, client: &Client) -> Result<Vec<SegmentTasks>, ClientError> {
         let (mut listed, mut at) = (Vec::new(), self.page);
         loop {
@@ -88,7 +88,7 @@ impl Listed {
 /// A cache of values extracted from segments, oldest first. A large merged segment is read one
 /// section at a time.
 #[derive(Debug)]
-pub(crate) struct Segments<T> {
+pub(crate) struct SegmentCache<T> {
     job: JobId,
     read: VecDeque<Part<T>>,
     bytes: usize,
@@ -106,10 +106,10 @@ struct Part<T> {
     found: T,
 }
 
-impl<T> Segments<T> {
+impl<T> SegmentCache<T> {
     /// Creates an empty cache for a job.
-    pub(crate) fn new(job: JobId) -> Segments<T> {
-        Segments { job, read: VecDeque::new(), bytes: 0, indexes: BTreeMap::new() }
+    pub(crate) fn new(job: JobId) -> SegmentCache<T> {
+        SegmentCache { job, read: VecDeque::new(), bytes: 0, indexes: BTreeMap::new() }
     }
 
     /// Returns the value that `wanted` extracts from the job's sections of a segment, fetching them

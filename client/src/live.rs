@@ -17,7 +17,7 @@ use proto::status::{OutputKind, Role};
 use proto::time::{Duration, Instant};
 
 use crate::blocking::Client;
-use crate::direct::{Direct, Heard, Took};
+use crate::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
 use crate::logic::live::{
     Activity, Chunk, activity_query, output_pull, read_activities, read_chunk,
@@ -31,7 +31,7 @@ pub use recorded::JobLogs;
 const ROSTER: Duration = Duration::from_secs(2);
 
 /// How long an unresponsive worker is skipped, unless it restarts.
-const LEFT_ALONE: Duration = Duration::from_secs(10);
+const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
 
 /// A worker as the masters list it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub struct Activities {
 #[derive(Debug)]
 pub struct Workers<'a> {
     client: &'a Client,
-    direct: Direct,
+    direct: DirectConnections,
     roster: Vec<WorkerPlace>,
     roster_due: Instant,
     /// The unresponsive workers, each with the time until which it is skipped.
@@ -73,7 +73,7 @@ impl Client {
     pub fn workers(&self) -> Result<Workers<'_>, ClientError> {
         Ok(Workers {
             client: self,
-            direct: Direct::new()?,
+            direct: DirectConnections::new()?,
             roster: Vec::new(),
             roster_due: Instant(0),
             silent: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl Workers<'_> {
             if let (Ok(read), Some(answer)) = (read_activities(record), answers.get_mut(at)) {
                 *answer = Some(read);
             }
-            Took::<()>::All
+            ReadProgress::<()>::All
         });
         let mut all = Activities::default();
         for (place, answer) in roster.into_iter().zip(answers) {
@@ -130,8 +130,8 @@ impl Workers<'_> {
         let questions = asked.iter().map(|place| (place, activity_query(Some(job)))).collect();
         let is_it = |it: &Activity| (it.job, it.task) == (job, task) && it.attempt >= from_attempt;
         let found = self.ask(questions, &mut |at, record| match read_activities(record) {
-            Ok(tasks) if tasks.iter().any(is_it) => Took::Enough(at),
-            _ => Took::All,
+            Ok(tasks) if tasks.iter().any(is_it) => ReadProgress::Enough(at),
+            _ => ReadProgress::All,
         });
         Ok(found.and_then(|at| asked.get(at).cloned()))
     }
@@ -152,7 +152,7 @@ impl Workers<'_> {
             if let Ok(chunk) = read_chunk(record, job, task) {
                 take(chunk);
             }
-            Took::<()>::All
+            ReadProgress::<()>::All
         });
     }
 
@@ -189,24 +189,24 @@ impl Workers<'_> {
     }
 
     /// Queries workers, several at a time. Passes every reply to `each` with the index of its
-    /// request, until `each` returns [`Took::Enough`]. Refusals are not passed on.
+    /// request, until `each` returns [`ReadProgress::Enough`]. Refusals are not passed on.
     fn ask<T>(
         &mut self,
         questions: Vec<(&WorkerPlace, Vec<u8>)>,
-        each: &mut dyn FnMut(usize, &Record<'_>) -> Took<T>,
+        each: &mut dyn FnMut(usize, &Record<'_>) -> ReadProgress<T>,
     ) -> Option<T> {
-        let until = self.now() + LEFT_ALONE;
+        let until = self.now() + UNRESPONSIVE_BACKOFF;
         let places: Vec<&WorkerPlace> = questions.iter().map(|(place, _)| *place).collect();
         let questions = questions.into_iter().map(|(place, record)| (&*place.address, record));
         let silent = &mut self.silent;
         self.direct.ask(questions.collect(), &mut |at, heard| match heard {
-            Heard::Record(record) => each(at, record),
-            Heard::Refused => Took::All,
-            Heard::Silence => {
+            NodeReply::Record(record) => each(at, record),
+            NodeReply::Refused => ReadProgress::All,
+            NodeReply::Silence => {
                 if let Some(place) = places.get(at) {
                     silent.insert((place.node, place.incarnation), until);
                 }
-                Took::All
+                ReadProgress::All
             }
         })
     }

@@ -15,7 +15,7 @@ use crate::partial::Partial;
 use crate::source::{LocalFile, Source, plan_file};
 
 /// The interval between progress reports of an upload.
-const TOLD_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of storing a local file or folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Client {
         let source = Counted { source: LocalFile(path.to_owned()), read: Arc::clone(&sent) };
         let mut begun = self.begin_put(plan, Box::new(source));
         loop {
-            if let Some(stored) = begun.wait_for(TOLD_EVERY)? {
+            if let Some(stored) = begun.wait_for(PROGRESS_INTERVAL)? {
                 let pointer = Pointer { is_tree: false, file, length: whole };
                 return Ok(Stored { pointer, report: stored? });
             }

@@ -14,7 +14,7 @@ use proto::status::Role;
 use proto::wire::items_of;
 
 use crate::blocking::Client;
-use crate::direct::{Direct, Heard, Took};
+use crate::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
 use crate::logic::answers::{Answer, AnswerReader, NodeSummary};
 use crate::logic::jobs::Request;
@@ -54,7 +54,7 @@ pub struct StorageState {
 /// [`ClientError::Call`] if no master answers. [`ClientError::Network`] or [`ClientError::Start`]
 /// if the process cannot get a socket or random numbers.
 pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
-    let mut direct = Direct::new()?;
+    let mut direct = DirectConnections::new()?;
     let began = direct.now();
     let mut roster = read_roster(&mut direct, addresses);
     if roster.is_none() {
@@ -82,11 +82,11 @@ pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
     Ok(states.collect())
 }
 
-fn ask_statuses(direct: &mut Direct, nodes: &[NodeSummary]) -> Vec<Option<String>> {
+fn ask_statuses(direct: &mut DirectConnections, nodes: &[NodeSummary]) -> Vec<Option<String>> {
     ask_each(direct, nodes, &encode(&TelemetrySnapshotRequest::default(), &[]), read_status)
 }
 
-fn ask_storage(direct: &mut Direct, nodes: &[NodeSummary]) -> Vec<Option<StorageState>> {
+fn ask_storage(direct: &mut DirectConnections, nodes: &[NodeSummary]) -> Vec<Option<StorageState>> {
     ask_each(direct, nodes, &encode(&StorageQuery::default(), &[]), read_storage)
 }
 
@@ -98,7 +98,7 @@ impl Client {
     /// random numbers.
     pub fn answering(&self, nodes: &[NodeSummary]) -> Result<Vec<bool>, ClientError> {
         let request = encode(&Ping::default(), &[]);
-        let answers = ask_each(&mut Direct::new()?, nodes, &request, |_| Ok(()));
+        let answers = ask_each(&mut DirectConnections::new()?, nodes, &request, |_| Ok(()));
         Ok(answers.iter().map(Option::is_some).collect())
     }
 
@@ -108,7 +108,7 @@ impl Client {
     /// # Errors
     /// See [`Client::answering`].
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
-        Ok(ask_statuses(&mut Direct::new()?, nodes))
+        Ok(ask_statuses(&mut DirectConnections::new()?, nodes))
     }
 
     /// Removes one incarnation of a permanently lost worker, balancer or storage node from the
@@ -137,7 +137,7 @@ impl Client {
     pub fn storage(&self) -> Result<Vec<(NodeSummary, Option<StorageState>)>, ClientError> {
         let mut nodes = self.nodes()?;
         nodes.retain(|node| node.role == Role::Storage);
-        let states = ask_storage(&mut Direct::new()?, &nodes);
+        let states = ask_storage(&mut DirectConnections::new()?, &nodes);
         Ok(nodes.into_iter().zip(states).collect())
     }
 }
@@ -152,7 +152,7 @@ fn is_of(record: &Record<'_>, node: &NodeSummary) -> bool {
 /// Sends the same request to all nodes and returns their replies. A missing or unreadable reply is
 /// `None`.
 pub(crate) fn ask_each<T>(
-    direct: &mut Direct,
+    direct: &mut DirectConnections,
     nodes: &[NodeSummary],
     request: &[u8],
     read: impl Fn(&Record<'_>) -> Result<T, RecordError>,
@@ -160,37 +160,37 @@ pub(crate) fn ask_each<T>(
     let mut answers: Vec<Option<T>> = nodes.iter().map(|_| None).collect();
     let questions = nodes.iter().map(|node| (&*node.address, request.to_vec())).collect();
     direct.ask(questions, &mut |at, heard| {
-        if let (Heard::Record(record), Some(answer)) = (heard, answers.get_mut(at))
+        if let (NodeReply::Record(record), Some(answer)) = (heard, answers.get_mut(at))
             && is_of(record, &nodes[at])
         {
             *answer = read(record).ok();
         }
-        Took::<()>::All
+        ReadProgress::<()>::All
     });
     answers
 }
 
 /// Returns the newest roster that any master at these addresses has.
-fn read_roster(direct: &mut Direct, addresses: &[String]) -> Option<Vec<NodeSummary>> {
+fn read_roster(direct: &mut DirectConnections, addresses: &[String]) -> Option<Vec<NodeSummary>> {
     let request = encode(&NodeList { seen_index: ANY_STATE, ..NodeList::default() }, &[]);
     let mut readers = vec![AnswerReader::of(&Request::Nodes); addresses.len()];
     let mut newest = None;
     let questions = addresses.iter().map(|address| (&**address, request.clone())).collect();
     direct.ask(questions, &mut |at, heard| {
-        let (Heard::Record(record), Some(reader)) = (heard, readers.get_mut(at)) else {
-            return Took::<()>::All;
+        let (NodeReply::Record(record), Some(reader)) = (heard, readers.get_mut(at)) else {
+            return ReadProgress::<()>::All;
         };
         match reader.take(record) {
-            Ok(None) => Took::More,
+            Ok(None) => ReadProgress::More,
             Ok(Some((Answer::Nodes(nodes), index))) => {
                 let is_newer = newest.as_ref().is_none_or(|(known, _)| index > *known);
                 if is_newer {
                     newest = Some((index, nodes));
                 }
-                Took::All
+                ReadProgress::All
             }
             // Treat an unreadable reply as a missing reply.
-            Ok(Some(_)) | Err(_) => Took::All,
+            Ok(Some(_)) | Err(_) => ReadProgress::All,
         }
     });
     newest.map(|(_, nodes)| nodes)

@@ -37,7 +37,7 @@ impl Client {
     pub fn keep(&self, root: &NamedFile) -> Result<(), ClientError> {
         let mut blocks = Vec::new();
         let mut visit = |block| blocks.push(block);
-        Referred::new(self, &mut visit).walk(root)?;
+        ReferencedBlocks::new(self, &mut visit).walk(root)?;
         blocks.sort_unstable();
         blocks.dedup();
         for blocks in blocks.chunks(FOUND_AT_ONCE) {
@@ -48,17 +48,17 @@ impl Client {
 }
 
 /// A walker over the blocks that files refer to.
-pub struct Referred<'a> {
+pub struct ReferencedBlocks<'a> {
     client: &'a Client,
     /// The trees that were already visited. Many jobs share their inputs.
     trees: BTreeSet<FileId>,
     visit: &'a mut dyn FnMut(BlockId),
 }
 
-impl<'a> Referred<'a> {
+impl<'a> ReferencedBlocks<'a> {
     /// Creates a walker that calls `visit` for each block, possibly more than once.
-    pub fn new(client: &'a Client, visit: &'a mut dyn FnMut(BlockId)) -> Referred<'a> {
-        Referred { client, trees: BTreeSet::new(), visit }
+    pub fn new(client: &'a Client, visit: &'a mut dyn FnMut(BlockId)) -> ReferencedBlocks<'a> {
+        ReferencedBlocks { client, trees: BTreeSet::new(), visit }
     }
 
     /// Visits the blocks of one file and of all files that it names.

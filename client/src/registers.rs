@@ -7,18 +7,22 @@
 
 use proto::ids::NodeId;
 
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
-use crate::logic::registers::{Found, RegisterRequest};
+use crate::logic::registers::{RegisterRequest, TaggedValue};
 
 impl Client {
     /// Starts reading a register.
-    pub fn begin_register_read(&self, address: u64) -> Begun<Found> {
+    pub fn begin_register_read(&self, address: u64) -> PendingResult<TaggedValue> {
         self.begin_register(address, RegisterRequest::Read)
     }
 
     /// Starts writing a register. The result is the stored value with its tag.
-    pub fn begin_register_write(&self, address: u64, value: impl Into<Vec<u8>>) -> Begun<Found> {
+    pub fn begin_register_write(
+        &self,
+        address: u64,
+        value: impl Into<Vec<u8>>,
+    ) -> PendingResult<TaggedValue> {
         let (writer, value) = (self.writer(), value.into());
         self.begin_register(address, RegisterRequest::Write { writer, value })
     }
@@ -55,7 +59,11 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`]. `Register(NoNode)` means that the node is not in the ring.
-    pub fn register_local(&self, address: u64, node: NodeId) -> Result<Option<Found>, ClientError> {
+    pub fn register_local(
+        &self,
+        address: u64,
+        node: NodeId,
+    ) -> Result<Option<TaggedValue>, ClientError> {
         let found = self.begin_register(address, RegisterRequest::Local(node)).wait()??;
         Ok(found.is_written().then_some(found))
     }

@@ -6,7 +6,7 @@ use proto::catalogue::Question;
 use proto::record::{Message, RecordError, Records, encode};
 use proto::time::Duration;
 
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::completion::completion;
 use crate::error::ClientError;
 use crate::logic::session::{CallFailure, Exchange};
@@ -50,7 +50,11 @@ impl Client {
     }
 
     /// Starts [`Client::ask`] without waiting for the reply.
-    pub fn begin_ask<Q: Question>(&self, question: &Q, parts: &[&[u8]]) -> Begun<Reply<Q::Reply>> {
+    pub fn begin_ask<Q: Question>(
+        &self,
+        question: &Q,
+        parts: &[&[u8]],
+    ) -> PendingResult<Reply<Q::Reply>> {
         self.begin_exchange(encode(question, parts), None)
     }
 
@@ -58,13 +62,13 @@ impl Client {
     pub(crate) fn begin_exchange<M: Message>(
         &self,
         record: Vec<u8>,
-        parked_for: Option<Duration>,
-    ) -> Begun<Reply<M>> {
+        long_poll_timeout: Option<Duration>,
+    ) -> PendingResult<Reply<M>> {
         let (reply, pending) = completion();
         let complete = move |result: Result<_, _>| {
             reply.complete(result.map(|records| Reply { records, message: PhantomData }));
         };
-        match Exchange::new(record, parked_for) {
+        match Exchange::new(record, long_poll_timeout) {
             Ok(exchange) => self.call(exchange, Caller::Records(Box::new(complete))),
             Err(error) => complete(Err(error.into())),
         }

@@ -21,7 +21,7 @@ use proto::wire::bytes_of;
 
 pub use self::followed::Arrival;
 use self::followed::Followed;
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 use crate::logic::answers::Answer;
 use crate::logic::jobs::Request;
@@ -34,9 +34,9 @@ const REQUESTS: usize = 12;
 /// soon batched with others.
 const FEW: usize = 4;
 
-const LONG_PATIENCE: Duration = Duration::from_secs(2);
+const LONG_TIMEOUT: Duration = Duration::from_secs(2);
 
-const SHORT_PATIENCE: Duration = Duration::from_millis(50);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The time without a reply after which the reader probes the masters.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -61,11 +61,11 @@ struct Inbox {
 struct State {
     jobs: BTreeMap<JobId, Followed>,
     unasked: VecDeque<JobId>,
-    asked: Vec<(Vec<JobId>, Begun<Reply<JobNews>>)>,
+    asked: Vec<(Vec<JobId>, PendingResult<Reply<JobNews>>)>,
     /// The jobs with updates that may not have been read yet.
     ready: BTreeSet<JobId>,
     heard_at: Instant,
-    probe: Option<Begun<Answer>>,
+    probe: Option<PendingResult<Answer>>,
 }
 
 impl Wake for Inbox {
@@ -198,9 +198,9 @@ impl State {
         if watched.is_empty() {
             return false;
         }
-        let patience = if self.asked.len() < FEW { LONG_PATIENCE } else { SHORT_PATIENCE };
-        let watch = JobWatch { patience_us: patience.as_micros(), ..JobWatch::default() };
-        let begun = client.begin_exchange(encode(&watch, &[bytes_of(&watched)]), Some(patience));
+        let timeout = if self.asked.len() < FEW { LONG_TIMEOUT } else { SHORT_TIMEOUT };
+        let watch = JobWatch { patience_us: timeout.as_micros(), ..JobWatch::default() };
+        let begun = client.begin_exchange(encode(&watch, &[bytes_of(&watched)]), Some(timeout));
         self.asked.push((watched.iter().map(|it| it.job_uuid.into()).collect(), begun));
         true
     }

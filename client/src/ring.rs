@@ -6,14 +6,14 @@ use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::Answer;
 use crate::logic::jobs::{Request, RingOrder};
-use crate::logic::rings::RingStanding;
+use crate::logic::rings::RingReport;
 
 impl Client {
     /// Returns the status of the ring as the leading master sees it.
     ///
     /// # Errors
     /// [`ClientError`].
-    pub fn ring_status(&self) -> Result<RingStanding, ClientError> {
+    pub fn ring_status(&self) -> Result<RingReport, ClientError> {
         match self.begin(Request::RingStatus).wait()?? {
             Answer::RingStatus(standing) => Ok(standing),
             _ => Err(ClientError::OtherAnswer),

@@ -21,7 +21,7 @@ use proto::segment::{
     read_index, read_tail,
 };
 
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 use crate::output_paths::accepted;
 
@@ -152,7 +152,7 @@ struct Fetched {
     position: u64,
     file: FileId,
     tasks: Arc<[Range<u64>]>,
-    bytes: Begun<Vec<u8>>,
+    bytes: PendingResult<Vec<u8>>,
 }
 
 /// A segment that is read section by section.
@@ -161,7 +161,7 @@ struct Large {
     file: FileId,
     tasks: Arc<[Range<u64>]>,
     wanted: VecDeque<SegmentSection>,
-    under_way: VecDeque<(SegmentSection, Begun<Vec<u8>>)>,
+    under_way: VecDeque<(SegmentSection, PendingResult<Vec<u8>>)>,
 }
 
 impl Sections<'_> {
@@ -241,7 +241,7 @@ impl Sections<'_> {
         let Some(after) = self.next_page else {
             return Ok(false);
         };
-        let page = self.client.segments_of_fold(self.job, after, self.fold)?;
+        let page = self.client.segments_of_merge(self.job, after, self.fold)?;
         self.next_page = page.next;
         for item in page.items {
             let wanted = item.tasks.start.max(self.tasks.start)..item.tasks.end.min(self.tasks.end);
@@ -331,7 +331,7 @@ pub(crate) fn begin_section(
     client: &Client,
     file: FileId,
     head: &SegmentSection,
-) -> Result<Begun<Vec<u8>>, ClientError> {
+) -> Result<PendingResult<Vec<u8>>, ClientError> {
     let range = head.bytes().ok_or(SegmentError::Index)?;
     if range.end - range.start > SEGMENT_BYTES as u64 {
         return Err(SegmentError::Section { position: 0 }.into());

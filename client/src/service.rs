@@ -26,7 +26,7 @@ use crate::error::ClientError;
 use crate::logic::answers::Answer;
 use crate::logic::client::{Client, Done};
 use crate::logic::files::{BlockSource, FilePlan};
-use crate::logic::registers::{Found, OperationId, RegisterRequest};
+use crate::logic::registers::{OperationId, RegisterRequest, TaggedValue};
 use crate::logic::session::{CallId, Exchange};
 use crate::logic::transfer::{GetId, Output, PutId, PutReport, PutTerms, TransferError};
 use crate::source::Source;
@@ -82,7 +82,7 @@ pub(crate) enum Caller {
 pub(crate) enum Command {
     Call {
         exchange: Exchange,
-        patience: Duration,
+        timeout: Duration,
         reply: Caller,
     },
     Put {
@@ -106,8 +106,8 @@ pub(crate) enum Command {
     Register {
         address: u64,
         request: RegisterRequest,
-        patience: Duration,
-        reply: Completer<Result<Found, ClientError>>,
+        timeout: Duration,
+        reply: Completer<Result<TaggedValue, ClientError>>,
     },
     /// The reader of a stream has consumed this many bytes.
     Consumed(GetId, u64),
@@ -202,7 +202,7 @@ impl Drop for ServiceHandle {
 }
 
 /// A put whose source may still be read.
-struct Storing {
+struct PendingPut {
     plan: FilePlan,
     source: Box<dyn Source>,
     reply: Completer<Result<PutReport, ClientError>>,
@@ -210,7 +210,7 @@ struct Storing {
 
 struct WaitingCall {
     exchange: Exchange,
-    patience: Duration,
+    timeout: Duration,
     since: Instant,
     reply: Caller,
 }
@@ -227,9 +227,9 @@ struct Service {
     calls: BTreeMap<CallId, Caller>,
     /// Calls for which the window has no room.
     waiting: VecDeque<WaitingCall>,
-    puts: BTreeMap<PutId, Storing>,
+    puts: BTreeMap<PutId, PendingPut>,
     gets: BTreeMap<GetId, Sink>,
-    registers: BTreeMap<OperationId, Completer<Result<Found, ClientError>>>,
+    registers: BTreeMap<OperationId, Completer<Result<TaggedValue, ClientError>>>,
     effects: Vec<NetworkEffect>,
     /// The block that is being read from a source.
     buffer: Vec<u8>,
@@ -292,15 +292,15 @@ impl Service {
     fn take_command(&mut self, command: Command) {
         let now = self.clock.now();
         match command {
-            Command::Call { exchange, patience, reply } => {
-                self.waiting.push_back(WaitingCall { exchange, patience, since: now, reply });
+            Command::Call { exchange, timeout, reply } => {
+                self.waiting.push_back(WaitingCall { exchange, timeout, since: now, reply });
                 self.send_waiting(now);
             }
             Command::Put { plan, source, terms, reply } => {
                 let blocks = plan.blocks.clone();
                 match self.client.transfer_mut().put(now, blocks, terms, &mut self.effects) {
                     Ok(put) => {
-                        self.puts.insert(put, Storing { plan, source, reply });
+                        self.puts.insert(put, PendingPut { plan, source, reply });
                     }
                     Err(error) => reply.complete(Err(error.into())),
                 }
@@ -315,9 +315,9 @@ impl Service {
                 let get = transfer.get_file(now, file, range, length, &mut self.effects);
                 self.begin_get(get, sink);
             }
-            Command::Register { address, request, patience, reply } => {
+            Command::Register { address, request, timeout, reply } => {
                 let (transfer, effects) = (self.client.transfer_mut(), &mut self.effects);
-                match transfer.register(now, address, request, patience, effects) {
+                match transfer.register(now, address, request, timeout, effects) {
                     Ok(operation) => {
                         self.registers.insert(operation, reply);
                     }
@@ -348,15 +348,15 @@ impl Service {
     /// Sends the waiting calls for which the window has room.
     fn send_waiting(&mut self, now: Instant) {
         for call in std::mem::take(&mut self.waiting) {
-            let WaitingCall { exchange, patience, since, reply } = call;
-            let left = (since + patience).since(now);
+            let WaitingCall { exchange, timeout, since, reply } = call;
+            let left = (since + timeout).since(now);
             match self.client.session_mut().ask(now, exchange, left, &mut self.effects) {
                 Ok(call) => {
                     self.calls.insert(call, reply);
                 }
                 Err(exchange) => {
                     let exchange = *exchange;
-                    self.waiting.push_back(WaitingCall { exchange, patience, since, reply });
+                    self.waiting.push_back(WaitingCall { exchange, timeout, since, reply });
                 }
             }
         }

@@ -18,7 +18,7 @@ use proto::tree::{Folder, MAGIC, Node, TreeError};
 pub use edit::TreeEdit;
 pub use walk::{FolderOptions, Links};
 
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 
 /// The maximum number of files in flight. Storage nodes sync in batches, so a smaller window costs
@@ -71,7 +71,7 @@ pub enum Resolved {
 /// The operations in progress, oldest first, each with its context and the bytes that it keeps in
 /// memory.
 pub(crate) struct Window<T, A> {
-    begun: VecDeque<(A, Begun<T>, u64)>,
+    begun: VecDeque<(A, PendingResult<T>, u64)>,
     bytes: u64,
 }
 
@@ -80,14 +80,14 @@ impl<T, A> Window<T, A> {
         Window { begun: VecDeque::new(), bytes: 0 }
     }
 
-    pub(crate) fn push(&mut self, about: A, begun: Begun<T>, bytes: u64) {
+    pub(crate) fn push(&mut self, about: A, begun: PendingResult<T>, bytes: u64) {
         self.begun.push_back((about, begun, bytes));
         self.bytes += bytes;
     }
 
     /// Removes the oldest operation if the window is over its limits or `all` is true. The caller
     /// waits for it.
-    pub(crate) fn pop(&mut self, all: bool) -> Option<(A, Begun<T>)> {
+    pub(crate) fn pop(&mut self, all: bool) -> Option<(A, PendingResult<T>)> {
         let is_over = self.begun.len() > IN_FLIGHT || self.bytes > IN_FLIGHT_BYTES;
         let (about, begun, bytes) = self.begun.pop_front_if(|_| all || is_over)?;
         self.bytes -= bytes;

@@ -11,9 +11,9 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
-use crate::listed::Listed;
+use crate::listed::SegmentMap;
 use crate::logic::answers::{JobSummary, SegmentTasks, read_job};
 use crate::logic::jobs::{JobSelector, NotSendable};
 use crate::logic::session::CallFailure;
@@ -61,8 +61,8 @@ pub struct News {
 #[derive(Debug)]
 pub struct Watch<'a> {
     client: &'a Client,
-    jobs: BTreeMap<JobId, (WatchedJob, Listed)>,
-    asked: Option<Begun<Reply<JobNews>>>,
+    jobs: BTreeMap<JobId, (WatchedJob, SegmentMap)>,
+    asked: Option<PendingResult<Reply<JobNews>>>,
     clock: Clock,
     /// The earliest time for the next poll of an old master.
     poll_due: Instant,
@@ -100,7 +100,7 @@ impl Client {
         if jobs.len() > JobWatch::JOBS {
             return Err(NotSendable { what: "the list of jobs to watch" }.into());
         }
-        let jobs = jobs.iter().map(|&job| (job, (watched(job, interest), Listed::new(job))));
+        let jobs = jobs.iter().map(|&job| (job, (watched(job, interest), SegmentMap::new(job))));
         Ok(Watch {
             client: self,
             jobs: jobs.collect(),
@@ -246,7 +246,7 @@ impl News {
 fn poll_job(
     client: &Client,
     known: &mut WatchedJob,
-    listed: &mut Listed,
+    listed: &mut SegmentMap,
 ) -> Result<Option<News>, ClientError> {
     let job = JobId::from(known.job_uuid);
     let summary = client.status(JobSelector::Id(job))?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proto::limits::BLOCK_BYTES;
 use proto::name::Pointer;
 
-use crate::blocking::{Begun, Client};
+use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
 use crate::logic::files::{FilePlan, FilePlanner};
 use crate::logic::transfer::PutReport;
@@ -20,7 +20,7 @@ const IN_FLIGHT: usize = 3;
 pub struct FileWriter {
     planner: FilePlanner,
     block: Vec<u8>,
-    begun: VecDeque<Begun<PutReport>>,
+    begun: VecDeque<PendingResult<PutReport>>,
 }
 
 impl FileWriter {

@@ -35,10 +35,10 @@ pub enum DiskError {
     #[error(
         "{} is not a member's folder: bootstrap a new cluster in it, or join one", .0.display()
     )]
-    NotMade(PathBuf),
+    NotInitialized(PathBuf),
     /// The folder already belongs to a member.
     #[error("{} is a member's folder already", .0.display())]
-    AlreadyMade(PathBuf),
+    AlreadyInitialized(PathBuf),
     /// The identity file is invalid.
     #[error("the identity file is damaged: {0}")]
     Identity(String),
@@ -97,7 +97,7 @@ impl Disk {
     /// This is the only way to create a cluster. Every other member uses [`Disk::join`].
     ///
     /// # Errors
-    /// [`DiskError::AlreadyMade`] if the folder already belongs to a member, or an I/O error. A
+    /// [`DiskError::AlreadyInitialized`] if the folder already belongs to a member, or an I/O error. A
     /// failed attempt can be repeated.
     pub fn bootstrap<S: StateMachine>(
         files: &Arc<dyn Files>,
@@ -137,7 +137,7 @@ impl Disk {
     /// Opens a member's folder and recovers its state.
     ///
     /// # Errors
-    /// [`DiskError::NotMade`] if the folder does not belong to a member. If durable data is missing
+    /// [`DiskError::NotInitialized`] if the folder does not belong to a member. If durable data is missing
     /// or damaged, an error that names the file and position. Otherwise an I/O error.
     pub fn open(files: &Arc<dyn Files>, folder: &Path) -> Result<(Disk, Recovered), DiskError> {
         let io = |operation| {
@@ -147,7 +147,7 @@ impl Disk {
         let identity = match node::files::read_all(files.as_ref(), &path) {
             Ok(bytes) => Identity::decode(&bytes, &path).map_err(DiskError::Identity)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(DiskError::NotMade(folder.to_owned()));
+                return Err(DiskError::NotInitialized(folder.to_owned()));
             }
             Err(error) => return Err(io("read the identity of")(error)),
         };
@@ -172,11 +172,11 @@ impl Disk {
             }
         }
         let base = snapshot.as_ref().map_or((0, 0), |(head, ..)| (head.index.0, head.term.0));
-        let joined = join_log(base, replay).map_err(|text| DiskError::Snapshot {
+        let joined = reconcile_log(base, replay).map_err(|text| DiskError::Snapshot {
             path: damaged.first().cloned().unwrap_or_else(|| folder.join("snapshots")),
             text,
         })?;
-        if joined.begins_anew {
+        if joined.needs_reset {
             let id = BatchId(0);
             let reset = Some(base);
             let batch = Batch { id, reset, hard: joined.hard, entries: Vec::new() };
@@ -242,7 +242,7 @@ fn make(
     files.create_dir_all(folder).map_err(io("create"))?;
     if files.list(folder).map_err(io("list"))?.iter().any(|name| name.as_os_str() == identity::FILE)
     {
-        return Err(DiskError::AlreadyMade(folder.to_owned()));
+        return Err(DiskError::AlreadyInitialized(folder.to_owned()));
     }
     Log::create(files.as_ref(), &log_folder(folder), identity.shape)?;
     let snapshots = snapshots_of(files, folder);
@@ -261,11 +261,11 @@ fn make(
 }
 
 /// The recovered log, reconciled with the snapshot.
-struct Joined {
+struct ReconciledLog {
     hard: HardState,
     entries: Vec<Entry>,
     /// True if the log on disk has obsolete entries and must be reset so that they never reappear.
-    begins_anew: bool,
+    needs_reset: bool,
 }
 
 /// Reconciles the log with the snapshot, which is given as (index, term).
@@ -273,7 +273,7 @@ struct Joined {
 /// The snapshot may be newer than the log if the member crashed after it stored a received snapshot
 /// but before it reset the log. A snapshot holds only committed entries, so it wins over
 /// conflicting ones.
-fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
+fn reconcile_log(snapshot: (u64, u64), replay: Replay) -> Result<ReconciledLog, String> {
     let (index, term) = snapshot;
     let Replay { mut hard, base, mut entries } = replay;
     if base.0 > index {
@@ -282,7 +282,7 @@ fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
             base.0
         ));
     }
-    let mut begins_anew = false;
+    let mut needs_reset = false;
     if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
         if first.index > index + 1 {
             return Err(format!(
@@ -292,7 +292,7 @@ fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
         }
         let at = (index + 1 - first.index) as usize;
         let fits = last.index >= index && (at == 0 || entries[at - 1].term == term);
-        begins_anew = !fits;
+        needs_reset = !fits;
         entries.drain(..if fits { at } else { entries.len() });
     }
     let last = entries.last().map_or(snapshot, |last| (last.index, last.term));
@@ -309,12 +309,12 @@ fn join_log(snapshot: (u64, u64), replay: Replay) -> Result<Joined, String> {
             last.0
         ));
     }
-    Ok(Joined { hard, entries, begins_anew })
+    Ok(ReconciledLog { hard, entries, needs_reset })
 }
 
 /// The result of writing batches to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Went {
+pub(crate) enum WriteResult {
     Well,
     /// Some batches must wait for disk space. Holds the error text.
     NoRoom(String),
@@ -345,15 +345,19 @@ impl LogDisk {
     }
 
     /// Writes batches, and moves the durable ones from `batches` to `done`.
-    pub(crate) fn perform(&mut self, batches: &mut Vec<Batch>, done: &mut Vec<Done>) -> Went {
+    pub(crate) fn perform(
+        &mut self,
+        batches: &mut Vec<Batch>,
+        done: &mut Vec<Done>,
+    ) -> WriteResult {
         let (durable, result) = self.persist(batches);
         done.extend(batches.drain(..durable).map(|batch| Done::Persisted { batch: batch.id }));
         match result {
-            Ok(()) => Went::Well,
-            Err(error @ LogError::NoRoom { .. }) => Went::NoRoom(explain(&error)),
+            Ok(()) => WriteResult::Well,
+            Err(error @ LogError::NoRoom { .. }) => WriteResult::NoRoom(explain(&error)),
             Err(error) => {
                 done.push(Done::Failed { error: explain(&error) });
-                Went::Badly
+                WriteResult::Badly
             }
         }
     }
@@ -361,10 +365,10 @@ impl LogDisk {
     /// Like `perform`, but treats a full disk as a failure. Returns true on success.
     fn perform_at_once(&mut self, batches: &mut Vec<Batch>, done: &mut Vec<Done>) -> bool {
         let went = self.perform(batches, done);
-        if let Went::NoRoom(error) = &went {
+        if let WriteResult::NoRoom(error) = &went {
             done.push(Done::Failed { error: error.clone() });
         }
-        went == Went::Well
+        went == WriteResult::Well
     }
 
     /// Discards log files with no entry after `through`. Returns true on success.

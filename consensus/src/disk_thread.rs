@@ -11,9 +11,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::disk::{Disk, LogDisk, SnapshotDisk, Went, explain};
+use crate::disk::{Disk, LogDisk, SnapshotDisk, WriteResult, explain};
 use crate::log::LogError;
-use crate::logic::job::{Done, Job, Room};
+use crate::logic::job::{Done, Job, LogSpace};
 use crate::logic::state_machine::StateMachine;
 
 /// The interval between checks for free space on a full disk. An estimate: recovery is quick, and
@@ -139,10 +139,10 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
     let mut batches = Vec::new();
     let mut done = Vec::new();
     let mut idle = Idle::Wait;
-    let mut room = Room::Enough;
+    let mut room = LogSpace::Enough;
     while let Some(jobs) = queue.take(idle) {
         let nothing = jobs.is_empty();
-        let mut went = Went::Well;
+        let mut went = WriteResult::Well;
         for job in jobs {
             match job {
                 Job::Persist(batch) => batches.push(batch),
@@ -150,7 +150,7 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
                 // entries that are in a durable snapshot, so no waiting batch needs them.
                 Job::Compact { through } => {
                     went = disk.perform(&mut batches, &mut done);
-                    if went == Went::Badly || !disk.compact(through, &mut done) {
+                    if went == WriteResult::Badly || !disk.compact(through, &mut done) {
                         done.drain(..).for_each(tell);
                         return;
                     }
@@ -163,9 +163,9 @@ fn run_log<P>(mut disk: LogDisk, queue: &Queue<P>, tell: &impl Fn(Done)) {
         }
         done.drain(..).for_each(tell);
         let found = match went {
-            Went::Badly => return,
-            Went::NoRoom(text) => Err((Room::Gone, text)),
-            Went::Well => prepare(&mut disk, nothing, room),
+            WriteResult::Badly => return,
+            WriteResult::NoRoom(text) => Err((LogSpace::Gone, text)),
+            WriteResult::Well => prepare(&mut disk, nothing, room),
         };
         idle = match &found {
             Err(_) => Idle::WaitForRoom,
@@ -190,14 +190,18 @@ enum Prepared {
 
 /// Prepares the next log file ahead of time: when the queue is idle, at the latest when the current
 /// file reaches its reserve, and as soon as a full disk has space again.
-fn prepare(disk: &mut LogDisk, is_idle: bool, room: Room) -> Result<Prepared, (Room, String)> {
-    let is_due = is_idle || room != Room::Enough || disk.log.needs_preparing();
+fn prepare(
+    disk: &mut LogDisk,
+    is_idle: bool,
+    room: LogSpace,
+) -> Result<Prepared, (LogSpace, String)> {
+    let is_due = is_idle || room != LogSpace::Enough || disk.log.needs_preparing();
     if !is_due || !disk.log.wants_preparing() {
         return Ok(Prepared::Yes);
     }
     match disk.log.prepare() {
         Ok(()) => Ok(Prepared::Yes),
-        Err(error @ LogError::NoRoom { .. }) => Err((Room::Short, explain(&error))),
+        Err(error @ LogError::NoRoom { .. }) => Err((LogSpace::Short, explain(&error))),
         Err(error) => {
             tracing::warn!(error = explain(&error), "cannot make a log file ready");
             Ok(Prepared::Later)

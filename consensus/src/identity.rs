@@ -8,7 +8,7 @@ use std::path::Path;
 
 use proto::ids::ClusterId;
 
-use crate::logic::identity::{Identity, LogShape};
+use crate::logic::identity::{Identity, LogParams};
 use crate::logic::ids::MemberId;
 
 pub(crate) const FILE: &str = "identity";
@@ -24,7 +24,7 @@ impl Identity {
     #[must_use]
     pub fn new(cluster: ClusterId, member: MemberId, random: u128) -> Identity {
         let seed = (random ^ (random >> 64)) as u32;
-        Identity { cluster, member, shape: LogShape { seed, file_bytes: LOG_FILE_BYTES } }
+        Identity { cluster, member, shape: LogParams { seed, file_bytes: LOG_FILE_BYTES } }
     }
 
     /// Encodes the identity as text, so that an operator can read it.
@@ -59,7 +59,7 @@ impl Identity {
             return Err(wrong("another version of this program made it"));
         }
         let cluster = field("cluster")?.parse().map_err(|_| wrong("cluster is not a UUID"))?;
-        let shape = LogShape { seed: small("log_seed")?, file_bytes: small("log_file_bytes")? };
+        let shape = LogParams { seed: small("log_seed")?, file_bytes: small("log_file_bytes")? };
         Ok(Identity { cluster, member: MemberId(number("member")?), shape })
     }
 }

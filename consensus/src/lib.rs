@@ -34,9 +34,9 @@ mod tests;
 pub use crate::disk::{Disk, DiskError};
 pub use crate::disk_thread::DiskThread;
 pub use crate::log::{Log, LogError};
-pub use crate::logic::identity::{Identity, LogShape};
+pub use crate::logic::identity::{Identity, LogParams};
 pub use crate::logic::ids::{BatchId, LogTime, MemberId, Term, Ticket, TransferId};
-pub use crate::logic::job::{Batch, Done, Job, Recovered, Room};
+pub use crate::logic::job::{Batch, Done, Job, LogSpace, Recovered};
 pub use crate::logic::state_machine::{Applied, RestoreError, StateMachine};
 pub use crate::logic::{
     Config, Effect, EffectOf, Event, Failure, HaltReason, Member, MemberChange, MemberInfo, Role,

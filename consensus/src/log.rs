@@ -23,10 +23,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytemuck::{Pod, Zeroable};
-use node::files::{File, Files, Open, is_full as is_no_room, write_again};
+use node::files::{File, Files, Open, is_full as is_no_room, rewrite_and_sync};
 use proto::ids::LogIndex;
 
-use crate::logic::identity::LogShape;
+use crate::logic::identity::LogParams;
 
 /// Zeros are written in pieces of this size.
 const ZEROS: usize = 1 << 20;
@@ -100,7 +100,7 @@ pub enum LogError {
 
 /// A full log file.
 #[derive(Debug)]
-struct Older {
+struct FullFile {
     number: u32,
     /// The highest entry index in the file; 0 if it has no entries.
     highest: u64,
@@ -110,8 +110,8 @@ struct Older {
 pub struct Log {
     files: Arc<dyn Files>,
     folder: PathBuf,
-    shape: LogShape,
-    older: VecDeque<Older>,
+    shape: LogParams,
+    older: VecDeque<FullFile>,
     current: Box<dyn File>,
     number: u32,
     offset: u64,
@@ -127,7 +127,7 @@ pub struct Log {
 }
 
 /// The result of scanning one file.
-struct Found {
+struct FileScan {
     /// The offset of the last record.
     last: u64,
     end: u64,
@@ -140,7 +140,7 @@ fn padded(length: usize) -> usize {
     length.next_multiple_of(ALIGNMENT)
 }
 
-fn check(shape: LogShape, number: u32, head: &Head, content: &[u8]) -> u32 {
+fn check(shape: LogParams, number: u32, head: &Head, content: &[u8]) -> u32 {
     let seed = shape.seed ^ number;
     let covered = &bytemuck::bytes_of(head)[..16];
     crc32c::crc32c_append(crc32c::crc32c_append(seed, covered), content)
@@ -149,7 +149,7 @@ fn check(shape: LogShape, number: u32, head: &Head, content: &[u8]) -> u32 {
 /// Returns the record at `offset` if it is valid and its number within the file is at least
 /// `at_least`.
 fn record_at(
-    shape: LogShape,
+    shape: LogParams,
     number: u32,
     at_least: u32,
     bytes: &[u8],
@@ -170,7 +170,7 @@ fn record_at(
 ///
 /// Version 0.1.0 truncates such a file before it renames the file for reuse, and may crash in
 /// between. A snapshot covers the lost record.
-fn is_cut_for_reuse(shape: LogShape, number: u32, bytes: &[u8]) -> bool {
+fn is_cut_for_reuse(shape: LogParams, number: u32, bytes: &[u8]) -> bool {
     let head = bytes.get(..HEAD).map(bytemuck::pod_read_unaligned::<Head>);
     bytes.len() == shape.file_bytes as usize
         && head.is_some_and(|head| {
@@ -192,7 +192,7 @@ impl Log {
     ///
     /// # Errors
     /// If an I/O operation fails.
-    pub fn create(files: &dyn Files, folder: &Path, shape: LogShape) -> Result<(), LogError> {
+    pub fn create(files: &dyn Files, folder: &Path, shape: LogParams) -> Result<(), LogError> {
         let failed =
             |operation| move |source| LogError::Io { operation, folder: folder.to_owned(), source };
         files.create_dir_all(folder).map_err(failed("create"))?;
@@ -212,12 +212,12 @@ impl Log {
     pub fn open(
         files: Arc<dyn Files>,
         folder: &Path,
-        shape: LogShape,
+        shape: LogParams,
         each: &mut dyn FnMut(&[u8]) -> Result<LogIndex, String>,
     ) -> Result<Log, LogError> {
         let failed =
             |operation| move |source| LogError::Io { operation, folder: folder.to_owned(), source };
-        let numbers = take_stock(files.as_ref(), folder).map_err(failed("list"))?;
+        let numbers = list_log_files(files.as_ref(), folder).map_err(failed("list"))?;
         let Some(&first) = numbers.first() else {
             let text = "there is no log file".to_owned();
             return Err(LogError::Damaged { path: folder.to_owned(), offset: 0, text });
@@ -229,7 +229,7 @@ impl Log {
         }
         let mut older = VecDeque::new();
         let mut previous = None;
-        let mut ended: Option<(u32, Found)> = None;
+        let mut ended: Option<(u32, FileScan)> = None;
         let mut ready = VecDeque::new();
         for &number in &numbers {
             let path = folder.join(name(number));
@@ -249,7 +249,7 @@ impl Log {
                     let path = folder.join(name(unused));
                     return Err(LogError::Damaged { path, offset: 0, text });
                 }
-                older.push_back(Older { number, highest: found.highest });
+                older.push_back(FullFile { number, highest: found.highest });
             }
             let is_given_up = number == first && is_cut_for_reuse(shape, number, &bytes);
             previous = (!is_given_up).then_some(found.previous);
@@ -260,7 +260,7 @@ impl Log {
         let current = files.open(&path, Open::Existing).map_err(failed("open"))?;
         // A killed process may have left a record and directory entries that exist only in the page
         // cache. Everything read here counts as durable from now on, so sync it.
-        write_again(&*current, found.last..found.end).map_err(failed("sync the last file"))?;
+        rewrite_and_sync(&*current, found.last..found.end).map_err(failed("sync the last file"))?;
         files.sync_dir(folder).map_err(failed("sync the folder"))?;
         Ok(Log {
             files,
@@ -373,7 +373,7 @@ impl Log {
         let number = self.number + 1;
         self.ready.pop_front();
         let current = self.files.open(&self.folder.join(name(number)), Open::Existing)?;
-        self.older.push_back(Older { number: self.number, highest: self.highest });
+        self.older.push_back(FullFile { number: self.number, highest: self.highest });
         self.current = current;
         self.number = number;
         self.offset = 0;
@@ -445,7 +445,7 @@ impl Log {
 }
 
 /// Returns the sorted numbers of the log files in `folder`. Removes an incomplete new file.
-fn take_stock(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
+fn list_log_files(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
     let mut numbers = Vec::new();
     for found in files.list(folder)? {
         if found.as_os_str() == UNNAMED {
@@ -460,7 +460,7 @@ fn take_stock(files: &dyn Files, folder: &Path) -> io::Result<Vec<u32>> {
 
 /// Durably creates a zero-filled log file. If the file does not fit on the disk, no space stays
 /// allocated.
-fn make_file(files: &dyn Files, folder: &Path, shape: LogShape, number: u32) -> io::Result<()> {
+fn make_file(files: &dyn Files, folder: &Path, shape: LogParams, number: u32) -> io::Result<()> {
     let (free, needed) = (files.free_bytes(folder)?, u64::from(shape.file_bytes) + ROOM_LEFT);
     if free < needed {
         let text = format!("{free} bytes are free, {needed} are needed for a file of the log");
@@ -477,7 +477,7 @@ fn make_file(files: &dyn Files, folder: &Path, shape: LogShape, number: u32) -> 
     files.sync_dir(folder)
 }
 
-fn fill_file(files: &dyn Files, unnamed: &Path, shape: LogShape) -> io::Result<()> {
+fn fill_file(files: &dyn Files, unnamed: &Path, shape: LogParams) -> io::Result<()> {
     let file = files.open(unnamed, Open::Either)?;
     file.set_len(0)?;
     let zeros = vec![0; ZEROS.min(shape.file_bytes as usize)];
@@ -493,13 +493,13 @@ fn fill_file(files: &dyn Files, unnamed: &Path, shape: LogShape) -> io::Result<(
 /// Reads the records of one file up to the first invalid one, and checks that no valid record
 /// follows. `previous` is the checksum that the first record must refer to, if known.
 fn read_file(
-    shape: LogShape,
+    shape: LogParams,
     path: &Path,
     number: u32,
     mut previous: Option<u32>,
     bytes: &[u8],
     each: &mut dyn FnMut(&[u8]) -> Result<LogIndex, String>,
-) -> Result<Found, LogError> {
+) -> Result<FileScan, LogError> {
     let damaged = |offset: usize, text: String| LogError::Damaged {
         path: path.to_owned(),
         offset: offset as u64,
@@ -528,5 +528,5 @@ fn read_file(
         }
         later += ALIGNMENT;
     }
-    Ok(Found { last, end: offset as u64, count, previous: previous.unwrap_or(0), highest })
+    Ok(FileScan { last, end: offset as u64, count, previous: previous.unwrap_or(0), highest })
 }

@@ -113,7 +113,7 @@ impl Snapshots {
     pub(crate) fn write(&self, id: SnapshotId, content: &[u8]) -> io::Result<()> {
         let unnamed = self.folder.join(UNNAMED);
         match self.fill(&unnamed, content.chunks(PIECE)) {
-            Err(error) if is_full(&error) && self.give_reserve_up()? => {
+            Err(error) if is_full(&error) && self.release_reserve()? => {
                 self.fill(&unnamed, content.chunks(PIECE))?;
             }
             filled => filled?,
@@ -149,7 +149,7 @@ impl Snapshots {
     }
 
     /// Removes the reserve file. Returns true if it existed.
-    fn give_reserve_up(&self) -> io::Result<bool> {
+    fn release_reserve(&self) -> io::Result<bool> {
         let is_there = self.files.list(&self.folder)?.iter().any(|it| it.as_os_str() == RESERVE);
         if is_there {
             self.files.remove(&self.folder.join(RESERVE))?;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus::{
-    Disk, DiskError, DiskThread, Done, HaltReason, Identity as MemberIdentity, Member, MemberId,
-    Room, StartError,
+    Disk, DiskError, DiskThread, Done, HaltReason, Identity as MemberIdentity, LogSpace, Member,
+    MemberId, StartError,
 };
 use node::clock::Clock;
 use node::config::NodeConfig;
@@ -26,7 +26,7 @@ use proto::time::{Duration, Instant};
 
 use crate::config::Config;
 use crate::logic::cluster::Cluster;
-use crate::logic::{Effect, Event, Master, Setting};
+use crate::logic::{Effect, Event, Master, MasterParams};
 
 /// How long a new master waits for a reply from one address before it tries the next.
 const DISCOVERY: Duration = Duration::from_secs(2);
@@ -114,8 +114,8 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
     let files: Arc<dyn Files> = Arc::new(RealFiles);
     let path = consensus_folder(folder.path());
     let opened = match Disk::open(&files, &path) {
-        Err(DiskError::NotMade(_)) => {
-            become_member(&settings, &mut folder, &files, Patience::UntilStopped(&stop))?;
+        Err(DiskError::NotInitialized(_)) => {
+            become_member(&settings, &mut folder, &files, SearchLimit::UntilStopped(&stop))?;
             Disk::open(&files, &path)
         }
         opened => opened,
@@ -127,7 +127,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
     }
     let daemon = Daemon::listen(&settings, Role::Master, folder, &stop)?;
     let incarnation = daemon.folder.incarnation();
-    let setting = Setting {
+    let setting = MasterParams {
         node: daemon.folder.node(),
         incarnation,
         member: member.member,
@@ -155,7 +155,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
         waker.wake();
     })
     .map_err(system("start a thread"))?;
-    Service { stop, daemon, logic, disk, done, room: Room::Enough }.run()
+    Service { stop, daemon, logic, disk, done, room: LogSpace::Enough }.run()
 }
 
 /// Initializes an empty data folder for the cluster of the configured masters, and returns the
@@ -167,12 +167,12 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
 pub fn join(config: &Config) -> Result<ClusterId, MasterError> {
     let mut folder = daemon::open_folder(&config.node, Role::Master)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles);
-    become_member(&config.node, &mut folder, &files, Patience::OneRound)
+    become_member(&config.node, &mut folder, &files, SearchLimit::OneRound)
 }
 
 /// How long to search for a master.
 #[derive(Clone, Copy)]
-enum Patience<'a> {
+enum SearchLimit<'a> {
     /// Try each address once.
     OneRound,
     /// Keep trying until a master responds or a stop is requested.
@@ -184,7 +184,7 @@ fn become_member(
     settings: &NodeConfig,
     folder: &mut DataFolder,
     files: &Arc<dyn Files>,
-    patience: Patience<'_>,
+    backpressure: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
     if settings.masters.is_empty() {
         return Err(MasterError::NoCluster(settings.data.clone()));
@@ -192,7 +192,7 @@ fn become_member(
     if fixed_address(settings).is_none() {
         return Err(MasterError::NoFixedPort);
     }
-    let cluster = discover(settings, folder, patience)?;
+    let cluster = discover(settings, folder, backpressure)?;
     folder.join(cluster).map_err(DaemonError::DataFolder)?;
     let bits = || node::random::bits().map_err(system("draw randomness"));
     let member = MemberIdentity::new(cluster, MemberId::from_random(bits()?), bits()?);
@@ -204,13 +204,14 @@ fn become_member(
 fn discover(
     settings: &NodeConfig,
     folder: &DataFolder,
-    patience: Patience<'_>,
+    backpressure: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
     let clock = Clock::start();
     let identity = daemon::identity(folder, Role::Master, String::new());
     let mut network = Network::client(identity, clock).map_err(DaemonError::Network)?;
-    let is_stopped = || matches!(patience, Patience::UntilStopped(stop) if stop.is_requested());
-    if let Patience::UntilStopped(stop) = patience {
+    let is_stopped =
+        || matches!(backpressure, SearchLimit::UntilStopped(stop) if stop.is_requested());
+    if let SearchLimit::UntilStopped(stop) = backpressure {
         let waker = network.waker();
         stop.on_request(move || waker.wake());
     }
@@ -234,10 +235,10 @@ fn discover(
                 return Ok(cluster);
             }
         }
-        match patience {
-            Patience::UntilStopped(stop) if !stop.is_requested() => {}
-            Patience::UntilStopped(_) => return Err(MasterError::Stopped),
-            Patience::OneRound => {
+        match backpressure {
+            SearchLimit::UntilStopped(stop) if !stop.is_requested() => {}
+            SearchLimit::UntilStopped(_) => return Err(MasterError::Stopped),
+            SearchLimit::OneRound => {
                 let asked = || MasterError::NoAnswer(settings.masters.join(", "));
                 return Err(refusal.map_or_else(asked, MasterError::NotAdmitted));
             }
@@ -252,7 +253,7 @@ struct Service {
     /// The completed disk operations that the loop has not handled yet.
     done: Arc<Mutex<VecDeque<Done>>>,
     /// The last published state of the disk space for the log.
-    room: Room,
+    room: LogSpace,
     // Must be dropped last, so that the folder stays locked until the threads that write to it have
     // ended.
     daemon: Daemon,
@@ -310,15 +311,15 @@ impl Service {
             member.term(),
             member.applied_index(),
             self.logic.cluster().jobs.len(),
-            member.room() == Room::Enough,
+            member.room() == LogSpace::Enough,
         );
         let room = member.room();
         self.daemon.publisher.status(status.as_bytes());
         let was = std::mem::replace(&mut self.room, room);
         if was != room {
             let (level, text) = match room {
-                Room::Enough => (AlertLevel::Change, "the disk has room for the log again"),
-                Room::Short | Room::Gone => {
+                LogSpace::Enough => (AlertLevel::Change, "the disk has room for the log again"),
+                LogSpace::Short | LogSpace::Gone => {
                     (AlertLevel::Act, "the disk of this master is full: free space on it")
                 }
             };

@@ -21,7 +21,7 @@ use proto::status::{ProgramKind, Role};
 use proto::time::Duration;
 
 /// The timeout for each step of the test.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns an unused address, by binding a port that the system chooses and releasing it.
 fn free_address() -> String {
@@ -97,7 +97,7 @@ impl Client {
         mut until: impl FnMut(&proto::record::Record<'_>) -> Option<R>,
     ) -> R {
         let started = self.clock.now();
-        while self.clock.now() < started + PATIENCE {
+        while self.clock.now() < started + TIMEOUT {
             self.last_request += 1;
             let mut record = record.to_vec();
             set_request_id(&mut record, RequestId(self.last_request));
@@ -117,7 +117,7 @@ impl Client {
                 return found;
             }
         }
-        panic!("no answer within {PATIENCE}");
+        panic!("no answer within {TIMEOUT}");
     }
 
     /// Waits until the peer announces `count` masters, and returns their addresses.
@@ -125,7 +125,7 @@ impl Client {
         let started = self.clock.now();
         loop {
             let now = self.clock.now();
-            assert!(now < started + PATIENCE, "{count} masters were not named");
+            assert!(now < started + TIMEOUT, "{count} masters were not named");
             let mut told = Vec::new();
             self.network.poll(Some(now + Duration::from_secs(1)), &mut |event| match event {
                 NetworkEvent::Connected { masters, .. } | NetworkEvent::Masters { masters, .. } => {
@@ -172,7 +172,7 @@ fn two_masters_join_the_first_and_a_job_survives_the_loss_of_one() {
     let mut client = Client::new(&addresses[1], 901);
     let started = client.clock.now();
     while client.masters() < 3 {
-        assert!(client.clock.now() < started + PATIENCE, "not all masters have joined");
+        assert!(client.clock.now() < started + TIMEOUT, "not all masters have joined");
     }
 
     let mut told = early.told(3);

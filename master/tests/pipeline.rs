@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use consensus::{Disk, Identity, Member, MemberId};
 use master::logic::cluster::Cluster;
-use master::logic::folds::{FOLD_AT_KEY, LISTED_KEY};
-use master::logic::{Effect, Event, Master, Setting};
+use master::logic::folds::{LISTED_KEY, MERGE_AT_KEY};
+use master::logic::{Effect, Event, Master, MasterParams};
 use node::files::{Files, RealFiles};
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};
 use proto::description::{JobDescription, Noop, Runtime};
@@ -43,7 +43,7 @@ const STORAGE: Link = Link(105);
 const OTHER_STORAGE: Link = Link(106);
 
 /// A master and its disk, in virtual time.
-struct Driven {
+struct TestMaster {
     master: Master,
     disk: Disk,
     now: Instant,
@@ -55,7 +55,7 @@ struct Driven {
     last_request: u64,
 }
 
-impl Driven {
+impl TestMaster {
     fn bootstrap(folder: &Path) {
         let files: Arc<dyn Files> = Arc::new(RealFiles);
         let identity = Identity::new(CLUSTER, MemberId(7), 99);
@@ -63,14 +63,14 @@ impl Driven {
             .expect("an empty folder is made a member's");
     }
 
-    fn start(folder: &Path, incarnation: u64) -> Driven {
-        let mut driven = Driven::begin(folder, incarnation);
+    fn start(folder: &Path, incarnation: u64) -> TestMaster {
+        let mut driven = TestMaster::begin(folder, incarnation);
         driven.run(|driven| driven.master.leads());
         driven
     }
 
     /// Starts a master without waiting for it to become the leader.
-    fn begin(folder: &Path, incarnation: u64) -> Driven {
+    fn begin(folder: &Path, incarnation: u64) -> TestMaster {
         let files: Arc<dyn Files> = Arc::new(RealFiles);
         let (disk, recovered) = Disk::open(&files, folder).expect("the folder is a member's");
         let config = consensus::Config {
@@ -84,7 +84,7 @@ impl Driven {
         let random = fastrand::Rng::with_seed(5);
         let member = Member::new(config, recovered, Cluster::default(), random.clone(), now)
             .expect("a member starts from its disk");
-        let setting = Setting {
+        let setting = MasterParams {
             node: NodeId(1),
             incarnation: Incarnation(incarnation),
             member: MemberId(7),
@@ -95,7 +95,7 @@ impl Driven {
             repair_grace: Duration::from_secs(300),
         };
         let master = Master::new(setting, CLUSTER, member, random);
-        Driven {
+        TestMaster {
             master,
             disk,
             now,
@@ -130,7 +130,7 @@ impl Driven {
     }
 
     /// Advances virtual time until the condition holds.
-    fn run(&mut self, is_so: impl Fn(&Driven) -> bool) {
+    fn run(&mut self, is_so: impl Fn(&TestMaster) -> bool) {
         for _ in 0..1_000 {
             if is_so(self) {
                 return;
@@ -229,10 +229,10 @@ fn query(job: JobId, until_final: bool) -> Vec<u8> {
 fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
+    TestMaster::bootstrap(&path);
     let job = JobId(77);
     {
-        let mut driven = Driven::start(&path, 1);
+        let mut driven = TestMaster::start(&path, 1);
         driven.say(BALANCER, registration(Role::Balancer));
         let group = driven.heard(BALANCER, |record, registered: NodeRegistered| {
             let [balancers] = record.parts().expect("addresses");
@@ -288,7 +288,7 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
         });
     }
     // Restart the master. Everything that it acknowledged is on disk.
-    let mut driven = Driven::start(&path, 2);
+    let mut driven = TestMaster::start(&path, 2);
     driven.say(CLIENT, query(job, false));
     driven.run(|driven| driven.names().contains(&"job_status"));
     driven.heard(CLIENT, |_, status: JobStatus| {
@@ -336,8 +336,8 @@ fn a_job_goes_from_submission_to_its_end_and_survives_a_restart() {
 fn due_jobs_are_forgotten_with_at_most_one_entry_per_minute() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
-    let mut driven = Driven::start(&path, 1);
+    TestMaster::bootstrap(&path);
+    let mut driven = TestMaster::start(&path, 1);
     for (job, pause) in [(JobId(1), 5), (JobId(2), 5), (JobId(3), 0)] {
         driven.say(CLIENT, submission(job, 10));
         driven.heard(CLIENT, |_, _: JobAccepted| ());
@@ -355,7 +355,7 @@ fn due_jobs_are_forgotten_with_at_most_one_entry_per_minute() {
     }
     let second = Duration::from_secs(1);
     let retention = Duration::from_micros(master::logic::retention::RETENTION_US);
-    let listed = |driven: &Driven| driven.master.cluster().jobs.len();
+    let listed = |driven: &TestMaster| driven.master.cluster().jobs.len();
     driven.now += retention - Duration::from_secs(10);
     driven.handle(Event::Tick);
     let before = driven.master.cluster().applied;
@@ -385,14 +385,14 @@ fn due_jobs_are_forgotten_with_at_most_one_entry_per_minute() {
 fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
-    let mut driven = Driven::start(&path, 1);
+    TestMaster::bootstrap(&path);
+    let mut driven = TestMaster::start(&path, 1);
     driven.register([BALANCER, AUXILIARY]);
     let renewal = |epoch: u64| {
         let renew = LeaseRenew { group: 1, epoch, reachable_count: 1, ..LeaseRenew::default() };
         encode(&renew, &[b""])
     };
-    let renew = |driven: &mut Driven, link, epoch| -> LeaseReply {
+    let renew = |driven: &mut TestMaster, link, epoch| -> LeaseReply {
         driven.say(link, renewal(epoch));
         driven.run(|driven| driven.names().contains(&"lease_reply"));
         driven.heard(link, |_, reply: LeaseReply| reply)
@@ -423,16 +423,16 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
 fn a_renewal_that_was_refused_on_arrival_is_not_granted_later() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
+    TestMaster::bootstrap(&path);
     {
-        let mut driven = Driven::start(&path, 1);
+        let mut driven = TestMaster::start(&path, 1);
         driven.register([BALANCER, AUXILIARY]);
     }
-    let mut driven = Driven::begin(&path, 2);
+    let mut driven = TestMaster::begin(&path, 2);
     driven.run(|driven| driven.master.leads());
     // Reads cannot complete until the disk makes progress.
     driven.is_disk_slow = true;
-    let say = |driven: &mut Driven, link, epoch, reachable_count| {
+    let say = |driven: &mut TestMaster, link, epoch, reachable_count| {
         let renew = LeaseRenew { group: 1, epoch, reachable_count, ..LeaseRenew::default() };
         driven.say(link, encode(&renew, &[b""]));
     };
@@ -458,12 +458,12 @@ fn a_renewal_that_was_refused_on_arrival_is_not_granted_later() {
 fn a_master_that_may_lag_reads_before_it_answers_a_registration() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
+    TestMaster::bootstrap(&path);
     {
-        let mut driven = Driven::start(&path, 1);
+        let mut driven = TestMaster::start(&path, 1);
         driven.register([BALANCER]);
     }
-    let mut driven = Driven::begin(&path, 2);
+    let mut driven = TestMaster::begin(&path, 2);
     driven.is_disk_slow = true;
     assert_eq!(driven.master.cluster().nodes.groups[&1].primary, Some(NodeId(600)));
     driven.say(BALANCER, registration(Role::Balancer));
@@ -477,16 +477,17 @@ fn a_master_that_may_lag_reads_before_it_answers_a_registration() {
 fn only_registered_balancers_renew_and_only_the_primarys_counts_apply() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
-    let mut driven = Driven::start(&path, 1);
+    TestMaster::bootstrap(&path);
+    let mut driven = TestMaster::start(&path, 1);
     let job = JobId(77);
-    let renew = |driven: &mut Driven, link, group, epoch, count| {
+    let renew = |driven: &mut TestMaster, link, group, epoch, count| {
         let run = TaskRun { job_uuid: job.to_wire(), task_count: count, ..TaskRun::default() };
         let renew = LeaseRenew { group, epoch, ..LeaseRenew::default() };
         driven.say(link, encode(&renew, &[bytes_of(&[run])]));
         driven.run(|driven| !driven.sent.is_empty());
     };
-    let code = |driven: &mut Driven, link| driven.heard(link, |_, error: ErrorReply| error.code);
+    let code =
+        |driven: &mut TestMaster, link| driven.heard(link, |_, error: ErrorReply| error.code);
     renew(&mut driven, WORKER, 1, 1, 7);
     assert_eq!(code(&mut driven, WORKER), ErrorCode::NotAllowed.to_wire());
     renew(&mut driven, BALANCER, 1, 1, 7);
@@ -509,8 +510,8 @@ fn only_registered_balancers_renew_and_only_the_primarys_counts_apply() {
 fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
-    let mut driven = Driven::start(&path, 1);
+    TestMaster::bootstrap(&path);
+    let mut driven = TestMaster::start(&path, 1);
     let groups = driven.register([BALANCER, AUXILIARY, OTHER_GROUP]).map(|it| it.group);
     assert_eq!(groups, [1, 1, 2]);
     let sender = Sender {
@@ -549,7 +550,7 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
     driven.sent.clear();
     driven.say(BALANCER, renew(1, 1));
     driven.run(|driven| !driven.sent.is_empty());
-    let code = |driven: &mut Driven| driven.heard(BALANCER, |_, error: ErrorReply| error.code);
+    let code = |driven: &mut TestMaster| driven.heard(BALANCER, |_, error: ErrorReply| error.code);
     assert_eq!(code(&mut driven), ErrorCode::OldEpoch.to_wire());
     let lost = RunsLost { group: 1, epoch: 1, ..RunsLost::default() };
     driven.say(BALANCER, encode(&lost, &[b""]));
@@ -567,13 +568,13 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
 fn a_worker_is_refused_as_busy_until_segments_are_merged() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
-    let mut driven = Driven::start(&path, 1);
+    TestMaster::bootstrap(&path);
+    let mut driven = TestMaster::start(&path, 1);
     driven.register([BALANCER, WORKER]);
     let job = JobId(77);
     driven.say(CLIENT, submission(job, 100));
     driven.heard(CLIENT, |_, _: JobAccepted| ());
-    for (key, value) in [(FOLD_AT_KEY, b"2"), (LISTED_KEY, b"4")] {
+    for (key, value) in [(MERGE_AT_KEY, b"2"), (LISTED_KEY, b"4")] {
         let writes = [KeyWrite { key_length: key.len() as u64, value_length: 1, is_delete: 0 }];
         let bytes = [key, &value[..]].concat();
         let parts: [&[u8]; 3] = [b"", bytes_of(&writes), &bytes];
@@ -581,7 +582,7 @@ fn a_worker_is_refused_as_busy_until_segments_are_merged() {
         driven.heard(CLIENT, |_, result: KeyResult| assert_eq!(result.is_applied, 1));
     }
     // Reports ten tasks with their output in one segment.
-    let report = |driven: &mut Driven, frame: u64| {
+    let report = |driven: &mut TestMaster, frame: u64| {
         let status = WorkerStatus {
             job_uuid: job.to_wire(),
             state: TaskState::Done.to_wire(),
@@ -632,10 +633,10 @@ fn a_worker_is_refused_as_busy_until_segments_are_merged() {
 fn an_unresponsive_or_forgotten_worker_counts_again_when_it_registers() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("consensus");
-    Driven::bootstrap(&path);
-    let mut driven = Driven::start(&path, 1);
+    TestMaster::bootstrap(&path);
+    let mut driven = TestMaster::start(&path, 1);
     driven.register([BALANCER, WORKER]);
-    let slots = |driven: &Driven| driven.master.cluster().nodes.groups[&1].slot_count;
+    let slots = |driven: &TestMaster| driven.master.cluster().nodes.groups[&1].slot_count;
     assert_eq!(slots(&driven), 2);
     let worker_uuid = who(WORKER).0.to_wire();
     let silent = |epoch| {

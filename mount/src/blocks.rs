@@ -17,11 +17,11 @@ use proto::digest::verify;
 
 use crate::cache::Cache;
 use crate::counters::MountCounters;
-use crate::logic::disk::{BlockFile, BlockName, DiskIndex, Place};
+use crate::logic::disk::{BlockFile, BlockName, CacheLocation, DiskIndex};
 use crate::logic::lru::Lru;
-use crate::origin::{Origin, OriginError};
+use crate::origin::{RemoteError, RemoteStore};
 use crate::refusal::Refusal;
-use crate::workers::{Begun, Workers};
+use crate::workers::{ThreadPool, Timeliness};
 
 /// The size of the memory cache, which holds blocks being read and blocks that the disk could not
 /// take. 16 full blocks is an estimate.
@@ -33,12 +33,12 @@ const WAITING: usize = 65_536;
 
 /// The number of blocks that one thread fetches at once. It matches the small files in one kernel
 /// read-ahead of an image.
-const TOGETHER: usize = 32;
+const FETCH_BATCH: usize = 32;
 
 /// The largest block that shares a cache file with others from the same fetch, so that a tree of
 /// small files needs few cache files.
 ///
-/// The limit is low because a file is evicted as a whole. [`TOGETHER`] such blocks are half the
+/// The limit is low because a file is evicted as a whole. [`FETCH_BATCH`] such blocks are half the
 /// size of the largest block.
 const SHARED_BYTES: usize = 64 << 10;
 
@@ -46,7 +46,7 @@ type Then = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
 /// The progress of a block's fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum FetchState {
     /// Queued as read-ahead, which has lower priority and may be dropped.
     #[default]
     Ahead,
@@ -58,14 +58,14 @@ enum Stage {
 
 /// A pending fetch.
 #[derive(Default)]
-struct Wanted {
+struct PendingFetch {
     /// The callbacks of the waiting readers; empty for read-ahead.
     then: Vec<Then>,
-    stage: Stage,
+    stage: FetchState,
 }
 
 struct State {
-    wanted: BTreeMap<BlockName, Wanted>,
+    wanted: BTreeMap<BlockName, PendingFetch>,
     waiting_count: usize,
     recent: Lru<BlockName, Bytes>,
     on_disk: DiskIndex,
@@ -91,8 +91,8 @@ struct Counters {
 pub(crate) struct Blocks {
     state: Mutex<State>,
     cache: Cache,
-    origin: Arc<dyn Origin>,
-    workers: Workers,
+    origin: Arc<dyn RemoteStore>,
+    workers: ThreadPool,
     counters: Counters,
 }
 
@@ -102,8 +102,8 @@ impl Blocks {
         cache: Cache,
         found: Vec<BlockFile>,
         limit: u64,
-        origin: Arc<dyn Origin>,
-        workers: Workers,
+        origin: Arc<dyn RemoteStore>,
+        workers: ThreadPool,
     ) -> Blocks {
         let mut on_disk = DiskIndex::new(limit);
         for file in found {
@@ -152,7 +152,7 @@ impl Blocks {
     fn read_cached(
         &self,
         name: BlockName,
-        place: Place,
+        place: CacheLocation,
         offset: u64,
         length: usize,
     ) -> Option<Vec<u8>> {
@@ -166,13 +166,13 @@ impl Blocks {
         read.ok()
     }
 
-    fn forget(&self, name: BlockName, place: Place) {
+    fn forget(&self, name: BlockName, place: CacheLocation) {
         let useless = self.state().on_disk.forget(name, place);
         useless.into_iter().for_each(|file| self.cache.remove(file));
     }
 
     /// Returns true if a block is cached or being fetched.
-    pub(crate) fn is_at_hand(&self, name: BlockName) -> bool {
+    pub(crate) fn is_cached_or_pending(&self, name: BlockName) -> bool {
         let state = self.state();
         state.recent.contains(&name)
             || state.on_disk.peek(name).is_some()
@@ -199,8 +199,8 @@ impl Blocks {
         state.waiting_count += 1;
         let wanted = state.wanted.entry(name).or_default();
         wanted.then.push(Box::new(then));
-        if wanted.stage == Stage::Ahead {
-            wanted.stage = Stage::Queued;
+        if wanted.stage == FetchState::Ahead {
+            wanted.stage = FetchState::Queued;
             drop(state);
             self.queue(&[name]);
         }
@@ -215,8 +215,8 @@ impl Blocks {
                 continue;
             }
             let wanted = state.wanted.entry(name).or_default();
-            if wanted.stage == Stage::Ahead {
-                wanted.stage = Stage::Queued;
+            if wanted.stage == FetchState::Ahead {
+                wanted.stage = FetchState::Queued;
                 lacking.push(name);
             }
         }
@@ -225,7 +225,7 @@ impl Blocks {
     }
 
     fn queue(self: &Arc<Blocks>, names: &[BlockName]) {
-        for names in names.chunks(TOGETHER) {
+        for names in names.chunks(FETCH_BATCH) {
             let (blocks, queued) = (Arc::clone(self), names.to_vec());
             if !self.workers.submit(move |begun| blocks.bring(queued, begun)) {
                 tracing::warn!(count = names.len(), "too much is fetched at once: some is refused");
@@ -251,17 +251,18 @@ impl Blocks {
         for name in names {
             if !state.is_ready(name) && !state.wanted.contains_key(&name) {
                 // Readers that arrive meanwhile wait for this fetch.
-                state.wanted.insert(name, Wanted::default());
+                state.wanted.insert(name, PendingFetch::default());
                 lacking.push(name);
             }
         }
         drop(state);
-        for names in lacking.chunks(TOGETHER) {
+        for names in lacking.chunks(FETCH_BATCH) {
             let (blocks, queued) = (Arc::clone(self), names.to_vec());
             if !self.workers.submit_ahead(move |begun| blocks.bring(queued, begun)) {
                 let mut state = self.state();
                 for name in names {
-                    let is_unwanted = |it: &Wanted| it.then.is_empty() && it.stage == Stage::Ahead;
+                    let is_unwanted =
+                        |it: &PendingFetch| it.then.is_empty() && it.stage == FetchState::Ahead;
                     if state.wanted.get(name).is_some_and(is_unwanted) {
                         state.wanted.remove(name);
                     }
@@ -286,11 +287,11 @@ impl Blocks {
     }
 
     /// Fetches blocks and answers their waiting readers, even if the fetch panics.
-    fn bring(&self, mut names: Vec<BlockName>, begun: Begun) {
+    fn bring(&self, mut names: Vec<BlockName>, begun: Timeliness) {
         let mut state = self.state();
         names.retain(|name| match state.wanted.get_mut(name) {
-            Some(wanted) if wanted.stage != Stage::Begun => {
-                wanted.stage = Stage::Begun;
+            Some(wanted) if wanted.stage != FetchState::Begun => {
+                wanted.stage = FetchState::Begun;
                 true
             }
             // Another thread is fetching the block or already has.
@@ -298,7 +299,7 @@ impl Blocks {
         });
         drop(state);
         let refuse = |name: &BlockName| self.answer(*name, &Err(Refusal::Unavailable));
-        if begun == Begun::Late {
+        if begun == Timeliness::Late {
             for name in &names {
                 tracing::warn!(block = %name.block, "a block cannot be read: others took too long");
                 refuse(name);
@@ -349,7 +350,7 @@ impl Blocks {
                 tracing::warn!(block = %name.block, %error, "a block cannot be read");
                 // A block that a tree references must exist; callers turn `NoEntry` into a failure
                 // then.
-                let is_absent = matches!(error, OriginError::Absent);
+                let is_absent = matches!(error, RemoteError::Absent);
                 if !is_absent {
                     self.counters.failed.fetch_add(1, Ordering::Relaxed);
                 }
@@ -359,7 +360,7 @@ impl Blocks {
         });
     }
 
-    fn read_from_disk(&self, name: BlockName, place: Place) -> Option<Vec<u8>> {
+    fn read_from_disk(&self, name: BlockName, place: CacheLocation) -> Option<Vec<u8>> {
         let length = usize::try_from(place.length).ok()?;
         let content = self.read_cached(name, place, 0, length)?;
         if !place.is_verified {
@@ -408,7 +409,7 @@ impl Blocks {
 
     /// Stops using the disk so that another mount can take over the folder. Remaining readers get
     /// their blocks from storage.
-    pub(crate) fn leave_disk(&self) {
+    pub(crate) fn detach_disk_cache(&self) {
         self.state().on_disk = DiskIndex::new(0);
     }
 

@@ -17,7 +17,7 @@ use proto::ids::BlockId;
 use rustix::fs::FlockOperation;
 use rustix::io::ReadWriteFlags;
 
-use crate::logic::disk::{BlockFile, BlockName, Place};
+use crate::logic::disk::{BlockFile, BlockName, CacheLocation};
 
 /// The subfolder for this layout version. Folders of other versions are left alone.
 const LAYOUT: &str = "blocks-2";
@@ -169,7 +169,12 @@ impl Cache {
     }
 
     /// Reads exactly `length` bytes of a block, starting at `offset`.
-    pub(crate) fn read(&self, place: Place, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    pub(crate) fn read(
+        &self,
+        place: CacheLocation,
+        offset: u64,
+        length: usize,
+    ) -> io::Result<Vec<u8>> {
         let file = File::open(self.path(place.file))?;
         let mut content = vec![0; length];
         file.read_exact_at(&mut content, place.offset + offset)?;
@@ -291,7 +296,8 @@ mod tests {
         assert_eq!(found, [several.clone(), single]);
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 3);
 
-        let second = Place { file: several.number, offset: 3, length: 8, is_verified: false };
+        let second =
+            CacheLocation { file: several.number, offset: 3, length: 8, is_verified: false };
         assert_eq!(cache.read(second, 4, 4).unwrap(), b"fest");
         cache.remove(several.number);
         cache.remove(several.number);
@@ -305,8 +311,12 @@ mod tests {
         for length in [UNCACHED_BYTES - 1, UNCACHED_BYTES, (4 << 20) - 77] {
             let content: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
             let file = write(&cache, &[block(1, &content)]);
-            let whole =
-                Place { file: file.number, offset: 0, length: length as u64, is_verified: true };
+            let whole = CacheLocation {
+                file: file.number,
+                offset: 0,
+                length: length as u64,
+                is_verified: true,
+            };
             assert!(cache.read(whole, 0, length).unwrap() == content, "{length} bytes");
         }
     }

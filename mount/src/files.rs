@@ -20,9 +20,9 @@ use crate::logic::disk::BlockName;
 use crate::logic::lru::Lru;
 use crate::logic::read_ahead::ReadAhead;
 use crate::logic::tree::Tree;
-use crate::origin::{Origin, OriginError};
+use crate::origin::{RemoteError, RemoteStore};
 use crate::refusal::Refusal;
-use crate::workers::Workers;
+use crate::workers::ThreadPool;
 
 /// The total size of the tree files cached in memory, where they take three times as much. A larger
 /// tree stays cached while it is the newest.
@@ -54,7 +54,7 @@ struct Waiting(BTreeMap<FileId, Vec<TreeThen>>);
 
 /// The kind of a file, detected from its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Recognised {
+pub(crate) enum FileKind {
     /// A plain file of this length.
     File(u64),
     /// A tree file of this length.
@@ -64,12 +64,12 @@ pub(crate) enum Recognised {
 /// Reads files and trees, and caches their manifests and entries.
 pub(crate) struct Files {
     blocks: Arc<Blocks>,
-    origin: Arc<dyn Origin>,
+    origin: Arc<dyn RemoteStore>,
     manifests: Mutex<Lru<FileId, Arc<Manifest>>>,
     trees: Mutex<Lru<FileId, Arc<Tree>>>,
     waiting: Mutex<Waiting>,
     ahead: Mutex<ReadAhead<FileId>>,
-    resolvers: Workers,
+    resolvers: ThreadPool,
 }
 
 // No update under these locks can panic halfway, so ignore poisoning.
@@ -78,7 +78,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Files {
-    pub(crate) fn new(blocks: Arc<Blocks>, origin: Arc<dyn Origin>, resolvers: Workers) -> Files {
+    pub(crate) fn new(
+        blocks: Arc<Blocks>,
+        origin: Arc<dyn RemoteStore>,
+        resolvers: ThreadPool,
+    ) -> Files {
         Files {
             blocks,
             origin,
@@ -94,12 +98,12 @@ impl Files {
         &self.blocks
     }
 
-    pub(crate) fn origin(&self) -> &Arc<dyn Origin> {
+    pub(crate) fn origin(&self) -> &Arc<dyn RemoteStore> {
         &self.origin
     }
 
     /// Runs `work` on a resolver thread. It may block, but not on another resolver; see
-    /// [`Workers::resolve`].
+    /// [`ThreadPool::resolve`].
     pub(crate) fn resolve(&self, work: impl FnOnce() + Send + 'static) {
         self.resolvers.resolve(work);
     }
@@ -180,18 +184,18 @@ impl Files {
     /// Looks up a file's length from its UUID, blocking.
     fn length(self: &Arc<Files>, file: FileId) -> Result<u64, Refusal> {
         let block = BlockId(file.0);
-        if self.blocks.is_at_hand(BlockName::content(block)) {
+        if self.blocks.is_cached_or_pending(BlockName::content(block)) {
             let content = self.blocks.fetch_and_wait(BlockName::content(block))?;
             return Ok(content.len() as u64);
         }
-        if self.blocks.is_at_hand(BlockName::manifest(block)) {
+        if self.blocks.is_cached_or_pending(BlockName::manifest(block)) {
             let content = self.blocks.fetch_and_wait(BlockName::manifest(block))?;
             let manifest = Manifest::decode(&content).map_err(|error| not_a_file(file, &error))?;
             return Ok(manifest.length());
         }
         self.origin.length(file).map_err(|error| match error {
-            OriginError::Absent => Refusal::NoEntry,
-            OriginError::Failed(_) => {
+            RemoteError::Absent => Refusal::NoEntry,
+            RemoteError::Failed(_) => {
                 tracing::warn!(%file, %error, "a file cannot be looked up");
                 Refusal::Unavailable
             }
@@ -218,7 +222,7 @@ impl Files {
     }
 
     /// Detects whether a file is a tree, blocking.
-    pub(crate) fn recognise(self: &Arc<Files>, file: FileId) -> Result<Recognised, Refusal> {
+    pub(crate) fn recognise(self: &Arc<Files>, file: FileId) -> Result<FileKind, Refusal> {
         let length = self.length(file)?;
         if (MAGIC.len() as u64..=TREE_BYTES as u64).contains(&length) {
             if length > BLOCK_BYTES as u64 {
@@ -229,10 +233,10 @@ impl Files {
             let content = self.blocks.fetch_and_wait(head.name)?;
             // A file may start like a tree without being one.
             if content.starts_with(&MAGIC) && self.load_tree(file, Some(length))?.is_some() {
-                return Ok(Recognised::Tree(length));
+                return Ok(FileKind::Tree(length));
             }
         }
-        Ok(Recognised::File(length))
+        Ok(FileKind::File(length))
     }
 
     /// Returns the manifest of a multi-block file, blocking.

@@ -22,7 +22,7 @@ use proto::limits::NAME_BYTES;
 use crate::cache_times::UNCHANGING;
 use crate::logic::inodes::Inode;
 use crate::refusal::Refusal;
-use crate::view::{Entry, Found, Sink, View};
+use crate::view::{Entry, LookupResult, Sink, View};
 
 /// The maximum number of outstanding read-ahead requests from the kernel.
 const BACKGROUND: u16 = 64;
@@ -130,11 +130,11 @@ impl Filesystem for Connection {
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         self.view.lookup(inode(parent), name.as_bytes(), move |found| match found {
-            Ok(Found::Entry(entry)) => {
-                let holds = attributes_live(&entry);
+            Ok(LookupResult::Entry(entry)) => {
+                let holds = attribute_ttl(&entry);
                 reply.entry_with_ttls(&holds, &entry.lives, &entry.attributes, GENERATION);
             }
-            Ok(Found::Nothing) => reply.entry(&UNCHANGING, &nothing(), GENERATION),
+            Ok(LookupResult::Nothing) => reply.entry(&UNCHANGING, &nothing(), GENERATION),
             Err(refusal) => reply.error(refusal.errno()),
         });
     }
@@ -371,7 +371,7 @@ impl Filesystem for Connection {
 
 /// Returns how long an inode's attributes stay valid: forever, except for folders whose listings
 /// change.
-fn attributes_live(entry: &Entry) -> Duration {
+fn attribute_ttl(entry: &Entry) -> Duration {
     match inode(entry.attributes.ino) {
         Inode::NAMES | Inode::JOBS => entry.lives,
         _ => UNCHANGING,

@@ -23,13 +23,13 @@ use proto::ids::FileId;
 use proto::status::BlockKind;
 
 use self::building::Builder;
-pub use self::error::{ImagesError, NotShown};
+pub use self::error::{ImageMountError, ImagesError};
 use self::server::{Served, Server, Table};
 use crate::error::MountError;
 use crate::files::Files;
-use crate::logic::image::{Device, Gathering, GatheringError, Image, Node, NodeKind, build};
-use crate::logic::inputs::InputShown;
-use crate::serving::Serving;
+use crate::logic::image::{CollectError, Device, Image, Node, NodeCollector, NodeKind, build};
+use crate::logic::inputs::ResolvedInput;
+use crate::serving::FuseSession;
 use crate::{erofs, mounting};
 
 /// The maximum number of mounted trees.
@@ -44,21 +44,21 @@ const READ_AHEAD_KIB: u32 = 128;
 
 /// A mounted tree.
 #[derive(Debug)]
-struct Shown {
+struct MountedTree {
     number: u64,
     device: (u32, u32),
     served: Arc<Served>,
     /// The holders, each with the failure count at the time it began to hold the tree.
     holders: BTreeMap<u64, u64>,
     /// True if the tree was lent since the last check for idle trees.
-    is_lent: bool,
+    was_looked_up: bool,
 }
 
 /// The mounted trees.
 #[derive(Debug, Default)]
 struct Trees {
     /// The trees by folder name.
-    shown: BTreeMap<String, Shown>,
+    shown: BTreeMap<String, MountedTree>,
     has_ended: bool,
 }
 
@@ -69,7 +69,7 @@ pub struct Images {
     builder: Builder,
     table: Arc<Table>,
     trees: Mutex<Trees>,
-    serving: Serving,
+    serving: FuseSession,
 }
 
 impl std::fmt::Debug for Images {
@@ -109,7 +109,7 @@ impl Images {
         let owner = readers.unwrap_or(own);
         let table = Arc::new(Table::new(Arc::clone(files)));
         let server = Server::new(Arc::clone(&table), own);
-        let serving = Serving::start(server, hidden, THREADS, READ_AHEAD_KIB)?;
+        let serving = FuseSession::start(server, hidden, THREADS, READ_AHEAD_KIB)?;
         let builder = Builder::new(Arc::clone(files));
         let trees = Mutex::default();
         let images = Images { folder, owner, builder, table, trees, serving };
@@ -118,7 +118,7 @@ impl Images {
     }
 
     /// Mounts a test image that contains one link.
-    fn probe(&self) -> Result<(), NotShown> {
+    fn probe(&self) -> Result<(), ImageMountError> {
         let node = |name: &str, kind| Node {
             parent: 0,
             name: name.into(),
@@ -132,13 +132,13 @@ impl Images {
         self.mount(&mut trees, "probe", build(&nodes, self.owner, [1; 16])?)?;
         let path = self.folder.join("probe").join("link");
         let read = fs::read_link(&path);
-        self.take_away(&mut trees, "probe");
-        let read = read.map_err(|source| NotShown::Folder { path: path.clone(), source })?;
+        self.unmount_tree(&mut trees, "probe");
+        let read = read.map_err(|source| ImageMountError::Folder { path: path.clone(), source })?;
         if read == Path::new("target") {
             return Ok(());
         }
         let source = io::ErrorKind::InvalidData.into();
-        Err(NotShown::Folder { path, source })
+        Err(ImageMountError::Folder { path, source })
     }
 
     /// Mounts `inputs` for `holder` until [`Images::hide`], and returns their path.
@@ -147,41 +147,49 @@ impl Images {
     /// are fetched.
     ///
     /// # Errors
-    /// [`NotShown`].
-    pub fn show(&self, holder: u64, inputs: &[(String, InputShown)]) -> Result<PathBuf, NotShown> {
-        self.stand(digest(inputs), Some(holder), || Gathering::of_inputs(inputs))
+    /// [`ImageMountError`].
+    pub fn show(
+        &self,
+        holder: u64,
+        inputs: &[(String, ResolvedInput)],
+    ) -> Result<PathBuf, ImageMountError> {
+        self.stand(digest(inputs), Some(holder), || NodeCollector::of_inputs(inputs))
     }
 
-    /// Mounts `inputs` without a holder, until [`Images::take_idle`] finds them unused.
+    /// Mounts `inputs` without a holder, until [`Images::unmount_idle`] finds them unused.
     ///
     /// # Errors
-    /// [`NotShown`].
-    pub fn lend(&self, inputs: &[(String, InputShown)]) -> Result<PathBuf, NotShown> {
-        self.stand(digest(inputs), None, || Gathering::of_inputs(inputs))
+    /// [`ImageMountError`].
+    pub fn mount_shared(
+        &self,
+        inputs: &[(String, ResolvedInput)],
+    ) -> Result<PathBuf, ImageMountError> {
+        self.stand(digest(inputs), None, || NodeCollector::of_inputs(inputs))
     }
 
-    /// Mounts one tree like [`Images::lend`]. `length` is the size of its tree file.
+    /// Mounts one tree like [`Images::mount_shared`]. `length` is the size of its tree file.
     ///
     /// # Errors
-    /// [`NotShown`].
-    pub fn lend_tree(&self, tree: FileId, length: u64) -> Result<PathBuf, NotShown> {
+    /// [`ImageMountError`].
+    pub fn mount_shared_tree(&self, tree: FileId, length: u64) -> Result<PathBuf, ImageMountError> {
         // No input has an empty name, so this digest cannot match a set of inputs.
-        let digest = digest(&[(String::new(), InputShown::Tree { tree, length })]);
-        self.stand(digest, None, || Ok(Gathering::of_tree(tree, Some(length))))
+        let digest = digest(&[(String::new(), ResolvedInput::Tree { tree, length })]);
+        self.stand(digest, None, || Ok(NodeCollector::of_tree(tree, Some(length))))
     }
 
     /// Unmounts the lent trees that were not used since the previous calls.
-    pub fn take_idle(&self) {
+    pub fn unmount_idle(&self) {
         let mut trees = self.trees();
         let lent = trees.shown.iter_mut().filter(|(_, shown)| shown.holders.is_empty());
         let idle = lent.filter_map(|(name, shown)| {
             // A process that was just directed to the tree may not have entered it yet.
-            let was_lent = std::mem::take(&mut shown.is_lent);
-            let is_idle = !was_lent && mounting::take_unused(&self.folder.join(name), shown.device);
+            let was_lent = std::mem::take(&mut shown.was_looked_up);
+            let is_idle =
+                !was_lent && mounting::unmount_if_expired(&self.folder.join(name), shown.device);
             is_idle.then(|| name.clone())
         });
         let idle: Vec<String> = idle.collect();
-        idle.iter().for_each(|name| self.take_away(&mut trees, name));
+        idle.iter().for_each(|name| self.unmount_tree(&mut trees, name));
     }
 
     /// Returns the mount point of the hidden FUSE connection.
@@ -195,8 +203,8 @@ impl Images {
         &self,
         digest: Digest,
         holder: Option<u64>,
-        gather: impl FnOnce() -> Result<Gathering, GatheringError>,
-    ) -> Result<PathBuf, NotShown> {
+        gather: impl FnOnce() -> Result<NodeCollector, CollectError>,
+    ) -> Result<PathBuf, ImageMountError> {
         let name = digest.file_id().to_string();
         if let Some(path) = self.hold(&mut self.trees(), &name, holder) {
             return Ok(path);
@@ -209,14 +217,14 @@ impl Images {
             return Ok(path);
         }
         if trees.has_ended {
-            return Err(NotShown::Ended);
+            return Err(ImageMountError::Ended);
         }
         if trees.shown.len() >= TREES {
-            return Err(NotShown::Full);
+            return Err(ImageMountError::Full);
         }
         self.mount(&mut trees, &name, image)?;
         let path = self.hold(&mut trees, &name, holder);
-        path.ok_or_else(|| NotShown::Kernel("the mount is gone again".to_owned()))
+        path.ok_or_else(|| ImageMountError::Kernel("the mount is gone again".to_owned()))
     }
 
     /// Releases a tree from [`Images::show`]. The last release unmounts it, but processes inside it
@@ -228,7 +236,7 @@ impl Images {
             shown.holders.is_empty().then(|| name.clone())
         });
         if let Some(name) = held {
-            self.take_away(&mut trees, &name);
+            self.unmount_tree(&mut trees, &name);
         }
     }
 
@@ -268,7 +276,7 @@ impl Images {
         let mut trees = self.trees();
         trees.has_ended = true;
         let names: Vec<String> = trees.shown.keys().cloned().collect();
-        names.iter().for_each(|name| self.take_away(&mut trees, name));
+        names.iter().for_each(|name| self.unmount_tree(&mut trees, name));
         drop(trees);
         self.serving.end();
     }
@@ -285,27 +293,27 @@ impl Images {
                 let failures = shown.served.failure_count();
                 shown.holders.entry(holder).or_insert(failures);
             }
-            None => shown.is_lent = true,
+            None => shown.was_looked_up = true,
         }
         Some(self.folder.join(name))
     }
 
-    fn mount(&self, trees: &mut Trees, name: &str, image: Image) -> Result<(), NotShown> {
+    fn mount(&self, trees: &mut Trees, name: &str, image: Image) -> Result<(), ImageMountError> {
         let has_big = image.big_bytes() > 0;
-        let (number, served) = self.table.list(image).ok_or(NotShown::Full)?;
+        let (number, served) = self.table.list(image).ok_or(ImageMountError::Full)?;
         let path = |device| self.serving.at().join(server::name(number, device));
         let big = has_big.then(|| path(Device::Big));
         let at = self.folder.join(name);
         let mounted = make_folder(&at, 0o700)
-            .map_err(|source| NotShown::Folder { path: at.clone(), source })
+            .map_err(|source| ImageMountError::Folder { path: at.clone(), source })
             .and_then(|()| {
                 let mounted = erofs::mount(&path(Device::Primary), big.as_deref(), &at);
-                mounted.map_err(|refused| NotShown::Kernel(refused.to_string()))
+                mounted.map_err(|refused| ImageMountError::Kernel(refused.to_string()))
             });
         match mounted {
             Ok(device) => {
                 let holders = BTreeMap::new();
-                let shown = Shown { number, device, served, holders, is_lent: false };
+                let shown = MountedTree { number, device, served, holders, was_looked_up: false };
                 trees.shown.insert(name.to_owned(), shown);
                 Ok(())
             }
@@ -317,7 +325,7 @@ impl Images {
         }
     }
 
-    fn take_away(&self, trees: &mut Trees, name: &str) {
+    fn unmount_tree(&self, trees: &mut Trees, name: &str) {
         let Some(shown) = trees.shown.remove(name) else {
             return;
         };
@@ -337,15 +345,15 @@ impl Drop for Images {
 }
 
 /// Returns the digest that identifies a set of inputs.
-fn digest(inputs: &[(String, InputShown)]) -> Digest {
+fn digest(inputs: &[(String, ResolvedInput)]) -> Digest {
     let mut bytes = Vec::new();
     for (name, input) in inputs {
         bytes.extend_from_slice(&(name.len() as u64).to_le_bytes());
         bytes.extend_from_slice(name.as_bytes());
         let (kind, file, length) = match input {
-            InputShown::File { file, length, is_executable: false } => (0, file, length),
-            InputShown::File { file, length, is_executable: true } => (1, file, length),
-            InputShown::Tree { tree, length } => (2, tree, length),
+            ResolvedInput::File { file, length, is_executable: false } => (0, file, length),
+            ResolvedInput::File { file, length, is_executable: true } => (1, file, length),
+            ResolvedInput::Tree { tree, length } => (2, tree, length),
         };
         bytes.push(kind);
         bytes.extend_from_slice(&file.0.to_le_bytes());

@@ -17,12 +17,12 @@ use crate::files::Files;
 use crate::fuse::Connection;
 use crate::images::{Images, ImagesError, clean_trees};
 use crate::logic::inodes::Inode;
-use crate::logic::inputs::{INPUTS, InputShown, NotShowable};
+use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
 use crate::mounting;
-use crate::origin::Origin;
-use crate::serving::Serving;
+use crate::origin::RemoteStore;
+use crate::serving::FuseSession;
 use crate::view::View;
-use crate::workers::Workers;
+use crate::workers::ThreadPool;
 
 /// The default number of threads that receive kernel requests.
 pub const THREADS: usize = 4;
@@ -47,7 +47,7 @@ const TREES: &str = "trees";
 const IMAGES: &str = "images";
 
 /// The interval between checks for unused trees.
-const IDLE_LOOK: Duration = Duration::from_secs(60);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The settings of a mount.
 #[derive(Clone, Copy, Debug)]
@@ -73,8 +73,8 @@ pub struct Mount {
     trees: Option<(Arc<Images>, Sender<()>)>,
     /// Tells the kernel to forget folders of jobs. That blocks until all lookups in `jobs` are
     /// answered, so the threads that answer them must not do it.
-    invalidations: Workers,
-    serving: Serving,
+    invalidations: ThreadPool,
+    serving: FuseSession,
     /// The cache folder.
     cache: PathBuf,
     _cache_lock: CacheLock,
@@ -103,9 +103,9 @@ impl Mount {
             let error = node::log::chain(&error);
             tracing::warn!(error, "a mount of a dead process stays behind");
         }
-        let origin: Arc<dyn Origin> = client;
+        let origin: Arc<dyn RemoteStore> = client;
         let workers =
-            |name, threads| Workers::start(name, threads, QUEUED).map_err(MountError::Thread);
+            |name, threads| ThreadPool::start(name, threads, QUEUED).map_err(MountError::Thread);
         let fetchers = workers("mount-fetch", FETCHERS)?;
         let limit = config.cache_bytes;
         let blocks = Blocks::new(cache, found, limit, Arc::clone(&origin), fetchers);
@@ -114,7 +114,7 @@ impl Mount {
         let view = Arc::new(View::new(Arc::new(files), owner));
         let invalidations = workers("mount-forget", 1)?;
         let connection = Connection::new(Arc::clone(&view));
-        let serving = Serving::start(connection, at, config.threads, READ_AHEAD_KIB)?;
+        let serving = FuseSession::start(connection, at, config.threads, READ_AHEAD_KIB)?;
         let cache = config.cache.to_owned();
         Ok(Mount { view, trees: None, invalidations, serving, cache, _cache_lock: cache_lock })
     }
@@ -131,8 +131,8 @@ impl Mount {
         let lent = Arc::clone(&images);
         let thread = std::thread::Builder::new().name("mount-idle".to_owned());
         let looking = thread.spawn(move || {
-            while ended.recv_timeout(IDLE_LOOK) == Err(RecvTimeoutError::Timeout) {
-                lent.take_idle();
+            while ended.recv_timeout(IDLE_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                lent.unmount_idle();
             }
         });
         looking.map_err(MountError::Thread)?;
@@ -160,8 +160,12 @@ impl Mount {
     /// job that was not added, the mount gets the inputs from the masters.
     ///
     /// # Errors
-    /// [`NotShowable`].
-    pub fn add_job(&self, job: JobId, inputs: &[(String, InputShown)]) -> Result<(), NotShowable> {
+    /// [`InvalidInput`].
+    pub fn add_job(
+        &self,
+        job: JobId,
+        inputs: &[(String, ResolvedInput)],
+    ) -> Result<(), InvalidInput> {
         if self.view.add_job(job, inputs)? {
             forget_job(self.serving.notifier(), job);
         }
@@ -250,6 +254,6 @@ impl Drop for Mount {
         }
         // Processes still inside keep the view alive, but another mount may take over the cache
         // folder.
-        self.view.files().blocks().leave_disk();
+        self.view.files().blocks().detach_disk_cache();
     }
 }

@@ -94,7 +94,7 @@ impl Visible {
     /// Returns the visibility that this process may use. Root allows all users, as tasks of other
     /// users require. Other users would need the machine's configuration to permit that, so they do
     /// not try.
-    pub(crate) fn by_rights() -> Visible {
+    pub(crate) fn for_current_user() -> Visible {
         if rustix::process::geteuid().is_root() { Visible::ToAll } else { Visible::ToOwner }
     }
 }
@@ -279,7 +279,7 @@ pub(crate) fn unmount_own(at: &Path, device: (u32, u32)) {
 }
 
 /// Unmounts `at` if it was unused since the previous call. Returns true if the mount is gone.
-pub(crate) fn take_unused(at: &Path, device: (u32, u32)) -> bool {
+pub(crate) fn unmount_if_expired(at: &Path, device: (u32, u32)) -> bool {
     let stands = mounted_at(at).is_some_and(|mounted| mounted.device == device);
     // The first call only marks the mount as expired, and any use clears the mark.
     !stands || rustix::mount::unmount(at, UnmountFlags::EXPIRE).is_ok()

@@ -17,7 +17,7 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 
 use crate::logic::disk::BlockName;
-use crate::logic::inputs::InputShown;
+use crate::logic::inputs::ResolvedInput;
 
 /// The number of names per request.
 const PAGE: u32 = 1_000;
@@ -27,7 +27,7 @@ const TURN: Duration = Duration::from_millis(20);
 
 /// An error in fetching from the cluster.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OriginError {
+pub(crate) enum RemoteError {
     /// The item does not exist.
     #[error("it does not exist")]
     Absent,
@@ -37,30 +37,30 @@ pub(crate) enum OriginError {
 }
 
 /// A callback that receives blocks one by one.
-pub(crate) type Give<'a> = &'a mut dyn FnMut(BlockName, Result<Bytes, OriginError>);
+pub(crate) type BlockCallback<'a> = &'a mut dyn FnMut(BlockName, Result<Bytes, RemoteError>);
 
 /// The source of all data that is not cached locally.
-pub(crate) trait Origin: Send + Sync {
+pub(crate) trait RemoteStore: Send + Sync {
     /// Fetches whole, verified blocks concurrently. Passes each to `give` soon after it arrives,
     /// without waiting for the others.
-    fn blocks(&self, names: &[BlockName], give: Give<'_>);
+    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>);
 
     /// Returns a file's length.
-    fn length(&self, file: FileId) -> Result<u64, OriginError>;
+    fn length(&self, file: FileId) -> Result<u64, RemoteError>;
 
     /// Resolves a name.
-    fn name(&self, name: &str) -> Result<Named, OriginError>;
+    fn name(&self, name: &str) -> Result<Named, RemoteError>;
 
     /// Returns the names that follow `after` (empty to start), in order, and whether there are
     /// more.
-    fn names(&self, after: &str) -> Result<(Vec<Named>, bool), OriginError>;
+    fn names(&self, after: &str) -> Result<(Vec<Named>, bool), RemoteError>;
 
     /// Returns a job's inputs.
-    fn inputs(&self, job: JobId) -> Result<Vec<(String, InputShown)>, OriginError>;
+    fn inputs(&self, job: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError>;
 }
 
-impl Origin for Client {
-    fn blocks(&self, names: &[BlockName], give: Give<'_>) {
+impl RemoteStore for Client {
+    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
         let begin = |name: &BlockName| (*name, self.begin_read_block(name.block, name.kind()));
         let mut begun: VecDeque<_> = names.iter().map(begin).collect();
         while let Some((name, mut block)) = begun.pop_front() {
@@ -72,58 +72,60 @@ impl Origin for Client {
                 }
                 Err(closed) => Err(closed.into()),
             };
-            give(name, fetched.map(Bytes::from).map_err(OriginError::from));
+            give(name, fetched.map(Bytes::from).map_err(RemoteError::from));
         }
     }
 
-    fn length(&self, file: FileId) -> Result<u64, OriginError> {
+    fn length(&self, file: FileId) -> Result<u64, RemoteError> {
         // An empty range fetches only the block that describes the file.
         let mut pieces = self.stream(file, 0..0);
         while pieces.next_piece()?.is_some() {}
-        let unknown = || OriginError::Failed("its length was not told".to_owned());
+        let unknown = || RemoteError::Failed("its length was not told".to_owned());
         pieces.length().ok_or_else(unknown)
     }
 
-    fn name(&self, name: &str) -> Result<Named, OriginError> {
+    fn name(&self, name: &str) -> Result<Named, RemoteError> {
         Ok(Client::name(self, name)?)
     }
 
-    fn names(&self, after: &str) -> Result<(Vec<Named>, bool), OriginError> {
+    fn names(&self, after: &str) -> Result<(Vec<Named>, bool), RemoteError> {
         let page = Client::names(self, "", after, PAGE)?;
         Ok((page.items, page.next.is_some()))
     }
 
-    fn inputs(&self, job: JobId) -> Result<Vec<(String, InputShown)>, OriginError> {
+    fn inputs(&self, job: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
         let described = self.describe(JobSelector::Id(job))?.description;
         let described = self.whole_description(described)?;
-        described.validate().map_err(|error| OriginError::Failed(error.to_string()))?;
+        described.validate().map_err(|error| RemoteError::Failed(error.to_string()))?;
         shown(described.inputs)
     }
 }
 
-fn shown(inputs: Vec<Input>) -> Result<Vec<(String, InputShown)>, OriginError> {
+fn shown(inputs: Vec<Input>) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
     let shown = |input: Input| match input.source {
         InputSource::File { file, length, is_executable } => {
-            Ok((input.name, InputShown::File { file, length, is_executable }))
+            Ok((input.name, ResolvedInput::File { file, length, is_executable }))
         }
-        InputSource::Tree { tree, length } => Ok((input.name, InputShown::Tree { tree, length })),
+        InputSource::Tree { tree, length } => {
+            Ok((input.name, ResolvedInput::Tree { tree, length }))
+        }
         InputSource::Name(name) => {
-            Err(OriginError::Failed(format!("the name {name:?} of an input was not resolved")))
+            Err(RemoteError::Failed(format!("the name {name:?} of an input was not resolved")))
         }
     };
     inputs.into_iter().map(shown).collect()
 }
 
-impl From<ClientError> for OriginError {
-    fn from(error: ClientError) -> OriginError {
+impl From<ClientError> for RemoteError {
+    fn from(error: ClientError) -> RemoteError {
         match error {
             ClientError::NoName { .. }
             | ClientError::Name(_)
             | ClientError::Transfer(TransferError::NotFound { .. })
             | ClientError::Call(CallFailure::Refused { code: ErrorCode::NotFound, .. }) => {
-                OriginError::Absent
+                RemoteError::Absent
             }
-            other => OriginError::Failed(node::log::chain(&other)),
+            other => RemoteError::Failed(node::log::chain(&other)),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::mounting;
 use crate::mounting::{MountingError, Visible};
 
 /// A mounted FUSE connection. Dropping it unmounts it.
-pub(crate) struct Serving {
+pub(crate) struct FuseSession {
     at: PathBuf,
     device: (u32, u32),
     notifier: Notifier,
@@ -22,13 +22,13 @@ pub(crate) struct Serving {
     is_unmounted: AtomicBool,
 }
 
-impl std::fmt::Debug for Serving {
+impl std::fmt::Debug for FuseSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Serving").field("at", &self.at).field("device", &self.device).finish()
     }
 }
 
-impl Serving {
+impl FuseSession {
     /// Mounts at a folder returned by [`mounting::prepare`] and starts serving `filesystem`. The
     /// kernel reads at most `read_ahead_kib` ahead.
     pub(crate) fn start(
@@ -36,8 +36,8 @@ impl Serving {
         at: PathBuf,
         threads: usize,
         read_ahead_kib: u32,
-    ) -> Result<Serving, MountError> {
-        let visible = Visible::by_rights();
+    ) -> Result<FuseSession, MountError> {
+        let visible = Visible::for_current_user();
         let kernel = mounting::mount(&at, visible)?;
         let Some(mounted) = mounting::mounted_at(&at) else {
             let why = "it is gone again".to_owned();
@@ -63,7 +63,7 @@ impl Serving {
         let notifier = started.inspect_err(|_| mounting::unmount_own(&at, device))?;
         let (major, minor) = device;
         mounting::set_read_ahead(&format!("{major}:{minor}"), read_ahead_kib);
-        Ok(Serving { at, device, notifier, ended, is_unmounted: AtomicBool::new(false) })
+        Ok(FuseSession { at, device, notifier, ended, is_unmounted: AtomicBool::new(false) })
     }
 
     /// Returns the mount point.
@@ -96,7 +96,7 @@ impl Serving {
     }
 }
 
-impl Drop for Serving {
+impl Drop for FuseSession {
     fn drop(&mut self) {
         self.end();
     }

@@ -22,17 +22,17 @@ use proto::limits::NAME_BYTES;
 use proto::tree::ModificationTime;
 
 use crate::cache_times::{CHANGING, UNCHANGING};
-use crate::files::{Files, Recognised};
+use crate::files::{FileKind, Files};
 use crate::images::Images;
 use crate::logic::disk::BlockName;
-use crate::logic::inodes::{Inode, Inodes, Origin, Part, PartId, Source};
-use crate::logic::inputs::{InputShown, NotShowable, tree_of};
+use crate::logic::inodes::{Inode, Inodes, Part, PartId, PartKey, Source};
+use crate::logic::inputs::{InvalidInput, ResolvedInput, tree_of};
 use crate::logic::listing::Listing;
 use crate::logic::read_ahead::ReadAhead;
-use crate::logic::tree::{FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree, What};
-use crate::origin::OriginError;
+use crate::logic::tree::{EntryKind, FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree};
+use crate::origin::RemoteError;
 use crate::refusal::Refusal;
-use crate::workers::Workers;
+use crate::workers::ThreadPool;
 
 /// The reported size of a folder, as on most file systems.
 const FOLDER_BYTES: u64 = 4_096;
@@ -67,7 +67,7 @@ pub(crate) struct Entry {
 
 /// The result of a lookup.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Found {
+pub(crate) enum LookupResult {
     /// The name exists.
     Entry(Entry),
     /// The name does not exist and never will.
@@ -97,7 +97,7 @@ pub(crate) struct View {
     /// The number of retryable read failures in the inputs of each added job.
     failures: Mutex<BTreeMap<JobId, u64>>,
     /// The mounter of trees, if the system supports it.
-    lending: OnceLock<Lending>,
+    lending: OnceLock<TreeMounter>,
     /// The user and group that own all files.
     owner: (u32, u32),
 }
@@ -130,10 +130,10 @@ impl View {
     pub(crate) fn add_job(
         &self,
         job: JobId,
-        inputs: &[(String, InputShown)],
-    ) -> Result<bool, NotShowable> {
+        inputs: &[(String, ResolvedInput)],
+    ) -> Result<bool, InvalidInput> {
         let source = Source::Given(Arc::new(tree_of(inputs)?));
-        let origin = Origin::Job(job);
+        let origin = PartKey::Job(job);
         let mut inodes = lock(&self.inodes);
         let known = inodes.find(&origin).and_then(|part| inodes.part(part));
         let is_another = known.is_some_and(|part| part.source != source);
@@ -149,7 +149,7 @@ impl View {
     /// Undoes [`View::add_job`]. Returns false if the job was not present.
     pub(crate) fn remove_job(&self, job: JobId) -> bool {
         lock(&self.failures).remove(&job);
-        lock(&self.inodes).release(&Origin::Job(job)).is_some()
+        lock(&self.inodes).release(&PartKey::Job(job)).is_some()
     }
 
     /// Returns the number of retryable read failures in a job's inputs since the job was added.
@@ -175,7 +175,7 @@ impl View {
         self: &Arc<View>,
         folder: Inode,
         name: &[u8],
-        then: impl FnOnce(Result<Found, Refusal>) + Send + 'static,
+        then: impl FnOnce(Result<LookupResult, Refusal>) + Send + 'static,
     ) {
         if name.len() > NAME_BYTES {
             return then(Err(Refusal::NameTooLong));
@@ -190,15 +190,15 @@ impl View {
             Inode::ROOT | Inode::TREES => then(Ok(self.own_folder(folder, name))),
             Inode::FILES => match canonical::<FileId>(name) {
                 Some(file) => self.lookup_file(file, then),
-                None => then(Ok(Found::Nothing)),
+                None => then(Ok(LookupResult::Nothing)),
             },
             Inode::NAMES => match std::str::from_utf8(name) {
                 Ok(name) => self.lookup_name(name.to_owned(), then),
-                Err(_) => then(Ok(Found::Nothing)),
+                Err(_) => then(Ok(LookupResult::Nothing)),
             },
             Inode::JOBS => match canonical::<JobId>(name) {
                 Some(job) => self.lookup_job(job, then),
-                None => then(Ok(Found::Nothing)),
+                None => then(Ok(LookupResult::Nothing)),
             },
             Inode::TREE_FILES | Inode::TREE_JOBS | Inode::TREE_NAMES => {
                 self.lookup_tree(folder, name, then);
@@ -207,9 +207,10 @@ impl View {
         }
     }
 
-    fn own_folder(&self, folder: Inode, name: &[u8]) -> Found {
+    fn own_folder(&self, folder: Inode, name: &[u8]) -> LookupResult {
         let folder = folder.folders().iter().find(|(own, _)| own.as_bytes() == name);
-        folder.map_or(Found::Nothing, |(_, inode)| Found::Entry(self.own_entry(*inode)))
+        folder
+            .map_or(LookupResult::Nothing, |(_, inode)| LookupResult::Entry(self.own_entry(*inode)))
     }
 
     /// Returns the entry of one of the mount's own folders.
@@ -233,16 +234,22 @@ impl View {
         }
     }
 
-    fn child(&self, part: PartId, tree: &Tree, folder: u32, name: &[u8]) -> Result<Found, Refusal> {
+    fn child(
+        &self,
+        part: PartId,
+        tree: &Tree,
+        folder: u32,
+        name: &[u8],
+    ) -> Result<LookupResult, Refusal> {
         if tree.children(folder).is_none() {
             return Err(Refusal::NotAFolder);
         }
         let Some(number) = tree.child(folder, name) else {
-            return Ok(Found::Nothing);
+            return Ok(LookupResult::Nothing);
         };
         let entry = self.entry(part, tree, number).ok_or(Refusal::Unknown)?;
         self.looked_up(&entry);
-        Ok(Found::Entry(entry))
+        Ok(LookupResult::Entry(entry))
     }
 
     fn looked_up(&self, entry: &Entry) {
@@ -254,11 +261,11 @@ impl View {
         let item = tree.item(number)?;
         let inode = Inode::of(part, number);
         let attributes = match &item.what {
-            What::Tree { tree, length } => {
+            EntryKind::Tree { tree, length } => {
                 let source = Source::Stored { tree: *tree, length: Some(*length) };
                 let parent = Inode::of(part, item.parent);
                 let (mode, modified) = (item.mode, item.modified);
-                let part = lock(&self.inodes).enter(Origin::Inside(inode), || Part {
+                let part = lock(&self.inodes).enter(PartKey::Inside(inode), || Part {
                     source,
                     parent,
                     mode,
@@ -266,21 +273,25 @@ impl View {
                 });
                 self.folder(Inode::of(part, 0), mode, modified)
             }
-            What::File { .. } | What::Link { .. } | What::Folder { .. } => self.item(inode, item),
+            EntryKind::File { .. } | EntryKind::Link { .. } | EntryKind::Folder { .. } => {
+                self.item(inode, item)
+            }
         };
         Some(Entry { attributes, lives: UNCHANGING })
     }
 
     fn item(&self, inode: Inode, item: &Item) -> FileAttr {
         match &item.what {
-            What::File { length, .. } => {
+            EntryKind::File { length, .. } => {
                 self.attributes(inode, FileType::RegularFile, item.mode, *length, item.modified)
             }
-            What::Link { target } => {
+            EntryKind::Link { target } => {
                 let length = target.len() as u64;
                 self.attributes(inode, FileType::Symlink, LINK_MODE, length, item.modified)
             }
-            What::Folder { .. } | What::Tree { .. } => self.folder(inode, item.mode, item.modified),
+            EntryKind::Folder { .. } | EntryKind::Tree { .. } => {
+                self.folder(inode, item.mode, item.modified)
+            }
         }
     }
 
@@ -325,7 +336,7 @@ impl View {
             Source::Stored { .. } => None,
         };
         match root {
-            Some(item @ Item { what: What::File { .. } | What::Link { .. }, .. }) => {
+            Some(item @ Item { what: EntryKind::File { .. } | EntryKind::Link { .. }, .. }) => {
                 self.item(inode, item)
             }
             _ => self.folder(inode, part.mode, part.modified),
@@ -333,7 +344,12 @@ impl View {
     }
 
     /// Returns the entry for the root of an origin's part, creating the part if needed.
-    fn enter(&self, origin: Origin, lives: Duration, make: impl FnOnce() -> Part) -> Option<Entry> {
+    fn enter(
+        &self,
+        origin: PartKey,
+        lives: Duration,
+        make: impl FnOnce() -> Part,
+    ) -> Option<Entry> {
         let mut inodes = lock(&self.inodes);
         let id = inodes.enter(origin, make);
         let attributes = self.root_attributes(id, inodes.part(id)?);
@@ -343,45 +359,45 @@ impl View {
     /// Works like [`View::enter`], but also counts a lookup.
     fn found(
         &self,
-        origin: Origin,
+        origin: PartKey,
         lives: Duration,
         make: impl FnOnce() -> Part,
-    ) -> Result<Found, Refusal> {
+    ) -> Result<LookupResult, Refusal> {
         let mut inodes = lock(&self.inodes);
         let id = inodes.enter(origin, make);
         let part = inodes.part(id).ok_or(Refusal::Unknown)?;
         let attributes = self.root_attributes(id, part);
         inodes.looked_up(Inode::of(id, 0));
-        Ok(Found::Entry(Entry { attributes, lives }))
+        Ok(LookupResult::Entry(Entry { attributes, lives }))
     }
 
     /// Answers a lookup if the origin's part already exists.
-    fn known(&self, origin: &Origin, lives: Duration) -> Option<Found> {
+    fn known(&self, origin: &PartKey, lives: Duration) -> Option<LookupResult> {
         let mut inodes = lock(&self.inodes);
         let id = inodes.find(origin)?;
         let attributes = self.root_attributes(id, inodes.part(id)?);
         inodes.looked_up(Inode::of(id, 0));
-        Some(Found::Entry(Entry { attributes, lives }))
+        Some(LookupResult::Entry(Entry { attributes, lives }))
     }
 
     fn lookup_file(
         self: &Arc<View>,
         file: FileId,
-        then: impl FnOnce(Result<Found, Refusal>) + Send + 'static,
+        then: impl FnOnce(Result<LookupResult, Refusal>) + Send + 'static,
     ) {
-        if let Some(found) = self.known(&Origin::File(file), UNCHANGING) {
+        if let Some(found) = self.known(&PartKey::File(file), UNCHANGING) {
             return then(Ok(found));
         }
         let view = Arc::clone(self);
         self.files.resolve(move || {
             let found = view.files.recognise(file).and_then(|recognised| {
-                view.found(Origin::File(file), UNCHANGING, || match recognised {
-                    Recognised::File(length) => {
+                view.found(PartKey::File(file), UNCHANGING, || match recognised {
+                    FileKind::File(length) => {
                         let source =
                             Source::Given(Arc::new(Tree::of_file(file, length, BY_UUID_MODE)));
                         Part { source, parent: Inode::FILES, mode: BY_UUID_MODE, modified: None }
                     }
-                    Recognised::Tree(length) => Part {
+                    FileKind::Tree(length) => Part {
                         source: Source::Stored { tree: file, length: Some(length) },
                         parent: Inode::FILES,
                         mode: FOLDER_MODE,
@@ -396,12 +412,12 @@ impl View {
     fn lookup_name(
         self: &Arc<View>,
         name: String,
-        then: impl FnOnce(Result<Found, Refusal>) + Send + 'static,
+        then: impl FnOnce(Result<LookupResult, Refusal>) + Send + 'static,
     ) {
         let view = Arc::clone(self);
         self.files.resolve(move || match view.files.origin().name(&name) {
             Ok(named) => {
-                let origin = Origin::Name(named.name.clone(), named.version);
+                let origin = PartKey::Name(named.name.clone(), named.version);
                 then(view.found(origin, CHANGING, || named_part(&named)));
             }
             Err(error) => then(Err(refused(&error, "a name", &name))),
@@ -411,9 +427,9 @@ impl View {
     fn lookup_job(
         self: &Arc<View>,
         job: JobId,
-        then: impl FnOnce(Result<Found, Refusal>) + Send + 'static,
+        then: impl FnOnce(Result<LookupResult, Refusal>) + Send + 'static,
     ) {
-        if let Some(found) = self.known(&Origin::Job(job), CHANGING) {
+        if let Some(found) = self.known(&PartKey::Job(job), CHANGING) {
             return then(Ok(found));
         }
         let view = Arc::clone(self);
@@ -421,12 +437,12 @@ impl View {
             let about = job.to_string();
             let inputs = view.files.origin().inputs(job);
             let tree = inputs.and_then(|inputs| {
-                tree_of(&inputs).map_err(|error| OriginError::Failed(error.to_string()))
+                tree_of(&inputs).map_err(|error| RemoteError::Failed(error.to_string()))
             });
             then(match tree {
                 Ok(tree) => {
                     let source = Source::Given(Arc::new(tree));
-                    view.found(Origin::Job(job), CHANGING, || job_part(source))
+                    view.found(PartKey::Job(job), CHANGING, || job_part(source))
                 }
                 Err(error) => Err(refused(&error, "the inputs of a job", &about)),
             });
@@ -497,7 +513,7 @@ impl View {
         };
         self.with_tree(part, move |tree| match tree {
             Ok(tree) => then(match tree.item(number).map(|item| &item.what) {
-                Some(What::Link { target }) => Ok(target),
+                Some(EntryKind::Link { target }) => Ok(target),
                 Some(_) => Err(Refusal::NotALink),
                 None => Err(Refusal::Unknown),
             }),
@@ -523,7 +539,7 @@ impl View {
                 Err(refusal) => return then(Err(refusal)),
             };
             match tree.item(number).map(|item| &item.what) {
-                Some(What::File { file, length }) => {
+                Some(EntryKind::File { file, length }) => {
                     let range = offset..offset.saturating_add(u64::from(size));
                     let reader = Arc::clone(&view);
                     view.files.read(*file, *length, range, move |bytes| {
@@ -534,8 +550,10 @@ impl View {
                         view.read_siblings(part, &tree, number);
                     }
                 }
-                Some(What::Folder { .. } | What::Tree { .. }) => then(Err(Refusal::IsAFolder)),
-                Some(What::Link { .. }) | None => then(Err(Refusal::Unknown)),
+                Some(EntryKind::Folder { .. } | EntryKind::Tree { .. }) => {
+                    then(Err(Refusal::IsAFolder))
+                }
+                Some(EntryKind::Link { .. }) | None => then(Err(Refusal::Unknown)),
             }
         });
     }
@@ -552,7 +570,7 @@ impl View {
         let at = number.saturating_sub(first);
         let ahead = lock(&self.siblings).read(&Inode::of(part, folder), at, count);
         let small = ahead.filter_map(|sibling| match tree.item(first + sibling)?.what {
-            What::File { file, length } if (1..=SMALL_BYTES).contains(&length) => Some(file),
+            EntryKind::File { file, length } if (1..=SMALL_BYTES).contains(&length) => Some(file),
             _ => None,
         });
         self.files.blocks().fetch_ahead(small.map(|file| BlockName::content(BlockId(file.0))));
@@ -675,10 +693,10 @@ impl View {
         if !self.list_dots(Inode::NAMES, Inode::ROOT, offset, &mut sink) {
             for (number, name, named) in lock(&self.names).after(offset.saturating_sub(DOTS)) {
                 let entry = if S::LOOKS_UP {
-                    let origin = Origin::Name(name.to_owned(), named.version);
+                    let origin = PartKey::Name(name.to_owned(), named.version);
                     self.enter(origin, CHANGING, || named_part(named))
                 } else {
-                    Some(self.unentered(named))
+                    Some(self.listing_entry(named))
                 };
                 let next = number + DOTS;
                 if entry.is_none_or(|it| self.give(&mut sink, next, name.as_bytes(), &it)) {
@@ -690,7 +708,7 @@ impl View {
     }
 
     /// Returns a listing entry that gives only a name's type. A later lookup assigns its inode.
-    fn unentered(&self, named: &Named) -> Entry {
+    fn listing_entry(&self, named: &Named) -> Entry {
         let part = named_part(named);
         let attributes = if named.pointer.is_tree {
             self.folder(Inode::NAMES, part.mode, None)
@@ -705,15 +723,15 @@ impl View {
         let mut jobs = lock(&self.jobs);
         if offset == 0 {
             let inodes = lock(&self.inodes);
-            let job = |origin: &Origin| match origin {
-                Origin::Job(job) => Some((job.to_string(), *job)),
+            let job = |origin: &PartKey| match origin {
+                PartKey::Job(job) => Some((job.to_string(), *job)),
                 _ => None,
             };
             jobs.replace(inodes.kept().filter_map(|(origin, _)| job(origin)));
         }
         if !self.list_dots(Inode::JOBS, Inode::ROOT, offset, &mut sink) {
             for (number, name, job) in jobs.after(offset.saturating_sub(DOTS)) {
-                let known = self.known_entry(&Origin::Job(*job));
+                let known = self.known_entry(&PartKey::Job(*job));
                 // Skip a job that was removed meanwhile.
                 let Some(entry) = known else {
                     continue;
@@ -726,7 +744,7 @@ impl View {
         sink.end(Ok(()));
     }
 
-    fn known_entry(&self, origin: &Origin) -> Option<Entry> {
+    fn known_entry(&self, origin: &PartKey) -> Option<Entry> {
         let inodes = lock(&self.inodes);
         let id = inodes.find(origin)?;
         let attributes = self.root_attributes(id, inodes.part(id)?);
@@ -760,10 +778,10 @@ fn canonical<Id: std::str::FromStr + ToString>(name: &[u8]) -> Option<Id> {
     (id.to_string() == name).then_some(id)
 }
 
-fn refused(error: &OriginError, what: &str, which: &str) -> Refusal {
+fn refused(error: &RemoteError, what: &str, which: &str) -> Refusal {
     match error {
-        OriginError::Absent => Refusal::NoEntry,
-        OriginError::Failed(_) => {
+        RemoteError::Absent => Refusal::NoEntry,
+        RemoteError::Failed(_) => {
             tracing::warn!(what, which, %error, "the masters do not tell it");
             Refusal::Unavailable
         }
@@ -782,9 +800,9 @@ fn system_time(modified: ModificationTime) -> SystemTime {
 }
 
 /// The images and threads that mount trees on lookup.
-struct Lending {
+struct TreeMounter {
     images: Arc<Images>,
-    workers: Workers,
+    workers: ThreadPool,
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ const LOOK: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 /// It is estimated to exceed both scheduling delays on a busy machine and the masters' worker
 /// timeout. Counting polls instead of measuring time lets a suspended machine or session resume
 /// unharmed.
-const LOOKS: u32 = 10;
+const MISSED_HEARTBEATS: u32 = 10;
 
 /// The delay before restarting a dead watchdog.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ pub fn watchdog_main() -> ExitCode {
         match poll(&mut polled, Some(&LOOK)) {
             Ok(0) => {
                 silent += 1;
-                if silent == LOOKS {
+                if silent == MISSED_HEARTBEATS {
                     folders.iter().for_each(|at| mounting::break_off(at));
                 }
             }

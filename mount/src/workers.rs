@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use node::clock::Clock;
 use proto::time::{Duration, Instant};
 
-type Work = Box<dyn FnOnce(Begun) + Send>;
+type Work = Box<dyn FnOnce(Timeliness) + Send>;
 
 /// The longest time that work may wait for a thread. If storage is unresponsive, each item blocks a
 /// thread for half a minute, and queued work should not wait for all of those in turn.
@@ -21,7 +21,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(45);
 
 /// An indication of whether work waited too long in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Begun {
+pub(crate) enum Timeliness {
     /// The work started in time.
     InTime,
     /// The work started so late that it should be refused.
@@ -54,7 +54,7 @@ impl Shared {
     fn run(&self) {
         while let Some((since, work)) = self.next() {
             let is_late = self.clock.now().since(since) > LONGEST_WAIT;
-            let begun = if is_late { Begun::Late } else { Begun::InTime };
+            let begun = if is_late { Timeliness::Late } else { Timeliness::InTime };
             // A panic in one operation must not stop the others. Its dropped reply sends the kernel
             // an error.
             if catch_unwind(AssertUnwindSafe(|| work(begun))).is_err() {
@@ -81,15 +81,15 @@ impl Shared {
 }
 
 /// A pool of threads with a bounded queue.
-pub(crate) struct Workers {
+pub(crate) struct ThreadPool {
     shared: Arc<Shared>,
     capacity: usize,
     ahead_capacity: usize,
 }
 
-impl Workers {
+impl ThreadPool {
     /// Starts the threads, with room for `capacity` queued work items.
-    pub(crate) fn start(name: &str, threads: usize, capacity: usize) -> io::Result<Workers> {
+    pub(crate) fn start(name: &str, threads: usize, capacity: usize) -> io::Result<ThreadPool> {
         let queue = Queue { work: VecDeque::new(), ahead: VecDeque::new(), is_closed: false };
         let shared = Arc::new(Shared {
             queue: Mutex::new(queue),
@@ -97,7 +97,7 @@ impl Workers {
             clock: Clock::start(),
         });
         let ahead_capacity = threads.max(1) * AHEAD;
-        let workers = Workers { shared: Arc::clone(&shared), capacity, ahead_capacity };
+        let workers = ThreadPool { shared: Arc::clone(&shared), capacity, ahead_capacity };
         for _ in 0..threads.max(1) {
             let shared = Arc::clone(&shared);
             let thread = std::thread::Builder::new().name(name.to_owned());
@@ -108,7 +108,7 @@ impl Workers {
 
     /// Queues work. If the queue is full, drops the work and returns false.
     #[must_use]
-    pub(crate) fn submit(&self, work: impl FnOnce(Begun) + Send + 'static) -> bool {
+    pub(crate) fn submit(&self, work: impl FnOnce(Timeliness) + Send + 'static) -> bool {
         let now = self.shared.clock.now();
         let mut queue = self.shared.queue();
         if queue.work.len() >= self.capacity {
@@ -124,8 +124,8 @@ impl Workers {
     /// dropped, which fails the reply that it owns.
     pub(crate) fn resolve(&self, work: impl FnOnce() + Send + 'static) {
         let work = move |begun| match begun {
-            Begun::InTime => work(),
-            Begun::Late => tracing::warn!("an operation waited too long for others: refused"),
+            Timeliness::InTime => work(),
+            Timeliness::Late => tracing::warn!("an operation waited too long for others: refused"),
         };
         if !self.submit(work) {
             tracing::warn!("too much is asked at once: one operation is refused");
@@ -135,7 +135,7 @@ impl Workers {
     /// Queues optional work at low priority. If that queue is full, drops the work and returns
     /// false.
     #[must_use]
-    pub(crate) fn submit_ahead(&self, work: impl FnOnce(Begun) + Send + 'static) -> bool {
+    pub(crate) fn submit_ahead(&self, work: impl FnOnce(Timeliness) + Send + 'static) -> bool {
         let now = self.shared.clock.now();
         let mut queue = self.shared.queue();
         if queue.ahead.len() >= self.ahead_capacity {
@@ -148,7 +148,7 @@ impl Workers {
     }
 }
 
-impl Drop for Workers {
+impl Drop for ThreadPool {
     fn drop(&mut self) {
         let dropped = {
             let mut queue = self.shared.queue();
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn required_work_runs_first_and_excess_work_is_refused() {
-        let workers = Workers::start("test", 1, 1).unwrap();
+        let workers = ThreadPool::start("test", 1, 1).unwrap();
         let (done, all_done) = channel();
-        let (go_on, gate) = channel::<()>();
+        let (advance, gate) = channel::<()>();
         let first = done.clone();
         assert!(workers.submit(move |_| {
             first.send(0).unwrap();
@@ -186,14 +186,14 @@ mod tests {
         assert!(!workers.submit_ahead(|_| ()), "enough is to be done ahead");
         assert!(workers.submit(move |_| second.send(1).unwrap()));
         assert!(!workers.submit(|_| ()), "one waits already");
-        go_on.send(()).unwrap();
+        advance.send(()).unwrap();
         let order: Vec<i32> = all_done.iter().take(1 + AHEAD).collect();
         assert_eq!(order, [1, 2, 2, 2, 2], "what cannot be left out is done first");
     }
 
     #[test]
     fn a_panic_does_not_stop_other_work() {
-        let workers = Workers::start("test", 1, 10).unwrap();
+        let workers = ThreadPool::start("test", 1, 10).unwrap();
         let (done, all_done) = channel();
         assert!(workers.submit(|_| panic!("on purpose")));
         assert!(workers.submit(move |_| done.send(()).unwrap()));
@@ -202,8 +202,8 @@ mod tests {
 
     #[test]
     fn queued_work_is_dropped_with_the_pool() {
-        let workers = Workers::start("test", 1, 10).unwrap();
-        let (go_on, gate) = channel::<()>();
+        let workers = ThreadPool::start("test", 1, 10).unwrap();
+        let (advance, gate) = channel::<()>();
         let (begun, has_begun) = channel();
         assert!(workers.submit(move |_| {
             begun.send(()).unwrap();
@@ -214,6 +214,6 @@ mod tests {
         assert!(workers.submit(move |_| answer.send(()).unwrap()));
         drop(workers);
         assert!(dropped.recv().is_err(), "nobody answers any more");
-        go_on.send(()).unwrap();
+        advance.send(()).unwrap();
     }
 }

@@ -29,7 +29,7 @@ pub fn round_trips(
     peer_count: usize,
 ) -> zmq::Result<Vec<Duration>> {
     let near = zmq::Context::new();
-    let (mut dealers, mut echoes) = (Vec::new(), Vec::new());
+    let (mut dispatchers, mut echoes) = (Vec::new(), Vec::new());
     for peer in 0..peer_count {
         // An abstract name leaves no file behind.
         let address = format!("ipc://@remuda-bench-{}-{peer}", std::process::id());
@@ -38,14 +38,14 @@ pub fn round_trips(
         echoes.push(thread::spawn(move || echo(&router, WARM_UP + count)));
         let dealer = socket(&near, zmq::DEALER)?;
         dealer.connect(&address)?;
-        dealers.push(dealer);
+        dispatchers.push(dealer);
     }
     let (request, mut reply) = (vec![7; bytes], zmq::Message::new());
     let mut times = Vec::with_capacity(count);
     for round in 0..WARM_UP + count {
         let begin = clock.now();
-        dealers.iter().try_for_each(|dealer| dealer.send(request.as_slice(), 0))?;
-        dealers.iter().try_for_each(|dealer| dealer.recv(&mut reply, 0))?;
+        dispatchers.iter().try_for_each(|dealer| dealer.send(request.as_slice(), 0))?;
+        dispatchers.iter().try_for_each(|dealer| dealer.recv(&mut reply, 0))?;
         if round >= WARM_UP {
             times.push(clock.now().since(begin));
         }

@@ -138,7 +138,7 @@ pub fn read_all(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// Any OS error.
-pub fn write_again(file: &dyn File, range: Range<u64>) -> io::Result<()> {
+pub fn rewrite_and_sync(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     const PIECE_BYTES: usize = 1 << 20;
     let mut piece = Vec::new();
     for offset in range.clone().step_by(PIECE_BYTES) {

@@ -420,7 +420,7 @@ impl Network {
         std::time::Duration::from_millis(wait_ms).try_into().ok()
     }
 
-    fn wait(&mut self, deadline: Option<Instant>) -> Happened {
+    fn wait(&mut self, deadline: Option<Instant>) -> ReadySockets {
         self.wakeups += 1;
         let mut happened = self.look();
         loop {
@@ -463,9 +463,9 @@ impl Network {
     }
 
     /// Finds the sockets that have frames to read and the full ones that have room.
-    fn look(&self) -> Happened {
+    fn look(&self) -> ReadySockets {
         let bound = self.bound.as_ref().is_some_and(|it| !it.socket.events(zmq::POLLIN).is_empty());
-        let mut happened = Happened { bound, ..Happened::default() };
+        let mut happened = ReadySockets { bound, ..ReadySockets::default() };
         for (link, open) in &self.links {
             let is_full = self.full_links.contains_key(link);
             let events =
@@ -523,13 +523,13 @@ impl Drop for Network {
 }
 
 #[derive(Debug, Default)]
-struct Happened {
+struct ReadySockets {
     bound: bool,
     links: Vec<Link>,
     writable: Vec<Link>,
 }
 
-impl Happened {
+impl ReadySockets {
     fn is_nothing(&self) -> bool {
         !self.bound && self.links.is_empty() && self.writable.is_empty()
     }

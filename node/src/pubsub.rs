@@ -13,7 +13,7 @@ use proto::time::Instant;
 
 use crate::exposure;
 use crate::exposure::{Exposed, Exposure};
-use crate::logic::following::{Following, FollowingEffect};
+use crate::logic::following::{FollowedNodes, FollowingEffect};
 use crate::logic::network::{Link, NetworkEffect, NetworkEvent};
 use crate::logic::updates::{AlertLevel, Publications, STATUS_BYTES, Updates};
 
@@ -128,7 +128,7 @@ fn publish(socket: &zmq::Socket, record: &[u8]) {
 /// Receives the telemetry of many nodes.
 pub struct Subscriber {
     socket: zmq::Socket,
-    following: Following,
+    following: FollowedNodes,
     malformed: u64,
 }
 
@@ -159,7 +159,7 @@ impl Subscriber {
         for topic in [TelemetryStatus::NUMBER, TelemetryAlert::NUMBER] {
             socket.set_subscribe(&[topic]).map_err(&failed)?;
         }
-        Ok(Subscriber { socket, following: Following::new(), malformed: 0 })
+        Ok(Subscriber { socket, following: FollowedNodes::new(), malformed: 0 })
     }
 
     /// Follows a node until [`Subscriber::forget`], across any restarts.

@@ -187,7 +187,7 @@ impl Drop for ServingProcess {
 }
 
 const QUICK: CallPolicy =
-    CallPolicy { timeout: Duration::from_millis(150), attempts: 200, patience: LONGEST_WAIT };
+    CallPolicy { timeout: Duration::from_millis(150), attempts: 200, total_timeout: LONGEST_WAIT };
 
 const BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(5), longest: Duration::from_millis(50) };

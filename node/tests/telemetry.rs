@@ -6,7 +6,7 @@ use node::clock::Clock;
 use node::exposure::Exposure;
 use node::logic::following::FollowingEffect;
 use node::logic::network::{Identity, Link};
-use node::logic::updates::{AlertLevel, News, Publications, Update};
+use node::logic::updates::{AlertLevel, Publications, Update, UpdateContent};
 use node::network::Network;
 use node::pubsub::{Publisher, Subscriber};
 use proto::ids::{ClusterId, Incarnation, NodeId};
@@ -221,15 +221,15 @@ impl Dashboard {
 
     fn newest(&self) -> Option<String> {
         self.updates.iter().rev().find_map(|update| match &update.news {
-            News::Status(json) => Some(String::from_utf8(json.clone()).unwrap()),
-            News::Alert { .. } => None,
+            UpdateContent::Status(json) => Some(String::from_utf8(json.clone()).unwrap()),
+            UpdateContent::Alert { .. } => None,
         })
     }
 
     fn alerts(&self) -> Vec<&str> {
         let texts = self.updates.iter().filter_map(|update| match &update.news {
-            News::Alert { text, .. } => Some(text.as_str()),
-            News::Status(_) => None,
+            UpdateContent::Alert { text, .. } => Some(text.as_str()),
+            UpdateContent::Status(_) => None,
         });
         texts.collect()
     }

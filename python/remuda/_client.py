@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-# The calls of an interpreter share their connections to the worker's cluster; by patience.
+# The calls of an interpreter share their connections to the worker's cluster; by connect_timeout.
 _in_call: dict[float, Connector] = {}
 
 
-def _unpickled(cluster: str | None, patience: float, options: Options) -> Client:
-    client = Client(None if _task.header else cluster, patience=patience)
+def _unpickled(cluster: str | None, connect_timeout: float, options: Options) -> Client:
+    client = Client(None if _task.header else cluster, connect_timeout=connect_timeout)
     client._options = options
     return client
 
@@ -43,25 +43,25 @@ class Client:
 
     `cluster` is a name, a file or addresses, as `remuda --cluster` takes them. Without it, the client
     uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster that `remuda` finds.
-    A request raises `ClusterNotFound` after `patience` seconds without a master.
+    A request raises `ClusterNotFound` after `connect_timeout` seconds without a master.
 
     Threads may share a client, a forked child may go on using it, and a call may capture it.
     """
 
-    def __init__(self, cluster: StrPath | None = None, *, patience: float = 10) -> None:
-        if not patience > 0:
-            raise ValueError(f"patience is a number of seconds above 0, not {patience!r}")
+    def __init__(self, cluster: StrPath | None = None, *, connect_timeout: float = 10) -> None:
+        if not connect_timeout > 0:
+            raise ValueError(f"connect_timeout is a number of seconds above 0, not {connect_timeout!r}")
         if cluster is None and _task.header:
-            self._connector = _in_call.setdefault(patience, Connector(None, patience))
+            self._connector = _in_call.setdefault(connect_timeout, Connector(None, connect_timeout))
         else:
-            self._connector = Connector(None if cluster is None else os.fspath(cluster), patience)
+            self._connector = Connector(None if cluster is None else os.fspath(cluster), connect_timeout)
         self._options = Options()
 
     def _connection(self) -> Connection:
         return self._connector.get(self._options.replicas)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _unpickled, (self._connector.cluster, self._connector.patience, self._options)
+        return _unpickled, (self._connector.cluster, self._connector.connect_timeout, self._options)
 
     def __repr__(self) -> str:
         return f"<remuda.Client {self._connector.cluster or 'not connected'}>"

@@ -22,8 +22,8 @@ local_clusters: list[str] = []
 class Connection:
     """The native objects, and what this process has stored through them."""
 
-    def __init__(self, cluster: str | None, patience: float, replicas: int) -> None:
-        self.native = _native.Connection(cluster, patience, replicas)
+    def __init__(self, cluster: str | None, connect_timeout: float, replicas: int) -> None:
+        self.native = _native.Connection(cluster, connect_timeout, replicas)
         self.address = self.native.address
         self.files = _native.Files(self.native)
         self.jobs = _native.Jobs(self.native)
@@ -50,9 +50,9 @@ class Connection:
 class Connector:
     """Makes the connections of a client at their first use, and again after a fork."""
 
-    def __init__(self, cluster: str | None, patience: float) -> None:
+    def __init__(self, cluster: str | None, connect_timeout: float) -> None:
         self.cluster = cluster
-        self.patience = patience
+        self.connect_timeout = connect_timeout
         self._is_closed = False
         # By process and number of replicas.
         self._connections: dict[tuple[int, int], Connection] = {}
@@ -66,7 +66,7 @@ class Connector:
             cluster = self.cluster
             if cluster is None and local_clusters and not os.environ.get("REMUDA_CLUSTER"):
                 cluster = local_clusters[-1]
-            connection = Connection(cluster, self.patience, replicas)
+            connection = Connection(cluster, self.connect_timeout, replicas)
             # A forked child reaches the same cluster, whichever others run by then.
             self.cluster = connection.address
             connection = self._connections.setdefault(key, connection)

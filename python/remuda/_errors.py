@@ -70,7 +70,7 @@ def from_native(kind: str, text: str) -> Exception:
     if kind == "unreachable":
         return ClusterNotFound(
             f"{text}. Check the cluster with `remuda health`, or wait longer with "
-            "Client(patience=SECONDS). Accepted jobs go on when it is back"
+            "Client(connect_timeout=SECONDS). Accepted jobs go on when it is back"
         )
     if kind in ("not_found", "forgotten"):
         return JobNotFound(text, kind)

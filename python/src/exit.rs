@@ -45,13 +45,13 @@ pub(crate) fn watch(py: Python<'_>) -> PyResult<()> {
 
 /// A guard that delays the shutdown of the interpreter until it is dropped, for about a second at
 /// most.
-pub(crate) struct Pass(());
+pub(crate) struct ShutdownGuard(());
 
-impl Pass {
+impl ShutdownGuard {
     /// Acquires a pass. Blocks forever if the interpreter is shutting down.
-    pub(crate) fn take() -> Pass {
+    pub(crate) fn take() -> ShutdownGuard {
         RETURNING.fetch_add(1, Ordering::SeqCst);
-        let pass = Pass(());
+        let pass = ShutdownGuard(());
         if IS_CLOSED.load(Ordering::SeqCst) {
             drop(pass);
             loop {
@@ -62,7 +62,7 @@ impl Pass {
     }
 }
 
-impl Drop for Pass {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         RETURNING.fetch_sub(1, Ordering::SeqCst);
     }

@@ -19,7 +19,7 @@ use pyo3::prelude::*;
 use crate::link::{Connection, Link, id};
 
 /// A pointer as a Python tuple: the UUID, the length, and whether it is a tree.
-pub(crate) type Plain = (String, u64, bool);
+pub(crate) type PointerTuple = (String, u64, bool);
 
 /// An entry of a folder: its name, its kind, its length, and its UUID if it is a file.
 type Listed = (OsString, &'static str, u64, String);
@@ -27,11 +27,11 @@ type Listed = (OsString, &'static str, u64, String);
 /// The number of files of a code tree that are uploaded concurrently.
 const IN_FLIGHT: usize = 256;
 
-pub(crate) fn pointer((file, length, is_tree): &Plain) -> PyResult<Pointer> {
+pub(crate) fn pointer((file, length, is_tree): &PointerTuple) -> PyResult<Pointer> {
     Ok(Pointer { file: id(file)?, length: *length, is_tree: *is_tree })
 }
 
-pub(crate) fn plain(pointer: Pointer) -> Plain {
+pub(crate) fn plain(pointer: Pointer) -> PointerTuple {
     (pointer.file.to_string(), pointer.length, pointer.is_tree)
 }
 
@@ -45,7 +45,7 @@ impl Files {
         &self,
         py: Python<'_>,
         work: impl FnOnce(&Client) -> Result<Pointer, ClientError> + Send + 'static,
-    ) -> PyResult<(Plain, u64)> {
+    ) -> PyResult<(PointerTuple, u64)> {
         self.0.run(py, |client| {
             let round = client.sweep_round()?;
             Ok((plain(work(client)?), round))
@@ -70,7 +70,7 @@ impl Files {
         py: Python<'_>,
         path: PathBuf,
         with_times: bool,
-    ) -> PyResult<(Plain, u64)> {
+    ) -> PyResult<(PointerTuple, u64)> {
         let mut options = FolderOptions::default();
         options.keeps_times = with_times;
         self.store(py, move |client| {
@@ -79,7 +79,11 @@ impl Files {
     }
 
     /// Stores local files as a tree, each under the given path.
-    fn put_files(&self, py: Python<'_>, files: Vec<(OsString, PathBuf)>) -> PyResult<(Plain, u64)> {
+    fn put_files(
+        &self,
+        py: Python<'_>,
+        files: Vec<(OsString, PathBuf)>,
+    ) -> PyResult<(PointerTuple, u64)> {
         self.store(py, move |client| {
             let mut edits = Vec::new();
             for group in files.chunks(IN_FLIGHT) {
@@ -106,9 +110,9 @@ impl Files {
     fn edit(
         &self,
         py: Python<'_>,
-        tree: Option<Plain>,
+        tree: Option<PointerTuple>,
         edits: Vec<(OsString, Bound<'_, PyAny>)>,
-    ) -> PyResult<(Plain, u64)> {
+    ) -> PyResult<(PointerTuple, u64)> {
         let tree = tree.map(|it| pointer(&it)).transpose()?;
         let read = |(path, edit): (OsString, Bound<'_, PyAny>)| {
             let edit = match edit.extract::<bool>() {
@@ -127,7 +131,7 @@ impl Files {
 
     /// Renews the garbage collection stamp of stored data, as if it were stored now.
     #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
-    fn keep(&self, py: Python<'_>, stored: Plain) -> PyResult<(Plain, u64)> {
+    fn keep(&self, py: Python<'_>, stored: PointerTuple) -> PyResult<(PointerTuple, u64)> {
         let stored = pointer(&stored)?;
         self.store(py, move |client| client.keep(&stored.into()).map(|()| stored))
     }
@@ -139,7 +143,12 @@ impl Files {
 
     /// Returns the entry at a path, and its children if it is a folder.
     #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts tuples by value")]
-    fn look(&self, py: Python<'_>, root: Plain, path: OsString) -> PyResult<(Listed, Vec<Listed>)> {
+    fn look(
+        &self,
+        py: Python<'_>,
+        root: PointerTuple,
+        path: OsString,
+    ) -> PyResult<(Listed, Vec<Listed>)> {
         let root = pointer(&root)?;
         let listed = |name: &[u8], node: &Node| {
             let (kind, length, file) = match node {
@@ -159,12 +168,12 @@ impl Files {
     }
 
     /// Returns the target and the version of a name.
-    fn name(&self, py: Python<'_>, name: String) -> PyResult<(Plain, u64)> {
+    fn name(&self, py: Python<'_>, name: String) -> PyResult<(PointerTuple, u64)> {
         let named = self.0.run(py, move |client| client.name(&name))?;
         Ok((plain(named.pointer), named.version.0))
     }
 
-    fn names(&self, py: Python<'_>) -> PyResult<Vec<(String, Plain)>> {
+    fn names(&self, py: Python<'_>) -> PyResult<Vec<(String, PointerTuple)>> {
         self.0.run(py, |client| {
             let (mut all, mut after) = (Vec::new(), Some(String::new()));
             while let Some(last) = after {
@@ -182,7 +191,7 @@ impl Files {
         &self,
         py: Python<'_>,
         name: String,
-        to: Option<Plain>,
+        to: Option<PointerTuple>,
         round: u64,
         version: Option<u64>,
     ) -> PyResult<bool> {
@@ -220,7 +229,7 @@ impl Writer {
         })
     }
 
-    fn finish(&self, py: Python<'_>) -> PyResult<(Plain, u64)> {
+    fn finish(&self, py: Python<'_>) -> PyResult<(PointerTuple, u64)> {
         let file = std::mem::take(&mut *self.file.lock().unwrap_or_else(PoisonError::into_inner));
         Ok((plain(self.link.run(py, |client| file.finish(client))?), self.round))
     }

@@ -13,7 +13,7 @@ use proto::status::{Role, TaskState};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-use crate::files::{Plain, pointer};
+use crate::files::{PointerTuple, pointer};
 use crate::link::{Connection, Link, draft_exception, id, seconds};
 
 /// Runs of tasks as `(start, end)` pairs.
@@ -90,9 +90,9 @@ struct CallsJob {
     client_interpreter: String,
     fresh: bool,
     program: Vec<u8>,
-    code: Vec<Plain>,
-    files: Vec<Plain>,
-    items: Option<(Plain, Plain)>,
+    code: Vec<PointerTuple>,
+    files: Vec<PointerTuple>,
+    items: Option<(PointerTuple, PointerTuple)>,
     retry: Option<(String, Runs)>,
     round: u64,
 }

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
-use client::find::Surroundings;
+use client::find::ClusterLookup;
 use client::logic::session::CallFailure;
 use client::logic::transfer::TransferError;
 use client::{Client, ClientError, DraftError};
@@ -56,7 +56,7 @@ impl Link {
     ) -> PyResult<T> {
         let client = self.client()?;
         if rustix::thread::gettid() != rustix::process::getpid() {
-            let (result, _pass) = py.detach(|| (work(client), crate::exit::Pass::take()));
+            let (result, _pass) = py.detach(|| (work(client), crate::exit::ShutdownGuard::take()));
             return result.map_err(|error| exception(py, &error));
         }
         let (link, (sender, receiver)) = (self.clone(), mpsc::channel());
@@ -95,15 +95,15 @@ impl Connection {
     fn new(
         py: Python<'_>,
         cluster: Option<String>,
-        patience: f64,
+        timeout: f64,
         replicas: u8,
     ) -> PyResult<Connection> {
-        let found = Surroundings::of_process(cluster).find();
+        let found = ClusterLookup::of_process(cluster).find();
         let found =
             found.map_err(|error| from_kind(py, "no_cluster", &node::log::chain(&error)))?;
         let address = found.addresses.join(",");
         let mut client = Client::connect(found.addresses).map_err(|error| exception(py, &error))?;
-        client.set_patience(seconds(patience));
+        client.set_timeout(seconds(timeout));
         client.set_replicas(replicas);
         let owned = Owned { client: Some(client), process: std::process::id() };
         Ok(Connection { link: Link(Arc::new(owned)), address })

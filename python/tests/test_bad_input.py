@@ -175,7 +175,7 @@ def test_no_cluster(scripts, tmp_path):
 
 def test_a_cluster_that_is_down(tmp_path, until):
     with remuda.LocalCluster(1) as cluster:
-        client = remuda.Client(cluster.address, patience=1)
+        client = remuda.Client(cluster.address, connect_timeout=1)
         future = client.submit(lambda: calls.wait_for(tmp_path / "never", calls.note(tmp_path, 0)))
         until(lambda: calls.noted(tmp_path))
         results = iter(client.map(abs, [1]))

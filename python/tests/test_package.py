@@ -30,6 +30,7 @@ def test_the_import_loads_nothing_large(scripts):
 def test_stubtest_accepts_the_types():
     command = [
         sys.executable,
+        "-I",  # imports the installed package, not the folder of the checkout
         "-m",
         "mypy.stubtest",
         "--mypy-config-file",

@@ -9,7 +9,7 @@ use crate::disk::Disk;
 use crate::logic::writes::PutError;
 use crate::recovery::{Tail, write_table};
 use crate::reserve::Purpose;
-use crate::volume::{Batch, Place};
+use crate::volume::{Batch, BlockLocation};
 
 /// The largest write buffer that is kept for reuse.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
@@ -88,7 +88,7 @@ impl Disk {
             for (block, entry) in forgotten {
                 // The same write may have stored the block again under the same file name.
                 let is_gone = self.shared.get(block).is_none_or(|new| new.place != entry.place);
-                if let Place::OwnFile { folder } = entry.place
+                if let BlockLocation::OwnFile { folder } = entry.place
                     && is_gone
                 {
                     self.remove_own_file(block, folder);
@@ -113,7 +113,7 @@ impl Disk {
         let start = self.tail.end;
         let end = start + buffer.len() as u64;
         if let Err(error) = self.tail.file.write_all_at(buffer, start) {
-            return Err(self.take_back(start, &error));
+            return Err(self.truncate_failed_write(start, &error));
         }
         if end > self.tail.prepared {
             self.tail.prepared = end;
@@ -127,7 +127,7 @@ impl Disk {
         match self.tail.file.sync_data() {
             Ok(()) => {}
             // Some file systems allocate space only during the sync.
-            Err(error) if is_full(&error) => return Err(self.take_back(start, &error)),
+            Err(error) if is_full(&error) => return Err(self.truncate_failed_write(start, &error)),
             Err(error) => return Err(self.sync_failed(&error)),
         }
         self.tail.end = end;
@@ -136,7 +136,7 @@ impl Disk {
 
     /// Truncates a failed write. Its remains must not precede the next write, nor refer to files of
     /// large blocks that are about to be removed.
-    fn take_back(&mut self, start: u64, error: &io::Error) -> PutError {
+    fn truncate_failed_write(&mut self, start: u64, error: &io::Error) -> PutError {
         let cut = self.tail.file.set_len(start).and_then(|()| self.tail.file.sync_data());
         if let Err(error) = cut {
             return self.sync_failed(&error);

@@ -15,13 +15,15 @@ use node::files::read_all;
 use proto::ids::BlockId;
 
 use crate::disk::{Compaction, Disk};
-use crate::logic::reads::Proof;
+use crate::logic::reads::Verifier;
 use crate::logic::writes::PutError;
 use crate::reader::Soundness;
 use crate::recovery::remove_unrecorded;
 use crate::reserve::Purpose;
 use crate::table::decode_table;
-use crate::volume::{Batch, Bytes, Check, Draft, Entry, Extent, Place, Record, What, scan};
+use crate::volume::{
+    Batch, BlockLocation, Bytes, Check, Draft, Entry, Extent, Record, RecordBody, scan,
+};
 
 /// The last volume is sealed early for compaction if it has reached 1/N of the volume size and less
 /// than half of it is live.
@@ -29,7 +31,7 @@ const WORTH_SEALING: u64 = 64;
 
 /// On a full disk, a volume is compacted if at least 1/N of it is dead. That writes at most 16
 /// bytes per byte freed (an estimate).
-const DEAD_PART_OF_NEED: u64 = 16;
+const FULL_DISK_DEAD_DIVISOR: u64 = 16;
 
 /// The records that one compaction step moves.
 #[derive(Default)]
@@ -97,7 +99,7 @@ impl Disk {
             || self.space.has_victim()
             || self.is_worth_sealing()
             || !self.reserve.is_whole()
-            || self.victim_of_need().is_some();
+            || self.victim_for_full_disk().is_some();
         is_due && !self.is_stalled && !self.has_failed
     }
 
@@ -151,7 +153,8 @@ impl Disk {
                 Err(error) => return Err(error.into()),
             }
         }
-        let volume = self.space.victim().or_else(|| self.victim_of_need()).ok_or(Stop::Done)?;
+        let volume =
+            self.space.victim().or_else(|| self.victim_for_full_disk()).ok_or(Stop::Done)?;
         let records = self.records_of(volume).map_err(|_| Stop::Volume(volume))?;
         // The table is about to become stale, and an empty volume with a table counts as damaged.
         match self.shared.files.remove(&self.shared.table_path(volume)) {
@@ -166,12 +169,12 @@ impl Disk {
     }
 
     /// Chooses a volume to compact on a full disk. If the reserve is depleted, any dead space is
-    /// worth reclaiming. If only puts lack space, [`DEAD_PART_OF_NEED`] limits the cost.
-    fn victim_of_need(&self) -> Option<u32> {
+    /// worth reclaiming. If only puts lack space, [`FULL_DISK_DEAD_DIVISOR`] limits the cost.
+    fn victim_for_full_disk(&self) -> Option<u32> {
         if !self.reserve.is_whole() {
-            self.space.fullest_of_dead(u64::MAX)
+            self.space.most_dead_volume(u64::MAX)
         } else if self.is_short {
-            self.space.fullest_of_dead(DEAD_PART_OF_NEED)
+            self.space.most_dead_volume(FULL_DISK_DEAD_DIVISOR)
         } else {
             None
         }
@@ -216,13 +219,14 @@ impl Disk {
     fn move_record(&self, volume: u32, record: &Record, moved: &mut Moved) -> Result<usize, Stop> {
         let block = record.block;
         match record.what {
-            What::Block(here) => {
-                let Some(entry) = self.shared.get(block).filter(|it| it.lies_as(&here)) else {
+            RecordBody::Block(here) => {
+                let Some(entry) = self.shared.get(block).filter(|it| it.has_same_location(&here))
+                else {
                     return Ok(0);
                 };
                 let mut content = Vec::new();
-                if matches!(entry.place, Place::Inline { .. }) {
-                    match self.shared.read_entry(block, &entry, Proof::Here, &mut content) {
+                if matches!(entry.place, BlockLocation::Inline { .. }) {
+                    match self.shared.read_entry(block, &entry, Verifier::Here, &mut content) {
                         Ok(Soundness::Sound) => {}
                         Ok(Soundness::Damaged) => {
                             self.shared.forget_if_damaged(block, &entry);
@@ -240,11 +244,11 @@ impl Disk {
                 moved.blocks.push((block, entry, content));
                 Ok(bytes)
             }
-            What::Touch { .. } => {
+            RecordBody::Touch { .. } => {
                 let is_live = self.shared.get(block).is_some_and(|it| it.touched == volume);
                 Ok(if is_live && moved.touches.insert(block) { 64 } else { 0 })
             }
-            What::Delete { about } => {
+            RecordBody::Delete { about } => {
                 if !self.space.has(about) {
                     return Ok(0);
                 }
@@ -270,8 +274,8 @@ impl Disk {
                 stamp: entry.stamp,
                 replica_count: entry.replica_count,
                 bytes: match entry.place {
-                    Place::Inline { .. } => Bytes::Inline(content),
-                    Place::OwnFile { folder } => Bytes::OwnFile(folder),
+                    BlockLocation::Inline { .. } => Bytes::Inline(content),
+                    BlockLocation::OwnFile { folder } => Bytes::OwnFile(folder),
                 },
             });
         }
@@ -300,7 +304,7 @@ impl Disk {
         cut.map_err(|error| self.put_error(&error, "cut a volume"))?;
         file.sync_data().map_err(|error| self.sync_failed(&error))?;
         for record in work.records.drain(moved.kept..) {
-            if matches!(record.what, What::Block(_)) {
+            if matches!(record.what, RecordBody::Block(_)) {
                 self.space.is_cut(work.volume, record.block);
             }
         }

@@ -4,7 +4,7 @@ use node::config::NodeConfig;
 use proto::time::Duration;
 use serde::{Deserialize, Serialize};
 
-use crate::logic::Upkeep;
+use crate::logic::MaintenanceRates;
 
 /// All settings of a storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -41,12 +41,12 @@ pub struct StorageConfig {
 impl StorageConfig {
     /// Returns the pace of background work for these settings. A period of 0 counts as one second.
     #[must_use]
-    pub fn upkeep(&self) -> Upkeep {
-        Upkeep {
+    pub fn upkeep(&self) -> MaintenanceRates {
+        MaintenanceRates {
             move_bytes_per_s: self.move_mib_per_s.saturating_mul(1 << 20),
             pass_period: seconds(self.pass_period_s),
             scrub_period: seconds(self.scrub_period_s),
-            ..Upkeep::default()
+            ..MaintenanceRates::default()
         }
     }
 }

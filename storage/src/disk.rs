@@ -20,15 +20,15 @@ use proto::ids::BlockId;
 use proto::limits;
 use proto::status::BlockKind;
 
-pub use crate::logic::reads::{Held, Proof, ReadError};
+pub use crate::logic::reads::{BlockMetadata, ReadError, Verifier};
 use crate::logic::writes::{Put, PutDone, PutError, Stored, Touch};
 use crate::reader::Shared;
 pub use crate::reader::{Block, Reader};
 pub use crate::recovery::Recovery;
-use crate::recovery::{Start, Tail, list_volumes};
+use crate::recovery::{RecoveryState, Tail, list_volumes};
 use crate::removed::Removed;
 use crate::reserve::{Purpose, Reserve};
-use crate::space::Space;
+use crate::space::VolumeUsage;
 use crate::volume::{Bytes, Draft, Record};
 
 /// The maximum bytes written to a volume per sync, which limits the torn tail that a crash can
@@ -99,7 +99,7 @@ pub struct Disk {
     pub(crate) limits: DiskLimits,
     pub(crate) tail: Tail,
     /// The live and dead bytes of each volume.
-    pub(crate) space: Space,
+    pub(crate) space: VolumeUsage,
     pub(crate) removed: Removed,
     pub(crate) reserve: Reserve,
     /// The volume that is being compacted.
@@ -156,7 +156,7 @@ impl Disk {
         let volumes = list_volumes(&shared).map_err(failed("list the volumes"))?;
         let removed = Removed::read(&shared);
         let removed = removed.map_err(failed("read which volumes were removed"))?;
-        let mut start = Start::new(removed);
+        let mut start = RecoveryState::new(removed);
         start.find_missing(&volumes);
         let (sealed, last) = match volumes.split_last() {
             Some((&last, sealed)) => (sealed, last),
@@ -169,7 +169,7 @@ impl Disk {
         let tail = tail.map_err(failed("recover the last volume"))?;
         let checked = start.check_own_files(&shared, last);
         checked.map_err(failed("look after the files of large blocks"))?;
-        let Start { space, recovery, removed, .. } = start;
+        let RecoveryState { space, recovery, removed, .. } = start;
         shared.damaged_count.store(recovery.damaged_count, Ordering::Relaxed);
         let free = shared.files.free_bytes(&shared.folder).unwrap_or(u64::MAX);
         let wanted = limits.reserve_bytes.min(free / 16);
@@ -222,7 +222,7 @@ impl Disk {
                 Ok(true) => present.push(put),
                 Ok(false) => match named.get(&put.block).and_then(|&at| waiting.get_mut(at)) {
                     None => {
-                        self.shared.give_up_unreadable(put.block);
+                        self.shared.drop_if_unreadable(put.block);
                         named.insert(put.block, waiting.len());
                         waiting.push(put);
                     }

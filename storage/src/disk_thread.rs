@@ -154,7 +154,7 @@ pub fn perform(disk: &mut Disk, jobs: Vec<Job>, told: &mut dyn FnMut(Vec<DiskDon
 }
 
 /// A message to the disk thread.
-enum Told {
+enum DiskCommand {
     Job(Job),
     /// A read found a damaged block.
     Damaged,
@@ -164,7 +164,7 @@ enum Told {
 /// The event loop's handle to the disk thread. Dropping it waits for the writes in progress.
 #[derive(Debug)]
 pub struct DiskThread {
-    jobs: Sender<Told>,
+    jobs: Sender<DiskCommand>,
     done: Receiver<DiskDone>,
     thread: Option<JoinHandle<()>>,
 }
@@ -182,7 +182,7 @@ impl DiskThread {
         disk.on_damage(move || {
             let alarm = alarm.lock().unwrap_or_else(PoisonError::into_inner);
             // A reader may outlive the thread.
-            let _ = alarm.send(Told::Damaged);
+            let _ = alarm.send(DiskCommand::Damaged);
         });
         let thread = std::thread::Builder::new().name("disk".into());
         let thread = thread.spawn(move || run(disk, &waiting, &report, &wake))?;
@@ -194,7 +194,7 @@ impl DiskThread {
     /// # Panics
     /// Panics if the disk thread has panicked, so that a bug there does not go unnoticed.
     pub fn submit(&self, job: Job) {
-        self.jobs.send(Told::Job(job)).expect("the disk thread runs until it is dropped");
+        self.jobs.send(DiskCommand::Job(job)).expect("the disk thread runs until it is dropped");
     }
 
     /// Returns the next result, if one is ready.
@@ -207,14 +207,19 @@ impl DiskThread {
 impl Drop for DiskThread {
     fn drop(&mut self) {
         // Sending fails only if the thread panicked, and then its message was already printed.
-        let _ = self.jobs.send(Told::Stop);
+        let _ = self.jobs.send(DiskCommand::Stop);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
 }
 
-fn run(mut disk: Disk, waiting: &Receiver<Told>, report: &Sender<DiskDone>, wake: &dyn Fn()) {
+fn run(
+    mut disk: Disk,
+    waiting: &Receiver<DiskCommand>,
+    report: &Sender<DiskDone>,
+    wake: &dyn Fn(),
+) {
     let mut groups_since_upkeep = 0;
     loop {
         let first = if disk.has_upkeep() {
@@ -231,9 +236,9 @@ fn run(mut disk: Disk, waiting: &Receiver<Told>, report: &Sender<DiskDone>, wake
         let mut is_stopping = false;
         for told in told {
             match told {
-                Told::Job(job) => jobs.push(job),
-                Told::Damaged => groups_since_upkeep = GROUPS_PER_UPKEEP,
-                Told::Stop => is_stopping = true,
+                DiskCommand::Job(job) => jobs.push(job),
+                DiskCommand::Damaged => groups_since_upkeep = GROUPS_PER_UPKEEP,
+                DiskCommand::Stop => is_stopping = true,
             }
         }
         if !jobs.is_empty() {

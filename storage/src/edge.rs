@@ -1,7 +1,7 @@
 //! Performs the logic's effects, independently of threads and sockets.
 //!
 //! An effect that reads the disk becomes [`Work`], which any thread can perform. The data that was
-//! read waits in [`Kept`] until the reply is sent. The service performs work on a thread pool; the
+//! read waits in [`ReadBuffers`] until the reply is sent. The service performs work on a thread pool; the
 //! simulator performs the same work sequentially. See [`crate::disk::Disk`] for writes.
 
 use std::collections::BTreeMap;
@@ -18,16 +18,18 @@ use proto::record::{self, Envelope};
 use proto::status::BlockKind;
 use proto::{limits, mark};
 
-use crate::disk::{Block, Held, Proof, ReadError, Reader};
+use crate::disk::{Block, BlockMetadata, ReadError, Reader, Verifier};
 use crate::disk_thread::{DiskDone, Job};
 use crate::logic::register_changes;
-use crate::logic::{Effect, Event, FileAnswer, Form, Found, Holds, Sifted, Space, Ticket};
+use crate::logic::{
+    BlockInfo, ContentType, DiskUsage, Effect, Event, FileAnswer, Form, Ticket, UnusedBlocks,
+};
 
 /// The number of blocks taken from the index at once when comparing it with a live set.
-const SIFTED_AT_ONCE: usize = 4096;
+const SEARCH_BATCH: usize = 4096;
 
 /// A function that returns the total and free bytes of the file system.
-pub type Room = Arc<dyn Fn() -> (u64, u64) + Send + Sync>;
+pub type DiskSpaceFn = Arc<dyn Fn() -> (u64, u64) + Send + Sync>;
 
 /// A slow operation: reading, hashing or copying.
 #[derive(Debug)]
@@ -68,8 +70,8 @@ pub enum Work {
         /// The block to verify.
         block: BlockId,
     },
-    /// The work for [`Effect::Sift`].
-    Sift {
+    /// The work for [`Effect::FindUnused`].
+    FindUnused {
         /// The ticket that identifies the result.
         ticket: Ticket,
         /// The ticket under which the live set page is kept.
@@ -105,14 +107,14 @@ pub enum Done {
         /// The ticket of the work.
         ticket: Ticket,
         /// A summary of the block, and its content or the record encoded from it.
-        result: Result<(Found, Vec<u8>), ReadError>,
+        result: Result<(BlockInfo, Vec<u8>), ReadError>,
     },
     /// The result of [`Work::List`].
     Listed {
         /// The ticket of the work.
         ticket: Ticket,
         /// The listed blocks.
-        held: Vec<Held>,
+        held: Vec<BlockMetadata>,
         /// The total number of blocks on this node.
         total: u64,
     },
@@ -123,8 +125,8 @@ pub enum Done {
         /// `Ok` if the block matches its digest.
         result: Result<(), ReadError>,
     },
-    /// The result of [`Work::Sift`]. The page goes back into [`Kept`].
-    Sifted {
+    /// The result of [`Work::FindUnused`]. The page goes back into [`ReadBuffers`].
+    UnusedFound {
         /// The ticket of the work.
         ticket: Ticket,
         /// The ticket under which the live set page is kept.
@@ -132,14 +134,14 @@ pub enum Done {
         /// The content of the page.
         content: Vec<u8>,
         /// The unused blocks, or `None` if the page cannot be parsed.
-        found: Option<Sifted>,
+        found: Option<UnusedBlocks>,
     },
     /// The result of [`Work::Measure`].
     Measured {
         /// The ticket of the work.
         ticket: Ticket,
         /// The disk space and counters.
-        space: Space,
+        space: DiskUsage,
     },
     /// The result of [`Work::Compose`].
     Composed {
@@ -154,7 +156,7 @@ pub enum Done {
 #[derive(Clone)]
 pub struct Performer {
     reader: Reader,
-    room: Room,
+    room: DiskSpaceFn,
 }
 
 impl std::fmt::Debug for Performer {
@@ -166,7 +168,7 @@ impl std::fmt::Debug for Performer {
 impl Performer {
     /// Creates a performer that reads blocks with `reader` and measures disk space with `room`.
     #[must_use]
-    pub fn new(reader: Reader, room: Room) -> Performer {
+    pub fn new(reader: Reader, room: DiskSpaceFn) -> Performer {
         Performer { reader, room }
     }
 
@@ -179,7 +181,7 @@ impl Performer {
                     Form::Record { offset: 0, length: 0, proof } => self.read_record(block, proof),
                     Form::Place => self.place_record(block),
                     Form::Handed { ring_version, stamp, replica_count } => {
-                        self.read_to_hand(block, ring_version, stamp, replica_count)
+                        self.read_for_transfer(block, ring_version, stamp, replica_count)
                     }
                     form => self.reader.read(block).and_then(|read| prepare(block, read, form)),
                 };
@@ -199,14 +201,14 @@ impl Performer {
             Work::Verify { ticket, block } => {
                 Done::Verified { ticket, result: self.reader.read(block).map(|_| ()) }
             }
-            Work::Sift { ticket, page, content, after, below, limit } => {
-                let found = self.sift(&content, after, below, limit);
-                Done::Sifted { ticket, page, content, found }
+            Work::FindUnused { ticket, page, content, after, below, limit } => {
+                let found = self.find_unused(&content, after, below, limit);
+                Done::UnusedFound { ticket, page, content, found }
             }
             Work::Measure { ticket } => {
                 let (total_bytes, free_bytes) = (self.room)();
                 let counters = self.reader.counters();
-                Done::Measured { ticket, space: Space { total_bytes, free_bytes, counters } }
+                Done::Measured { ticket, space: DiskUsage { total_bytes, free_bytes, counters } }
             }
             Work::Compose { answer, pieces } => {
                 Done::Composed { to: answer.to, record: compose(&answer, &pieces) }
@@ -217,20 +219,20 @@ impl Performer {
 
 impl Performer {
     /// Finds the blocks that are in the range of a live set page but not listed in it.
-    fn sift(
+    fn find_unused(
         &self,
         page: &[u8],
         after: Option<BlockId>,
         below: u64,
         limit: usize,
-    ) -> Option<Sifted> {
+    ) -> Option<UnusedBlocks> {
         let page = MarkPage::read(page)?;
         let begin = BlockId(u128::from(page.first()) << 64);
         let mut after = after.or_else(|| begin.0.checked_sub(1).map(BlockId));
         let mut blocks = Vec::new();
         let held_count = self.reader.counters().block_count;
         loop {
-            let held = self.reader.list(after, SIFTED_AT_ONCE);
+            let held = self.reader.list(after, SEARCH_BATCH);
             let of_page = held.iter().take_while(|it| mark::prefix(it.block) <= page.last());
             let mut count = 0;
             for it in of_page {
@@ -239,48 +241,53 @@ impl Performer {
                     blocks.push(it.block);
                 }
                 if blocks.len() >= limit {
-                    return Some(Sifted { blocks, held_count, after });
+                    return Some(UnusedBlocks { blocks, held_count, after });
                 }
             }
-            if count < SIFTED_AT_ONCE {
-                return Some(Sifted { blocks, held_count, after: None });
+            if count < SEARCH_BATCH {
+                return Some(UnusedBlocks { blocks, held_count, after: None });
             }
         }
     }
 
     /// Reads a whole block into a reply record.
-    fn read_record(&self, block: BlockId, proof: Proof) -> Result<(Found, Vec<u8>), ReadError> {
+    fn read_record(
+        &self,
+        block: BlockId,
+        proof: Verifier,
+    ) -> Result<(BlockInfo, Vec<u8>), ReadError> {
         let mut block_length = 0;
-        let (_, record) = self.reader.read_behind(block, proof, |kind, length| {
+        let (_, record) = self.reader.read_with_header(block, proof, |kind, length| {
             block_length = length as u64;
             record::encode_head(&head_of(block, kind, block_length, 0), &[length])
         })?;
-        let found = Found { holds: Holds::Content, block_length, answer_length: block_length };
+        let found =
+            BlockInfo { holds: ContentType::Content, block_length, answer_length: block_length };
         Ok((found, record))
     }
 
     /// Encodes a reply with the path of the block's own file, or with its content if it has no such
     /// file.
-    fn place_record(&self, block: BlockId) -> Result<(Found, Vec<u8>), ReadError> {
+    fn place_record(&self, block: BlockId) -> Result<(BlockInfo, Vec<u8>), ReadError> {
         let Some((path, length)) = self.reader.own_file(block) else {
-            return self.read_record(block, Proof::Receiver);
+            return self.read_record(block, Verifier::Receiver);
         };
         let block_length = u64::from(length);
         let place = BlockPlace { block_uuid: block.to_wire(), block_length, ..Default::default() };
-        let found = Found { holds: Holds::Content, block_length, answer_length: 0 };
+        let found = BlockInfo { holds: ContentType::Content, block_length, answer_length: 0 };
         Ok((found, record::encode(&place, &[path.as_os_str().as_bytes()])))
     }
 
     /// Reads a whole block into a `block_put` record for another storage node.
-    fn read_to_hand(
+    fn read_for_transfer(
         &self,
         block: BlockId,
         ring_version: RingVersion,
         stamp: u64,
         replica_count: u8,
-    ) -> Result<(Found, Vec<u8>), ReadError> {
+    ) -> Result<(BlockInfo, Vec<u8>), ReadError> {
         let mut block_length = 0;
-        let (_, record) = self.reader.read_behind(block, Proof::Here, |kind, length| {
+        let (_, record) = self.reader.read_with_header(block, Verifier::Here, |kind, length| {
             block_length = length as u64;
             let put = BlockPut {
                 block_uuid: block.to_wire(),
@@ -292,7 +299,8 @@ impl Performer {
             };
             record::encode_head(&put, &[length])
         })?;
-        let found = Found { holds: Holds::Content, block_length, answer_length: block_length };
+        let found =
+            BlockInfo { holds: ContentType::Content, block_length, answer_length: block_length };
         Ok((found, record))
     }
 }
@@ -317,14 +325,14 @@ fn head_of(block: BlockId, kind: BlockKind, block_length: u64, offset: u64) -> B
     }
 }
 
-fn prepare(block: BlockId, read: Block, form: Form) -> Result<(Found, Vec<u8>), ReadError> {
+fn prepare(block: BlockId, read: Block, form: Form) -> Result<(BlockInfo, Vec<u8>), ReadError> {
     let block_length = read.content.len() as u64;
     let Form::Record { offset, length, .. } = form else {
         let holds = match read.kind {
-            BlockKind::Content => Holds::Content,
+            BlockKind::Content => ContentType::Content,
             BlockKind::Manifest => read_manifest(&read.content),
         };
-        let found = Found { holds, block_length, answer_length: block_length };
+        let found = BlockInfo { holds, block_length, answer_length: block_length };
         return Ok((found, read.content));
     };
     let left = block_length.checked_sub(offset).ok_or(ReadError::Range)?;
@@ -332,17 +340,17 @@ fn prepare(block: BlockId, read: Block, form: Form) -> Result<(Found, Vec<u8>), 
     // The casts are safe: both values are at most the length of the content in memory.
     let piece = &read.content[offset as usize..(offset + answer_length) as usize];
     let head = head_of(block, read.kind, block_length, offset);
-    let found = Found { holds: Holds::Content, block_length, answer_length };
+    let found = BlockInfo { holds: ContentType::Content, block_length, answer_length };
     Ok((found, record::encode(&head, &[piece])))
 }
 
-fn read_manifest(content: &[u8]) -> Holds {
+fn read_manifest(content: &[u8]) -> ContentType {
     match Manifest::decode(content) {
         Ok(manifest) if manifest.length() <= limits::WHOLE_FILE_BYTES as u64 => {
-            Holds::Manifest(manifest)
+            ContentType::Manifest(manifest)
         }
-        Ok(manifest) => Holds::LargeFile { length: manifest.length() },
-        Err(_) => Holds::NoManifest,
+        Ok(manifest) => ContentType::LargeFile { length: manifest.length() },
+        Err(_) => ContentType::NoManifest,
     }
 }
 
@@ -370,7 +378,7 @@ fn compose(answer: &FileAnswer, pieces: &[Vec<u8>]) -> Vec<u8> {
 
 /// The next step in performing an effect.
 #[derive(Debug)]
-pub enum Begun {
+pub enum EffectRoute {
     /// An effect for the network.
     Network(NetworkEffect),
     /// A job for the disk thread.
@@ -396,50 +404,52 @@ pub enum Finished {
 
 /// Data that was read and is waiting to be sent. Admission control in the logic bounds its size.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct ReadBuffers {
     contents: BTreeMap<Ticket, Vec<u8>>,
 }
 
-impl Kept {
+impl ReadBuffers {
     /// Starts an effect and returns the next step.
     ///
     /// # Panics
     /// Panics if the effect refers to data that is not kept, which is a bug in the logic.
-    pub fn begin(&mut self, effect: Effect) -> Begun {
+    pub fn begin(&mut self, effect: Effect) -> EffectRoute {
         match effect {
-            Effect::Network(effect) => Begun::Network(effect),
-            Effect::Put(put) => Begun::Disk(Job::Put(put)),
-            Effect::Touch { ticket, items } => Begun::Disk(Job::Touch { ticket, items }),
+            Effect::Network(effect) => EffectRoute::Network(effect),
+            Effect::Put(put) => EffectRoute::Disk(Job::Put(put)),
+            Effect::Touch { ticket, items } => EffectRoute::Disk(Job::Touch { ticket, items }),
             Effect::Delete { ticket, blocks, below } => {
-                Begun::Disk(Job::Delete { ticket, blocks, below })
+                EffectRoute::Disk(Job::Delete { ticket, blocks, below })
             }
-            Effect::Sift { ticket, page, after, below, limit } => {
+            Effect::FindUnused { ticket, page, after, below, limit } => {
                 let content = self.take(page);
-                Begun::Work(Work::Sift { ticket, page, content, after, below, limit })
+                EffectRoute::Work(Work::FindUnused { ticket, page, content, after, below, limit })
             }
-            Effect::Read { ticket, block, form } => Begun::Work(Work::Read { ticket, block, form }),
+            Effect::Read { ticket, block, form } => {
+                EffectRoute::Work(Work::Read { ticket, block, form })
+            }
             Effect::Keep { ticket, block, kind, content } => {
-                Begun::Work(Work::Keep { ticket, block, kind, content })
+                EffectRoute::Work(Work::Keep { ticket, block, kind, content })
             }
             Effect::List { ticket, after, limit } => {
-                Begun::Work(Work::List { ticket, after, limit })
+                EffectRoute::Work(Work::List { ticket, after, limit })
             }
-            Effect::Verify { ticket, block } => Begun::Work(Work::Verify { ticket, block }),
-            Effect::Registers(job) => Begun::Registers(job),
-            Effect::Measure { ticket } => Begun::Work(Work::Measure { ticket }),
+            Effect::Verify { ticket, block } => EffectRoute::Work(Work::Verify { ticket, block }),
+            Effect::Registers(job) => EffectRoute::Registers(job),
+            Effect::Measure { ticket } => EffectRoute::Work(Work::Measure { ticket }),
             Effect::Answer { to, request_id, ticket } => {
                 let mut record = self.take(ticket);
                 record::set_request_id(&mut record, request_id);
-                Begun::Network(NetworkEffect::Send { to, record })
+                EffectRoute::Network(NetworkEffect::Send { to, record })
             }
             Effect::AnswerFile(answer) => {
                 let pieces = answer.pieces.iter().map(|&ticket| self.take(ticket)).collect();
-                Begun::Work(Work::Compose { answer, pieces })
+                EffectRoute::Work(Work::Compose { answer, pieces })
             }
-            Effect::Join { cluster } => Begun::Join(cluster),
+            Effect::Join { cluster } => EffectRoute::Join(cluster),
             Effect::Discard { ticket } => {
                 self.take(ticket);
-                Begun::Nothing
+                EffectRoute::Nothing
             }
         }
     }
@@ -456,9 +466,9 @@ impl Kept {
             }
             Done::Listed { ticket, held, total } => Event::Listed { ticket, held, total },
             Done::Verified { ticket, result } => Event::Verified { ticket, result },
-            Done::Sifted { ticket, page, content, found } => {
+            Done::UnusedFound { ticket, page, content, found } => {
                 self.contents.insert(page, content);
-                Event::Sifted { ticket, found }
+                Event::UnusedFound { ticket, found }
             }
             Done::Measured { ticket, space } => Event::Measured { ticket, space },
             Done::Composed { to, record } => {

@@ -8,7 +8,7 @@ use proto::ids::BlockId;
 use crate::disk::Disk;
 use crate::logic::writes::{PutError, Touch};
 use crate::reserve::Purpose;
-use crate::volume::{Entry, Place};
+use crate::volume::{BlockLocation, Entry};
 
 /// The maximum number of records per write (4 MiB).
 const RECORDS_PER_WRITE: usize = 65_536;
@@ -116,7 +116,7 @@ impl Disk {
         }
         self.append(batch, Purpose::Delete)?;
         for (block, entry) in &here {
-            if let Place::OwnFile { folder } = entry.place {
+            if let BlockLocation::OwnFile { folder } = entry.place {
                 self.remove_own_file(*block, folder);
             }
         }

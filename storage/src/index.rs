@@ -9,8 +9,8 @@ use std::ops::Bound;
 
 use proto::ids::BlockId;
 
-use crate::space::Space;
-use crate::volume::{Entry, HEAD_BYTES, Record, What};
+use crate::space::VolumeUsage;
+use crate::volume::{Entry, HEAD_BYTES, Record, RecordBody};
 
 // An entry and its key take 48 bytes, or about 75 in the B-tree: a 544-byte node holds at most 11
 // entries and 7.6 on average, and there is one inner node per eight nodes.
@@ -46,7 +46,7 @@ impl Index {
 
     /// Marks a block as unreadable if it is still at `entry`. Returns true if it was newly marked.
     pub(crate) fn note_unreadable(&mut self, block: BlockId, entry: &Entry) -> bool {
-        let is_there = self.entries.get(&block).is_some_and(|it| it.lies_as(entry));
+        let is_there = self.entries.get(&block).is_some_and(|it| it.has_same_location(entry));
         is_there && self.unreadable.insert(block)
     }
 
@@ -56,9 +56,9 @@ impl Index {
     }
 
     /// Applies a record of `volume` and updates the live bytes in `space`.
-    pub(crate) fn apply(&mut self, volume: u32, record: &Record, space: &mut Space) {
+    pub(crate) fn apply(&mut self, volume: u32, record: &Record, space: &mut VolumeUsage) {
         match record.what {
-            What::Block(entry) => {
+            RecordBody::Block(entry) => {
                 self.bytes += u64::from(entry.length);
                 space.live(volume, entry.record_bytes());
                 self.unreadable.remove(&record.block);
@@ -69,7 +69,7 @@ impl Index {
                     }
                 }
             }
-            What::Touch { stamp, replica_count } => {
+            RecordBody::Touch { stamp, replica_count } => {
                 let Some(entry) = self.entries.get_mut(&record.block) else {
                     return;
                 };
@@ -79,7 +79,7 @@ impl Index {
                 space.dead(entry.touched, HEAD_BYTES);
                 entry.touched = volume;
             }
-            What::Delete { about } => {
+            RecordBody::Delete { about } => {
                 if let Some(entry) = self.entries.get(&record.block).copied()
                     && entry.volume == about
                 {
@@ -93,7 +93,7 @@ impl Index {
     }
 
     /// Accounts the records of a removed or replaced entry as dead.
-    fn left(&mut self, old: &Entry, space: &mut Space) {
+    fn left(&mut self, old: &Entry, space: &mut VolumeUsage) {
         self.bytes -= u64::from(old.length);
         space.dead(old.volume, old.record_bytes());
         space.dead(old.touched, HEAD_BYTES);
@@ -102,7 +102,7 @@ impl Index {
     /// Removes a damaged block from memory and queues its delete record. Returns false if the block
     /// is no longer at `entry`.
     pub(crate) fn forget(&mut self, block: BlockId, entry: &Entry) -> bool {
-        let is_there = self.entries.get(&block).is_some_and(|it| it.lies_as(entry));
+        let is_there = self.entries.get(&block).is_some_and(|it| it.has_same_location(entry));
         if is_there {
             self.entries.remove(&block);
             self.unreadable.remove(&block);

@@ -16,9 +16,9 @@ use proto::messages::file::StorageCounters;
 use proto::status::BlockKind;
 
 use crate::index::Index;
-use crate::logic::reads::{Held, Proof, ReadError};
-use crate::space::Space;
-use crate::volume::{ALIGNMENT, Entry, Place, Record, read_content};
+use crate::logic::reads::{BlockMetadata, ReadError, Verifier};
+use crate::space::VolumeUsage;
+use crate::volume::{ALIGNMENT, BlockLocation, Entry, Record, read_content};
 
 /// The maximum number of attempts per read. A retry is needed if compaction moves the block, which
 /// happens at most once in several seconds.
@@ -36,10 +36,10 @@ pub struct Block {
     pub content: Vec<u8>,
 }
 
-impl Held {
-    fn new(block: BlockId, entry: &Entry) -> Held {
+impl BlockMetadata {
+    fn new(block: BlockId, entry: &Entry) -> BlockMetadata {
         let Entry { kind, length, stamp, replica_count, .. } = *entry;
-        Held { block, kind, length, stamp, replica_count }
+        BlockMetadata { block, kind, length, stamp, replica_count }
     }
 }
 
@@ -62,7 +62,7 @@ impl Reader {
     /// # Errors
     /// See [`ReadError`].
     pub fn read(&self, block: BlockId) -> Result<Block, ReadError> {
-        let (kind, content) = self.read_behind(block, Proof::Here, |_, _| Vec::new())?;
+        let (kind, content) = self.read_with_header(block, Verifier::Here, |_, _| Vec::new())?;
         Ok(Block { kind, content })
     }
 
@@ -72,10 +72,10 @@ impl Reader {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub fn read_behind(
+    pub fn read_with_header(
         &self,
         block: BlockId,
-        proof: Proof,
+        proof: Verifier,
         head: impl FnOnce(BlockKind, usize) -> Vec<u8>,
     ) -> Result<(BlockKind, Vec<u8>), ReadError> {
         let mut head = Some(head);
@@ -96,7 +96,7 @@ impl Reader {
                 Ok(Soundness::Damaged) => {}
                 Err(error) => {
                     tracing::error!(%block, %error, "a block cannot be read");
-                    self.shared.not_given(block, &entry);
+                    self.shared.mark_unreadable(block, &entry);
                     return Err(ReadError::Failed);
                 }
             }
@@ -111,9 +111,13 @@ impl Reader {
 
     /// Lists up to `limit` blocks in ascending order, starting after `after` if given. Does no I/O.
     #[must_use]
-    pub fn list(&self, after: Option<BlockId>, limit: usize) -> Vec<Held> {
+    pub fn list(&self, after: Option<BlockId>, limit: usize) -> Vec<BlockMetadata> {
         let index = self.shared.index.read().unwrap_or_else(PoisonError::into_inner);
-        index.behind(after).take(limit).map(|(block, entry)| Held::new(block, entry)).collect()
+        index
+            .behind(after)
+            .take(limit)
+            .map(|(block, entry)| BlockMetadata::new(block, entry))
+            .collect()
     }
 
     /// Returns the absolute path and the length of a large block's file, or `None` if the block has
@@ -121,15 +125,15 @@ impl Reader {
     #[must_use]
     pub fn own_file(&self, block: BlockId) -> Option<(PathBuf, u32)> {
         let entry = self.shared.get(block)?;
-        let Place::OwnFile { folder } = entry.place else { return None };
+        let BlockLocation::OwnFile { folder } = entry.place else { return None };
         let path = std::path::absolute(self.shared.own_path(folder, block)).ok()?;
         Some((path, entry.length))
     }
 
     /// Returns a block's metadata, or `None` if the block is not durable on this node.
     #[must_use]
-    pub fn held(&self, block: BlockId) -> Option<Held> {
-        self.shared.get(block).map(|entry| Held::new(block, &entry))
+    pub fn held(&self, block: BlockId) -> Option<BlockMetadata> {
+        self.shared.get(block).map(|entry| BlockMetadata::new(block, &entry))
     }
 
     /// Returns true if the block is durable on this node.
@@ -250,7 +254,7 @@ impl Shared {
     }
 
     /// Applies durable records of `volume` to the index.
-    pub(crate) fn apply(&self, volume: u32, records: &[Record], space: &mut Space) {
+    pub(crate) fn apply(&self, volume: u32, records: &[Record], space: &mut VolumeUsage) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         for record in records {
             index.apply(volume, record, space);
@@ -262,15 +266,15 @@ impl Shared {
         &self,
         block: BlockId,
         entry: &Entry,
-        proof: Proof,
+        proof: Verifier,
         bytes: &mut Vec<u8>,
     ) -> io::Result<Soundness> {
         let begin = bytes.len();
         let read = match entry.place {
-            Place::Inline { offset } => self
+            BlockLocation::Inline { offset } => self
                 .volume(entry.volume)
                 .and_then(|file| read_content(&*file, u64::from(offset) * ALIGNMENT, entry, bytes)),
-            Place::OwnFile { folder } => {
+            BlockLocation::OwnFile { folder } => {
                 let file = self.files.open(&self.own_path(folder, block), Open::Existing);
                 file.and_then(|file| file.append_at(bytes, entry.length as usize, 0))
             }
@@ -282,7 +286,9 @@ impl Shared {
         }
         let content = bytes.get(begin..).unwrap_or_default();
         let is_right = match (proof, entry.place) {
-            (Proof::Receiver, Place::OwnFile { .. }) => content.len() == entry.length as usize,
+            (Verifier::Receiver, BlockLocation::OwnFile { .. }) => {
+                content.len() == entry.length as usize
+            }
             _ => verify(entry.kind, block, content).is_ok(),
         };
         Ok(if is_right { Soundness::Sound } else { Soundness::Damaged })
@@ -299,7 +305,7 @@ impl Shared {
     }
 
     /// Marks a block as unreadable, so that it does not count as a replica.
-    fn not_given(&self, block: BlockId, entry: &Entry) {
+    fn mark_unreadable(&self, block: BlockId, entry: &Entry) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         if index.note_unreadable(block, entry) {
             self.damaged_count.fetch_add(1, Ordering::Relaxed);
@@ -307,7 +313,7 @@ impl Shared {
     }
 
     /// Drops a block if it is unreadable, so that a new put can replace it.
-    pub(crate) fn give_up_unreadable(&self, block: BlockId) {
+    pub(crate) fn drop_if_unreadable(&self, block: BlockId) {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
         if index.is_unreadable(block)
             && let Some(entry) = index.get(block)
@@ -321,11 +327,11 @@ impl Shared {
     /// the read.
     pub(crate) fn forget_if_damaged(&self, block: BlockId, entry: &Entry) -> bool {
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
-        if !index.get(block).is_some_and(|it| it.lies_as(entry)) {
+        if !index.get(block).is_some_and(|it| it.has_same_location(entry)) {
             return false;
         }
         // Nothing moves while the lock is held, so the index matches the disk.
-        let read = self.read_entry(block, entry, Proof::Here, &mut Vec::new());
+        let read = self.read_entry(block, entry, Verifier::Here, &mut Vec::new());
         let is_forgotten = matches!(read, Ok(Soundness::Damaged)) && index.forget(block, entry);
         drop(index);
         if is_forgotten {

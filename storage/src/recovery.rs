@@ -10,14 +10,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use node::files::{File, Open, read_all, replace, write_again};
+use node::files::{File, Open, read_all, replace, rewrite_and_sync};
 use proto::ids::BlockId;
 
 use crate::reader::{Shared, own_name};
 use crate::removed::Removed;
-use crate::space::Space;
+use crate::space::VolumeUsage;
 use crate::table::{decode_table, encode_table};
-use crate::volume::{Check, Entry, Extent, Place, Record, What, scan};
+use crate::volume::{BlockLocation, Check, Entry, Extent, Record, RecordBody, scan};
 
 /// The findings of recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,8 +75,8 @@ pub(crate) fn list_volumes(shared: &Shared) -> io::Result<Vec<u32>> {
 
 /// The state of recovery while it goes through the volumes.
 #[derive(Default)]
-pub(crate) struct Start {
-    pub(crate) space: Space,
+pub(crate) struct RecoveryState {
+    pub(crate) space: VolumeUsage,
     pub(crate) recovery: Recovery,
     pub(crate) removed: Removed,
     /// The large blocks of scanned volumes. Their files are checked once all deletes are known.
@@ -86,10 +86,10 @@ pub(crate) struct Start {
     deleted: Vec<(BlockId, u32)>,
 }
 
-impl Start {
+impl RecoveryState {
     /// Starts recovery from the list of removed volumes.
-    pub(crate) fn new(removed: Removed) -> Start {
-        Start { removed, ..Start::default() }
+    pub(crate) fn new(removed: Removed) -> RecoveryState {
+        RecoveryState { removed, ..RecoveryState::default() }
     }
 
     /// Logs and counts gaps in `volumes`, which must be sorted.
@@ -162,7 +162,7 @@ impl Start {
             file.set_len(found.end)?;
         }
         // A killed process may have left records written but unsynced.
-        write_again(&*file, found.last_write..found.end)?;
+        rewrite_and_sync(&*file, found.last_write..found.end)?;
         if found.damaged > 0 {
             tracing::error!(volume, damaged = found.damaged, "the last volume is damaged");
         }
@@ -171,8 +171,8 @@ impl Start {
         self.space.begin(volume);
         let mut index = shared.index.write().unwrap_or_else(PoisonError::into_inner);
         for record in &found.good {
-            if let What::Delete { about } = record.what
-                && let Some(Entry { volume, place: Place::OwnFile { folder }, .. }) =
+            if let RecordBody::Delete { about } = record.what
+                && let Some(Entry { volume, place: BlockLocation::OwnFile { folder }, .. }) =
                     index.get(record.block)
                 && volume == about
             {
@@ -182,8 +182,8 @@ impl Start {
         }
         drop(index);
         let is_here = |record: &&Record| match record.what {
-            What::Block(entry) => entry.place == Place::OwnFile { folder: volume },
-            What::Touch { .. } | What::Delete { .. } => false,
+            RecordBody::Block(entry) => entry.place == BlockLocation::OwnFile { folder: volume },
+            RecordBody::Touch { .. } | RecordBody::Delete { .. } => false,
         };
         Ok(Tail {
             volume,
@@ -202,7 +202,7 @@ impl Start {
             let Some(entry) = shared.get(block).filter(|entry| entry.volume == volume) else {
                 continue;
             };
-            if let Place::OwnFile { folder } = entry.place
+            if let BlockLocation::OwnFile { folder } = entry.place
                 && !shared.has_own_file(block, folder, &entry)
             {
                 tracing::error!(%block, volume, "the file of a block is missing or too short");
@@ -221,12 +221,12 @@ impl Start {
     }
 }
 
-fn is_own(what: &What) -> bool {
-    matches!(what, What::Block(Entry { place: Place::OwnFile { .. }, .. }))
+fn is_own(what: &RecordBody) -> bool {
+    matches!(what, RecordBody::Block(Entry { place: BlockLocation::OwnFile { .. }, .. }))
 }
 
 fn has_file_in(shared: &Shared, block: BlockId, folder: u32) -> bool {
-    shared.get(block).is_some_and(|entry| entry.place == Place::OwnFile { folder })
+    shared.get(block).is_some_and(|entry| entry.place == BlockLocation::OwnFile { folder })
 }
 
 fn remove_if_there(shared: &Shared, path: &Path) -> io::Result<()> {

@@ -22,7 +22,7 @@ use proto::time::{Duration, Instant};
 use crate::config::Config;
 use crate::disk::{Disk, DiskError, DiskLimits, Reader};
 use crate::disk_thread::DiskThread;
-use crate::edge::{Begun, Done, Finished, Kept, Performer, Work, disk_event};
+use crate::edge::{Done, EffectRoute, Finished, Performer, ReadBuffers, Work, disk_event};
 use crate::logic::{Effect, Event, Registration, Storage, StorageLimits};
 use crate::registers::store::{Store, StoreError, StoreLimits};
 use crate::registers::thread::RegisterThread;
@@ -131,7 +131,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         pool,
         reader,
         performer,
-        kept: Kept::default(),
+        kept: ReadBuffers::default(),
         waiting: VecDeque::new(),
     };
     service.run()
@@ -146,7 +146,7 @@ struct Service {
     pool: Pool<Done>,
     reader: Reader,
     performer: Performer,
-    kept: Kept,
+    kept: ReadBuffers,
     /// Work that did not fit into the pool's queue.
     waiting: VecDeque<Work>,
     // Dropped last, so that the folder stays locked until the threads that write to it have ended.
@@ -232,12 +232,12 @@ impl Service {
     fn perform(&mut self, effects: &mut Vec<Effect>) -> Result<(), StorageError> {
         for effect in effects.drain(..) {
             match self.kept.begin(effect) {
-                Begun::Network(effect) => self.daemon.network.perform(effect),
-                Begun::Disk(job) => self.disk.submit(job),
-                Begun::Registers(job) => self.registers.change(job),
-                Begun::Work(work) => self.waiting.push_back(work),
-                Begun::Join(cluster) => self.daemon.join(cluster)?,
-                Begun::Nothing => {}
+                EffectRoute::Network(effect) => self.daemon.network.perform(effect),
+                EffectRoute::Disk(job) => self.disk.submit(job),
+                EffectRoute::Registers(job) => self.registers.change(job),
+                EffectRoute::Work(work) => self.waiting.push_back(work),
+                EffectRoute::Join(cluster) => self.daemon.join(cluster)?,
+                EffectRoute::Nothing => {}
             }
         }
         self.pool.fill(&mut self.waiting, |work| {

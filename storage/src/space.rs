@@ -29,7 +29,7 @@ impl Volume {
 
 /// The existing volumes and their live bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Space {
+pub(crate) struct VolumeUsage {
     volumes: BTreeMap<u32, Volume>,
     /// Sealed volumes of which less than half is live.
     worth_it: BTreeSet<u32>,
@@ -42,7 +42,7 @@ pub(crate) struct Space {
     superseded: BTreeSet<(u32, BlockId)>,
 }
 
-impl Space {
+impl VolumeUsage {
     /// Adds a new volume.
     pub(crate) fn begin(&mut self, volume: u32) {
         self.volumes.insert(volume, Volume::default());
@@ -157,7 +157,7 @@ impl Space {
 
     /// Returns the volume to compact on a full disk: the sealed volume with the most dead bytes,
     /// among those that are at least 1/`part` dead.
-    pub(crate) fn fullest_of_dead(&self, part: u64) -> Option<u32> {
+    pub(crate) fn most_dead_volume(&self, part: u64) -> Option<u32> {
         if !self.superseded.is_empty() {
             return self.victim();
         }

@@ -153,11 +153,11 @@ mod tests {
     use proto::status::BlockKind;
 
     use super::*;
-    use crate::volume::What;
-    use crate::volume::{Entry, NO_TOUCH, Place};
+    use crate::volume::RecordBody;
+    use crate::volume::{BlockLocation, Entry, NO_TOUCH};
 
-    fn block(place: Place, replica_count: u8) -> What {
-        What::Block(Entry {
+    fn block(place: BlockLocation, replica_count: u8) -> RecordBody {
+        RecordBody::Block(Entry {
             kind: BlockKind::Manifest,
             replica_count,
             volume: 7,
@@ -171,11 +171,11 @@ mod tests {
     #[test]
     fn a_table_round_trips_and_rejects_any_mismatch() {
         let whats = [
-            block(Place::Inline { offset: 0 }, 3),
-            block(Place::OwnFile { folder: 7 }, 0),
-            block(Place::OwnFile { folder: 2 }, 5),
-            What::Touch { stamp: 12, replica_count: 4 },
-            What::Delete { about: 3 },
+            block(BlockLocation::Inline { offset: 0 }, 3),
+            block(BlockLocation::OwnFile { folder: 7 }, 0),
+            block(BlockLocation::OwnFile { folder: 2 }, 5),
+            RecordBody::Touch { stamp: 12, replica_count: 4 },
+            RecordBody::Delete { about: 3 },
         ];
         let records: Vec<Record> = (0..)
             .zip(whats)
@@ -212,8 +212,8 @@ mod tests {
         bytes[UNCHECKED - 4..UNCHECKED].copy_from_slice(&checksum.to_le_bytes());
         let table = decode_table(&bytes, 7, 6400).unwrap();
         assert!(!table.has_offsets);
-        let whats: Vec<What> = table.records.iter().map(|record| record.what).collect();
-        let own = block(Place::OwnFile { folder: 7 }, 0);
-        assert_eq!(whats, [block(Place::Inline { offset: 9 }, 0), own]);
+        let whats: Vec<RecordBody> = table.records.iter().map(|record| record.what).collect();
+        let own = block(BlockLocation::OwnFile { folder: 7 }, 0);
+        assert_eq!(whats, [block(BlockLocation::Inline { offset: 9 }, 0), own]);
     }
 }

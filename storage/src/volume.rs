@@ -68,7 +68,7 @@ struct Head {
 
 /// The content of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum RecordBody {
     /// Stores a block.
     Block(Entry),
     /// Raises the values of a block that an earlier record stored.
@@ -92,15 +92,15 @@ pub(crate) struct Record {
     pub(crate) block: BlockId,
     /// The offset of the record's header in the volume.
     pub(crate) offset: u64,
-    pub(crate) what: What,
+    pub(crate) what: RecordBody,
 }
 
 impl Record {
     /// Returns the record's size, including padding.
     fn bytes(&self) -> u64 {
         match &self.what {
-            What::Block(entry) => entry.record_bytes(),
-            What::Touch { .. } | What::Delete { .. } => HEAD_BYTES,
+            RecordBody::Block(entry) => entry.record_bytes(),
+            RecordBody::Touch { .. } | RecordBody::Delete { .. } => HEAD_BYTES,
         }
     }
 }
@@ -108,8 +108,8 @@ impl Record {
 /// Returns the size of the content after a block's header, including padding.
 pub(crate) fn content_bytes(entry: &Entry) -> u64 {
     match entry.place {
-        Place::Inline { .. } => u64::from(entry.length).next_multiple_of(ALIGNMENT),
-        Place::OwnFile { .. } => 0,
+        BlockLocation::Inline { .. } => u64::from(entry.length).next_multiple_of(ALIGNMENT),
+        BlockLocation::OwnFile { .. } => 0,
     }
 }
 
@@ -162,28 +162,28 @@ impl Batch {
         let (place, content) = match bytes {
             // `Disk::open` limits the volume size, so the offset fits.
             Bytes::Inline(content) => {
-                (Place::Inline { offset: (self.offset() / ALIGNMENT) as u32 }, content)
+                (BlockLocation::Inline { offset: (self.offset() / ALIGNMENT) as u32 }, content)
             }
-            Bytes::OwnFile(folder) => (Place::OwnFile { folder }, &[][..]),
+            Bytes::OwnFile(folder) => (BlockLocation::OwnFile { folder }, &[][..]),
         };
         let volume = self.volume;
         let entry = Entry { kind, replica_count, volume, place, length, stamp, touched: NO_TOUCH };
-        self.record(block, What::Block(entry));
+        self.record(block, RecordBody::Block(entry));
         self.bytes.extend_from_slice(content);
         self.bytes.resize(self.bytes.len().next_multiple_of(ALIGNMENT as usize), 0);
     }
 
     /// Adds a touch record.
     pub(crate) fn touch(&mut self, block: BlockId, stamp: u64, replica_count: u8) {
-        self.record(block, What::Touch { stamp, replica_count });
+        self.record(block, RecordBody::Touch { stamp, replica_count });
     }
 
     /// Adds a delete for the block's record in volume `about`.
     pub(crate) fn delete(&mut self, block: BlockId, about: u32) {
-        self.record(block, What::Delete { about });
+        self.record(block, RecordBody::Delete { about });
     }
 
-    fn record(&mut self, block: BlockId, what: What) {
+    fn record(&mut self, block: BlockId, what: RecordBody) {
         let offset = self.offset();
         let fields = Fields::of(self.volume, &what);
         let mut head = Head {
@@ -213,12 +213,12 @@ fn checksum_of(head: &Head) -> u32 {
 }
 
 /// A parsed header that is valid at its offset.
-struct Found {
+struct ParsedRecord {
     record: Record,
     write_offset: u64,
 }
 
-fn head_at(bytes: &[u8], volume: u32, offset: u64) -> Option<Found> {
+fn head_at(bytes: &[u8], volume: u32, offset: u64) -> Option<ParsedRecord> {
     let bytes = bytes.get(..size_of::<Head>())?;
     let head: Head = bytemuck::pod_read_unaligned(bytes);
     let Head { magic, checksum, .. } = head;
@@ -238,7 +238,10 @@ fn head_at(bytes: &[u8], volume: u32, offset: u64) -> Option<Found> {
         other_volume: head.other_volume,
     };
     let what = fields.what(volume, offset)?;
-    Some(Found { record: Record { block: BlockId::from(head.block), offset, what }, write_offset })
+    Some(ParsedRecord {
+        record: Record { block: BlockId::from(head.block), offset, what },
+        write_offset,
+    })
 }
 
 /// The fields that record headers and table items share.
@@ -254,37 +257,47 @@ pub(crate) struct Fields {
 
 impl Fields {
     /// Decodes the fields of a record at `offset` in `volume`.
-    pub(crate) fn what(&self, volume: u32, offset: u64) -> Option<What> {
+    pub(crate) fn what(&self, volume: u32, offset: u64) -> Option<RecordBody> {
         let Fields { replica_count, stamp, other_volume, .. } = *self;
         let place = match self.form {
-            form::INLINE => Place::Inline { offset: u32::try_from(offset / ALIGNMENT).ok()? },
-            form::OWN_FILE => Place::OwnFile { folder: volume },
-            form::FILE_ELSEWHERE => Place::OwnFile { folder: other_volume },
-            form::TOUCH => return Some(What::Touch { stamp, replica_count }),
-            form::DELETE => return Some(What::Delete { about: other_volume }),
+            form::INLINE => {
+                BlockLocation::Inline { offset: u32::try_from(offset / ALIGNMENT).ok()? }
+            }
+            form::OWN_FILE => BlockLocation::OwnFile { folder: volume },
+            form::FILE_ELSEWHERE => BlockLocation::OwnFile { folder: other_volume },
+            form::TOUCH => return Some(RecordBody::Touch { stamp, replica_count }),
+            form::DELETE => return Some(RecordBody::Delete { about: other_volume }),
             _ => return None,
         };
         let kind = BlockKind::from_wire(self.kind)?;
         let length = self.length;
         let touched = NO_TOUCH;
-        Some(What::Block(Entry { kind, replica_count, volume, place, length, stamp, touched }))
+        Some(RecordBody::Block(Entry {
+            kind,
+            replica_count,
+            volume,
+            place,
+            length,
+            stamp,
+            touched,
+        }))
     }
 
     /// Returns the fields of a record in `volume`.
-    pub(crate) fn of(volume: u32, what: &What) -> Fields {
+    pub(crate) fn of(volume: u32, what: &RecordBody) -> Fields {
         match *what {
-            What::Block(Entry { kind, replica_count, place, length, stamp, .. }) => {
+            RecordBody::Block(Entry { kind, replica_count, place, length, stamp, .. }) => {
                 let (form, other_volume) = match place {
-                    Place::Inline { .. } => (form::INLINE, 0),
-                    Place::OwnFile { folder } if folder == volume => (form::OWN_FILE, 0),
-                    Place::OwnFile { folder } => (form::FILE_ELSEWHERE, folder),
+                    BlockLocation::Inline { .. } => (form::INLINE, 0),
+                    BlockLocation::OwnFile { folder } if folder == volume => (form::OWN_FILE, 0),
+                    BlockLocation::OwnFile { folder } => (form::FILE_ELSEWHERE, folder),
                 };
                 Fields { form, kind: kind.to_wire(), replica_count, length, stamp, other_volume }
             }
-            What::Touch { stamp, replica_count } => {
+            RecordBody::Touch { stamp, replica_count } => {
                 Fields { form: form::TOUCH, stamp, replica_count, ..Fields::default() }
             }
-            What::Delete { about } => {
+            RecordBody::Delete { about } => {
                 Fields { form: form::DELETE, other_volume: about, ..Fields::default() }
             }
         }
@@ -371,7 +384,8 @@ pub(crate) fn scan(file: &dyn File, volume: u32, extent: Extent, check: Check) -
 }
 
 fn is_content_good(file: &dyn File, record: &Record, content: &mut Vec<u8>) -> io::Result<bool> {
-    let What::Block(entry @ Entry { place: Place::Inline { .. }, .. }) = &record.what else {
+    let RecordBody::Block(entry @ Entry { place: BlockLocation::Inline { .. }, .. }) = &record.what
+    else {
         return Ok(true);
     };
     content.clear();
@@ -421,7 +435,7 @@ fn next_head(file: &dyn File, volume: u32, from: u64, length: u64) -> io::Result
 
 /// The location of a block's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum BlockLocation {
     /// In the volume, after the record's header.
     Inline {
         /// The offset of the header, in units of [`crate::volume::ALIGNMENT`].
@@ -442,7 +456,7 @@ pub(crate) struct Entry {
     pub(crate) replica_count: u8,
     /// The volume that holds the block's record.
     pub(crate) volume: u32,
-    pub(crate) place: Place,
+    pub(crate) place: BlockLocation,
     /// The block's length in bytes.
     pub(crate) length: u32,
     /// The last garbage collection round in which the block was stored or requested.
@@ -462,7 +476,7 @@ impl Entry {
     }
 
     /// Returns true if both entries have the same location.
-    pub(crate) fn lies_as(&self, other: &Entry) -> bool {
+    pub(crate) fn has_same_location(&self, other: &Entry) -> bool {
         self.volume == other.volume && self.place == other.place
     }
 }

@@ -37,15 +37,15 @@ impl<D> Ord for Entry<D> {
 
 /// The event queue and the current virtual time.
 #[derive(Debug)]
-pub(crate) struct Agenda<D> {
+pub(crate) struct EventQueue<D> {
     now: Instant,
     next_sequence: u64,
     entries: BinaryHeap<Reverse<Entry<D>>>,
 }
 
-impl<D> Agenda<D> {
-    pub(crate) fn new() -> Agenda<D> {
-        Agenda { now: Instant(0), next_sequence: 0, entries: BinaryHeap::new() }
+impl<D> EventQueue<D> {
+    pub(crate) fn new() -> EventQueue<D> {
+        EventQueue { now: Instant(0), next_sequence: 0, entries: BinaryHeap::new() }
     }
 
     pub(crate) fn now(&self) -> Instant {

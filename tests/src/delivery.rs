@@ -1,7 +1,7 @@
 //! The entries of the simulator's event queue.
 
 use crate::faults::Fault;
-use crate::network::{Arrival, Room, Step};
+use crate::network::{Arrival, SocketWritable, Step};
 use crate::process::{Done, ProcessId};
 
 /// A scheduled event.
@@ -14,7 +14,7 @@ pub(crate) enum Delivery {
     /// A frame arrived while the process was paused.
     Arrived(Arrival),
     /// A socket became writable while the process was paused.
-    Room(Room),
+    Room(SocketWritable),
     /// A process's disk thread executes its next batch.
     Work { process: ProcessId, life: u64 },
     /// A process's disk thread has finished a batch.
@@ -24,7 +24,7 @@ pub(crate) enum Delivery {
     /// A fault begins.
     Fault(Fault),
     /// A fault ends.
-    Mend(Mend),
+    Repair(FaultEnd),
     /// The phase with faults ends.
     Heal,
     /// The world checks whether all work is done.
@@ -33,7 +33,7 @@ pub(crate) enum Delivery {
 
 /// The end of a fault.
 #[derive(Clone, Debug)]
-pub(crate) enum Mend {
+pub(crate) enum FaultEnd {
     /// A machine that is down starts its process.
     Start(ProcessId),
     /// A process resumes, if it is still in this pause.

@@ -106,9 +106,9 @@ impl Inode {
 }
 
 /// Bytes that are unsynced, or that are in a file whose name is unsynced.
-pub(crate) struct Unsure(Vec<Vec<u8>>);
+pub(crate) struct UnsyncedBytes(Vec<Vec<u8>>);
 
-impl Unsure {
+impl UnsyncedBytes {
     /// Returns true if a power loss could lose `content`, which is in some file. Zeros, and content
     /// too short to identify, count as durable.
     pub(crate) fn has(&self, content: &[u8]) -> bool {
@@ -348,7 +348,7 @@ impl SimFiles {
     }
 
     /// Returns the bytes that a power loss could lose now.
-    pub(crate) fn unsure(&self) -> Unsure {
+    pub(crate) fn unsure(&self) -> UnsyncedBytes {
         let state = self.lock();
         let writes = state.inodes.values().flat_map(|inode| &inode.unsynced);
         let written = writes.filter_map(|write| match write {
@@ -365,7 +365,7 @@ impl SimFiles {
         });
         // Most of these bytes are preallocated zeros, which need no search.
         let holds_something = |bytes: &Vec<u8>| bytes.iter().any(|&byte| byte != 0);
-        Unsure(written.chain(unnamed).filter(holds_something).collect())
+        UnsyncedBytes(written.chain(unnamed).filter(holds_something).collect())
     }
 
     /// Returns the paths of all current files.

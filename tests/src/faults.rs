@@ -8,9 +8,9 @@
 use fastrand::Rng;
 use node::logic::network::NetworkLimits;
 use proto::time::Duration;
-use storage::logic::{Bounds, StorageLimits, Upkeep};
+use storage::logic::{Bounds, MaintenanceRates, StorageLimits};
 
-use crate::network::Weather;
+use crate::network::NetworkConditions;
 use crate::plans::Tuning;
 use crate::process::ProcessId;
 use crate::random::{chance, interval, span};
@@ -38,7 +38,7 @@ enum Kind {
     /// Pipeline only: a bit flips on a storage node's disk.
     BitRot,
     /// Pipeline only: a balancer's dispatches reach the workers after its epoch has ended.
-    LateDeals,
+    LateDispatches,
     /// A process dies and is never restarted. At most one per tier.
     StaysDead,
     /// All masters are down for a while, and the other nodes keep running.
@@ -60,7 +60,7 @@ enum Kind {
 /// The fault kinds that apply only to a cluster of all tiers.
 const OF_PIPELINES: [Kind; 9] = [
     Kind::BitRot,
-    Kind::LateDeals,
+    Kind::LateDispatches,
     Kind::StaysDead,
     Kind::NoMasters,
     Kind::KillAll,
@@ -137,7 +137,7 @@ pub(crate) struct Swarm {
     /// True if connections between diskless processes can also break.
     is_anywhere: bool,
     /// The network conditions.
-    pub(crate) weather: Weather,
+    pub(crate) weather: NetworkConditions,
     /// The limits of each process's connections.
     pub(crate) limits: NetworkLimits,
     /// The consensus settings of the members.
@@ -191,7 +191,7 @@ impl Swarm {
             kinds,
             is_anywhere: false,
             mean: span(rng, Duration::from_millis(800), Duration::from_millis(5_000)),
-            weather: Weather {
+            weather: NetworkConditions {
                 latency,
                 jitter: latency.times([0, 1, 10][rng.usize(0..3)]),
                 high_water_mark: [4, 64, 1_000][rng.usize(0..3)],
@@ -205,7 +205,7 @@ impl Swarm {
                 snapshot_after: [2_000, 20_000, 200_000][rng.usize(0..3)],
                 trailing: [0, 1_000, 20_000][rng.usize(0..3)],
             },
-            storage: restless(),
+            storage: frequent_maintenance(),
             grace: GRACE,
             disk: (disk, disk.times([1, 4, 30][rng.usize(0..3)])),
             survival: [0, 300, 500, 900][rng.usize(0..4)],
@@ -244,14 +244,14 @@ impl Swarm {
             kinds: Vec::new(),
             is_anywhere: false,
             mean: Duration::from_secs(1),
-            weather: Weather {
+            weather: NetworkConditions {
                 latency: Duration(200),
                 jitter: Duration(200),
                 high_water_mark: 1_000,
             },
             limits: NetworkLimits::NODE,
             tuning: Tuning { log_file_bytes: 32 << 10, snapshot_after: 20_000, trailing: 1_000 },
-            storage: restless(),
+            storage: frequent_maintenance(),
             grace: GRACE,
             disk: (Duration(200), Duration(400)),
             survival: 500,
@@ -314,7 +314,7 @@ impl Swarm {
                 let by = span(rng, Duration::from_millis(1), Duration::from_millis(600));
                 Fault::SlowDisk { process: member, by, lasts }
             }
-            Kind::LateDeals => return late_deals(masters, balancers, workers),
+            Kind::LateDispatches => return late_dispatches(masters, balancers, workers),
             Kind::WholeGroup => return whole_group(rng, groups, masters, workers),
             Kind::StaysDead => {
                 let tiers = [masters, balancers, workers, storage.unwrap_or_default()];
@@ -363,11 +363,11 @@ impl Swarm {
 }
 
 /// Returns storage limits with replica checks and scrubs frequent enough to occur in a run.
-fn restless() -> StorageLimits {
-    let upkeep = Upkeep {
+fn frequent_maintenance() -> StorageLimits {
+    let upkeep = MaintenanceRates {
         pass_period: Duration::from_secs(10),
         scrub_period: Duration::from_secs(30),
-        ..Upkeep::default()
+        ..MaintenanceRates::default()
     };
     StorageLimits { upkeep, ..StorageLimits::default() }
 }
@@ -416,7 +416,7 @@ fn whole_group(
 ///
 /// While the dispatches are in flight, the balancers restart and get a higher epoch. The masters
 /// also restart, and the workers learn the new epoch from them.
-fn late_deals(
+fn late_dispatches(
     masters: &[ProcessId],
     balancers: &[ProcessId],
     workers: &[ProcessId],

@@ -7,7 +7,7 @@ use proto::time::{Duration, Instant};
 use crate::delivery::Delivery;
 use crate::disk::SimFiles;
 use crate::faults::Death;
-use crate::process::{Job, Process, Recipe};
+use crate::process::{Job, Process, ProcessSpec};
 
 /// A process's monotonic clock, with its own origin and rate.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,7 +51,7 @@ pub(crate) struct Machine {
     /// The machine's name in the trace.
     pub(crate) name: String,
     /// The recipe for starting the process.
-    pub(crate) recipe: Recipe,
+    pub(crate) spec: ProcessSpec,
     /// The disk, which outlives the process.
     pub(crate) files: SimFiles,
     /// The clock of the current process.
@@ -73,7 +73,7 @@ pub(crate) struct Machine {
     /// The process's disk thread.
     pub(crate) disk: DiskThread,
     /// A crash to inject during the next disk batch, with the downtime.
-    pub(crate) doom: Option<(Death, Duration)>,
+    pub(crate) pending_crash: Option<(Death, Duration)>,
     /// The current extra latency of the disk.
     pub(crate) slow_disk: Duration,
     /// True while the disk is full.
@@ -91,10 +91,10 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(recipe: Recipe) -> Machine {
+    pub(crate) fn new(spec: ProcessSpec) -> Machine {
         Machine {
-            name: recipe.name(),
-            recipe,
+            name: spec.name(),
+            spec,
             files: SimFiles::default(),
             clock: LocalClock::default(),
             origin: None,
@@ -105,7 +105,7 @@ impl Machine {
             alarm: None,
             wakes: (Instant(0), 0),
             disk: DiskThread::default(),
-            doom: None,
+            pending_crash: None,
             slow_disk: Duration::ZERO,
             is_full: false,
             lost_disks: 0,
@@ -127,7 +127,7 @@ impl Machine {
         self.pause = None;
         self.held.clear();
         self.alarm = None;
-        self.doom = None;
+        self.pending_crash = None;
         self.disk = DiskThread::default();
     }
 }

@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use fastrand::Rng;
 use proto::time::{Duration, Instant};
 
-pub(crate) use self::events::{Arrival, Room, Source, Step, Weather};
+pub(crate) use self::events::{Arrival, NetworkConditions, SocketWritable, Source, Step};
 use self::events::{SocketId, Way};
-use crate::agenda::Agenda;
+use crate::agenda::EventQueue;
 use crate::delivery::Delivery;
 use crate::process::ProcessId;
 use crate::random::{chance, span};
-use crate::report::{Happening, Report};
+use crate::report::{Counter, Report};
 
 /// The ZMTP heartbeat timeout, after which a connection is dropped.
 pub(crate) const SILENCE: Duration = Duration::from_secs(6);
@@ -39,9 +39,9 @@ const BYTES_PER_MICROSECOND: u64 = 125;
 
 /// The notifications that a step produces for processes.
 #[derive(Debug, Default)]
-pub(crate) struct Brought {
+pub(crate) struct StepOutput {
     pub(crate) arrival: Option<Arrival>,
-    pub(crate) room: Option<Room>,
+    pub(crate) room: Option<SocketWritable>,
 }
 
 /// Why a frame was not sent.
@@ -97,7 +97,7 @@ impl Socket {
 #[derive(Debug)]
 pub(crate) struct Network {
     rng: Rng,
-    weather: Weather,
+    weather: NetworkConditions,
     addresses: BTreeMap<String, ProcessId>,
     listening: BTreeSet<ProcessId>,
     sockets: BTreeMap<SocketId, Socket>,
@@ -113,7 +113,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    pub(crate) fn new(rng: Rng, weather: Weather) -> Network {
+    pub(crate) fn new(rng: Rng, weather: NetworkConditions) -> Network {
         Network {
             rng,
             weather,
@@ -139,7 +139,7 @@ impl Network {
     /// Opens a socket for a link and closes the link's previous socket.
     pub(crate) fn open(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         opener: ProcessId,
         (link, generation): (u32, u64),
         routing_id: Vec<u8>,
@@ -172,7 +172,7 @@ impl Network {
     /// still arrive.
     pub(crate) fn close(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         opener: ProcessId,
         link: u32,
         last_frames: Vec<Vec<u8>>,
@@ -218,7 +218,7 @@ impl Network {
     /// Sends a frame on a link's socket. A socket that is not connected counts as full.
     pub(crate) fn send(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         opener: ProcessId,
         (link, generation): (u32, u64),
         frame: Vec<u8>,
@@ -238,7 +238,7 @@ impl Network {
     /// Sends a frame to a peer that connected to `listener`.
     pub(crate) fn answer(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         listener: ProcessId,
         routing_id: &[u8],
         frame: Vec<u8>,
@@ -254,7 +254,7 @@ impl Network {
 
     fn put(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         id: SocketId,
         way: Way,
         frame: Vec<u8>,
@@ -300,14 +300,14 @@ impl Network {
     /// Executes a step that is due.
     pub(crate) fn step(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         report: &mut Report,
         step: Step,
-    ) -> Brought {
+    ) -> StepOutput {
         match step {
             Step::Connect(id) => {
                 let room = self.connect(agenda, report, id);
-                return Brought { room, ..Brought::default() };
+                return StepOutput { room, ..StepOutput::default() };
             }
             Step::Arrive { socket, way, flow } => {
                 return self.arrive(report, socket, way, flow).unwrap_or_default();
@@ -323,15 +323,15 @@ impl Network {
                 }
             }
         }
-        Brought::default()
+        StepOutput::default()
     }
 
     fn connect(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         report: &mut Report,
         id: SocketId,
-    ) -> Option<Room> {
+    ) -> Option<SocketWritable> {
         let socket = self.sockets.get(&id)?;
         if socket.connected || !socket.open {
             return None;
@@ -356,7 +356,7 @@ impl Network {
         socket.forth = Pipe { flow: socket.forth.flow + 1, ..Pipe::default() };
         socket.back = Pipe { flow: socket.back.flow + 1, ..Pipe::default() };
         if socket.connection > 1 {
-            report.add(Happening::Reconnects, 1);
+            report.add(Counter::Reconnects, 1);
         }
         let name = Source::Link { link: socket.link, generation: socket.generation };
         let route = (listener, socket.routing_id.clone());
@@ -366,10 +366,10 @@ impl Network {
         {
             self.lose(agenda, report, before);
         }
-        is_awaited.then_some(Room { to: opener, socket: name })
+        is_awaited.then_some(SocketWritable { to: opener, socket: name })
     }
 
-    fn connect_later(&mut self, agenda: &mut Agenda<Delivery>, id: SocketId) {
+    fn connect_later(&mut self, agenda: &mut EventQueue<Delivery>, id: SocketId) {
         let Some(socket) = self.sockets.get(&id) else { return };
         let delay = RECONNECT.0.times(1 << socket.attempts.min(10)).min(RECONNECT.1);
         let delay = delay + span(&mut self.rng, Duration::ZERO, RECONNECT.0);
@@ -382,7 +382,7 @@ impl Network {
         id: SocketId,
         way: Way,
         flow: u64,
-    ) -> Option<Brought> {
+    ) -> Option<StepOutput> {
         let socket = self.sockets.get_mut(&id)?;
         let listener = socket.listener?;
         let (from, to) = match way {
@@ -409,19 +409,19 @@ impl Network {
             Way::Forth => (listener_side, opener_side),
             Way::Back => (opener_side, listener_side),
         };
-        let room = is_awaited.then_some(Room { to: from, socket: sender_side });
+        let room = is_awaited.then_some(SocketWritable { to: from, socket: sender_side });
         // The dead side receives nothing.
         if dying.is_some_and(|dead| dead != way) {
-            report.add(Happening::FramesLost, 1);
-            return Some(Brought { room, arrival: None });
+            report.add(Counter::FramesLost, 1);
+            return Some(StepOutput { room, arrival: None });
         }
-        Some(Brought { room, arrival: Some(Arrival { to, source, frame }) })
+        Some(StepOutput { room, arrival: Some(Arrival { to, source, frame }) })
     }
 
     /// Ends a connection. Frames in flight are lost, and the opener reconnects later.
-    fn lose(&mut self, agenda: &mut Agenda<Delivery>, report: &mut Report, id: SocketId) {
+    fn lose(&mut self, agenda: &mut EventQueue<Delivery>, report: &mut Report, id: SocketId) {
         let Some(socket) = self.sockets.get_mut(&id) else { return };
-        report.add(Happening::FramesLost, socket.in_flight() as u64);
+        report.add(Counter::FramesLost, socket.in_flight() as u64);
         for way in [Way::Forth, Way::Back] {
             let pipe = socket.pipe(way);
             pipe.in_flight.clear();
@@ -441,7 +441,7 @@ impl Network {
             }
         }
         if was_connected {
-            report.add(Happening::Disconnects, 1);
+            report.add(Counter::Disconnects, 1);
             self.connect_later(agenda, id);
         }
     }
@@ -458,7 +458,7 @@ impl Network {
     /// Ends every connection between two processes, losing the frames in flight.
     pub(crate) fn cut(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         report: &mut Report,
         a: ProcessId,
         b: ProcessId,
@@ -471,7 +471,7 @@ impl Network {
     /// Ends every connection of a process that was unresponsive for too long.
     pub(crate) fn cut_off(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         report: &mut Report,
         process: ProcessId,
     ) {
@@ -484,7 +484,12 @@ impl Network {
     }
 
     /// Blocks traffic from one process to another.
-    pub(crate) fn block(&mut self, agenda: &mut Agenda<Delivery>, from: ProcessId, to: ProcessId) {
+    pub(crate) fn block(
+        &mut self,
+        agenda: &mut EventQueue<Delivery>,
+        from: ProcessId,
+        to: ProcessId,
+    ) {
         let blockage = self.next_blockage;
         self.next_blockage += 1;
         self.blocked.insert((from, to), blockage);
@@ -494,7 +499,7 @@ impl Network {
     /// Unblocks traffic. The delayed frames arrive in order.
     pub(crate) fn unblock(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         from: ProcessId,
         to: ProcessId,
     ) {
@@ -543,7 +548,7 @@ impl Network {
     /// had reached the kernel.
     pub(crate) fn die(
         &mut self,
-        agenda: &mut Agenda<Delivery>,
+        agenda: &mut EventQueue<Delivery>,
         report: &mut Report,
         process: ProcessId,
     ) {
@@ -568,7 +573,7 @@ impl Network {
             let connection = socket.connection;
             let pipe = socket.pipe(dead);
             let kept = self.rng.usize(0..=pipe.in_flight.len());
-            report.add(Happening::FramesLost, (pipe.in_flight.len() - kept) as u64);
+            report.add(Counter::FramesLost, (pipe.in_flight.len() - kept) as u64);
             pipe.in_flight.truncate(kept);
             let at = if kept == 0 { agenda.now() } else { pipe.last_arrival };
             agenda.at(at, Delivery::Network(Step::Lose { socket: id, connection }));
@@ -585,18 +590,21 @@ mod tests {
 
     struct Pair {
         network: Network,
-        agenda: Agenda<Delivery>,
+        agenda: EventQueue<Delivery>,
         report: Report,
         refused: Vec<u8>,
     }
 
     impl Pair {
         fn new(seed: u64) -> Pair {
-            let weather =
-                Weather { latency: Duration(100), jitter: Duration(2_000), high_water_mark: 100 };
+            let weather = NetworkConditions {
+                latency: Duration(100),
+                jitter: Duration(2_000),
+                high_water_mark: 100,
+            };
             let mut network = Network::new(Rng::with_seed(seed), weather);
             network.listen(B, "sim://b");
-            let (agenda, report) = (Agenda::new(), Report::default());
+            let (agenda, report) = (EventQueue::new(), Report::default());
             let mut pair = Pair { network, agenda, report, refused: Vec::new() };
             pair.open(1);
             pair
@@ -657,8 +665,8 @@ mod tests {
         pair.send(1, 9..12);
         assert_eq!(pair.refused, [9, 10, 11]);
         assert_eq!(pair.run(1_000), [9, 10, 11]);
-        assert_eq!(pair.report.count(Happening::FramesLost), 9);
-        assert_eq!(pair.report.count(Happening::Reconnects), 1);
+        assert_eq!(pair.report.count(Counter::FramesLost), 9);
+        assert_eq!(pair.report.count(Counter::Reconnects), 1);
     }
 
     #[test]

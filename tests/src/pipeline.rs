@@ -11,53 +11,53 @@ use proto::record::Records;
 use proto::status::RingAction;
 use proto::time::Duration;
 
-use crate::plans::{FileWish, JobPlan, Order};
-use crate::process::Recipe;
+use crate::plans::{FileSpec, JobPlan, PlannedRingChange};
+use crate::process::ProcessSpec;
 use crate::random::{chance, span};
 
 /// Draws the processes of a cluster.
-pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {
-    let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
+pub(crate) fn cluster(rng: &mut Rng) -> Vec<ProcessSpec> {
+    let mut specs: Vec<ProcessSpec> = (0..3).map(|place| ProcessSpec::Master { place }).collect();
     let storage_count = [0, 1, 2, 2, 3, 3, 3, 3][rng.usize(0..8)];
-    recipes.extend((0..storage_count).map(storage));
+    specs.extend((0..storage_count).map(storage));
     // Two balancers form one group, three a pair and a single, four two pairs.
     let balancer_count = [2, 2, 2, 3, 3, 4][rng.usize(0..6)];
-    recipes.extend((0..balancer_count).map(|place| Recipe::Balancer { place }));
+    specs.extend((0..balancer_count).map(|place| ProcessSpec::Balancer { place }));
     for place in 0..rng.usize(2..=4) {
-        recipes.push(worker(place, [1, 2, 4][rng.usize(0..3)]));
+        specs.push(worker(place, [1, 2, 4][rng.usize(0..3)]));
     }
     for place in 0..2 {
         let jobs = ordered([0, 1].map(|number| plan(rng, place, number, storage_count > 0)));
-        recipes.push(Recipe::JobClient { place, jobs, is_curious: false });
+        specs.push(ProcessSpec::JobClient { place, jobs, sends_extra_requests: false });
     }
     let (after, pause) = (Duration::from_secs(1), Duration::from_millis(150));
-    let fold_at = if storage_count > 0 { [0, 4, 8, 16][rng.usize(0..4)] } else { 0 };
-    recipes.push(Recipe::KeyClient { place: 0, after, pause, count: 400, fold_at });
+    let merge_at = if storage_count > 0 { [0, 4, 8, 16][rng.usize(0..4)] } else { 0 };
+    specs.push(ProcessSpec::KeyClient { place: 0, after, pause, count: 400, merge_at });
     if storage_count > 0 {
-        recipes.extend(readers(wishes(rng), storage_count));
+        specs.extend(readers(wishes(rng), storage_count));
     }
     if storage_count > 1 {
-        recipes.extend(ring_changes(rng, storage_count));
+        specs.extend(ring_changes(rng, storage_count));
     }
-    recipes
+    specs
 }
 
 /// Draws a storage node that joins late and a client that changes the ring. Both are optional.
-fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
-    let mut recipes = Vec::new();
+fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<ProcessSpec> {
+    let mut specs = Vec::new();
     let at = |rng: &mut Rng| span(rng, Duration::from_secs(5), Duration::from_secs(55));
     if chance(rng, 500) {
-        recipes.push(Recipe::Storage { place: storage_count, after: at(rng) });
+        specs.push(ProcessSpec::Storage { place: storage_count, after: at(rng) });
     }
     let is_forced = chance(rng, 300);
-    let order = |after, action, place| Order { after, action, place, is_forced };
+    let order = |after, action, place| PlannedRingChange { after, action, place, is_forced };
     let mut orders = Vec::new();
     // Neither of only two nodes leaves, because blocks would have a single replica for a while.
     if storage_count > 2 && chance(rng, 600) {
         let place = Some(rng.usize(0..storage_count));
         let (after, back) = (at(rng), at(rng));
         let leave = if chance(rng, 700) { RingAction::Drain } else { RingAction::Remove };
-        let leave = Order { is_forced: true, ..order(after, leave, place) };
+        let leave = PlannedRingChange { is_forced: true, ..order(after, leave, place) };
         orders.extend([leave, order(after.max(back), RingAction::Add, place)]);
     }
     for action in [RingAction::Rebalance, RingAction::Scrub] {
@@ -66,38 +66,38 @@ fn ring_changes(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
         }
     }
     if !orders.is_empty() {
-        recipes.push(Recipe::RingClient { place: 0, orders });
+        specs.push(ProcessSpec::RingClient { place: 0, orders });
     }
-    recipes
+    specs
 }
 
 /// Returns a storage node that starts at once.
-fn storage(place: usize) -> Recipe {
-    Recipe::Storage { place, after: Duration::ZERO }
+fn storage(place: usize) -> ProcessSpec {
+    ProcessSpec::Storage { place, after: Duration::ZERO }
 }
 
 /// Returns a small cluster of storage nodes with a client that stores two files.
-pub(crate) fn storing(rng: &mut Rng, storage_count: usize) -> Vec<Recipe> {
-    let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
-    recipes.extend((0..storage_count).map(storage));
-    recipes.extend(readers(two_files(rng), storage_count));
-    recipes
+pub(crate) fn storing(rng: &mut Rng, storage_count: usize) -> Vec<ProcessSpec> {
+    let mut specs: Vec<ProcessSpec> = (0..3).map(|place| ProcessSpec::Master { place }).collect();
+    specs.extend((0..storage_count).map(storage));
+    specs.extend(readers(two_files(rng), storage_count));
+    specs
 }
 
 /// Returns a healthy worker.
-pub(crate) fn worker(place: usize, slot_count: u32) -> Recipe {
-    Recipe::Worker { place, slot_count, is_ill: false }
+pub(crate) fn worker(place: usize, slot_count: u32) -> ProcessSpec {
+    ProcessSpec::Worker { place, slot_count, is_faulty: false }
 }
 
 /// Returns a client that stores and reads the files, and a second client that only reads them.
-fn readers(files: Vec<FileWish>, node_count: usize) -> [Recipe; 2] {
-    let foreign = Recipe::ForeignClient { place: 0, files: files.clone(), node_count };
-    [Recipe::FileClient { place: 0, files }, foreign]
+fn readers(files: Vec<FileSpec>, node_count: usize) -> [ProcessSpec; 2] {
+    let foreign = ProcessSpec::ForeignClient { place: 0, files: files.clone(), node_count };
+    [ProcessSpec::FileClient { place: 0, files }, foreign]
 }
 
 /// Draws two files, one stored early and one later.
-fn two_files(rng: &mut Rng) -> Vec<FileWish> {
-    let wish = |(seconds, length)| FileWish {
+fn two_files(rng: &mut Rng) -> Vec<FileSpec> {
+    let wish = |(seconds, length)| FileSpec {
         after: Duration::from_secs(seconds),
         seed: rng.u64(..),
         length,
@@ -107,7 +107,7 @@ fn two_files(rng: &mut Rng) -> Vec<FileWish> {
 
 /// Draws files of every size class: empty, one block in a volume, one block in its own file, and in
 /// some runs several blocks.
-fn wishes(rng: &mut Rng) -> Vec<FileWish> {
+fn wishes(rng: &mut Rng) -> Vec<FileSpec> {
     let mut lengths: Vec<usize> = (0..8)
         .map(|_| {
             let most = [1, 500, 20_000, 200_000][rng.usize(0..4)];
@@ -119,16 +119,16 @@ fn wishes(rng: &mut Rng) -> Vec<FileWish> {
         lengths.push(BLOCK_BYTES + rng.usize(1..200_000));
     }
     let (low, high) = (Duration::from_secs(1), Duration::from_secs(55));
-    let wish = |length| FileWish { after: span(rng, low, high), seed: rng.u64(..), length };
+    let wish = |length| FileSpec { after: span(rng, low, high), seed: rng.u64(..), length };
     lengths.into_iter().map(wish).collect()
 }
 
 /// Returns a small cluster that uses every part of the pipeline, with jobs of `task_count` tasks.
-pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<Recipe> {
-    let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
-    recipes.extend((0..2).map(storage));
-    recipes.extend((0..2).map(|place| Recipe::Balancer { place }));
-    recipes.extend((0..3).map(|place| worker(place, 2)));
+pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<ProcessSpec> {
+    let mut specs: Vec<ProcessSpec> = (0..3).map(|place| ProcessSpec::Master { place }).collect();
+    specs.extend((0..2).map(storage));
+    specs.extend((0..2).map(|place| ProcessSpec::Balancer { place }));
+    specs.extend((0..3).map(|place| worker(place, 2)));
     let noop = Noop {
         seed: rng.u64(..),
         shortest: Duration::from_millis(10),
@@ -149,10 +149,10 @@ pub(crate) fn small(rng: &mut Rng, task_count: u64) -> Vec<Recipe> {
     let (id, after) = (JobId(7 << 64 | 2), Duration::from_secs(40));
     let short = JobPlan { retries: 1, ..JobPlan::new(id, after, short, 4 * task_count) };
     for (place, jobs) in [vec![job(0)], vec![job(1), short]].into_iter().enumerate() {
-        recipes.push(Recipe::JobClient { place, jobs, is_curious: place == 0 });
+        specs.push(ProcessSpec::JobClient { place, jobs, sends_extra_requests: place == 0 });
     }
-    recipes.extend(readers(two_files(rng), 2));
-    recipes
+    specs.extend(readers(two_files(rng), 2));
+    specs
 }
 
 /// Draws a job. Its tasks write outputs only if `may_write` is true, which needs storage nodes.

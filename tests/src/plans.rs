@@ -8,7 +8,7 @@ use proto::ids::{FileId, JobId};
 use proto::status::RingAction;
 use proto::time::Duration;
 
-use crate::planted::Planted;
+use crate::planted::InjectedBug;
 use crate::process::id::node_id;
 
 /// A job that a client will submit.
@@ -78,10 +78,12 @@ impl JobPlan {
     }
 
     /// Returns the plan as altered by an injected bug.
-    pub(crate) fn mistaken(&self, planted: Option<Planted>) -> JobPlan {
+    pub(crate) fn mistaken(&self, planted: Option<InjectedBug>) -> JobPlan {
         JobPlan {
-            awaits: self.awaits.filter(|_| planted != Some(Planted::LostDependency)),
-            at_most: self.at_most.map(|it| it + u64::from(planted == Some(Planted::LooseLimit))),
+            awaits: self.awaits.filter(|_| planted != Some(InjectedBug::LostDependency)),
+            at_most: self
+                .at_most
+                .map(|it| it + u64::from(planted == Some(InjectedBug::LooseLimit))),
             ..self.clone()
         }
     }
@@ -89,7 +91,7 @@ impl JobPlan {
 
 /// A file that a client will store.
 #[derive(Clone, Debug)]
-pub(crate) struct FileWish {
+pub(crate) struct FileSpec {
     /// The delay between the client's start and the upload.
     pub(crate) after: Duration,
     /// The seed of the content.
@@ -98,7 +100,7 @@ pub(crate) struct FileWish {
     pub(crate) length: usize,
 }
 
-impl FileWish {
+impl FileSpec {
     pub(crate) fn content(&self) -> Vec<u8> {
         let mut content = vec![0; self.length];
         Rng::with_seed(self.seed).fill(&mut content);
@@ -114,7 +116,7 @@ impl FileWish {
 
 /// A ring change to request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Order {
+pub(crate) struct PlannedRingChange {
     /// The delay after the client's start.
     pub(crate) after: Duration,
     /// The kind of change.
@@ -125,7 +127,7 @@ pub(crate) struct Order {
     pub(crate) is_forced: bool,
 }
 
-impl Order {
+impl PlannedRingChange {
     /// Converts the change to the client library's type.
     pub(crate) fn wish(&self) -> RingOrder {
         let node = self.place.map(|place| node_id(b's', place, 0));

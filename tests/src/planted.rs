@@ -9,19 +9,19 @@ macro_rules! mistakes {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal $world:ident $broken:literal,)+) => {
         /// An injected bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Planted {
+        pub enum InjectedBug {
             $($(#[doc = $doc])+ $name,)+
         }
 
-        impl Planted {
+        impl InjectedBug {
             /// All injected bugs.
-            pub const ALL: &'static [Planted] = &[$(Planted::$name,)+];
+            pub const ALL: &'static [InjectedBug] = &[$(InjectedBug::$name,)+];
 
             /// Returns the bug's name on the command line.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
-                    $(Planted::$name => $text,)+
+                    $(InjectedBug::$name => $text,)+
                 }
             }
 
@@ -29,7 +29,7 @@ macro_rules! mistakes {
             #[must_use]
             pub const fn world(self) -> World {
                 match self {
-                    $(Planted::$name => World::$world,)+
+                    $(InjectedBug::$name => World::$world,)+
                 }
             }
 
@@ -38,7 +38,7 @@ macro_rules! mistakes {
             #[must_use]
             pub const fn broken(self) -> &'static str {
                 match self {
-                    $(Planted::$name => $broken,)+
+                    $(InjectedBug::$name => $broken,)+
                 }
             }
         }
@@ -88,10 +88,10 @@ mistakes! {
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
 }
 
-impl Planted {
+impl InjectedBug {
     /// Returns the bug with this name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Planted> {
-        Planted::ALL.iter().copied().find(|mistake| mistake.name() == name)
+    pub fn named(name: &str) -> Option<InjectedBug> {
+        InjectedBug::ALL.iter().copied().find(|mistake| mistake.name() == name)
     }
 }

@@ -35,15 +35,15 @@ use proto::time::Instant;
 use self::balancer::BalancerProcess;
 use self::client::ClientProcess;
 use self::edge::Edge;
-pub(crate) use self::events::{Done, Event, Job, Note, Queue, Request};
+pub(crate) use self::events::{Done, Event, Job, Observation, Queue, Request};
 use self::files::FileClient;
-use self::foreign::ForeignClient;
+use self::foreign::ThirdPartyClient;
 pub(crate) use self::id::{ProcessId, name_of, node_id, place_of};
 use self::jobs::JobClient;
 use self::keys::KeyClient;
 use self::master::MasterProcess;
 use self::member::MemberProcess;
-pub(crate) use self::recipe::{Recipe, Start};
+pub(crate) use self::recipe::{ProcessSpec, Start};
 use self::rings::RingClient;
 use self::storage::StorageProcess;
 pub(crate) use self::tier::Tier;
@@ -64,47 +64,47 @@ impl Process {
     /// Starts a process from its disk. The error is the message with which a real process would
     /// exit.
     pub(crate) fn start(
-        recipe: &Recipe,
+        spec: &ProcessSpec,
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> Result<Process, String> {
-        Ok(match recipe {
-            Recipe::Member { place } => {
+        Ok(match spec {
+            ProcessSpec::Member { place } => {
                 Process::Member(Box::new(MemberProcess::start(*place, start, requests)?))
             }
-            Recipe::Client { place, plan } => {
+            ProcessSpec::Client { place, plan } => {
                 Process::Client(Box::new(ClientProcess::start(*place, plan, start, requests)))
             }
-            Recipe::Master { place } => {
+            ProcessSpec::Master { place } => {
                 Process::Tier(Box::new(MasterProcess::start(*place, start, requests)?))
             }
-            Recipe::Balancer { place } => {
+            ProcessSpec::Balancer { place } => {
                 Process::Tier(Box::new(BalancerProcess::start(*place, start, requests)))
             }
-            Recipe::Worker { place, slot_count, is_ill } => {
-                let about = (*place, *slot_count, *is_ill);
+            ProcessSpec::Worker { place, slot_count, is_faulty } => {
+                let about = (*place, *slot_count, *is_faulty);
                 Process::Tier(Box::new(WorkerProcess::start(about, start, requests)))
             }
-            Recipe::Storage { place, .. } => {
+            ProcessSpec::Storage { place, .. } => {
                 Process::Tier(Box::new(StorageProcess::start(*place, start, requests)?))
             }
-            Recipe::JobClient { place, jobs, is_curious } => {
-                let client = JobClient::start(*place, jobs, *is_curious, start, requests);
+            ProcessSpec::JobClient { place, jobs, sends_extra_requests } => {
+                let client = JobClient::start(*place, jobs, *sends_extra_requests, start, requests);
                 Process::Tier(Box::new(client))
             }
-            Recipe::RingClient { place, orders } => {
+            ProcessSpec::RingClient { place, orders } => {
                 Process::Tier(Box::new(RingClient::start(*place, orders, start, requests)))
             }
-            Recipe::FileClient { place, files } => {
+            ProcessSpec::FileClient { place, files } => {
                 Process::Tier(Box::new(FileClient::start(*place, files, start, requests)))
             }
-            Recipe::KeyClient { place, after, pause, count, fold_at } => {
-                let about = (*place, *after, *pause, *count, *fold_at);
+            ProcessSpec::KeyClient { place, after, pause, count, merge_at } => {
+                let about = (*place, *after, *pause, *count, *merge_at);
                 Process::Tier(Box::new(KeyClient::start(about, start, requests)))
             }
-            Recipe::ForeignClient { place, files, node_count } => {
-                Process::Tier(Box::new(ForeignClient::start((*place, *node_count), files, start)))
-            }
+            ProcessSpec::ForeignClient { place, files, node_count } => Process::Tier(Box::new(
+                ThirdPartyClient::start((*place, *node_count), files, start),
+            )),
         })
     }
 

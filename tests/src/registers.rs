@@ -20,8 +20,8 @@ use fastrand::Rng;
 use proto::ids::NodeId;
 use proto::time::{Duration, Instant};
 
-use self::caller::{ClientProcess, Outcome, Wish};
-pub use self::model::Mistake;
+use self::caller::{ClientProcess, Outcome, PendingOperation};
+pub use self::model::RegisterBug;
 use self::model::{NODES, ring};
 use self::replica::{Replica, Written};
 use crate::linear::{Action, Operation};
@@ -46,10 +46,10 @@ pub struct Run {
 
 /// A scheduled event.
 #[derive(Debug)]
-enum Happens {
+enum ScheduledEvent {
     Request { client: usize, life: u64, to: NodeId, key: AskKey, record: Vec<u8> },
     Answer { client: usize, life: u64, from: NodeId, key: AskKey, record: Vec<u8> },
-    Synced { node: NodeId, life: u64, written: Written, answer: Box<Happens> },
+    Synced { node: NodeId, life: u64, written: Written, answer: Box<ScheduledEvent> },
     Tick { client: usize },
     Wish { client: usize, life: u64 },
     Trouble,
@@ -60,9 +60,9 @@ enum Happens {
 struct World {
     now: Instant,
     rng: Rng,
-    mistake: Option<Mistake>,
+    mistake: Option<RegisterBug>,
     ring: RingAnswer,
-    agenda: BTreeMap<(Instant, u64), Happens>,
+    agenda: BTreeMap<(Instant, u64), ScheduledEvent>,
     sequence: u64,
     replicas: BTreeMap<NodeId, Replica>,
     clients: Vec<ClientProcess>,
@@ -75,12 +75,12 @@ struct World {
 
 /// Runs one seed for `span` of virtual time.
 #[must_use]
-pub fn run(seed: u64, mistake: Option<Mistake>, span: Duration) -> Run {
+pub fn run(seed: u64, mistake: Option<RegisterBug>, span: Duration) -> Run {
     let mut world = World::new(seed, mistake);
     for client in 0..CLIENTS {
-        world.later(Duration::from_millis(1), Happens::Wish { client, life: 0 });
+        world.later(Duration::from_millis(1), ScheduledEvent::Wish { client, life: 0 });
     }
-    world.later(Duration::from_millis(5), Happens::Trouble);
+    world.later(Duration::from_millis(5), ScheduledEvent::Trouble);
     while let Some(((at, _), happens)) = world.agenda.pop_first() {
         world.now = at;
         if at > Instant(0) + span {
@@ -95,7 +95,7 @@ pub fn run(seed: u64, mistake: Option<Mistake>, span: Duration) -> Run {
 }
 
 impl World {
-    fn new(seed: u64, mistake: Option<Mistake>) -> World {
+    fn new(seed: u64, mistake: Option<RegisterBug>) -> World {
         let ring = ring();
         let nodes = ring.ring.members().iter().map(|it| (it.node, Replica::default()));
         let client = |at| ClientProcess::new(at as u128 + 1, &ring);
@@ -115,7 +115,7 @@ impl World {
         }
     }
 
-    fn later(&mut self, span: Duration, happens: Happens) {
+    fn later(&mut self, span: Duration, happens: ScheduledEvent) {
         self.sequence += 1;
         self.agenda.insert((self.now + span, self.sequence), happens);
     }
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Sends a record, which may be lost.
-    fn send(&mut self, (client, node): (usize, NodeId), happens: Happens) {
+    fn send(&mut self, (client, node): (usize, NodeId), happens: ScheduledEvent) {
         if self.cut.contains(&(client, node)) || chance(&mut self.rng, 10) {
             self.run.lost += 1;
             return;
@@ -135,39 +135,41 @@ impl World {
         self.later(delay, happens);
     }
 
-    fn happens(&mut self, happens: Happens) {
+    fn happens(&mut self, happens: ScheduledEvent) {
         match happens {
-            Happens::Request { client, life, to, key, record } => {
+            ScheduledEvent::Request { client, life, to, key, record } => {
                 self.requested(client, life, to, key, &record);
             }
-            Happens::Synced { node, life, written, answer } => {
+            ScheduledEvent::Synced { node, life, written, answer } => {
                 let replica = self.replicas.get_mut(&node).expect("a replica");
                 if replica.life == life && replica.is_up {
                     replica.synced(written);
-                    if let Happens::Answer { client, .. } = *answer {
+                    if let ScheduledEvent::Answer { client, .. } = *answer {
                         self.send((client, node), *answer);
                     }
                 }
             }
-            Happens::Answer { client, life, from, key, record } => {
+            ScheduledEvent::Answer { client, life, from, key, record } => {
                 let process = &mut self.clients[client];
                 if process.life == life {
                     process.answered(self.now, self.mistake, from, key, &record);
                     self.settle(client);
                 }
             }
-            Happens::Tick { client } => {
+            ScheduledEvent::Tick { client } => {
                 self.wakes[client] = self.wakes[client].filter(|due| *due > self.now);
                 self.clients[client].tick(self.now);
                 self.settle(client);
             }
-            Happens::Wish { client, life } if self.clients[client].life == life => {
+            ScheduledEvent::Wish { client, life } if self.clients[client].life == life => {
                 self.begin(client);
             }
-            Happens::Wish { .. } => {}
-            Happens::Trouble => self.trouble(),
-            Happens::Starts { node } => self.replicas.get_mut(&node).expect("a replica").start(),
-            Happens::Heals { client, node } => {
+            ScheduledEvent::Wish { .. } => {}
+            ScheduledEvent::Trouble => self.trouble(),
+            ScheduledEvent::Starts { node } => {
+                self.replicas.get_mut(&node).expect("a replica").start()
+            }
+            ScheduledEvent::Heals { client, node } => {
                 self.cut.remove(&(client, node));
             }
         }
@@ -181,13 +183,16 @@ impl World {
         }
         let (answer, written) = replica.handle(record);
         let its_life = replica.life;
-        let answer = Happens::Answer { client, life, from: to, key, record: answer };
+        let answer = ScheduledEvent::Answer { client, life, from: to, key, record: answer };
         match written {
             None => self.send((client, to), answer),
             Some(written) => {
                 let sync = self.micros(100..3_000);
                 let answer = Box::new(answer);
-                self.later(sync, Happens::Synced { node: to, life: its_life, written, answer });
+                self.later(
+                    sync,
+                    ScheduledEvent::Synced { node: to, life: its_life, written, answer },
+                );
             }
         }
     }
@@ -200,7 +205,8 @@ impl World {
         } else {
             Action::Read(None)
         };
-        self.clients[client].begin(self.now, Wish { register, action, begin: self.now });
+        self.clients[client]
+            .begin(self.now, PendingOperation { register, action, begin: self.now });
         self.settle(client);
     }
 
@@ -209,23 +215,23 @@ impl World {
         while let Some(ask) = self.clients[client].next_ask(self.now, self.mistake) {
             let life = self.clients[client].life;
             let (to, key, record) = (ask.to, ask.key, ask.record);
-            self.send((client, to), Happens::Request { client, life, to, key, record });
+            self.send((client, to), ScheduledEvent::Request { client, life, to, key, record });
         }
         if let Some((wish, ended)) = self.clients[client].take_ended() {
             self.note(client, wish, ended);
             let pause = self.micros(0..3_000);
             let life = self.clients[client].life;
-            self.later(pause, Happens::Wish { client, life });
+            self.later(pause, ScheduledEvent::Wish { client, life });
         }
         if let Some(due) = self.clients[client].next_deadline()
             && self.wakes[client].is_none_or(|wake| due < wake)
         {
             self.wakes[client] = Some(due);
-            self.later(due.since(self.now), Happens::Tick { client });
+            self.later(due.since(self.now), ScheduledEvent::Tick { client });
         }
     }
 
-    fn note(&mut self, client: usize, wish: Wish, ended: Outcome) {
+    fn note(&mut self, client: usize, wish: PendingOperation, ended: Outcome) {
         let (register, begin) = (wish.register, wish.begin.0);
         let (action, end) = match (wish.action, ended) {
             (Action::Write(value), Outcome::Done(_)) => (Action::Write(value), Some(self.now.0)),
@@ -239,7 +245,7 @@ impl World {
 
     /// Records a client's unfinished write when the client dies or the run ends.
     fn left_open(&mut self, client: usize) {
-        if let Some(Wish { register, action: action @ Action::Write(_), begin }) =
+        if let Some(PendingOperation { register, action: action @ Action::Write(_), begin }) =
             self.clients[client].wish
         {
             let begin = begin.0;
@@ -257,7 +263,7 @@ impl World {
                     replica.crash();
                     self.run.crashes += 1;
                     let down = self.micros(1_000..100_000);
-                    self.later(down, Happens::Starts { node });
+                    self.later(down, ScheduledEvent::Starts { node });
                 }
             }
             2 => {
@@ -267,19 +273,19 @@ impl World {
                 let life = self.clients[client].life + 1;
                 self.clients[client] = ClientProcess::new(writer, &self.ring);
                 self.clients[client].life = life;
-                self.later(Duration::from_millis(1), Happens::Wish { client, life });
+                self.later(Duration::from_millis(1), ScheduledEvent::Wish { client, life });
             }
             3..=6 => {
                 // Cut the client off from two replicas, as a partition would.
                 for node in self.rng.choose_multiple(self.ring.addresses.clone().into_keys(), 2) {
                     self.cut.insert((client, node));
                     let span = self.micros(5_000..200_000);
-                    self.later(span, Happens::Heals { client, node });
+                    self.later(span, ScheduledEvent::Heals { client, node });
                 }
             }
             _ => {}
         }
         let pause = self.micros(1_000..30_000);
-        self.later(pause, Happens::Trouble);
+        self.later(pause, ScheduledEvent::Trouble);
     }
 }

@@ -10,19 +10,19 @@ macro_rules! happenings {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal,)+) => {
         /// A kind of event that is counted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Happening {
+        pub enum Counter {
             $($(#[doc = $doc])+ $name,)+
         }
 
-        impl Happening {
+        impl Counter {
             /// All kinds, in the order in which they are printed.
-            pub const ALL: &'static [Happening] = &[$(Happening::$name,)+];
+            pub const ALL: &'static [Counter] = &[$(Counter::$name,)+];
 
             /// Returns the name used in reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
-                    $(Happening::$name => $text,)+
+                    $(Counter::$name => $text,)+
                 }
             }
         }
@@ -131,7 +131,7 @@ happenings! {
     /// Workers that moved to another group.
     WorkersMoved = "workers moved",
     /// Dispatched tasks that another group had dispatched before.
-    DealtByHeirs = "tasks dealt by heirs",
+    DispatchedAfterMove = "tasks dealt by heirs",
     /// Tasks that a restarted worker reported as running when it died.
     CrashedTasks = "tasks crashed",
     /// Tasks that two attempts finished, with the later completion discarded by the masters.
@@ -161,7 +161,7 @@ happenings! {
     /// Requests refused because their ring version was too old.
     StaleRings = "stale ring refusals",
     /// Damaged blocks that were repaired from another node.
-    BlocksMended = "blocks mended",
+    BlocksRepaired = "blocks mended",
     /// Disks that were full for a while.
     FullDisks = "full disks",
     /// Members and storage nodes whose disk was lost.
@@ -177,13 +177,13 @@ happenings! {
 /// The counters of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    counts: BTreeMap<Happening, u64>,
+    counts: BTreeMap<Counter, u64>,
     /// The peak length of each kind of queue, and its bound.
     fills: BTreeMap<&'static str, (usize, usize)>,
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, happening: Happening, count: u64) {
+    pub(crate) fn add(&mut self, happening: Counter, count: u64) {
         if count > 0 {
             *self.counts.entry(happening).or_default() += count;
         }
@@ -199,14 +199,14 @@ impl Report {
 
     /// Returns how often the event occurred.
     #[must_use]
-    pub fn count(&self, happening: Happening) -> u64 {
+    pub fn count(&self, happening: Counter) -> u64 {
         self.counts.get(&happening).copied().unwrap_or(0)
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for happening in Happening::ALL {
+        for happening in Counter::ALL {
             writeln!(f, "{:>24} {:>9}", happening.name(), self.count(*happening))?;
         }
         Ok(())
@@ -233,18 +233,18 @@ impl Summary {
 
     /// Returns how often the event occurred in all runs together.
     #[must_use]
-    pub fn total(&self, happening: Happening) -> u64 {
+    pub fn total(&self, happening: Counter) -> u64 {
         self.reports.iter().map(|report| report.count(happening)).sum()
     }
 
     /// Returns the names of the events that occurred in no run.
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
-        let all = Happening::ALL.iter();
+        let all = Counter::ALL.iter();
         all.filter(|happening| self.total(**happening) == 0).map(|h| h.name()).collect()
     }
 
-    fn median(&self, happening: Happening) -> u64 {
+    fn median(&self, happening: Counter) -> u64 {
         let mut counts: Vec<u64> = self.reports.iter().map(|r| r.count(happening)).collect();
         counts.sort_unstable();
         counts.get(counts.len() / 2).copied().unwrap_or(0)
@@ -254,13 +254,13 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:>24} {:>9} {:>9} {:>9}", "in each run", "median", "most", "total")?;
-        for &happening in Happening::ALL {
+        for &happening in Counter::ALL {
             let most = self.reports.iter().map(|report| report.count(happening)).max();
             let (median, total) = (self.median(happening), self.total(happening));
             let most = most.unwrap_or(0);
             writeln!(f, "{:>24} {median:>9} {most:>9} {total:>9}", happening.name())?;
         }
-        if self.total(Happening::States) > 0 {
+        if self.total(Counter::States) > 0 {
             writeln!(
                 f,
                 "the state of each master is compared every 200 ms of virtual time and at each new \

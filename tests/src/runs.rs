@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use crate::kind::World;
-use crate::planted::Planted;
+use crate::planted::InjectedBug;
 use crate::report::{Outcome, Report, Summary};
 use crate::trace::Print;
 use crate::world::World as Simulated;
@@ -42,7 +42,7 @@ pub struct Failure {
     /// The kind of cluster.
     pub world: World,
     /// The injected bug, if any.
-    pub planted: Option<Planted>,
+    pub planted: Option<InjectedBug>,
     /// The seed.
     pub seed: u64,
     /// A description of the failure.
@@ -63,7 +63,7 @@ impl std::fmt::Display for Failure {
 
 /// Runs one seed with an injected bug that the checkers must detect.
 #[must_use]
-pub fn run_with(mistake: Planted, seed: u64, print: Print) -> Outcome {
+pub fn run_with(mistake: InjectedBug, seed: u64, print: Print) -> Outcome {
     let mut world = match mistake.world() {
         World::Bank => Simulated::of_seed(seed, print),
         World::Pipeline => Simulated::pipeline_of_seed(seed, print),

@@ -44,8 +44,8 @@ pub fn calm(seed: u64) -> Outcome {
 /// too. The run also fails if no such record arrives.
 #[must_use]
 pub fn one_record_is_lost(seed: u64, message_type: u8, nth: u64) -> Outcome {
-    let recipes = pipeline::small(&mut stream(seed, Stream::Workload), 300);
-    let mut world = World::of(seed, Swarm::calm(), Print::Nothing, recipes);
+    let specs = pipeline::small(&mut stream(seed, Stream::Workload), 300);
+    let mut world = World::of(seed, Swarm::calm(), Print::Nothing, specs);
     world.lose(Loss::of(message_type, nth));
     let crashes = [("w1", 9, 1), ("b1", 12, 1), ("w2", 14, 6)];
     for (name, at, down) in crashes {
@@ -61,8 +61,8 @@ fn stored(
     storage_count: usize,
     faults: impl Fn(&[ProcessId]) -> Vec<(u64, Fault)>,
 ) -> Outcome {
-    let recipes = pipeline::storing(&mut stream(seed, Stream::Workload), storage_count);
-    let mut world = World::of(seed, Swarm::calm(), Print::Nothing, recipes);
+    let specs = pipeline::storing(&mut stream(seed, Stream::Workload), storage_count);
+    let mut world = World::of(seed, Swarm::calm(), Print::Nothing, specs);
     for (at, fault) in faults(&world.storage()) {
         world.enter(second(at), fault);
     }

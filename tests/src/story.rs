@@ -19,7 +19,7 @@ use crate::process::{Process, ProcessId};
 
 /// An event that a scenario sees.
 #[derive(Clone, Debug)]
-pub(crate) enum What<'a> {
+pub(crate) enum ScenarioEvent<'a> {
     /// A record arrives from the named machine.
     Arrives(&'a str, &'a Record<'a>),
     /// A worker starts tasks of a job with this attempt number.
@@ -33,7 +33,7 @@ pub(crate) struct Scene<'a> {
     /// The name of the machine on which the event occurs.
     pub(crate) at: &'a str,
     /// The event.
-    pub(crate) what: What<'a>,
+    pub(crate) what: ScenarioEvent<'a>,
     pub(super) machines: &'a [Machine],
 }
 
@@ -67,14 +67,14 @@ impl Scene<'_> {
 
 /// A scenario's reaction to an event.
 #[derive(Default)]
-pub(crate) struct Turn {
+pub(crate) struct Reaction {
     /// True if the arriving record is dropped.
     pub(crate) is_lost: bool,
     pub(super) faults: Vec<(Duration, Fault)>,
     pub(super) facts: Vec<&'static str>,
 }
 
-impl Turn {
+impl Reaction {
     /// Records a fact.
     pub(crate) fn fact(&mut self, fact: &'static str) {
         self.facts.push(fact);
@@ -120,7 +120,7 @@ impl Turn {
 }
 
 /// A scenario's event handler.
-pub(crate) type Plot = Box<dyn FnMut(&Scene<'_>, &mut Turn)>;
+pub(crate) type ScenarioHandler = Box<dyn FnMut(&Scene<'_>, &mut Reaction)>;
 
 /// The observations of a scenario.
 #[derive(Clone, Debug, Default)]

@@ -5,15 +5,15 @@ use proto::time::Duration;
 
 use crate::bank::{ACCOUNTS, Transfer, WINDOW};
 use crate::plans::Plan;
-use crate::process::Recipe;
+use crate::process::ProcessSpec;
 
 /// Draws the processes of a cluster.
-pub(crate) fn cluster(rng: &mut Rng) -> Vec<Recipe> {
-    let members = (0..3).map(|place| Recipe::Member { place });
+pub(crate) fn cluster(rng: &mut Rng) -> Vec<ProcessSpec> {
+    let members = (0..3).map(|place| ProcessSpec::Member { place });
     let clients = rng.usize(2..=5);
     let plans: Vec<Plan> = (0..clients).map(|_| plan(rng)).collect();
     let clients = plans.into_iter().enumerate();
-    members.chain(clients.map(|(place, plan)| Recipe::Client { place, plan })).collect()
+    members.chain(clients.map(|(place, plan)| ProcessSpec::Client { place, plan })).collect()
 }
 
 fn plan(rng: &mut Rng) -> Plan {

@@ -21,9 +21,9 @@ use proto::ids::{Epoch, LogIndex, NodeId, RingVersion};
 use proto::record::Records;
 use proto::time::{Duration, Instant};
 
-use crate::agenda::Agenda;
+use crate::agenda::EventQueue;
 use crate::checkers::blocks::{Blocks, DiskId};
-use crate::checkers::deals::Deals;
+use crate::checkers::deals::DispatchChecker;
 use crate::checkers::history::History;
 use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
@@ -31,28 +31,28 @@ use crate::checkers::order::Order;
 use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
 use crate::complaints;
-use crate::delivery::{Delivery, Mend};
+use crate::delivery::{Delivery, FaultEnd};
 use crate::disk::SimFiles;
 use crate::faults::{Fault, Swarm};
 use crate::machine::Machine;
-use crate::network::{Arrival, Network, NotSent, Room, Source};
+use crate::network::{Arrival, Network, NotSent, SocketWritable, Source};
 use crate::pipeline::Loss;
-use crate::planted::Planted;
-use crate::process::{Done, Event, Job, Process, ProcessId, Queue, Recipe, Request, name_of};
+use crate::planted::InjectedBug;
+use crate::process::{Done, Event, Job, Process, ProcessId, ProcessSpec, Queue, Request, name_of};
 use crate::random::{Stream, span, stream};
-use crate::report::{Happening, Outcome, Report};
-use crate::story::{Notes, Plot};
+use crate::report::{Counter, Outcome, Report};
+use crate::story::{Notes, ScenarioHandler};
 use crate::trace::{Print, Trace, digest};
 
 /// The length of the phase with faults.
-pub(crate) const SAFETY: Duration = Duration::from_secs(60);
+pub(crate) const FAULT_PHASE: Duration = Duration::from_secs(60);
 
 /// How long the cluster may make no progress after the faults end. This is longer than a client
 /// tries to read data that is permanently lost.
 const QUIET: Duration = Duration::from_secs(75);
 
 /// How long the cluster may take to finish after the faults end, even with steady progress.
-const PATIENCE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The time allowed for a membership change to reach all members before a disk may be lost.
 const SETTLING: Duration = Duration::from_secs(3);
@@ -88,7 +88,7 @@ impl Reached {
 
 /// A simulated cluster.
 pub(crate) struct World {
-    agenda: Agenda<Delivery>,
+    agenda: EventQueue<Delivery>,
     network: Network,
     machines: Vec<Machine>,
     members: Vec<ProcessId>,
@@ -122,7 +122,7 @@ pub(crate) struct World {
     /// The checker of jobs, or `None` for the bank.
     jobs: Option<Jobs>,
     blocks: Blocks,
-    deals: Deals,
+    dispatches: DispatchChecker,
     order: Order,
     /// The newest primary of each group, and its epoch.
     primaries: BTreeMap<u64, (Epoch, NodeId)>,
@@ -137,8 +137,8 @@ pub(crate) struct World {
     /// The time of the last full invariant check of a master's state.
     looked_at: Instant,
     loss: Option<Loss>,
-    planted: Option<Planted>,
-    plot: Option<Plot>,
+    planted: Option<InjectedBug>,
+    plot: Option<ScenarioHandler>,
     /// The observations of the scenario.
     notes: Notes,
     report: Report,
@@ -161,8 +161,8 @@ impl World {
     pub(crate) fn pipeline_of_seed(seed: u64, print: Print) -> World {
         let mut faults_rng = stream(seed, Stream::Faults);
         let swarm = Swarm::draw_pipeline(&mut faults_rng);
-        let recipes = crate::pipeline::cluster(&mut stream(seed, Stream::Workload));
-        let mut world = World::of(seed, swarm, print, recipes);
+        let specs = crate::pipeline::cluster(&mut stream(seed, Stream::Workload));
+        let mut world = World::of(seed, swarm, print, specs);
         world.faults_rng = faults_rng;
         world.agenda.after(Duration::from_secs(1), Delivery::Trouble);
         world
@@ -170,15 +170,15 @@ impl World {
 
     /// Creates the bank for a seed with the given options. Add faults with [`World::enter`].
     pub(crate) fn with(seed: u64, swarm: Swarm, print: Print) -> World {
-        let recipes = crate::workload::cluster(&mut stream(seed, Stream::Workload));
-        World::of(seed, swarm, print, recipes)
+        let specs = crate::workload::cluster(&mut stream(seed, Stream::Workload));
+        World::of(seed, swarm, print, specs)
     }
 
     /// Creates a cluster of these processes.
-    pub(crate) fn of(seed: u64, swarm: Swarm, print: Print, recipes: Vec<Recipe>) -> World {
-        let is_bank = recipes.iter().any(|it| matches!(it, Recipe::Member { .. }));
+    pub(crate) fn of(seed: u64, swarm: Swarm, print: Print, specs: Vec<ProcessSpec>) -> World {
+        let is_bank = specs.iter().any(|it| matches!(it, ProcessSpec::Member { .. }));
         let mut world = World {
-            agenda: Agenda::new(),
+            agenda: EventQueue::new(),
             network: Network::new(stream(seed, Stream::Network), swarm.weather),
             machines: Vec::new(),
             members: Vec::new(),
@@ -204,7 +204,7 @@ impl World {
             transfers: Transfers::default(),
             jobs: (!is_bank).then(Jobs::default),
             blocks: Blocks::default(),
-            deals: Deals::default(),
+            dispatches: DispatchChecker::default(),
             order: Order::default(),
             primaries: BTreeMap::new(),
             groups: BTreeMap::new(),
@@ -220,15 +220,15 @@ impl World {
             trace: Trace::new(print),
             requests: Vec::new(),
         };
-        for recipe in recipes {
-            world.place(recipe);
+        for spec in specs {
+            world.place(spec);
         }
         // With a single replica, losing the disk would lose the data.
         if world.storage.len() > 1 {
             let weak = world.faults_rng.usize(0..world.storage.len());
             world.weak = Some(world.storage[weak]);
         }
-        world.agenda.after(SAFETY, Delivery::Heal);
+        world.agenda.after(FAULT_PHASE, Delivery::Heal);
         world
     }
 
@@ -242,37 +242,37 @@ impl World {
         self.machines[process.0].origin = Some(origin);
     }
 
-    fn place(&mut self, recipe: Recipe) {
+    fn place(&mut self, spec: ProcessSpec) {
         let id = ProcessId(self.machines.len());
-        match &recipe {
-            Recipe::Member { .. } | Recipe::Master { .. } => self.members.push(id),
-            Recipe::Client { .. }
-            | Recipe::FileClient { .. }
-            | Recipe::KeyClient { .. }
-            | Recipe::RingClient { .. }
-            | Recipe::ForeignClient { .. } => self.clients.push(id),
-            Recipe::Storage { .. } => self.storage.push(id),
-            Recipe::JobClient { jobs, .. } => {
+        match &spec {
+            ProcessSpec::Member { .. } | ProcessSpec::Master { .. } => self.members.push(id),
+            ProcessSpec::Client { .. }
+            | ProcessSpec::FileClient { .. }
+            | ProcessSpec::KeyClient { .. }
+            | ProcessSpec::RingClient { .. }
+            | ProcessSpec::ForeignClient { .. } => self.clients.push(id),
+            ProcessSpec::Storage { .. } => self.storage.push(id),
+            ProcessSpec::JobClient { jobs, .. } => {
                 self.clients.push(id);
                 for plan in jobs {
                     self.jobs.get_or_insert_default().planned(plan);
                     self.order.planned(plan);
                 }
             }
-            Recipe::Balancer { .. } => self.balancers.push(id),
-            Recipe::Worker { .. } => self.workers.push(id),
+            ProcessSpec::Balancer { .. } => self.balancers.push(id),
+            ProcessSpec::Worker { .. } => self.workers.push(id),
         }
-        if recipe.has_disk() {
+        if spec.has_disk() {
             self.disks.push(id)
         } else {
             self.others.push(id)
         }
-        let after = match recipe {
-            Recipe::Storage { after, .. } => after,
+        let after = match spec {
+            ProcessSpec::Storage { after, .. } => after,
             _ => Duration::ZERO,
         };
-        self.machines.push(Machine::new(recipe));
-        self.agenda.at(Instant(0) + after, Delivery::Mend(Mend::Start(id)));
+        self.machines.push(Machine::new(spec));
+        self.agenda.at(Instant(0) + after, Delivery::Repair(FaultEnd::Start(id)));
     }
 
     /// Schedules a fault.
@@ -286,12 +286,12 @@ impl World {
     }
 
     /// Injects a bug into the processes.
-    pub(crate) fn plant(&mut self, mistake: Planted) {
+    pub(crate) fn plant(&mut self, mistake: InjectedBug) {
         self.planted = Some(mistake);
-        if mistake == Planted::TrustedTail {
+        if mistake == InjectedBug::TrustedTail {
             self.members.iter().for_each(|member| self.files(*member).skip_rewrites());
         }
-        if matches!(mistake, Planted::LyingSync | Planted::LyingLog) {
+        if matches!(mistake, InjectedBug::LyingSync | InjectedBug::LyingLog) {
             self.members.iter().for_each(|member| self.files(*member).lie_about_syncs());
         }
     }
@@ -318,7 +318,7 @@ impl World {
 
     /// Runs to the end. Also returns the scenario's observations and the final state of the master
     /// with the highest applied index.
-    pub(crate) fn run_told(mut self) -> (Outcome, Notes, Option<Cluster>) {
+    pub(crate) fn run_scenario(mut self) -> (Outcome, Notes, Option<Cluster>) {
         let failure = self.run_through();
         let notes = std::mem::take(&mut self.notes);
         let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
@@ -378,7 +378,7 @@ impl World {
             Delivery::Worked { process, life, done } => self.worked(process, life, done),
             Delivery::Trouble => self.trouble(),
             Delivery::Fault(fault) => self.begin(fault),
-            Delivery::Mend(mend) => self.mend(mend),
+            Delivery::Repair(repair) => self.repair(repair),
             Delivery::Heal => self.heal(),
             Delivery::Look => self.look(),
         }
@@ -402,7 +402,7 @@ impl World {
     fn arrive(&mut self, arrival: Arrival) -> Result<(), Violation> {
         let machine = &mut self.machines[arrival.to.0];
         if machine.process.is_none() {
-            self.report.add(Happening::FramesLost, 1);
+            self.report.add(Counter::FramesLost, 1);
             return Ok(());
         }
         if machine.pause.is_some() {
@@ -501,7 +501,7 @@ impl World {
                 }
                 Request::Work(job) => {
                     self.machines[process.0].disk.jobs.push(job);
-                    self.set_to_work(process);
+                    self.schedule_disk_batch(process);
                 }
                 Request::Note(note) => self.observe(process, note)?,
                 Request::GiveUp { reason, is_disk } => {
@@ -530,7 +530,7 @@ impl World {
                     Ok(()) => {}
                     Err(NotSent::Full(frame)) => edge.put_back(&route, frame),
                     Err(NotSent::Unreachable) => {
-                        report.add(Happening::FramesLost, 1);
+                        report.add(Counter::FramesLost, 1);
                         edge.unreachable(&route);
                     }
                 }
@@ -538,7 +538,7 @@ impl World {
         });
     }
 
-    fn make_room(&mut self, room: Room) {
+    fn make_room(&mut self, room: SocketWritable) {
         let process = room.to;
         let machine = &mut self.machines[process.0];
         if machine.pause.is_some() {
@@ -563,7 +563,7 @@ impl World {
     }
 
     /// Schedules the next batch of a disk thread, unless the thread is busy.
-    fn set_to_work(&mut self, process: ProcessId) {
+    fn schedule_disk_batch(&mut self, process: ProcessId) {
         let (low, high) = self.swarm.disk;
         let machine = &mut self.machines[process.0];
         if machine.disk.is_busy || machine.disk.jobs.is_empty() {
@@ -583,10 +583,10 @@ impl World {
             machine.held.push_back(Delivery::Work { process, life });
             return Ok(());
         }
-        self.let_go(process);
+        self.begin_deletion(process);
         let machine = &mut self.machines[process.0];
-        if let Some(doom) = machine.doom.take() {
-            self.meet_doom(process, doom);
+        if let Some(pending_crash) = machine.pending_crash.take() {
+            self.crash_during_disk_batch(process, pending_crash);
             return Ok(());
         }
         let Some(running) = &mut machine.process else { return Ok(()) };
@@ -597,7 +597,7 @@ impl World {
             // put.
             for &(block, version) in &done.deleted {
                 let was_there = self.blocks.deleted(disk, block, version)?;
-                self.report.add(Happening::BlocksDeleted, u64::from(was_there));
+                self.report.add(Counter::BlocksDeleted, u64::from(was_there));
             }
             for &(block, version) in &done.durable {
                 self.blocks.durable(disk, block, version);
@@ -609,10 +609,10 @@ impl World {
     }
 
     /// Marks the blocks that a disk thread is about to delete as possibly deleted.
-    fn let_go(&mut self, process: ProcessId) {
+    fn begin_deletion(&mut self, process: ProcessId) {
         let disk = self.disk_of(process);
         for block in self.machines[process.0].disk.jobs.iter().flat_map(Job::deleted) {
-            self.blocks.let_go(disk, block);
+            self.blocks.begin_deletion(disk, block);
         }
     }
 
@@ -626,7 +626,7 @@ impl World {
             return Ok(());
         }
         machine.disk.is_busy = false;
-        self.set_to_work(process);
+        self.schedule_disk_batch(process);
         self.trace(process, "disk", &[], || format!("{done:?}"));
         self.handle(process, Event::Worked(done))
     }
@@ -678,13 +678,13 @@ impl World {
         if waiting.is_empty() {
             self.is_done = true;
             let took = self.agenda.now().since(self.healed_at);
-            self.report.add(Happening::Recovery, took.0.div_ceil(1_000_000));
+            self.report.add(Counter::Recovery, took.0.div_ceil(1_000_000));
             return Ok(());
         }
         let now = self.agenda.now();
         let (sent, answered) = self.transfers.progress();
         // Moved blocks count as progress, because large ones take long if moves are throttled.
-        let stored = [Happening::FilesStored, Happening::Results, Happening::BlocksDeleted];
+        let stored = [Counter::FilesStored, Counter::Results, Counter::BlocksDeleted];
         self.reached.look(
             now,
             [
@@ -695,7 +695,7 @@ impl World {
             ],
         );
         let is_quiet = now.since(self.reached.at.max(self.healed_at)) > QUIET;
-        let is_late = now > self.healed_at + PATIENCE;
+        let is_late = now > self.healed_at + TIMEOUT;
         check(!is_quiet && !is_late, "everything finishes once a majority is well", || {
             format!(
                 "nothing new since {} s, {sent} requests, {answered} answered, newest entry {}, \

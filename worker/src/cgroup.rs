@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use proto::ids::NodeId;
 
 pub use self::crowd::ProcessLimit;
-pub(crate) use self::crowd::{Crowd, Crowds};
+pub(crate) use self::crowd::{PidsCgroup, PidsCgroups};
 use self::files::{clear, entry, kill_all, of_node, remove, set};
 use self::locate::{Version, folder_of};
 
@@ -56,12 +56,12 @@ impl Version {
 /// Creates cgroups for tasks, if the worker is allowed to. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Cgroups {
-    place: Option<Arc<Place>>,
-    crowds: Crowds,
+    place: Option<Arc<CgroupParent>>,
+    pids_cgroups: PidsCgroups,
 }
 
 #[derive(Debug)]
-struct Place {
+struct CgroupParent {
     version: Version,
     /// The parent of the tasks' cgroups.
     folder: PathBuf,
@@ -75,7 +75,7 @@ impl Cgroups {
     /// cgroups left by an earlier incarnation of this node and kills their processes.
     #[must_use]
     pub fn open(node: NodeId) -> Cgroups {
-        match Place::find(&of_node(node)) {
+        match CgroupParent::find(&of_node(node)) {
             Ok(place) => {
                 tracing::info!(version = ?place.version, folder = %place.folder.display(),
                     "memory limits of tasks are enforced by cgroups");
@@ -94,12 +94,12 @@ impl Cgroups {
     /// user, that user gets a limit.
     #[must_use]
     pub fn with_process_limit(self, node: NodeId, limit: ProcessLimit) -> Cgroups {
-        Cgroups { crowds: Crowds::open(&of_node(node), limit), ..self }
+        Cgroups { pids_cgroups: PidsCgroups::open(&of_node(node), limit), ..self }
     }
 
     /// Returns the cgroups that limit the processes of tasks.
-    pub(crate) fn crowds(&self) -> &Crowds {
-        &self.crowds
+    pub(crate) fn pids_cgroups(&self) -> &PidsCgroups {
+        &self.pids_cgroups
     }
 
     /// Returns a human-readable name for how memory limits are enforced.
@@ -128,19 +128,19 @@ impl Cgroups {
     pub(crate) fn make(&self, limit_bytes: u64) -> io::Result<Option<Cgroup>> {
         // With version 2, the task's processes leave their helper's cgroup, so this cgroup needs
         // the process limit too.
-        let processes = self.crowds.limit();
+        let processes = self.pids_cgroups.limit();
         self.place.as_ref().map(|place| place.make(limit_bytes, processes)).transpose()
     }
 }
 
-impl Place {
+impl CgroupParent {
     /// Finds the parent cgroup and creates a trial cgroup in it. The error is a message for the
     /// log.
-    fn find(of_node: &str) -> Result<Place, String> {
+    fn find(of_node: &str) -> Result<CgroupParent, String> {
         let (version, folder) = folder_of("memory")?;
         clear(&folder, of_node).map_err(|it| format!("{}: {it}", folder.display()))?;
         let name = format!("{of_node}{}", std::process::id());
-        let place = Place { version, folder, name, made_count: AtomicU64::new(0) };
+        let place = CgroupParent { version, folder, name, made_count: AtomicU64::new(0) };
         place.make(PROBE_BYTES, None).map_err(|it| format!("{}: {it}", place.folder.display()))?;
         Ok(place)
     }
@@ -194,7 +194,7 @@ pub(crate) struct Cgroup {
 
 /// The kernel's memory counters for a cgroup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Charge {
+pub(crate) struct MemoryCounters {
     /// The peak memory use, including the page cache. Old kernels with version 2 only give the
     /// current use. 0 until a process has entered the cgroup.
     pub(crate) peak_bytes: u64,
@@ -210,7 +210,7 @@ impl Cgroup {
         self.entrance.as_fd()
     }
 
-    pub(crate) fn charge(&self) -> Charge {
+    pub(crate) fn charge(&self) -> MemoryCounters {
         let read = |file: &str| fs::read_to_string(self.path.join(file)).unwrap_or_default();
         let number = |file: &str| read(file).trim().parse::<u64>().unwrap_or(0);
         match self.version {
@@ -221,11 +221,11 @@ impl Cgroup {
                 let near = (self.limit_bytes / 16).max(NEAR_BYTES);
                 let is_at_limit = peak_bytes.saturating_add(near) >= self.limit_bytes;
                 let kills = entry(&read("memory.oom_control"), "oom_kill");
-                Charge { peak_bytes, is_exceeded: kills > 0 && is_at_limit }
+                MemoryCounters { peak_bytes, is_exceeded: kills > 0 && is_at_limit }
             }
             Version::V2 => {
                 let events = read("memory.events");
-                Charge {
+                MemoryCounters {
                     peak_bytes: number("memory.peak").max(number("memory.current")),
                     is_exceeded: entry(&events, "oom_kill") > 0 && entry(&events, "oom") > 0,
                 }
@@ -234,7 +234,7 @@ impl Cgroup {
     }
 
     /// Returns true if the process limit of this cgroup prevented the start of a process.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub(crate) fn hit_process_limit(&self) -> bool {
         let events = || fs::read_to_string(self.path.join("pids.events")).unwrap_or_default();
         self.version == Version::V2
             && entry(&events(), "max") > 0

@@ -22,18 +22,18 @@ const TASKS: usize = 16_384;
 
 /// The crashed tasks that the masters have not acknowledged yet.
 #[derive(Debug)]
-pub(crate) struct Evidence {
+pub(crate) struct CrashReports {
     path: PathBuf,
     tasks: Vec<CrashedTask>,
 }
 
-impl Evidence {
+impl CrashReports {
     /// Loads the tasks recorded in the data folder and adds `left`. All are durable when this
     /// returns.
     ///
     /// # Errors
     /// Fails if the file cannot be read or written.
-    pub(crate) fn keep(data: &Path, left: Vec<CrashedTask>) -> io::Result<Evidence> {
+    pub(crate) fn keep(data: &Path, left: Vec<CrashedTask>) -> io::Result<CrashReports> {
         let path = data.join(FILE);
         let known = match read_all(&RealFiles, &path) {
             Ok(known) => known,
@@ -44,7 +44,7 @@ impl Evidence {
         let mut tasks: Vec<CrashedTask> =
             known.lines().filter_map(|line| task_of(line.as_ref())).collect();
         if left.iter().all(|task| tasks.contains(task)) {
-            return Ok(Evidence { path, tasks });
+            return Ok(CrashReports { path, tasks });
         }
         tasks.retain(|task| !left.contains(task));
         tasks.extend(left);
@@ -55,7 +55,7 @@ impl Evidence {
             let _ = writeln!(text, "{}", name_of(task));
         }
         replace(&RealFiles, &path, text.as_bytes())?;
-        Ok(Evidence { path, tasks })
+        Ok(CrashReports { path, tasks })
     }
 
     /// Returns the tasks, oldest first.
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn evidence_is_kept_until_it_is_forgotten() {
         let data = tempfile::tempdir().unwrap();
-        let keep = |left: &[CrashedTask]| Evidence::keep(data.path(), left.to_vec()).unwrap();
+        let keep = |left: &[CrashedTask]| CrashReports::keep(data.path(), left.to_vec()).unwrap();
         assert!(keep(&[]).tasks().is_empty());
         assert!(!data.path().join(FILE).exists(), "nothing is written for nothing");
         assert_eq!(keep(&[task(1, 9), task(2, 9)]).tasks(), [task(1, 9), task(2, 9)]);
@@ -107,8 +107,8 @@ mod tests {
     fn evidence_is_bounded_and_keeps_the_latest_tasks() {
         let data = tempfile::tempdir().unwrap();
         let many: Vec<CrashedTask> = (0..TASKS as u64).map(|index| task(index, 1)).collect();
-        Evidence::keep(data.path(), many).unwrap();
-        let kept = Evidence::keep(data.path(), vec![task(0, 2)]).unwrap();
+        CrashReports::keep(data.path(), many).unwrap();
+        let kept = CrashReports::keep(data.path(), vec![task(0, 2)]).unwrap();
         assert_eq!(kept.tasks().len(), TASKS);
         assert_eq!((kept.tasks()[0], kept.tasks().last()), (task(1, 1), Some(&task(0, 2))));
     }
@@ -117,6 +117,6 @@ mod tests {
     fn malformed_lines_are_ignored() {
         let data = tempfile::tempdir().unwrap();
         std::fs::write(data.path().join(FILE), b"\xff\n\nabc-1-2\n").unwrap();
-        assert!(Evidence::keep(data.path(), Vec::new()).unwrap().tasks().is_empty());
+        assert!(CrashReports::keep(data.path(), Vec::new()).unwrap().tasks().is_empty());
     }
 }

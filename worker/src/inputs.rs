@@ -38,13 +38,13 @@ use proto::ids::{Incarnation, JobId, TaskIndex};
 use proto::name::Pointer;
 use proto::time::{Duration, Instant};
 
-pub(crate) use self::error::Missing;
+pub(crate) use self::error::InputError;
 use self::fetch::{Fetch, PASSABLE};
 use self::lines::LOOK;
 pub(crate) use self::lines::LineReader;
 use self::mounted::Mounted;
 pub use self::mounted::clean;
-pub(crate) use self::view::View;
+pub(crate) use self::view::JobInputs;
 use crate::config::{InputsWay, MountWay, WorkerConfig};
 use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
@@ -144,8 +144,8 @@ struct Job {
 #[derive(Debug)]
 enum Phase {
     Fetching,
-    Here(Arc<View>),
-    Missing { why: Missing, until: Instant },
+    Here(Arc<JobInputs>),
+    Missing { why: InputError, until: Instant },
 }
 
 impl Inputs {
@@ -208,7 +208,7 @@ impl Inputs {
     }
 
     /// Blocks until the data that the job's tasks need is available.
-    pub(crate) fn prepare(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Prepared, Missing> {
+    pub(crate) fn prepare(&self, spec: &JobSpec, cancel: &Cancel) -> Result<Prepared, InputError> {
         if !needs_anything(spec) {
             return Ok(Prepared { used: None, view: None });
         }
@@ -221,7 +221,7 @@ impl Inputs {
         &self,
         pointer: Pointer,
         cancel: &Cancel,
-    ) -> Result<(Prepared, PathBuf), Missing> {
+    ) -> Result<(Prepared, PathBuf), InputError> {
         let Pointer { is_tree, file, length } = pointer;
         let source = match is_tree {
             true => InputSource::Tree { tree: file, length },
@@ -246,8 +246,8 @@ impl Inputs {
     }
 
     /// Remounts a broken mount. The breakage counts as a failure for every job.
-    pub(crate) fn mend(&self) {
-        self.owner.0.mounted.iter().for_each(Mounted::mend);
+    pub(crate) fn remount_if_broken(&self) {
+        self.owner.0.mounted.iter().for_each(Mounted::remount_if_broken);
     }
 
     pub(crate) fn status(&self) -> InputsStatus {
@@ -262,14 +262,14 @@ impl Inputs {
 #[derive(Debug)]
 pub(crate) struct Prepared {
     /// `None` if the job needs nothing.
-    view: Option<Arc<View>>,
+    view: Option<Arc<JobInputs>>,
     /// Must be dropped after `view`.
     used: Option<Use>,
 }
 
 impl Prepared {
     /// Returns the prepared data, or `None` if the job needs nothing.
-    pub(crate) fn view(&self) -> Option<&View> {
+    pub(crate) fn view(&self) -> Option<&JobInputs> {
         self.view.as_deref()
     }
 
@@ -285,7 +285,7 @@ impl Prepared {
         &self,
         task: TaskIndex,
         cancel: &Cancel,
-    ) -> Result<Option<Vec<u8>>, Missing> {
+    ) -> Result<Option<Vec<u8>>, InputError> {
         let reader = self.view.as_ref().and_then(|view| view.lines.as_ref());
         reader.map(|lines| lines.line(task, cancel)).transpose()
     }
@@ -333,14 +333,18 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn prepare(self: &Arc<Shared>, spec: &JobSpec, cancel: &Cancel) -> Result<Prepared, Missing> {
+    fn prepare(
+        self: &Arc<Shared>,
+        spec: &JobSpec,
+        cancel: &Cancel,
+    ) -> Result<Prepared, InputError> {
         let mut used: Option<Use> = None;
         let mut state = self.state();
         loop {
             let now = self.clock.now();
             if cancel.is_cancelled() || state.is_closed {
                 drop(state);
-                return Err(Missing::Cancelled);
+                return Err(InputError::Cancelled);
             }
             let is_full = state.fetch_count >= FETCHES;
             match state.jobs.get_mut(&spec.job) {
@@ -394,15 +398,15 @@ impl Shared {
     }
 
     /// Registers a job that is about to be fetched, with the caller as its first user.
-    fn begin(self: &Arc<Shared>, state: &mut State, job: JobId) -> Ended {
+    fn begin(self: &Arc<Shared>, state: &mut State, job: JobId) -> FetchGuard {
         state.last_number += 1;
         let number = state.last_number;
         state.fetch_count += 1;
         let (idle_since, phase) = (self.clock.now(), Phase::Fetching);
         state.jobs.insert(job, Job { number, bytes: 0, user_count: 1, idle_since, phase });
         let trouble = "this machine gave no thread to fetch the inputs, or the thread died";
-        let result = Err(Missing::Trouble(trouble.to_owned()));
-        Ended { shared: self.clone(), job, number, result }
+        let result = Err(InputError::Trouble(trouble.to_owned()));
+        FetchGuard { shared: self.clone(), job, number, result }
     }
 
     fn folder_of(&self, job: JobId, number: u64) -> PathBuf {
@@ -417,7 +421,7 @@ impl Shared {
     }
 
     /// Reserves disk space for a fetch, evicting the inputs of idle jobs if necessary.
-    fn reserve(&self, job: JobId, number: u64, bytes: u64) -> Result<(), Missing> {
+    fn reserve(&self, job: JobId, number: u64, bytes: u64) -> Result<(), InputError> {
         loop {
             let mut state = self.state();
             if state.used.saturating_add(bytes) <= self.limit {
@@ -427,8 +431,8 @@ impl Shared {
                 }
                 return Ok(());
             }
-            let Some((oldest, removed)) = state.take_idle() else {
-                return Err(Missing::Trouble(format!(
+            let Some((oldest, removed)) = state.unmount_idle() else {
+                return Err(InputError::Trouble(format!(
                     "inputs of {bytes} bytes more have no room: {} of {} bytes are in use, see \
                      inputs_bytes in the worker's settings",
                     state.used, self.limit
@@ -441,7 +445,7 @@ impl Shared {
 
     /// Evicts the inputs of the job that has been idle longest. Returns false if no job is idle.
     fn make_room(&self) -> bool {
-        let idle = self.state().take_idle();
+        let idle = self.state().unmount_idle();
         idle.is_some_and(|(id, job)| {
             self.remove(id, &job);
             true
@@ -473,7 +477,7 @@ impl Shared {
             old.extend(unused.map(|(_, job)| job));
             drop(state);
             old.iter().for_each(|(id, job)| self.remove(*id, job));
-            self.mounted.iter().for_each(Mounted::mend);
+            self.mounted.iter().for_each(Mounted::remount_if_broken);
             let waited = self.changed.wait_timeout(self.state(), SWEEP);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -497,7 +501,7 @@ impl State {
     }
 
     /// Removes and returns the job that has been idle longest.
-    fn take_idle(&mut self) -> Option<(JobId, Job)> {
+    fn unmount_idle(&mut self) -> Option<(JobId, Job)> {
         let idle = self.jobs.iter().filter(|(_, it)| it.user_count == 0 && it.is_here());
         let (&oldest, _) = idle.min_by_key(|(_, it)| it.idle_since)?;
         self.jobs.remove_entry(&oldest)
@@ -519,14 +523,14 @@ impl Job {
 }
 
 /// A running fetch. Dropping it publishes the result to the waiting slots.
-struct Ended {
+struct FetchGuard {
     shared: Arc<Shared>,
     job: JobId,
     number: u64,
-    result: Result<View, Missing>,
+    result: Result<JobInputs, InputError>,
 }
 
-impl Ended {
+impl FetchGuard {
     fn used(&self) -> Use {
         Use { shared: self.shared.clone(), job: self.job, number: self.number }
     }
@@ -551,15 +555,15 @@ impl Ended {
     }
 }
 
-impl Drop for Ended {
+impl Drop for FetchGuard {
     fn drop(&mut self) {
-        let phase = match std::mem::replace(&mut self.result, Err(Missing::Cancelled)) {
+        let phase = match std::mem::replace(&mut self.result, Err(InputError::Cancelled)) {
             Ok(view) => Phase::Here(Arc::new(view)),
             Err(why) => {
                 let known = match why {
-                    Missing::Job(..) => MISSING_KNOWN,
-                    Missing::Trouble(_) => TROUBLE_KNOWN,
-                    Missing::Cancelled => Duration::ZERO,
+                    InputError::Job(..) => MISSING_KNOWN,
+                    InputError::Trouble(_) => TROUBLE_KNOWN,
+                    InputError::Cancelled => Duration::ZERO,
                 };
                 Phase::Missing { why, until: self.shared.clock.now() + known }
             }
@@ -569,7 +573,7 @@ impl Drop for Ended {
         if let Phase::Missing { why, .. } = &phase {
             self.shared.mounted.iter().for_each(|mounted| mounted.hide(self.job, self.number));
             // Do not cache a cancellation: a slot that joined after it starts a new fetch.
-            is_known = *why != Missing::Cancelled;
+            is_known = *why != InputError::Cancelled;
             let folder = self.shared.folder_of(self.job, self.number);
             if let Err(error) = remove_if_there(&folder) {
                 tracing::warn!(folder = %folder.display(), %error, "inputs cannot be removed");

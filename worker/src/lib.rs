@@ -29,4 +29,4 @@ mod service;
 pub mod slots;
 pub mod spawn;
 
-pub use service::{Stay, WorkerError, remove_data, run, run_as};
+pub use service::{FolderLifetime, WorkerError, remove_data, run, run_as};

@@ -155,14 +155,14 @@ mod tests {
     use proto::wire::{WireUuid, items_of};
 
     use super::*;
-    use crate::running::Listed;
+    use crate::running::RunningGuard;
 
     const JOB: JobId = JobId(0x0b);
 
     struct Bench {
         folder: tempfile::TempDir,
         running: Running,
-        listed: Vec<Listed>,
+        listed: Vec<RunningGuard>,
     }
 
     impl Bench {

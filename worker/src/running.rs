@@ -48,13 +48,13 @@ struct Tasks {
 impl Running {
     /// Lists a task until the returned guard is dropped.
     #[must_use]
-    pub fn begin(&self, task: RunningTask) -> Listed {
+    pub fn begin(&self, task: RunningTask) -> RunningGuard {
         let mut tasks = self.tasks();
         tasks.last_number += 1;
         let number = tasks.last_number;
         tasks.by_number.insert(number, task);
         tasks.stages.insert(number, RunningStage::Inputs);
-        Listed { running: self.clone(), number }
+        RunningGuard { running: self.clone(), number }
     }
 
     /// Returns all running tasks in start order.
@@ -88,19 +88,19 @@ impl Running {
 
 /// A guard that keeps a task listed as running.
 #[derive(Debug)]
-pub struct Listed {
+pub struct RunningGuard {
     running: Running,
     number: u64,
 }
 
-impl Listed {
+impl RunningGuard {
     /// Sets the task's stage.
     pub fn is_at(&self, stage: RunningStage) {
         self.running.tasks().stages.insert(self.number, stage);
     }
 }
 
-impl Drop for Listed {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         let mut tasks = self.running.tasks();
         tasks.by_number.remove(&self.number);

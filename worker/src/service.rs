@@ -27,14 +27,14 @@ use serde_json::json;
 use crate::allocation::{Allocation, working_time};
 use crate::cgroup::{Cgroups, ProcessLimit};
 use crate::config::{Config, TASK_PROCESSES, WorkerConfig};
-use crate::evidence::Evidence;
+use crate::evidence::CrashReports;
 use crate::inputs::Inputs;
 use crate::inputs::locality::Locator;
 use crate::live;
-use crate::logic::{Effect, Event, Setting, Worker};
+use crate::logic::{Effect, Event, Worker, WorkerParams};
 use crate::room;
 use crate::running::Running;
-use crate::runtime::{Equipment, Pool, task_of};
+use crate::runtime::{Pool, RuntimeContext, task_of};
 use crate::slots::Slots;
 use crate::spawn::{HelperProgram, Spawner, TaskUser, left_running};
 
@@ -62,12 +62,12 @@ pub enum WorkerError {
 /// Returns [`WorkerError`] if startup fails, or if the first master contacted belongs to another
 /// cluster than the data folder.
 pub fn run(config: Config, stop: &Stop) -> Result<(), WorkerError> {
-    run_as(config, Stay::Lasting, stop)
+    run_as(config, FolderLifetime::Lasting, stop)
 }
 
 /// The lifetime of a worker's data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stay {
+pub enum FolderLifetime {
     /// The folder will be used again, so the masters expect the worker back unless its time is up.
     Lasting,
     /// The folder is used once, so the worker removes itself from the roster when it stops.
@@ -78,7 +78,7 @@ pub enum Stay {
 ///
 /// # Errors
 /// See [`run`].
-pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError> {
+pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), WorkerError> {
     let Config { node: settings, worker } = config;
     let allocation = Allocation::find();
     let left = worker.time_left().into_iter().chain(allocation.left).min();
@@ -87,7 +87,7 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
     let folder = daemon::open_folder_below_masters(&settings, Role::Worker)?;
     let daemon = Daemon::listen(&settings, Role::Worker, folder, stop)?;
     let folder = &daemon.folder;
-    let setting = Setting {
+    let setting = WorkerParams {
         node: folder.node(),
         incarnation: folder.incarnation(),
         cluster: folder.cluster().unwrap_or_default(),
@@ -105,8 +105,8 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
     let crashed =
         left_running(folder.path()).map_err(system("find what ran when the worker died"))?;
     let crashed = crashed.iter().filter_map(|name| task_of(name)).collect();
-    let evidence = Evidence::keep(folder.path(), crashed);
-    let evidence = evidence.map_err(system("note what ran when the worker died"))?;
+    let crash_reports = CrashReports::keep(folder.path(), crashed);
+    let crash_reports = crash_reports.map_err(system("note what ran when the worker died"))?;
     let spawner = Spawner::open(folder.path(), HelperProgram::this_one(user));
     let spawner = spawner.map_err(system("clear what an earlier start left running"))?;
     let limit = process_limit(&worker, setting.slot_count);
@@ -123,10 +123,10 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
     let identity = (setting.node, setting.incarnation);
     let inputs = Inputs::open(folder.path(), folder.incarnation(), &worker, clock, client.clone());
     let inputs = inputs.map_err(system("make the folder of inputs"))?;
-    let equipment = Equipment::new(clock, spawner, client, inputs, &masters)
+    let context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
-    let (running, inputs) = (equipment.running.clone(), equipment.inputs.clone());
-    let slots = Slots::start(setting.slot_count, &equipment, move || waker.wake());
+    let (running, inputs) = (context.running.clone(), context.inputs.clone());
+    let slots = Slots::start(setting.slot_count, &context, move || waker.wake());
     let slots = slots.map_err(system("start a thread for each slot"))?;
     let random = daemon::generator()?;
     let slot_count = setting.slot_count;
@@ -136,12 +136,12 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
         daemon,
         logic,
         slots,
-        interpreters: equipment.interpreters.clone(),
+        interpreters: context.interpreters.clone(),
         running,
         inputs,
         locator,
         memory_limits,
-        evidence: Some(evidence),
+        crash_reports: Some(crash_reports),
         slot_count,
         status_due,
         is_short_of_room: false,
@@ -153,8 +153,8 @@ pub fn run_as(config: Config, stay: Stay, stop: &Stop) -> Result<(), WorkerError
         tracing::info!(%left, slot_count, "the worker leaves before its time ends");
     }
     let is_due = service.run(stop)?;
-    if is_due || left.is_some() || stay == Stay::Once {
-        drop(equipment);
+    if is_due || left.is_some() || stay == FolderLifetime::Once {
+        drop(context);
         sign_off(masters, identity);
     }
     Ok(())
@@ -174,7 +174,7 @@ pub fn remove_data(data: &Path) -> io::Result<()> {
 /// Removes a worker from the roster, so that it does not count as lost.
 fn sign_off(masters: Vec<String>, (node, incarnation): (NodeId, Incarnation)) {
     let forgotten = Client::connect(masters).and_then(|mut client| {
-        client.set_patience(SIGN_OFF_TIMEOUT);
+        client.set_timeout(SIGN_OFF_TIMEOUT);
         client.begin(Request::ForgetNode { node, incarnation }).wait()?
     });
     if let Err(error) = forgotten {
@@ -190,13 +190,13 @@ fn process_limit(worker: &WorkerConfig, slot_count: u32) -> ProcessLimit {
 }
 
 /// Returns the worker's capacity, using the machine's values for settings that are not given.
-fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<Setting> {
+fn machine(worker: &WorkerConfig, allocation: Allocation) -> io::Result<WorkerParams> {
     let slot_count = match worker.slots {
         0 if let Some(count) = allocation.cpu_count => count,
         0 => u32::try_from(std::thread::available_parallelism()?.get()).unwrap_or(u32::MAX),
         slots => slots,
     };
-    Ok(Setting {
+    Ok(WorkerParams {
         slot_count,
         cpu_milli: match worker.cpu_milli {
             0 => u64::from(slot_count).saturating_mul(1_000),
@@ -239,7 +239,7 @@ struct Service {
     memory_limits: &'static str,
     /// The tasks that were running when earlier incarnations died, until the masters acknowledge
     /// them.
-    evidence: Option<Evidence>,
+    crash_reports: Option<CrashReports>,
     slot_count: u32,
     /// The time of the next status publication and disk check.
     status_due: Instant,
@@ -260,7 +260,7 @@ impl Service {
         if let Some(at) = self.leaves_at {
             self.logic.handle(self.daemon.clock.now(), Event::Leaves { at }, &mut effects);
         }
-        let tasks = self.evidence.as_ref().map_or(Vec::new(), |it| it.tasks().to_vec());
+        let tasks = self.crash_reports.as_ref().map_or(Vec::new(), |it| it.tasks().to_vec());
         if !tasks.is_empty() {
             tracing::warn!(count = tasks.len(), "the worker died with tasks the last time");
             self.logic.handle(self.daemon.clock.now(), Event::Crashed { tasks }, &mut effects);
@@ -286,12 +286,13 @@ impl Service {
                 effects.push(Effect::Network(answer));
             }
             self.perform(&mut effects)?;
-            if let Some(evidence) = self.evidence.take_if(|_| !self.logic.owes_evidence())
-                && let Err(error) = evidence.forget()
+            if let Some(crash_reports) =
+                self.crash_reports.take_if(|_| !self.logic.has_unacknowledged_crashes())
+                && let Err(error) = crash_reports.forget()
             {
                 tracing::warn!(%error, "the crashed tasks of an earlier start will be reported again");
             }
-            self.look_around(&mut effects);
+            self.periodic_checks(&mut effects);
             self.perform(&mut effects)?;
             let now = self.daemon.clock.now();
             let own = self.logic.next_deadline(now);
@@ -350,7 +351,7 @@ impl Service {
 
     /// Once per `STATUS_INTERVAL`, checks the disk, stops idle interpreters and publishes the
     /// status.
-    fn look_around(&mut self, effects: &mut Vec<Effect>) {
+    fn periodic_checks(&mut self, effects: &mut Vec<Effect>) {
         let now = self.daemon.clock.now();
         if now < self.status_due {
             return;

@@ -17,7 +17,7 @@ use proto::time::{Duration, Instant};
 use crate::logic::capacity::DeviceVariables;
 use crate::logic::job::JobSpec;
 use crate::logic::{Event, PIECE, STALL, TaskEnd};
-use crate::runtime::{Cancel, Equipment, Following, Runtimes, Task};
+use crate::runtime::{Cancel, RemainingTasks, RuntimeContext, Runtimes, Task};
 
 /// A batch of tasks that a slot executes in order.
 #[derive(Debug)]
@@ -97,19 +97,20 @@ impl Slots {
     /// Fails if a thread cannot be spawned.
     pub fn start(
         count: u32,
-        equipment: &Equipment,
+        context: &RuntimeContext,
         wake: impl Fn() + Clone + Send + 'static,
     ) -> io::Result<Slots> {
-        let (clock, equipment) = (equipment.clock, equipment.clone());
+        let (clock, context) = (context.clock, context.clone());
         let loans =
             Arc::new(Loans { left: AtomicU32::new(loan_limit(count)), limit: loan_limit(count) });
-        (0..count).for_each(|_| equipment.interpreters.add_slot());
+        (0..count).for_each(|_| context.interpreters.add_slot());
         let start_slot = move |number| {
             let shared = Arc::new(Shared::default());
             let thread = std::thread::Builder::new().name(format!("slot {number}"));
             let wake = WakeAtEnd(wake.clone());
-            let line = Line { shared: shared.clone(), wake, loans: loans.clone(), is_lent: false };
-            let run = Executor { number, clock, runtimes: Runtimes::new(equipment.clone()), line };
+            let line =
+                SlotChannel { shared: shared.clone(), wake, loans: loans.clone(), is_lent: false };
+            let run = Executor { number, clock, runtimes: Runtimes::new(context.clone()), line };
             let thread = Some(thread.spawn(move || run.run())?);
             let moved_at = clock.now();
             Ok(Slot { shared, thread, cancel: None, left: 0, moved_at, is_lent: false })
@@ -281,18 +282,18 @@ struct Executor<W: Fn()> {
     number: u32,
     clock: Clock,
     runtimes: Runtimes,
-    line: Line<W>,
+    line: SlotChannel<W>,
 }
 
 /// A slot's channel to the event loop.
-struct Line<W: Fn()> {
+struct SlotChannel<W: Fn()> {
     shared: Arc<Shared>,
     wake: WakeAtEnd<W>,
     loans: Arc<Loans>,
     is_lent: bool,
 }
 
-impl<W: Fn()> Line<W> {
+impl<W: Fn()> SlotChannel<W> {
     fn set_lent(&mut self, is_lent: bool) {
         self.is_lent = is_lent;
         self.shared.is_lent.store(is_lent, Ordering::SeqCst);
@@ -300,7 +301,7 @@ impl<W: Fn()> Line<W> {
     }
 }
 
-impl<W: Fn()> Following for Line<W> {
+impl<W: Fn()> RemainingTasks for SlotChannel<W> {
     fn claim(&mut self) -> u64 {
         let rest = std::mem::take(&mut self.shared.state().rest);
         rest.end - rest.start
@@ -443,8 +444,8 @@ mod tests {
             let settings = WorkerConfig { inputs: InputsWay::Materialise, ..Default::default() };
             let (incarnation, reader) = (Incarnation(1), client.clone());
             let inputs = Inputs::open(data.path(), incarnation, &settings, clock, reader);
-            let equipment = Equipment::new(clock, spawner, client, inputs.unwrap(), &[]);
-            let slots = Slots::start(count, &equipment, wake).unwrap();
+            let context = RuntimeContext::new(clock, spawner, client, inputs.unwrap(), &[]);
+            let slots = Slots::start(count, &context, wake).unwrap();
             Bench { slots, woken, _data: data }
         }
 

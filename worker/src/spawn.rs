@@ -35,9 +35,9 @@ use rustix::process::{
     setrlimit, waitid,
 };
 
-use crate::cgroup::{Cgroup, Cgroups, Crowd, Crowds};
+use crate::cgroup::{Cgroup, Cgroups, PidsCgroup, PidsCgroups};
 use crate::runtime::TemporaryFolders;
-use processes::MARK;
+use processes::PID_FILE;
 pub use starter::helper_main;
 pub use user::TaskUser;
 pub(crate) use wire::{Answer, Command};
@@ -51,14 +51,14 @@ pub const ENTRY: &str = "--spawn-helper";
 const TASKS: &str = "tasks";
 
 /// How long an exiting helper may take to kill its processes before it is killed itself.
-const PATIENCE: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
+const TIMEOUT: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
 /// How long a helper may take to report the exit of a process that it must kill. This is longer
 /// than the helper tries to kill leftover processes.
-const KILL_PATIENCE: Duration = Duration::from_secs(15);
+const KILL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for writing a request to a helper. A stopped helper never reads it.
-const WRITE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
+const WRITE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// How often a stopped helper is resumed during one process (estimated). More stops are not an
 /// accident, so the helper is killed.
@@ -101,7 +101,7 @@ impl HelperProgram {
 pub struct Spawner {
     shared: Arc<Shared>,
     cgroups: Cgroups,
-    patience: Duration,
+    timeout: Duration,
 }
 
 #[derive(Debug)]
@@ -174,7 +174,7 @@ impl Spawner {
             let (path, name) = (entry.path(), entry.file_name());
             if path.is_dir() {
                 tasks.push(path);
-            } else if name.as_bytes().starts_with(MARK.as_bytes()) {
+            } else if name.as_bytes().starts_with(PID_FILE.as_bytes()) {
                 killed += processes::kill_left_over(&folder, &path, user)?;
                 fs::remove_file(&path)?;
             } else if crate::runtime::task_of(&name).is_some() {
@@ -182,7 +182,7 @@ impl Spawner {
             }
         }
         for path in tasks {
-            killed += processes::kill_left_over(&path, &path.join(MARK), user)?;
+            killed += processes::kill_left_over(&path, &path.join(PID_FILE), user)?;
             if let Err(error) = crate::runtime::remove_folder(&path) {
                 // The next start tries again, and new tasks get folders of their own.
                 tracing::warn!(folder = %path.display(), %error,
@@ -203,7 +203,7 @@ impl Spawner {
         }
         let state = Mutex::default();
         let shared = Arc::new(Shared { program, folder, temporary, state });
-        Ok(Spawner { shared, cgroups: Cgroups::default(), patience: KILL_PATIENCE })
+        Ok(Spawner { shared, cgroups: Cgroups::default(), timeout: KILL_TIMEOUT })
     }
 
     /// Sets the cgroups for tasks with a memory limit.
@@ -214,13 +214,13 @@ impl Spawner {
 
     /// Sets the timeout for killing a process.
     #[cfg(test)]
-    pub(crate) fn with_patience(self, patience: Duration) -> Spawner {
-        Spawner { patience, ..self }
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Spawner {
+        Spawner { timeout, ..self }
     }
 
     /// Returns how long a helper may take to report the exit of a process that it must kill.
-    pub(crate) fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Returns the cgroups that enforce limits.
@@ -257,7 +257,7 @@ impl Spawner {
 
     /// Kills the processes of a task whose helper is gone.
     pub(crate) fn kill_left_over(&self, folder: &Path) -> io::Result<usize> {
-        processes::kill_left_over(folder, &folder.join(MARK), self.user())
+        processes::kill_left_over(folder, &folder.join(PID_FILE), self.user())
     }
 
     /// Starts a process.
@@ -271,7 +271,7 @@ impl Spawner {
         &self,
         command: Command,
         entrance: Option<BorrowedFd<'_>>,
-        tells_start: TellsStart,
+        tells_start: ReportStart,
     ) -> io::Result<Running> {
         self.spawn_with(command, entrance, None, tells_start)
     }
@@ -282,12 +282,12 @@ impl Spawner {
         command: Command,
         entrance: Option<BorrowedFd<'_>>,
         stdin: Option<BorrowedFd<'_>>,
-        tells_start: TellsStart,
+        tells_start: ReportStart,
     ) -> io::Result<Running> {
         let (id, mut idle) = self.shared.take();
         let (has_cgroup, has_stdin) = (entrance.is_some(), stdin.is_some());
         let descriptors: Vec<BorrowedFd<'_>> = entrance.into_iter().chain(stdin).collect();
-        let tells_start = tells_start == TellsStart::Yes;
+        let tells_start = tells_start == ReportStart::Yes;
         let bytes = encode(&Request::Spawn { id, command, has_cgroup, has_stdin, tells_start });
         let ask = |(number, helper): (u64, Arc<Helper>)| {
             // If the write fails, dropping `running` stops the helper.
@@ -312,7 +312,7 @@ impl Spawner {
                 }
             }
         }
-        ask(self.shared.start(self.cgroups.crowds())?)
+        ask(self.shared.start(self.cgroups.pids_cgroups())?)
     }
 
     /// Closes the connections, as the exit of the worker would.
@@ -342,14 +342,14 @@ impl Shared {
     }
 
     /// Starts a new helper.
-    fn start(&self, crowds: &Crowds) -> io::Result<(u64, Arc<Helper>)> {
+    fn start(&self, pids_cgroups: &PidsCgroups) -> io::Result<(u64, Arc<Helper>)> {
         let number = {
             let mut state = lock(&self.state);
             state.last_number += 1;
             state.last_number
         };
-        let mark = self.folder.join(format!("{MARK}-{number}"));
-        let helper = Arc::new(Helper::start(&self.program, mark, crowds)?);
+        let pid_file = self.folder.join(format!("{PID_FILE}-{number}"));
+        let helper = Arc::new(Helper::start(&self.program, pid_file, pids_cgroups)?);
         lock(&self.state).helpers.insert(number, helper.clone());
         Ok((number, helper))
     }
@@ -368,7 +368,7 @@ impl Shared {
 
 /// A choice of whether the helper reports the start of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TellsStart {
+pub(crate) enum ReportStart {
     /// The first answer is [`Answer::Started`].
     Yes,
     /// The helper sends only the final answer.
@@ -403,7 +403,7 @@ impl Running {
     /// first.
     pub(crate) fn wait(
         &mut self,
-        patience: Timespec,
+        timeout: Timespec,
         wake: BorrowedFd<'_>,
     ) -> Result<Option<Answer>, HelperDied> {
         loop {
@@ -414,7 +414,7 @@ impl Running {
                         Answer::Started { .. } if self.has_started => return Err(HelperDied),
                         Answer::Started { .. } => self.has_started = true,
                         Answer::NotStarted { .. } => self.is_good = true,
-                        Answer::Ended { is_alone, .. } => self.is_good = is_alone,
+                        Answer::Ended { left_no_processes, .. } => self.is_good = left_no_processes,
                     }
                     return Ok(Some(answer));
                 }
@@ -426,7 +426,7 @@ impl Running {
                 PollFd::new(&self.helper.stream, PollFlags::IN),
                 PollFd::from_borrowed_fd(wake, PollFlags::IN),
             ];
-            match poll(&mut polled, Some(&patience)) {
+            match poll(&mut polled, Some(&timeout)) {
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(_) => return Err(HelperDied),
             }
@@ -449,8 +449,8 @@ impl Running {
     }
 
     /// Returns true if the process tried to exceed its limit of processes and threads.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.helper.crowd.as_ref().is_some_and(Crowd::was_reached)
+    pub(crate) fn hit_process_limit(&self) -> bool {
+        self.helper.pids.as_ref().is_some_and(PidsCgroup::was_reached)
     }
 
     /// Asks the helper to send SIGTERM to the process group.
@@ -470,14 +470,14 @@ impl Running {
         }
         // Also kill processes that left the group. The helper would find them only one generation
         // at a time.
-        self.helper.crowd.iter().for_each(Crowd::kill);
+        self.helper.pids.iter().for_each(PidsCgroup::kill);
     }
 
     /// Resumes the helper if it was stopped. Returns false if that has happened too often.
     ///
     /// A task of the same user can stop a helper, even an idle one, and the next process would then
     /// never start.
-    pub(crate) fn goes_on(&mut self) -> bool {
+    pub(crate) fn resume_helper(&mut self) -> bool {
         // The process ID stays valid until the last owner reaps the helper. This call reports only
         // stops, not exits.
         let helper = Pid::from_child(&self.helper.child);
@@ -499,9 +499,9 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.is_good &= !self.helper.crowd.as_ref().is_some_and(Crowd::is_spent);
+        self.is_good &= !self.helper.pids.as_ref().is_some_and(PidsCgroup::is_spent);
         if self.is_good {
-            self.helper.crowd.iter().for_each(Crowd::reopen);
+            self.helper.pids.iter().for_each(PidsCgroup::reopen);
         }
         self.shared.give_back(self.number, self.is_good);
     }
@@ -513,20 +513,24 @@ struct Helper {
     child: Child,
     stream: UnixStream,
     /// The PID file that identifies the helper to a later incarnation.
-    mark: PathBuf,
+    pid_file: PathBuf,
     /// Dropped after the helper has exited, which kills any processes that it left.
-    crowd: Option<Crowd>,
+    pids: Option<PidsCgroup>,
 }
 
 impl Helper {
-    fn start(program: &HelperProgram, mark: PathBuf, crowds: &Crowds) -> io::Result<Helper> {
+    fn start(
+        program: &HelperProgram,
+        pid_file: PathBuf,
+        pids_cgroups: &PidsCgroups,
+    ) -> io::Result<Helper> {
         let (stream, theirs) = UnixStream::pair()?;
-        stream.set_write_timeout(Some(WRITE_PATIENCE))?;
+        stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
         let mut command = std::process::Command::new(&program.program);
         if let Some(user) = program.user {
             // When root sets the user, the standard library also drops supplementary groups.
             command.uid(user.uid).gid(user.gid);
-            if let Some(most) = crowds.together() {
+            if let Some(most) = pids_cgroups.together() {
                 // Without cgroups, processes can only be limited per user.
                 let bound = move || {
                     let limit = Rlimit { current: Some(most), maximum: Some(most) };
@@ -546,9 +550,9 @@ impl Helper {
             .spawn()?;
         let pid = Pid::from_child(&child);
         // From here on, any failure drops and stops the helper.
-        let mut helper = Helper { child, stream, mark, crowd: None };
-        fs::write(&helper.mark, processes::mark(pid, first))?;
-        helper.crowd = crowds.admit(pid);
+        let mut helper = Helper { child, stream, pid_file, pids: None };
+        fs::write(&helper.pid_file, processes::pid_file(pid, first))?;
+        helper.pids = pids_cgroups.admit(pid);
         Ok(helper)
     }
 }
@@ -559,7 +563,7 @@ impl Drop for Helper {
         let _ = shutdown(&self.stream, Shutdown::Both);
         let ending = pidfd_open(Pid::from_child(&self.child), PidfdFlags::empty());
         let has_ended = ending.is_ok_and(|ending| {
-            poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&PATIENCE)).is_ok_and(|it| it > 0)
+            poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT)).is_ok_and(|it| it > 0)
         });
         if !has_ended {
             let _ = self.child.kill();
@@ -572,7 +576,7 @@ impl Drop for Helper {
             std::thread::park_timeout(END_PAUSE);
         }
         // If this fails, the next start finds that the file names no running process.
-        let _ = fs::remove_file(&self.mark);
+        let _ = fs::remove_file(&self.pid_file);
     }
 }
 
@@ -587,7 +591,7 @@ mod tests {
             theirs.write_all(&encode(answer).unwrap()).unwrap();
         }
         let child = std::process::Command::new("true").spawn().unwrap();
-        let helper = Arc::new(Helper { child, stream, mark: "/absent".into(), crowd: None });
+        let helper = Arc::new(Helper { child, stream, pid_file: "/absent".into(), pids: None });
         let program = HelperProgram::this_one(None);
         let folder = PathBuf::new();
         let helpers = BTreeMap::from([(1, helper.clone())]);
@@ -604,14 +608,14 @@ mod tests {
 
     fn wait(running: &mut Running) -> Result<Option<Answer>, HelperDied> {
         let (wake, _other) = UnixStream::pair().unwrap();
-        running.wait(PATIENCE, std::os::fd::AsFd::as_fd(&wake))
+        running.wait(TIMEOUT, std::os::fd::AsFd::as_fd(&wake))
     }
 
     #[test]
     fn a_helper_is_reused_only_if_its_process_left_nothing_running() {
-        let ended = |is_alone| {
+        let ended = |left_no_processes| {
             let (exit_code, cpu_us, peak_memory_bytes) = (0, 1, 1);
-            Answer::Ended { id: 7, exit_code, cpu_us, peak_memory_bytes, is_alone }
+            Answer::Ended { id: 7, exit_code, cpu_us, peak_memory_bytes, left_no_processes }
         };
         let refused = Answer::NotStarted { id: 7, reason: String::new(), is_of_machine: false };
         for (answer, is_used) in [(ended(true), true), (ended(false), false), (refused, true)] {

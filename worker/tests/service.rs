@@ -168,13 +168,13 @@ fn master(balancer: String, storage: String, outcomes: mpsc::Sender<WorkerStatus
 /// Returns a balancer script that dispatches all tasks at the first heartbeat. It sends the counts
 /// of finished and settled tasks to `told`.
 fn balancer(noop: Noop, task_count: u64, told: mpsc::Sender<(u8, u64)>) -> Script {
-    let mut has_dealt = false;
+    let mut has_dispatched = false;
     Box::new(move |record| match record.message_type() {
         WorkerHeartbeat::TYPE => {
             let beat: WorkerHeartbeat = record.read().unwrap();
             let mut answers = Vec::new();
-            if !has_dealt {
-                has_dealt = true;
+            if !has_dispatched {
+                has_dispatched = true;
                 let request = WorkerRequest {
                     job_uuid: JOB.to_wire(),
                     task_count,

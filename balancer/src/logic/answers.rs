@@ -15,9 +15,9 @@ use proto::wire::items_of;
 use super::balancer::{Balancer, Registering, Replan};
 use super::feed;
 use super::feed::Feed;
-use super::lost::{Fate, Lost};
+use super::lost::{OutcomeQuery, QueriedOutcome};
 use super::ranges::range_of;
-use super::seat::{Renewed, Seat};
+use super::seat::{GroupRole, Renewed};
 use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
 
@@ -38,15 +38,15 @@ impl Balancer {
                 if matches!(self.registering, Registering::Sent(sent, _) if sent == request) {
                     self.registering = Registering::Done;
                     self.masters.answered(now);
-                    let seat = Seat::given(now, &registered, self.seat.as_ref());
-                    let is_anew = self.seat.as_ref().is_some_and(|it| it.number != seat.number);
+                    let role = GroupRole::given(now, &registered, self.role.as_ref());
+                    let is_anew = self.role.as_ref().is_some_and(|it| it.number != role.number);
                     if is_anew {
-                        self.begin_anew();
-                    } else if !seat.is_primary() {
+                        self.reset_for_new_group();
+                    } else if !role.is_primary() {
                         self.tasks.drop_doubt();
                     }
-                    self.workers.set_group(seat.group, is_anew);
-                    self.seat = Some(seat);
+                    self.workers.set_group(role.group, is_anew);
+                    self.role = Some(role);
                 }
             }
             LeaseReply::TYPE => {
@@ -61,7 +61,7 @@ impl Balancer {
             }
             RunsUnfinished::TYPE => {
                 let (_, [runs]) = record.open::<RunsUnfinished, 1>()?;
-                self.on_fates(request, items_of(runs).unwrap_or_default());
+                self.on_runs_unfinished(request, items_of(runs).unwrap_or_default());
             }
             ErrorReply::TYPE => {
                 self.on_refusal(now, request, &Refusal::from_record(record)?, effects);
@@ -73,16 +73,16 @@ impl Balancer {
 
     /// Resets the state after the masters assigned a new seat. The seat may be in another group,
     /// and the old state belongs to the old group.
-    fn begin_anew(&mut self) {
+    fn reset_for_new_group(&mut self) {
         self.tasks = Tasks::default();
         self.feed = Feed::default();
-        self.lost = Lost::default();
+        self.lost = OutcomeQuery::default();
         self.replan = Replan::Everyone;
     }
 
     fn on_lease(&mut self, now: Instant, request: RequestId, reply: &LeaseReply) {
-        let Some(seat) = &mut self.seat else { return };
-        match seat.renewed(request, reply) {
+        let Some(role) = &mut self.role else { return };
+        match role.renewed(request, reply) {
             Renewed::NotAsked => return,
             Renewed::Held => {}
             Renewed::Began(doubt) => {
@@ -97,7 +97,7 @@ impl Balancer {
             Renewed::Ended => self.tasks.drop_doubt(),
         }
         self.masters.answered(now);
-        self.feed.goes_to(now, LogIndex(reply.feed_index));
+        self.feed.note_leader_index(now, LogIndex(reply.feed_index));
         self.has_auxiliary = reply.is_primary == 1 && !NodeId::from(reply.auxiliary_uuid).is_nil();
     }
 
@@ -109,18 +109,18 @@ impl Balancer {
         jobs: &[u8],
         effects: &mut Vec<NetworkEffect>,
     ) {
-        let Some(seat) = &mut self.seat else { return };
-        if self.feed.begins_anew(batch) {
+        let Some(role) = &mut self.role else { return };
+        if self.feed.starts_complete_feed(batch) {
             self.workers.doubt_foreign();
         }
-        if self.feed.begins_anew(batch) && self.tasks.jobs().next().is_some() {
+        if self.feed.starts_complete_feed(batch) && self.tasks.jobs().next().is_some() {
             // The workers' next inventories show which tasks were dispatched.
             self.tasks.clear();
-            if seat.is_primary() {
+            if role.is_primary() {
                 // A lagging master omits grants that were known here and may have been dispatched.
-                let known = self.feed.after().max(seat.held_back());
+                let known = self.feed.after().max(role.held_back());
                 let index = LogIndex(batch.up_to_index).max(known);
-                seat.begin_grace(index);
+                role.begin_grace(index);
                 self.tasks.begin_doubt(index);
             }
         }
@@ -137,7 +137,7 @@ impl Balancer {
                 None => {}
             }
         }
-        self.tasks.date_moved(now + WORKER_TIMEOUT);
+        self.tasks.set_moved_deadline(now + WORKER_TIMEOUT);
         self.feed.advance(batch);
         self.replan = Replan::Everyone;
     }
@@ -149,7 +149,7 @@ impl Balancer {
         // Include tasks that another group dispatched, because that group may be gone.
         busy.extend(self.workers.end_foreign(job));
         busy.sort_by_key(|(worker, _)| *worker);
-        let Some(seat) = self.seat.as_ref().filter(|seat| seat.holds_lease(now)) else {
+        let Some(role) = self.role.as_ref().filter(|role| role.holds_lease(now)) else {
             return;
         };
         for of_worker in busy.chunk_by(|(left, _), (right, _)| left == right) {
@@ -158,20 +158,20 @@ impl Balancer {
             let orders: Vec<TaskRun> = of_worker.iter().map(kill).collect();
             if let Some(worker) = self.workers.get(worker) {
                 self.counters.kill_orders += orders.len() as u64;
-                effects.push(worker.notice(seat.epoch, &orders));
+                effects.push(worker.notice(role.epoch, &orders));
             }
         }
     }
 
-    fn on_fates(&mut self, request: RequestId, again: &[TaskRun]) {
-        let Some((worker, fates)) = self.lost.answered(request, again) else { return };
-        for fate in fates {
-            match fate {
-                Fate::Final(run) => {
+    fn on_runs_unfinished(&mut self, request: RequestId, again: &[TaskRun]) {
+        let Some((worker, outcomes)) = self.lost.answered(request, again) else { return };
+        for outcome in outcomes {
+            match outcome {
+                QueriedOutcome::Final(run) => {
                     self.tasks.settle_final(run.job_uuid.into(), &range_of(&run));
                     self.workers.judge(worker, &run, true);
                 }
-                Fate::Unfinished(run) => {
+                QueriedOutcome::Unfinished(run) => {
                     let tasks = range_of(&run);
                     self.workers.judge(worker, &run, false);
                     if self.tasks.unfinished(run.job_uuid.into(), &tasks, run.attempt) {
@@ -225,7 +225,7 @@ impl Balancer {
             }
             _ => {}
         }
-        if self.seat.as_mut().is_some_and(|seat| seat.refused(request, at)) {
+        if self.role.as_mut().is_some_and(|role| role.refused(request, at)) {
             return;
         }
         if self.feed.is_pulled_by(request) {
@@ -238,9 +238,9 @@ impl Balancer {
     /// Stops dispatching until the masters confirm the lease, because another node has seen a newer
     /// epoch.
     pub(super) fn step_down(&mut self, now: Instant) {
-        if let Some(seat) = &mut self.seat {
-            self.counters.step_downs += u64::from(seat.holds_lease(now));
-            seat.step_down(now);
+        if let Some(role) = &mut self.role {
+            self.counters.step_downs += u64::from(role.holds_lease(now));
+            role.step_down(now);
         }
     }
 }

@@ -15,8 +15,8 @@ use proto::wire::bytes_of;
 use serde::Serialize;
 
 use super::feed::Feed;
-use super::lost::Lost;
-use super::seat::Seat;
+use super::lost::OutcomeQuery;
+use super::seat::GroupRole;
 use super::tasks::Tasks;
 use super::workers::Workers;
 
@@ -31,7 +31,7 @@ const RUNNING_JOBS: usize = 4_096;
 
 /// A balancer's identity and addresses.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct BalancerParams {
     /// The balancer's UUID.
     pub node: NodeId,
     /// The number of times that the balancer was started with its data folder.
@@ -69,15 +69,15 @@ pub(super) enum Registering {
 /// The state machine of a balancer.
 #[derive(Debug)]
 pub struct Balancer {
-    pub(super) setting: Setting,
+    pub(super) setting: BalancerParams,
     pub(super) masters: Masters,
     pub(super) registering: Registering,
     last_request: RequestId,
-    pub(super) seat: Option<Seat>,
+    pub(super) role: Option<GroupRole>,
     pub(super) feed: Feed,
     pub(super) tasks: Tasks,
     pub(super) workers: Workers,
-    pub(super) lost: Lost,
+    pub(super) lost: OutcomeQuery,
     /// True if the last lease reply made this balancer the primary and named an auxiliary.
     pub(super) has_auxiliary: bool,
     /// The current sequence number for attempts dispatched under `attempt_epoch`.
@@ -85,7 +85,7 @@ pub struct Balancer {
     pub(super) attempt_epoch: Epoch,
     pub(super) replan: Replan,
     /// True if dispatching was allowed after the last event.
-    was_dealing: bool,
+    was_dispatching: bool,
     /// True if a worker has a free slot, so tasks should be recalled from another worker. The
     /// search waits until `recall_from`.
     pub(super) wants_recall: bool,
@@ -99,11 +99,14 @@ pub struct Balancer {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
     /// Tasks dispatched.
-    pub dealt: u64,
+    #[serde(rename = "dealt")]
+    pub dispatched: u64,
     /// Tasks dispatched to the machine that has most of their input bytes.
-    pub dealt_near: u64,
+    #[serde(rename = "dealt_near")]
+    pub dispatched_near: u64,
     /// Tasks dispatched to another machine, because the best one had no free slot.
-    pub dealt_far: u64,
+    #[serde(rename = "dealt_far")]
+    pub dispatched_far: u64,
     /// Tasks that returned to the queue for any reason.
     pub requeued: u64,
     /// Tasks whose worker became unresponsive or restarted, or whose dispatch was lost in transit.
@@ -123,23 +126,23 @@ pub struct Counters {
 impl Balancer {
     /// Creates a balancer that is not connected yet. `random` adds jitter to its retries.
     #[must_use]
-    pub fn new(setting: Setting, random: Rng) -> Balancer {
+    pub fn new(setting: BalancerParams, random: Rng) -> Balancer {
         let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
         Balancer {
             setting,
             masters,
             registering: Registering::Due(Instant(0)),
             last_request: RequestId(0),
-            seat: None,
+            role: None,
             feed: Feed::default(),
             tasks: Tasks::default(),
             workers: Workers::default(),
-            lost: Lost::default(),
+            lost: OutcomeQuery::default(),
             has_auxiliary: false,
             attempt_sequence: 0,
             attempt_epoch: Epoch(0),
             replan: Replan::Nothing,
-            was_dealing: false,
+            was_dispatching: false,
             wants_recall: false,
             recall_from: Instant(0),
             locality_due: None,
@@ -153,13 +156,13 @@ impl Balancer {
             self.on_network(now, event, effects);
         }
         self.tick(now, effects);
-        let may_deal = self.may_deal(now);
-        if may_deal && !self.was_dealing {
+        let may_dispatch = self.may_dispatch(now);
+        if may_dispatch && !self.was_dispatching {
             self.replan = Replan::Everyone;
         }
-        self.was_dealing = may_deal;
-        if may_deal {
-            self.deal(now, effects);
+        self.was_dispatching = may_dispatch;
+        if may_dispatch {
+            self.dispatch(now, effects);
         }
     }
 
@@ -167,10 +170,10 @@ impl Balancer {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let silence = self.workers.next_deadline();
-        let grace = self.seat.as_ref().and_then(Seat::grace_deadline);
+        let grace = self.role.as_ref().and_then(GroupRole::grace_deadline);
         let moved = self.tasks.moved_deadline();
         let mut deadlines = vec![self.masters.next_deadline(), silence, grace, moved];
-        if self.was_dealing {
+        if self.was_dispatching {
             deadlines.push(self.wants_recall.then_some(self.recall_from));
             deadlines.push(self.locality_due);
         }
@@ -178,9 +181,9 @@ impl Balancer {
             match self.registering {
                 Registering::Due(at) | Registering::Sent(_, at) => deadlines.push(Some(at)),
                 Registering::Done => {
-                    deadlines.push(self.seat.as_ref().map(Seat::renew_deadline));
+                    deadlines.push(self.role.as_ref().map(GroupRole::renew_deadline));
                     deadlines.push(self.feed.next_deadline());
-                    if self.was_dealing {
+                    if self.was_dispatching {
                         let more = self.tasks.has_questions() || self.workers.has_questions();
                         deadlines.push(self.lost.next_deadline(more));
                     }
@@ -193,13 +196,13 @@ impl Balancer {
     /// Returns true while this balancer holds the group's lease.
     #[must_use]
     pub fn is_primary(&self, now: Instant) -> bool {
-        self.seat.as_ref().is_some_and(|seat| seat.holds_lease(now))
+        self.role.as_ref().is_some_and(|role| role.holds_lease(now))
     }
 
     /// Returns the balancer's group and the newest known epoch, or `None` before registration.
     #[must_use]
     pub fn group(&self) -> Option<(u64, Epoch)> {
-        self.seat.as_ref().map(|seat| (seat.group, seat.epoch))
+        self.role.as_ref().map(|role| (role.group, role.epoch))
     }
 
     /// Returns the jobs and tasks of the group.
@@ -247,18 +250,18 @@ impl Balancer {
     /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         self.tasks.check_invariants();
-        assert!(!self.was_dealing || self.seat.is_some(), "a balancer without a seat deals");
+        assert!(!self.was_dispatching || self.role.is_some(), "a balancer without a seat deals");
         assert!(
-            !self.was_dealing || self.replan == Replan::Nothing,
+            !self.was_dispatching || self.replan == Replan::Nothing,
             "what changed was not planned for"
         );
     }
 
     /// Returns true if this balancer may dispatch, recall and kill tasks and query outcomes. It must
     /// hold the lease and know every grant that an earlier primary had.
-    pub(super) fn may_deal(&self, now: Instant) -> bool {
-        let holder = self.seat.as_ref().filter(|seat| seat.holds_lease(now));
-        holder.is_some_and(|seat| self.feed.reaches(seat.known_from()))
+    pub(super) fn may_dispatch(&self, now: Instant) -> bool {
+        let holder = self.role.as_ref().filter(|role| role.holds_lease(now));
+        holder.is_some_and(|role| self.feed.reaches(role.known_from()))
     }
 
     fn next_request(&mut self) -> RequestId {
@@ -278,8 +281,8 @@ impl Balancer {
                 self.registering = Registering::Due(now);
                 self.feed.disconnected();
                 self.lost.disconnected();
-                if let Some(seat) = &mut self.seat {
-                    seat.disconnected();
+                if let Some(role) = &mut self.role {
+                    role.disconnected();
                 }
             }
             NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
@@ -324,31 +327,31 @@ impl Balancer {
 
     /// Does the work that is due: links, registration, lease, feed, queries and worker timeouts.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
-        for worker in self.workers.fall_silent(now) {
+        for worker in self.workers.expire_unresponsive(now) {
             self.counters.silent_workers += u64::from(self.workers.is_ours(worker));
             self.give_up(worker);
         }
         let feed = &self.feed;
-        let is_known = |seat: &Seat| feed.reaches(seat.known_from().max(seat.held_back()));
-        let known = self.workers.heard_lately(now);
-        if self.seat.as_mut().is_some_and(|seat| seat.end_grace(now, is_known(seat), known)) {
+        let is_known = |role: &GroupRole| feed.reaches(role.known_from().max(role.held_back()));
+        let known = self.workers.recently_seen(now);
+        if self.role.as_mut().is_some_and(|role| role.end_grace(now, is_known(role), known)) {
             self.tasks.end_doubt();
             self.replan = Replan::Everyone;
         }
         // A worker answers a new epoch with its task list at once, not with its next heartbeat.
-        if let Some(epoch) = self.seat.as_mut().and_then(Seat::take_announcement) {
+        if let Some(epoch) = self.role.as_mut().and_then(GroupRole::take_announcement) {
             let ours = self.workers.nodes().into_iter().filter(|&node| self.workers.is_ours(node));
             effects
                 .extend(ours.filter_map(|node| Some(self.workers.get(node)?.notice(epoch, &[]))));
         }
-        let is_primary = self.seat.as_ref().is_some_and(Seat::is_primary);
+        let is_primary = self.role.as_ref().is_some_and(GroupRole::is_primary);
         if self.tasks.end_moved(now, is_primary) {
             self.replan = Replan::Everyone;
         }
         let is_unanswered = match self.registering {
             Registering::Sent(_, until) => now >= until,
             Registering::Due(_) => false,
-            Registering::Done => self.seat.as_ref().is_some_and(|seat| seat.is_unanswered(now)),
+            Registering::Done => self.role.as_ref().is_some_and(|role| role.is_unanswered(now)),
         };
         if self.masters.is_connected() && is_unanswered {
             self.masters.fail(now, effects);
@@ -380,17 +383,17 @@ impl Balancer {
     /// Sends the requests that are due to the masters: lease renewal, feed pull and outcome query.
     fn ask(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let request = self.next_request();
-        let may_deal = self.may_deal(now);
-        let Some(seat) = &mut self.seat else { return };
-        if seat.renew(now, request) {
+        let may_dispatch = self.may_dispatch(now);
+        let Some(role) = &mut self.role else { return };
+        if role.renew(now, request) {
             let renewal = self.renewal();
             self.send_master(renewal, request, effects);
-            if may_deal {
-                self.tell_gone(now, effects);
+            if may_dispatch {
+                self.report_gone_workers(now, effects);
             }
         }
-        let Some(seat) = &self.seat else { return };
-        let (group, epoch) = (seat.group, seat.epoch);
+        let Some(role) = &self.role else { return };
+        let (group, epoch) = (role.group, role.epoch);
         let request = self.next_request();
         let incarnation = self.setting.incarnation;
         if let Some(pull) = self.feed.pull(now, group, incarnation, request) {
@@ -399,16 +402,16 @@ impl Balancer {
         let request = self.next_request();
         let (tasks, workers) = (&self.tasks, &self.workers);
         let next = |limit| tasks.questions(limit).or_else(|| workers.questions(limit));
-        if may_deal && let Some(question) = self.lost.ask(now, (group, epoch), request, next) {
+        if may_dispatch && let Some(question) = self.lost.ask(now, (group, epoch), request, next) {
             self.masters.send(question, effects);
         }
     }
 
     /// Reports workers that are gone to the masters.
-    fn tell_gone(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+    fn report_gone_workers(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let gone = self.workers.take_gone(now);
-        let Some(seat) = self.seat.as_ref().filter(|_| !gone.is_empty()) else { return };
-        let (group, epoch) = (seat.group, seat.epoch.0);
+        let Some(role) = self.role.as_ref().filter(|_| !gone.is_empty()) else { return };
+        let (group, epoch) = (role.group, role.epoch.0);
         let silent = WorkersSilent { group, epoch, ..WorkersSilent::default() };
         self.masters.send(encode(&silent, &[bytes_of(&gone)]), effects);
     }
@@ -430,9 +433,9 @@ impl Balancer {
         running.truncate(RUNNING_JOBS);
         let count = |workers: usize| u32::try_from(workers).unwrap_or(u32::MAX);
         let renew = LeaseRenew {
-            group: self.seat.as_ref().map_or(0, |seat| seat.group),
+            group: self.role.as_ref().map_or(0, |role| role.group),
             incarnation: self.setting.incarnation.0,
-            epoch: self.seat.as_ref().map_or(0, Seat::asked_epoch),
+            epoch: self.role.as_ref().map_or(0, GroupRole::asked_epoch),
             worker_count: count(self.workers.count()),
             reachable_count: count(self.workers.reachable_count()),
             slot_count: self.workers.slot_count(),

@@ -13,11 +13,11 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::balancer::{Balancer, Replan};
-use super::job_tasks::{JobTasks, Meant};
+use super::job_tasks::{JobTasks, PlacementPreference};
 use super::near::Locality;
-use super::plan::{JobView, Needs, WorkerView, plan};
+use super::plan::{JobView, Resources, WorkerView, plan};
 use super::tasks::run_of;
-use super::{Dealt, Stage};
+use super::{DispatchState, DispatchedRun};
 
 /// The maximum number of jobs in one plan, taken by priority and then by age. A worker's prefetch
 /// window only has room for a few.
@@ -28,7 +28,7 @@ const RECALL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The tasks that a plan may dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Only {
+enum PlanScope {
     /// For jobs with known input locations, only tasks whose inputs are on the worker's machine.
     Near,
     /// All tasks.
@@ -38,7 +38,7 @@ enum Only {
 impl Balancer {
     /// Dispatches tasks to the affected workers, and recalls queued tasks if another worker has a
     /// free slot.
-    pub(super) fn deal(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+    pub(super) fn dispatch(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         if self.locality_due.take_if(|due| now >= *due).is_some() {
             self.replan = Replan::Everyone;
         }
@@ -56,11 +56,12 @@ impl Balancer {
             // Each worker first gets the tasks with local inputs, then the rest is distributed. A
             // slot never stays idle to wait for a task with better locality.
             let is_near_known = self.knows_where_inputs_are();
-            for only in is_near_known.then_some(Only::Near).into_iter().chain([Only::All]) {
+            for only in is_near_known.then_some(PlanScope::Near).into_iter().chain([PlanScope::All])
+            {
                 let workers = self.views(&nodes);
                 let jobs = self.planned_jobs(now, &workers, only);
-                for deal in plan(&workers, &jobs) {
-                    self.carry_out(&deal, effects);
+                for dispatch in plan(&workers, &jobs) {
+                    self.send_dispatch(&dispatch, effects);
                 }
             }
         }
@@ -75,9 +76,9 @@ impl Balancer {
     }
 
     fn views(&self, nodes: &[NodeId]) -> Vec<WorkerView> {
-        let Some(seat) = &self.seat else { return Vec::new() };
+        let Some(role) = &self.role else { return Vec::new() };
         let views =
-            nodes.iter().filter_map(|&node| self.workers.view(node, seat.epoch, &self.tasks));
+            nodes.iter().filter_map(|&node| self.workers.view(node, role.epoch, &self.tasks));
         views.collect()
     }
 
@@ -124,17 +125,22 @@ impl Balancer {
     }
 
     /// Returns the jobs that a plan for these workers considers.
-    fn planned_jobs(&mut self, now: Instant, workers: &[WorkerView], only: Only) -> Vec<JobView> {
-        let mut rooms: Vec<Needs> = workers.iter().map(|worker| worker.room).collect();
+    fn planned_jobs(
+        &mut self,
+        now: Instant,
+        workers: &[WorkerView],
+        only: PlanScope,
+    ) -> Vec<JobView> {
+        let mut rooms: Vec<Resources> = workers.iter().map(|worker| worker.room).collect();
         rooms.sort_unstable();
         rooms.dedup();
-        let fits = |needs: &Needs| rooms.iter().any(|room| room.holds(needs));
+        let fits = |needs: &Resources| rooms.iter().any(|room| room.holds(needs));
         let near = |job: &JobTasks| {
             let count =
                 |worker: &WorkerView| Some((worker.machine, job.near.count(worker.machine)?));
             match only {
-                Only::Near => workers.iter().map(count).collect::<Option<_>>(),
-                Only::All => None,
+                PlanScope::Near => workers.iter().map(count).collect::<Option<_>>(),
+                PlanScope::All => None,
             }
         };
         let mut locality_due = self.locality_due;
@@ -175,43 +181,51 @@ impl Balancer {
         planned
     }
 
-    fn carry_out(&mut self, deal: &super::plan::Deal, effects: &mut Vec<NetworkEffect>) {
+    fn send_dispatch(
+        &mut self,
+        dispatch: &super::plan::Dispatch,
+        effects: &mut Vec<NetworkEffect>,
+    ) {
         let sequence = self.attempt_sequence();
-        let Some(seat) = &self.seat else { return };
-        let Some(worker) = self.workers.next_deal(deal.worker) else { return };
-        let meant = Meant { machine: worker.machine, is_only_near: deal.is_only_near };
-        let mut left = deal.task_count;
+        let Some(role) = &self.role else { return };
+        let Some(worker) = self.workers.next_dispatch(dispatch.worker) else { return };
+        let meant =
+            PlacementPreference { machine: worker.machine, is_only_near: dispatch.is_only_near };
+        let mut left = dispatch.task_count;
         while left > 0 {
             // Moved tasks have attempts from another group, whose epochs may be higher than this
             // group's.
-            let entry = |tasks: &Range<u64>, locality: Locality, moved: Epoch| Dealt {
+            let entry = |tasks: &Range<u64>, locality: Locality, moved: Epoch| DispatchedRun {
                 end: tasks.end,
-                attempt: (seat.epoch.max(moved).0 << 32) | sequence,
-                worker: deal.worker,
-                deal: worker.last_deal,
-                stage: Stage::Busy,
+                attempt: (role.epoch.max(moved).0 << 32) | sequence,
+                worker: dispatch.worker,
+                dispatch: worker.last_deal,
+                stage: DispatchState::Busy,
                 locality,
             };
-            let Some((tasks, dealt)) = self.tasks.deal(deal.job, left, meant, entry) else { break };
+            let Some((tasks, dispatched)) = self.tasks.dispatch(dispatch.job, left, meant, entry)
+            else {
+                break;
+            };
             let count = tasks.end - tasks.start;
             left -= count;
-            self.counters.dealt += count;
-            match dealt.locality {
+            self.counters.dispatched += count;
+            match dispatched.locality {
                 Locality::Any => {}
-                Locality::Here => self.counters.dealt_near += count,
-                Locality::Elsewhere => self.counters.dealt_far += count,
+                Locality::Here => self.counters.dispatched_near += count,
+                Locality::Elsewhere => self.counters.dispatched_far += count,
             }
-            let Some(job) = self.tasks.job(deal.job) else { break };
+            let Some(job) = self.tasks.job(dispatch.job) else { break };
             let request = WorkerRequest {
-                job_uuid: deal.job.to_wire(),
+                job_uuid: dispatch.job.to_wire(),
                 first_task: tasks.start,
                 task_count: tasks.end - tasks.start,
-                attempt: dealt.attempt,
-                epoch: seat.epoch.0,
+                attempt: dispatched.attempt,
+                epoch: role.epoch.0,
                 deal: worker.last_deal,
                 worker_incarnation: worker.incarnation.0,
                 assignment: worker.assignment,
-                group: seat.group,
+                group: role.group,
                 ..WorkerRequest::default()
             };
             if let Some(record) = request_of(&job.record, request) {
@@ -224,9 +238,9 @@ impl Balancer {
     /// any earlier attempt of a waiting task. This also holds for moved tasks, because a later
     /// epoch is higher than the move number too.
     fn attempt_sequence(&mut self) -> u64 {
-        let Some(seat) = &self.seat else { return 0 };
-        if self.attempt_epoch != seat.epoch {
-            (self.attempt_epoch, self.attempt_sequence) = (seat.epoch, 0);
+        let Some(role) = &self.role else { return 0 };
+        if self.attempt_epoch != role.epoch {
+            (self.attempt_epoch, self.attempt_sequence) = (role.epoch, 0);
         }
         if self.tasks.take_requeued() || self.attempt_sequence == 0 {
             // Saturates after fifty days at one requeue per millisecond. A restart brings a new
@@ -238,7 +252,7 @@ impl Balancer {
 
     /// Recalls tasks that the busiest worker has not started, if another worker has a free slot.
     fn recall(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
-        let Some(seat) = &self.seat else { return };
+        let Some(role) = &self.role else { return };
         let views = self.views(&self.workers.nodes());
         let idle: Vec<&WorkerView> = views.iter().filter(|view| has_room(view)).collect();
         if idle.is_empty() {
@@ -248,23 +262,25 @@ impl Balancer {
         let mut wanted = busiest.surplus().div_ceil(2);
         let mut runs = Vec::new();
         let mut held = self.tasks.held_by(busiest.worker);
-        held.retain(|(job, _, dealt)| {
+        held.retain(|(job, _, dispatched)| {
             // A task that fits no idle worker would only return to the same worker.
             let Some(job) = self.tasks.job(*job) else { return false };
             let takes = |view: &&WorkerView| {
                 let is_fit = view.room.holds(&job.needs) && !job.refused_by.contains(&view.worker);
-                is_fit && view.free_lanes(&job.needs) > 0
+                is_fit && view.startable_count(&job.needs) > 0
             };
-            dealt.stage == Stage::Busy && idle.iter().any(takes)
+            dispatched.stage == DispatchState::Busy && idle.iter().any(takes)
         });
-        held.sort_by_key(|(_, tasks, dealt)| std::cmp::Reverse((dealt.attempt, tasks.start)));
-        for (job, tasks, dealt) in held {
+        held.sort_by_key(|(_, tasks, dispatched)| {
+            std::cmp::Reverse((dispatched.attempt, tasks.start))
+        });
+        for (job, tasks, dispatched) in held {
             if wanted == 0 {
                 break;
             }
             let first = tasks.end - wanted.min(tasks.end - tasks.start);
             wanted -= tasks.end - first;
-            runs.push(run_of(job, &(first..tasks.end), dealt.attempt));
+            runs.push(run_of(job, &(first..tasks.end), dispatched.attempt));
         }
         let Some(worker) = self.workers.get(busiest.worker) else { return };
         if runs.is_empty() {
@@ -272,7 +288,7 @@ impl Balancer {
             self.workers.recall(now, busiest.worker);
             return;
         }
-        let recall = TaskRecall { epoch: seat.epoch.0, ..TaskRecall::default() };
+        let recall = TaskRecall { epoch: role.epoch.0, ..TaskRecall::default() };
         let record = encode(&recall, &[bytes_of(&runs)]);
         effects.push(NetworkEffect::Send { to: Peer::Inbound(worker.peer), record });
         self.workers.recall(now, busiest.worker);

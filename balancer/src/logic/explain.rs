@@ -3,7 +3,7 @@
 //! For a dispatched task, the explanation names the worker, which knows more. For a waiting task,
 //! it lists everything that must change before the task can be dispatched.
 
-use node::logic::explanations::{Room, Why, explain_reply};
+use node::logic::explanations::{Capacity, TaskReason, explain_reply};
 use proto::description::JobDescription;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
@@ -11,17 +11,17 @@ use proto::record::{Record, RecordError, set_request_id};
 use proto::status::Reason;
 use proto::time::{Duration, Instant};
 
-use super::Stage;
+use super::DispatchState;
 use super::balancer::Balancer;
-use super::job_tasks::{JobTasks, Place};
+use super::job_tasks::{JobTasks, TaskStatus};
 use super::near::Locality;
-use super::plan::Needs;
-use super::seat::Seat;
-use super::workers::Standing;
+use super::plan::Resources;
+use super::seat::GroupRole;
+use super::workers::WorkerState;
 
 impl Balancer {
     /// Returns the other jobs with dispatchable tasks that fit at least one worker.
-    fn rivals(&self, id: JobId) -> impl Iterator<Item = &JobTasks> {
+    fn competing_jobs(&self, id: JobId) -> impl Iterator<Item = &JobTasks> {
         let is_rival = move |(other, job): &(JobId, &JobTasks)| {
             *other != id && self.workers.rooms().any(|(_, _, room)| room.holds(&job.needs))
         };
@@ -31,7 +31,7 @@ impl Balancer {
     /// Counts the waiting tasks of jobs with a higher priority. Jobs of equal priority take turns
     /// regardless of age.
     fn count_before(&self, id: JobId, job: &JobTasks) -> u64 {
-        let first = self.rivals(id).filter(|other| other.priority > job.priority);
+        let first = self.competing_jobs(id).filter(|other| other.priority > job.priority);
         first.fold(0u64, |sum, other| sum.saturating_add(other.open_count()))
     }
 
@@ -44,7 +44,7 @@ impl Balancer {
         let query = record.read::<ExplainQuery>()?;
         let task = Some(TaskIndex(query.task_index)).filter(|task| task.0 != u64::MAX);
         let whys = self.explain_tasks(now, query.job_uuid.into(), task);
-        let group = self.seat.as_ref().map_or(0, |seat| seat.group);
+        let group = self.role.as_ref().map_or(0, |role| role.group);
         let mut reply = explain_reply(LogIndex(0), group, &whys);
         set_request_id(&mut reply, record.request_id());
         Ok(reply)
@@ -53,54 +53,64 @@ impl Balancer {
     /// Explains one task, or all of the job's unfinished tasks that were granted here, grouped by
     /// reason. Returns an empty list for an unknown job.
     #[must_use]
-    pub fn explain_tasks(&self, now: Instant, id: JobId, task: Option<TaskIndex>) -> Vec<Why> {
+    pub fn explain_tasks(
+        &self,
+        now: Instant,
+        id: JobId,
+        task: Option<TaskIndex>,
+    ) -> Vec<TaskReason> {
         let Some(job) = self.tasks.job(id) else { return Vec::new() };
         if let Some(task) = task {
-            let one = |reason| Why::new(reason, task.0, 1);
+            let one = |reason| TaskReason::new(reason, task.0, 1);
             return match job.place(task.0) {
-                Place::Unknown => Vec::new(),
-                Place::Settled => vec![one(Reason::Finished)],
-                Place::Waiting => {
-                    let is_doubtful = job.is_doubtful(task.0);
-                    self.explain_waiting(now, id, job, is_doubtful, &one(Reason::Next))
+                TaskStatus::Unknown => Vec::new(),
+                TaskStatus::Settled => vec![one(Reason::Finished)],
+                TaskStatus::Waiting => {
+                    let is_in_doubt = job.is_in_doubt(task.0);
+                    self.explain_waiting(now, id, job, is_in_doubt, &one(Reason::Next))
                 }
-                Place::Dealt(dealt) => {
-                    let placed = match dealt.locality {
+                TaskStatus::Dispatched(dispatched) => {
+                    let placed = match dispatched.locality {
                         Locality::Any => None,
                         Locality::Here => Some(Reason::NearInputs),
                         Locality::Elsewhere => Some(Reason::FarFromInputs),
                     };
-                    let number = if dealt.stage == Stage::Busy { 0 } else { dealt.attempt };
-                    let at = Why { number, ..one(reason_of(dealt.stage)) };
+                    let number = if dispatched.stage == DispatchState::Busy {
+                        0
+                    } else {
+                        dispatched.attempt
+                    };
+                    let at = TaskReason { number, ..one(reason_of(dispatched.stage)) };
                     let whys = std::iter::once(at).chain(placed.map(one));
-                    whys.map(|why| Why { subject: dealt.worker, ..why }).collect()
+                    whys.map(|why| TaskReason { subject: dispatched.worker, ..why }).collect()
                 }
             };
         }
-        let mut whys: Vec<Why> = Vec::new();
-        for (tasks, dealt) in job.overlaps(&(0..job.task_count)) {
-            let (reason, count) = (reason_of(dealt.stage), tasks.end - tasks.start);
-            let is_it = |it: &&mut Why| (it.reason, it.subject) == (reason, dealt.worker);
+        let mut whys: Vec<TaskReason> = Vec::new();
+        for (tasks, dispatched) in job.overlaps(&(0..job.task_count)) {
+            let (reason, count) = (reason_of(dispatched.stage), tasks.end - tasks.start);
+            let is_it =
+                |it: &&mut TaskReason| (it.reason, it.subject) == (reason, dispatched.worker);
             match whys.iter_mut().find(is_it) {
                 Some(known) => known.task_count += count,
                 None => {
-                    let why = Why::new(reason, tasks.start, count);
-                    whys.push(Why { subject: dealt.worker, ..why });
+                    let why = TaskReason::new(reason, tasks.start, count);
+                    whys.push(TaskReason { subject: dispatched.worker, ..why });
                 }
             }
         }
         // List the workers with the most tasks first, in case there are too many to report.
         whys.sort_by_key(|why| std::cmp::Reverse(why.task_count));
         let mut all = Vec::new();
-        for is_doubtful in [true, false] {
+        for is_in_doubt in [true, false] {
             let pieces = job.waiting.within(&(0..job.task_count));
-            let of_kind = pieces.iter().filter(|it| job.is_doubtful(it.start) == is_doubtful);
+            let of_kind = pieces.iter().filter(|it| job.is_in_doubt(it.start) == is_in_doubt);
             let (first, count) = of_kind.fold((u64::MAX, 0), |(first, count), piece| {
                 (piece.start.min(first), count + (piece.end - piece.start))
             });
             if count > 0 {
-                let next = Why::new(Reason::Next, first, count);
-                all.extend(self.explain_waiting(now, id, job, is_doubtful, &next));
+                let next = TaskReason::new(Reason::Next, first, count);
+                all.extend(self.explain_waiting(now, id, job, is_in_doubt, &next));
             }
         }
         all.extend(whys);
@@ -113,98 +123,111 @@ impl Balancer {
         now: Instant,
         id: JobId,
         job: &JobTasks,
-        is_doubtful: bool,
-        next: &Why,
-    ) -> Vec<Why> {
-        let with = |reason| Why { reason, ..next.clone() };
-        let Some(seat) = &self.seat else {
+        is_in_doubt: bool,
+        next: &TaskReason,
+    ) -> Vec<TaskReason> {
+        let with = |reason| TaskReason { reason, ..next.clone() };
+        let Some(role) = &self.role else {
             let text = "it has not been able to register with the masters".to_owned();
-            return vec![Why { text, ..with(Reason::NoBalancer) }];
+            return vec![TaskReason { text, ..with(Reason::NoBalancer) }];
         };
-        if !seat.holds_lease(now) {
+        if !role.holds_lease(now) {
             let text = "it does not hold the lease of its group".to_owned();
-            return vec![Why { number: seat.group, text, ..with(Reason::NoBalancer) }];
+            return vec![TaskReason { number: role.group, text, ..with(Reason::NoBalancer) }];
         }
-        if !self.may_deal(now) {
+        if !self.may_dispatch(now) {
             let text = "it still reads what the masters granted".to_owned();
-            return vec![Why { text, ..with(Reason::TakingOver) }];
+            return vec![TaskReason { text, ..with(Reason::TakingOver) }];
         }
         if job.is_held {
             return vec![with(Reason::Held)];
         }
-        if is_doubtful {
-            let until = seat.grace_deadline().or(self.tasks.moved_deadline());
+        if is_in_doubt {
+            let until = role.grace_deadline().or(self.tasks.moved_deadline());
             let left = until.map_or(0, |until| until.since(now).as_millis());
-            return vec![Why { number: left, ..with(Reason::TakingOver) }];
+            return vec![TaskReason { number: left, ..with(Reason::TakingOver) }];
         }
         if let Some((name, most, used)) = self.tasks.usage().tightest(job)
             && used >= most
         {
-            return vec![Why { number: most, text: name.to_owned(), ..with(Reason::AtMost) }];
+            return vec![TaskReason {
+                number: most,
+                text: name.to_owned(),
+                ..with(Reason::AtMost)
+            }];
         }
-        self.explain_workers(seat, id, job, next)
+        self.explain_workers(role, id, job, next)
     }
 
     /// Explains why no worker can take the waiting tasks.
-    fn explain_workers(&self, seat: &Seat, id: JobId, job: &JobTasks, next: &Why) -> Vec<Why> {
-        let with = |reason| Why { reason, ..next.clone() };
-        let key = |(_, _, room): &(NodeId, Standing, Needs)| (room.cpu_milli, room.memory_bytes);
+    fn explain_workers(
+        &self,
+        role: &GroupRole,
+        id: JobId,
+        job: &JobTasks,
+        next: &TaskReason,
+    ) -> Vec<TaskReason> {
+        let with = |reason| TaskReason { reason, ..next.clone() };
+        let key =
+            |(_, _, room): &(NodeId, WorkerState, Resources)| (room.cpu_milli, room.memory_bytes);
         let Some((largest, _, room)) = self.workers.rooms().max_by_key(key) else {
             return vec![with(Reason::NoWorker)];
         };
-        let mut large: Vec<(NodeId, Standing)> = self
+        let mut large: Vec<(NodeId, WorkerState)> = self
             .workers
             .rooms()
             .filter(|(_, _, room)| room.holds(&job.needs))
             .map(|(node, standing, _)| (node, standing))
             .collect();
-        let timeless = Needs { time: Duration::ZERO, ..job.needs };
+        let timeless = Resources { time: Duration::ZERO, ..job.needs };
         if large.is_empty() && self.workers.rooms().any(|(_, _, room)| room.holds(&timeless)) {
-            return vec![Why {
+            return vec![TaskReason {
                 number: job.needs.time.as_millis() / 1_000,
                 ..with(Reason::NoTime)
             }];
         }
         if large.is_empty() {
-            let Needs { cpu_milli, memory_bytes, .. } = room;
-            let text = format!("{}{}", Room { cpu_milli, memory_bytes }, resources_of(job));
+            let Resources { cpu_milli, memory_bytes, .. } = room;
+            let text = format!("{}{}", Capacity { cpu_milli, memory_bytes }, resources_of(job));
             let too_large = with(Reason::TooLarge);
-            return vec![Why { subject: largest, number: cpu_milli, text, ..too_large }];
+            return vec![TaskReason { subject: largest, number: cpu_milli, text, ..too_large }];
         }
         let number = large.len() as u64;
         large.retain(|(node, _)| !job.refused_by.contains(node));
         if large.is_empty() {
-            return vec![Why { number, ..with(Reason::NoFolder) }];
+            return vec![TaskReason { number, ..with(Reason::NoFolder) }];
         }
         let mut whys = Vec::new();
-        let mut full = large.iter().filter(|(_, it)| *it == Standing::Full).map(|(node, _)| *node);
+        let mut full =
+            large.iter().filter(|(_, it)| *it == WorkerState::Full).map(|(node, _)| *node);
         if let Some(first) = full.next() {
             let number = 1 + full.count() as u64;
-            whys.push(Why { subject: first, number, ..with(Reason::WorkersFull) });
+            whys.push(TaskReason { subject: first, number, ..with(Reason::WorkersFull) });
         }
-        let takes = large.iter().filter(|(_, it)| *it == Standing::Takes).map(|(node, _)| *node);
-        let views = takes.filter_map(|node| self.workers.view(node, seat.epoch, &self.tasks));
+        let takes = large.iter().filter(|(_, it)| *it == WorkerState::Takes).map(|(node, _)| *node);
+        let views = takes.filter_map(|node| self.workers.view(node, role.epoch, &self.tasks));
         let views: Vec<_> = views.collect();
         if views.is_empty() {
             if whys.is_empty() {
                 let text = "those that are large enough stop or were cut off".to_owned();
-                whys.push(Why { text, ..with(Reason::NoWorker) });
+                whys.push(TaskReason { text, ..with(Reason::NoWorker) });
             }
             return whys;
         }
         let before = self.count_before(id, job);
         if before > 0 {
-            whys.push(Why { number: before, ..with(Reason::Behind) });
+            whys.push(TaskReason { number: before, ..with(Reason::Behind) });
         }
-        if views.iter().all(|view| view.free_lanes(&job.needs) == 0) {
+        if views.iter().all(|view| view.startable_count(&job.needs) == 0) {
             let busy = self.tasks.jobs().map(|(_, job)| job.busy_count()).sum();
-            let equals = self.rivals(id).filter(|other| other.priority == job.priority).count();
+            let equals =
+                self.competing_jobs(id).filter(|other| other.priority == job.priority).count();
             let text = match equals {
                 0 => String::new(),
                 1 => "another job of the same priority takes turns with it".to_owned(),
                 count => format!("{count} other jobs of the same priority take turns with it"),
             };
-            whys.push(Why { number: busy, text, ..with(Reason::SlotsBusy) });
+            whys.push(TaskReason { number: busy, text, ..with(Reason::SlotsBusy) });
         }
         if whys.is_empty() {
             whys.push(next.clone());
@@ -214,11 +237,11 @@ impl Balancer {
 }
 
 /// Returns the reason to report for dispatched tasks in this stage.
-fn reason_of(stage: Stage) -> Reason {
+fn reason_of(stage: DispatchState) -> Reason {
     match stage {
-        Stage::Busy => Reason::AtWorker,
-        Stage::Free => Reason::Reporting,
-        Stage::Asked(_) => Reason::Asked,
+        DispatchState::Busy => Reason::AtWorker,
+        DispatchState::Free => Reason::Reporting,
+        DispatchState::Asked(_) => Reason::Asked,
     }
 }
 

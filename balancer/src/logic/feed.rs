@@ -13,7 +13,7 @@ use proto::time::{Duration, Instant};
 
 use super::amounts::Amounts;
 use super::job_tasks::GrantedJob;
-use super::plan::Needs;
+use super::plan::Resources;
 use super::tasks::Tasks;
 
 /// How long a pull may stay unanswered if the leader reports that the feed has new items.
@@ -73,14 +73,14 @@ impl Feed {
     }
 
     /// Handles the leader's report that the feed reaches `index`. Treats an overdue pull as lost.
-    pub(super) fn goes_to(&mut self, now: Instant, index: LogIndex) {
+    pub(super) fn note_leader_index(&mut self, now: Instant, index: LogIndex) {
         if index > self.after && self.under_way.is_some_and(|pull| now >= pull.sent_at + OVERDUE) {
             self.under_way = None;
         }
     }
 
     /// Returns true if the batch starts a complete feed, which replaces all earlier state.
-    pub(super) fn begins_anew(&self, batch: &FeedBatch) -> bool {
+    pub(super) fn starts_complete_feed(&self, batch: &FeedBatch) -> bool {
         batch.is_complete == 1 && self.resume.is_none()
     }
 
@@ -163,13 +163,13 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
             let resources = description.resources.iter();
             let resources = Amounts::of(resources.map(|(name, it)| ResourceAmount::new(name, *it)));
             let needs =
-                Needs { cpu_milli, memory_bytes: description.memory_bytes, resources, time };
+                Resources { cpu_milli, memory_bytes: description.memory_bytes, resources, time };
             // A description that is stored in a file may name inputs.
             let is_stored = matches!(description.runtime, Runtime::Stored { .. });
             let has_inputs = !description.inputs.is_empty() || !description.registers.is_empty();
             (needs, has_inputs || is_stored)
         }
-        Err(_) => (Needs::new(u64::from(DEFAULT_CPU_MILLI), 0), false),
+        Err(_) => (Resources::new(u64::from(DEFAULT_CPU_MILLI), 0), false),
     };
     let granted = GrantedJob {
         job: item.job_uuid.into(),

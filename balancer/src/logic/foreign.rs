@@ -25,7 +25,7 @@ fn key(run: &TaskRun) -> (JobId, u64) {
 
 /// The runs on one worker that belong to another group.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Foreign {
+pub(super) struct OtherGroupTasks {
     /// The runs in the worker's last inventory.
     runs: Vec<TaskRun>,
     /// The parts of `runs` that the masters have not answered for yet.
@@ -37,15 +37,19 @@ pub(super) struct Foreign {
     over: Attempts,
 }
 
-impl Foreign {
+impl OtherGroupTasks {
     /// Returns the number of foreign tasks.
     pub(super) fn task_count(&self) -> u64 {
         self.runs.iter().fold(0, |sum, run| sum.saturating_add(run.task_count))
     }
 
     /// Returns a copy with only the masters' answers. The worker lists the runs again.
-    pub(super) fn judged(&self) -> Foreign {
-        Foreign { open: self.open.clone(), over: self.over.clone(), ..Foreign::default() }
+    pub(super) fn judged(&self) -> OtherGroupTasks {
+        OtherGroupTasks {
+            open: self.open.clone(),
+            over: self.over.clone(),
+            ..OtherGroupTasks::default()
+        }
     }
 
     /// Replaces the runs with those that the worker lists. Returns the runs that it must kill.
@@ -57,13 +61,13 @@ impl Foreign {
         self.open = of_these(&self.open, &runs);
         self.over = of_these(&self.over, &runs);
         let unknown = runs.iter().filter(|run| !is_known(run.job_uuid.into()));
-        self.unasked = unknown.flat_map(|run| self.unjudged(run)).collect();
+        self.unasked = unknown.flat_map(|run| self.unanswered_parts(run)).collect();
         self.runs = runs;
         self.runs.iter().flat_map(|run| pieces(run, &within(&self.over, run))).collect()
     }
 
     /// Returns the parts of a run that the masters have not answered for.
-    fn unjudged(&self, run: &TaskRun) -> Vec<TaskRun> {
+    fn unanswered_parts(&self, run: &TaskRun) -> Vec<TaskRun> {
         let judged = [within(&self.open, run), within(&self.over, run)].concat();
         pieces(run, &without(range_of(run), &judged))
     }

@@ -12,7 +12,7 @@ use super::near::Locality;
 
 /// The state of a dispatched run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum DispatchState {
     /// The run is in transit to its worker, queued there, or running.
     Busy,
     /// The run has ended, and its outcome is on the way to the masters.
@@ -24,7 +24,7 @@ pub enum Stage {
 
 /// Consecutive tasks that were dispatched together and are not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dealt {
+pub struct DispatchedRun {
     /// The index after the last task. The first task is the key in the map.
     pub end: u64,
     /// The attempt.
@@ -33,17 +33,17 @@ pub struct Dealt {
     pub worker: NodeId,
     /// The dispatch's sequence number on the worker's connection. 0 if the dispatch was sent on an
     /// earlier connection or by another balancer.
-    pub deal: u64,
+    pub dispatch: u64,
     /// The state of the tasks.
-    pub stage: Stage,
+    pub stage: DispatchState,
     /// The location of the tasks' inputs relative to the worker.
     pub locality: Locality,
 }
 
-impl Dealt {
+impl DispatchedRun {
     /// Returns true if `other` differs only in its range of tasks.
-    pub(super) fn is_like(&self, other: &Dealt) -> bool {
-        Dealt { end: 0, ..*self } == Dealt { end: 0, ..*other }
+    pub(super) fn is_like(&self, other: &DispatchedRun) -> bool {
+        DispatchedRun { end: 0, ..*self } == DispatchedRun { end: 0, ..*other }
     }
 }
 
@@ -57,43 +57,43 @@ pub(super) struct HeldIndex {
 }
 
 impl HeldIndex {
-    pub(super) fn add(&mut self, job: JobId, first: u64, dealt: &Dealt) {
-        self.runs.entry(dealt.worker).or_default().insert((job, first));
-        match dealt.stage {
-            Stage::Busy => {
-                let busy = self.busy.entry(dealt.worker).or_default().entry(job).or_default();
-                *busy += dealt.end - first;
+    pub(super) fn add(&mut self, job: JobId, first: u64, dispatched: &DispatchedRun) {
+        self.runs.entry(dispatched.worker).or_default().insert((job, first));
+        match dispatched.stage {
+            DispatchState::Busy => {
+                let busy = self.busy.entry(dispatched.worker).or_default().entry(job).or_default();
+                *busy += dispatched.end - first;
             }
-            Stage::Free => {}
-            Stage::Asked(_) => {
-                self.asked.insert((dealt.worker, job, first));
+            DispatchState::Free => {}
+            DispatchState::Asked(_) => {
+                self.asked.insert((dispatched.worker, job, first));
             }
         }
     }
 
-    pub(super) fn remove(&mut self, job: JobId, first: u64, dealt: &Dealt) {
-        if let Some(runs) = self.runs.get_mut(&dealt.worker) {
+    pub(super) fn remove(&mut self, job: JobId, first: u64, dispatched: &DispatchedRun) {
+        if let Some(runs) = self.runs.get_mut(&dispatched.worker) {
             runs.remove(&(job, first));
             if runs.is_empty() {
-                self.runs.remove(&dealt.worker);
+                self.runs.remove(&dispatched.worker);
             }
         }
-        match dealt.stage {
-            Stage::Busy => {
-                let Some(jobs) = self.busy.get_mut(&dealt.worker) else { return };
+        match dispatched.stage {
+            DispatchState::Busy => {
+                let Some(jobs) = self.busy.get_mut(&dispatched.worker) else { return };
                 if let Some(busy) = jobs.get_mut(&job) {
-                    *busy -= dealt.end - first;
+                    *busy -= dispatched.end - first;
                     if *busy == 0 {
                         jobs.remove(&job);
                     }
                 }
                 if jobs.is_empty() {
-                    self.busy.remove(&dealt.worker);
+                    self.busy.remove(&dispatched.worker);
                 }
             }
-            Stage::Free => {}
-            Stage::Asked(_) => {
-                self.asked.remove(&(dealt.worker, job, first));
+            DispatchState::Free => {}
+            DispatchState::Asked(_) => {
+                self.asked.remove(&(dispatched.worker, job, first));
             }
         }
     }

@@ -23,8 +23,8 @@ use super::balancer::{Balancer, Replan, refuse};
 use super::near::Locality;
 use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
-use super::workers::Heard;
-use super::{Dealt, Stage};
+use super::workers::HeartbeatOrigin;
+use super::{DispatchState, DispatchedRun};
 
 /// The maximum number of kill orders in one reply (about 64 KiB). The reply to the next heartbeat
 /// carries the rest.
@@ -116,11 +116,11 @@ impl Balancer {
     ) {
         let worker = sender.node;
         match self.workers.take_heartbeat(now, worker, peer, heartbeat) {
-            Heard::Refused => return,
-            Heard::Known => {}
+            HeartbeatOrigin::Refused => return,
+            HeartbeatOrigin::Known => {}
             // No message from the previous connection can arrive after this heartbeat.
-            Heard::NewConnection => self.tasks.forget_deals(worker),
-            Heard::Restarted => self.give_up(worker),
+            HeartbeatOrigin::NewConnection => self.tasks.reset_dispatch_numbers(worker),
+            HeartbeatOrigin::Restarted => self.give_up(worker),
         }
         self.replan = self.replan.and_worker(worker);
         // Ignore the inventory of another group's worker, and do not send it this group's epoch.
@@ -140,13 +140,13 @@ impl Balancer {
             (listed, orders) = self.take_inventory(now, worker, own);
             self.miss(worker, heartbeat.deal_echo, &listed);
             let is_ours = self.workers.is_ours(worker) && heartbeat.slot_count > 0;
-            if let Some(seat) = self.seat.as_mut().filter(|_| is_ours) {
-                seat.listed(now, worker, Epoch(heartbeat.epoch));
+            if let Some(role) = self.role.as_mut().filter(|_| is_ours) {
+                role.listed(now, worker, Epoch(heartbeat.epoch));
             }
         }
-        let epoch = self.seat.as_ref().filter(|seat| knows_group && seat.holds_lease(now));
+        let epoch = self.role.as_ref().filter(|role| knows_group && role.holds_lease(now));
         let reply = WorkerHeartbeatReply {
-            epoch: epoch.map_or(0, |seat| seat.epoch.0),
+            epoch: epoch.map_or(0, |role| role.epoch.0),
             last_deal: self.workers.get(worker).map_or(0, |worker| worker.last_deal),
             assignment: epoch.map_or(0, |_| heartbeat.assignment),
             ..WorkerHeartbeatReply::default()
@@ -163,7 +163,7 @@ impl Balancer {
         worker: NodeId,
         (own, foreign): (&[TaskRun], &[TaskRun]),
     ) -> (BTreeMap<(JobId, u64), Ranges>, Vec<TaskRun>) {
-        let may_order = self.may_deal(now);
+        let may_order = self.may_dispatch(now);
         let mut listed: BTreeMap<(JobId, u64), Ranges> = BTreeMap::new();
         let mut orders = Vec::new();
         let mut others = Vec::new();
@@ -171,23 +171,30 @@ impl Balancer {
         for (run, is_own) in own.iter().map(|run| (run, true)).chain(foreign) {
             let (job, tasks) = (run.job_uuid.into(), range_of(run));
             listed.entry((job, run.attempt)).or_default().insert(tasks.clone());
-            let stage = if is_busy(run) { Stage::Busy } else { Stage::Free };
+            let stage = if is_busy(run) { DispatchState::Busy } else { DispatchState::Free };
             let mut pieces = vec![tasks.clone()];
             if !is_own {
                 let [here, elsewhere] = self.tasks.granted_of(job, &tasks);
                 pieces = here;
-                if stage == Stage::Busy {
+                if stage == DispatchState::Busy {
                     others.extend(elsewhere.iter().map(|tasks| run_of(job, tasks, run.attempt)));
                 }
             }
             let mut superseded = Vec::new();
             for piece in pieces {
                 let (end, attempt) = (piece.end, run.attempt);
-                let held = Dealt { end, attempt, worker, deal: 0, stage, locality: Locality::Any };
+                let held = DispatchedRun {
+                    end,
+                    attempt,
+                    worker,
+                    dispatch: 0,
+                    stage,
+                    locality: Locality::Any,
+                };
                 superseded.append(&mut self.tasks.adopt(job, &piece, held));
             }
             // Do not kill ended tasks: the masters decide which outcome came first.
-            if may_order && stage == Stage::Busy && orders.len() < ORDERS {
+            if may_order && stage == DispatchState::Busy && orders.len() < ORDERS {
                 orders.extend(superseded.iter().map(|piece| TaskRun {
                     state: Order::Kill.to_wire(),
                     ..run_of(job, piece, run.attempt)
@@ -208,15 +215,15 @@ impl Balancer {
     /// Finds tasks that were dispatched up to sequence number `echo` but are not listed, and queues
     /// them for a query to the masters. Either the dispatch or the worker's report was lost.
     fn miss(&mut self, worker: NodeId, echo: u64, listed: &BTreeMap<(JobId, u64), Ranges>) {
-        for (job, tasks, dealt) in self.tasks.held_by(worker) {
-            if dealt.deal > echo || matches!(dealt.stage, Stage::Asked(_)) {
+        for (job, tasks, dispatched) in self.tasks.held_by(worker) {
+            if dispatched.dispatch > echo || matches!(dispatched.stage, DispatchState::Asked(_)) {
                 continue;
             }
-            let known = listed.get(&(job, dealt.attempt));
+            let known = listed.get(&(job, dispatched.attempt));
             let missing = known.map_or_else(|| vec![tasks.clone()], |known| known.missing(&tasks));
             for piece in missing {
                 self.counters.asked += piece.end - piece.start;
-                self.tasks.question(worker, job, &piece, dealt.attempt, TaskState::Returned);
+                self.tasks.question(worker, job, &piece, dispatched.attempt, TaskState::Returned);
             }
         }
     }
@@ -225,11 +232,11 @@ impl Balancer {
     /// their outcomes.
     pub(super) fn give_up(&mut self, worker: NodeId) {
         self.tasks.limits.listed(worker, |_| 0);
-        for (job, tasks, dealt) in self.tasks.held_by(worker) {
-            if !matches!(dealt.stage, Stage::Asked(_)) {
+        for (job, tasks, dispatched) in self.tasks.held_by(worker) {
+            if !matches!(dispatched.stage, DispatchState::Asked(_)) {
                 self.counters.asked += tasks.end - tasks.start;
             }
-            self.tasks.question(worker, job, &tasks, dealt.attempt, TaskState::Lost);
+            self.tasks.question(worker, job, &tasks, dispatched.attempt, TaskState::Lost);
         }
     }
 

@@ -6,10 +6,10 @@ use std::ops::Range;
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Instant;
 
-use super::held::Dealt;
+use super::held::DispatchedRun;
 use super::moved::Moves;
-use super::near::{Locality, Near};
-use super::plan::Needs;
+use super::near::{InputLocality, Locality};
+use super::plan::Resources;
 use super::ranges::Ranges;
 use super::waiting::Waiting;
 
@@ -27,7 +27,7 @@ pub struct GrantedJob<'a> {
     /// True if the job is held: none of its tasks is dispatched until it is released.
     pub is_held: bool,
     /// The needs of one task.
-    pub needs: Needs,
+    pub needs: Resources,
     /// True if the tasks read inputs from storage or use registers.
     pub has_inputs: bool,
     /// The minimum epoch for attempts of a range that moved here from another group. 0 if the range
@@ -51,11 +51,11 @@ pub struct JobTasks {
     /// True if the job is held: none of its tasks is dispatched until it is released.
     pub is_held: bool,
     /// The needs of one task.
-    pub needs: Needs,
+    pub needs: Resources,
     /// True if the tasks read inputs from storage.
     pub(super) has_inputs: bool,
     /// The locations of the inputs.
-    pub(super) near: Near,
+    pub(super) near: InputLocality,
     /// All granted tasks. Used to ignore a repeated grant.
     pub(super) granted: Ranges,
     /// The tasks that wait for dispatch.
@@ -63,8 +63,8 @@ pub struct JobTasks {
     /// The ranges that moved here from another group.
     pub(super) moves: Moves,
     /// The dispatched runs that are not settled, by first task.
-    pub(super) dealt: BTreeMap<u64, Dealt>,
-    /// The number of tasks in `dealt` that occupy or wait for a slot.
+    pub(super) dispatched: BTreeMap<u64, DispatchedRun>,
+    /// The number of tasks in `dispatched` that occupy or wait for a slot.
     pub(super) busy_count: u64,
     /// The number of the job's last dispatch.
     pub(super) served: u64,
@@ -78,13 +78,13 @@ pub struct JobTasks {
 
 /// The state of one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum TaskStatus {
     /// The task was not granted to this group.
     Unknown,
     /// The task waits for dispatch.
     Waiting,
     /// The task is dispatched.
-    Dealt(Dealt),
+    Dispatched(DispatchedRun),
     /// The task has an outcome.
     Settled,
 }
@@ -99,11 +99,11 @@ impl JobTasks {
             is_held: job.is_held,
             needs: job.needs,
             has_inputs: job.has_inputs,
-            near: Near::default(),
+            near: InputLocality::default(),
             granted: Ranges::default(),
             waiting: Waiting::default(),
             moves: Moves::default(),
-            dealt: BTreeMap::new(),
+            dispatched: BTreeMap::new(),
             busy_count: 0,
             served: 0,
             mean_us: None,
@@ -128,8 +128,8 @@ impl JobTasks {
     /// Returns true if a task is in doubt: an earlier primary may have dispatched it, and workers
     /// still have time to list it.
     #[must_use]
-    pub fn is_doubtful(&self, task: u64) -> bool {
-        self.waiting.is_doubtful(task)
+    pub fn is_in_doubt(&self, task: u64) -> bool {
+        self.waiting.is_in_doubt(task)
     }
 
     /// Returns the number of tasks that occupy or wait for a slot on a worker.
@@ -152,14 +152,14 @@ impl JobTasks {
 
     /// Returns the state of a task.
     #[must_use]
-    pub fn place(&self, task: u64) -> Place {
-        if let Some((_, dealt)) = self.overlaps(&(task..task.saturating_add(1))).first() {
-            return Place::Dealt(*dealt);
+    pub fn place(&self, task: u64) -> TaskStatus {
+        if let Some((_, dispatched)) = self.overlaps(&(task..task.saturating_add(1))).first() {
+            return TaskStatus::Dispatched(*dispatched);
         }
         match (self.granted.contains(task), self.waiting.contains(task)) {
-            (false, _) => Place::Unknown,
-            (true, true) => Place::Waiting,
-            (true, false) => Place::Settled,
+            (false, _) => TaskStatus::Unknown,
+            (true, true) => TaskStatus::Waiting,
+            (true, false) => TaskStatus::Settled,
         }
     }
 
@@ -173,10 +173,10 @@ impl JobTasks {
     pub(super) fn take_waiting(
         &mut self,
         limit: u64,
-        from: Meant,
+        from: PlacementPreference,
     ) -> Option<(Range<u64>, Locality)> {
         let (near, waiting) = (&mut self.near, &mut self.waiting);
-        let Meant { machine, is_only_near } = from;
+        let PlacementPreference { machine, is_only_near } = from;
         let here = near.take_here(machine, waiting, limit).map(|it| (it, Locality::Here));
         if here.is_some() || is_only_near {
             return here;
@@ -190,11 +190,13 @@ impl JobTasks {
     }
 
     /// Returns the parts of dispatched runs that overlap `range`, in order.
-    pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, Dealt)> {
-        let before = self.dealt.range(..range.start).next_back().map(|(&first, _)| first);
-        self.dealt
+    pub(super) fn overlaps(&self, range: &Range<u64>) -> Vec<(Range<u64>, DispatchedRun)> {
+        let before = self.dispatched.range(..range.start).next_back().map(|(&first, _)| first);
+        self.dispatched
             .range(before.unwrap_or(range.start)..range.end.max(range.start))
-            .map(|(&first, dealt)| (first.max(range.start)..dealt.end.min(range.end), *dealt))
+            .map(|(&first, dispatched)| {
+                (first.max(range.start)..dispatched.end.min(range.end), *dispatched)
+            })
             .filter(|(piece, _)| piece.start < piece.end)
             .collect()
     }
@@ -202,7 +204,7 @@ impl JobTasks {
 
 /// The locality preference of a dispatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Meant {
+pub(super) struct PlacementPreference {
     /// The machine whose local tasks are dispatched first.
     pub(super) machine: MachineId,
     /// True if only tasks that are local to `machine` may be dispatched.
@@ -211,6 +213,6 @@ pub(super) struct Meant {
 
 impl JobTasks {
     pub(super) fn counted(&self) -> u64 {
-        self.busy_count() + self.waiting.doubtful_count()
+        self.busy_count() + self.waiting.in_doubt_count()
     }
 }

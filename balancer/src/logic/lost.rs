@@ -24,7 +24,7 @@ const REPEAT: Duration = Duration::from_millis(1_000);
 
 /// A query about the runs of one worker.
 #[derive(Clone, Debug)]
-struct Question {
+struct PendingQuery {
     request: RequestId,
     worker: NodeId,
     runs: Vec<TaskRun>,
@@ -34,20 +34,20 @@ struct Question {
 
 /// The outstanding query, if any.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lost {
-    under_way: Option<Question>,
+pub(super) struct OutcomeQuery {
+    under_way: Option<PendingQuery>,
 }
 
 /// The masters' answer for one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum QueriedOutcome {
     /// The run has an outcome.
     Final(TaskRun),
     /// The run has no outcome.
     Unfinished(TaskRun),
 }
 
-impl Lost {
+impl OutcomeQuery {
     pub(super) fn disconnected(&mut self) {
         self.repeat_at(Instant(0));
     }
@@ -87,7 +87,7 @@ impl Lost {
         }
         if self.under_way.is_none() {
             let (worker, runs) = next(RUNS)?;
-            self.under_way = Some(Question { request, worker, runs, repeat_at: now });
+            self.under_way = Some(PendingQuery { request, worker, runs, repeat_at: now });
         }
         let question = self.under_way.as_mut()?;
         question.repeat_at = now + REPEAT;
@@ -110,9 +110,9 @@ impl Lost {
         &mut self,
         request: RequestId,
         again: &[TaskRun],
-    ) -> Option<(NodeId, Vec<Fate>)> {
+    ) -> Option<(NodeId, Vec<QueriedOutcome>)> {
         let question = self.under_way.take_if(|question| question.request == request)?;
-        let mut fates = Vec::new();
+        let mut outcomes = Vec::new();
         let mut unfinished = std::collections::BTreeMap::<(JobId, u64), Ranges>::new();
         for run in again {
             let key = (run.job_uuid.into(), run.attempt);
@@ -126,12 +126,16 @@ impl Lost {
                 ..run
             };
             let Some(ranges) = unfinished.get(&(run.job_uuid.into(), run.attempt)) else {
-                fates.push(Fate::Final(run));
+                outcomes.push(QueriedOutcome::Final(run));
                 continue;
             };
-            fates.extend(ranges.missing(&tasks).into_iter().map(|piece| Fate::Final(of(piece))));
-            fates.extend(ranges.within(&tasks).into_iter().map(|it| Fate::Unfinished(of(it))));
+            outcomes.extend(
+                ranges.missing(&tasks).into_iter().map(|piece| QueriedOutcome::Final(of(piece))),
+            );
+            outcomes.extend(
+                ranges.within(&tasks).into_iter().map(|it| QueriedOutcome::Unfinished(of(it))),
+            );
         }
-        Some((question.worker, fates))
+        Some((question.worker, outcomes))
     }
 }

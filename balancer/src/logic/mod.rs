@@ -38,7 +38,7 @@ pub(crate) mod tests;
 mod waiting;
 mod workers;
 
-pub use self::balancer::{Balancer, Counters, Event, MASTER_LINK, Setting};
-pub use self::held::{Dealt, Stage};
+pub use self::balancer::{Balancer, BalancerParams, Counters, Event, MASTER_LINK};
+pub use self::held::{DispatchState, DispatchedRun};
 pub use self::seat::RENEW_INTERVAL;
 pub use self::workers::WORKER_TIMEOUT;

@@ -44,7 +44,7 @@ impl Moves {
 
 /// Moved ranges that were read from the feed together.
 #[derive(Clone, Debug)]
-pub(super) struct Read {
+pub(super) struct MovedBatch {
     /// The end of their grace period.
     pub(super) until: Instant,
     pub(super) ranges: Vec<(JobId, Range<u64>)>,
@@ -53,7 +53,7 @@ pub(super) struct Read {
 /// The moved ranges that are still in their grace period.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recent {
-    pub(super) read: VecDeque<Read>,
+    pub(super) read: VecDeque<MovedBatch>,
     /// The ranges that were just read and have no deadline yet.
     pub(super) new: Vec<(JobId, Range<u64>)>,
 }

@@ -21,7 +21,7 @@ const FEW: u64 = 256;
 
 /// How long a job's first tasks wait for the reply, and so the longest that a slot idles for it. A
 /// reply takes a few round trips to storage.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long a query may stay unanswered before the balancer tries another worker.
 const UNANSWERED: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub enum Locality {
 
 /// An outstanding query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Asked {
+struct PendingLookup {
     first: u64,
     /// When to try another worker.
     until: Instant,
@@ -47,19 +47,19 @@ struct Asked {
 
 /// The known input locations of one job's tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Near {
+pub(super) struct InputLocality {
     /// The tasks by their best machine. Tasks that no longer wait are removed lazily.
     machines: BTreeMap<MachineId, Ranges>,
     /// The index after the last task that a reply has covered.
     asked_to: u64,
-    asked: Option<Asked>,
+    asked: Option<PendingLookup>,
     /// The job is not dispatched before this time, unless the first reply arrives.
     held_until: Option<Instant>,
     /// True if all machines are equally good for the job, or if the locations cannot be determined.
     is_over: bool,
 }
 
-impl Near {
+impl InputLocality {
     /// Returns the tasks to ask a worker about now, if any. `task_count` is the size of the job.
     pub(super) fn question(
         &mut self,
@@ -75,8 +75,8 @@ impl Near {
         let from = self.asked.take().map_or(self.asked_to, |asked| asked.first);
         let first = waiting.first_open_within(&(from..task_count))?.start;
         let tasks = first..first.saturating_add(WINDOW_TASKS).min(task_count);
-        self.held_until.get_or_insert(now + PATIENCE);
-        self.asked = Some(Asked { first, until: now + UNANSWERED });
+        self.held_until.get_or_insert(now + TIMEOUT);
+        self.asked = Some(PendingLookup { first, until: now + UNANSWERED });
         Some(tasks)
     }
 
@@ -180,10 +180,10 @@ mod tests {
 
     #[test]
     fn a_machine_gets_its_local_tasks_then_those_of_the_longest_backlog() {
-        let (mut near, mut waiting) = (Near::default(), waiting(0..20));
+        let (mut near, mut waiting) = (InputLocality::default(), waiting(0..20));
         assert_eq!(near.question(Instant(5), &waiting, 20), Some(0..20));
         assert_eq!(near.question(Instant(6), &waiting, 20), None, "it is asked");
-        assert_eq!(near.held_until(Instant(6)), Some(Instant(5) + PATIENCE));
+        assert_eq!(near.held_until(Instant(6)), Some(Instant(5) + TIMEOUT));
         assert_eq!(near.count(HERE), None);
         let runs = [(HERE, 0..4), (THERE, 2..6), (THERE, 10..99)];
         assert!(near.answered(&(0..20), runs.into_iter()));
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_next_window_is_queried_when_the_current_one_runs_low() {
-        let (mut near, mut waiting) = (Near::default(), waiting(0..5_000));
+        let (mut near, mut waiting) = (InputLocality::default(), waiting(0..5_000));
         assert_eq!(near.question(Instant(1), &waiting, 5_000), Some(0..1_024));
         let late = Instant(1) + UNANSWERED;
         assert_eq!(near.question(late, &waiting, 5_000), Some(0..1_024), "of another worker");

@@ -22,7 +22,7 @@ pub const WINDOW_TASKS: u64 = 65_536;
 
 /// The resources that tasks use or that a machine offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Needs {
+pub struct Resources {
     /// Thousandths of a CPU.
     pub cpu_milli: u64,
     /// Bytes of memory.
@@ -33,21 +33,21 @@ pub struct Needs {
     pub time: Duration,
 }
 
-impl Needs {
+impl Resources {
     /// Creates a value with CPUs and memory but no named resources.
     #[must_use]
-    pub fn new(cpu_milli: u64, memory_bytes: u64) -> Needs {
-        Needs { cpu_milli, memory_bytes, resources: Amounts::default(), time: Duration::ZERO }
+    pub fn new(cpu_milli: u64, memory_bytes: u64) -> Resources {
+        Resources { cpu_milli, memory_bytes, resources: Amounts::default(), time: Duration::ZERO }
     }
 
     /// Returns the thousandths of a CPU that `task` takes on a machine of this size.
-    fn cpu_of(&self, task: &Needs) -> u64 {
+    fn cpu_of(&self, task: &Resources) -> u64 {
         if task.cpu_milli == u64::from(ALL_CPUS) { self.cpu_milli } else { task.cpu_milli }
     }
 
     /// Returns true if a machine of this size can run one task that needs `task`.
     #[must_use]
-    pub fn holds(&self, task: &Needs) -> bool {
+    pub fn holds(&self, task: &Resources) -> bool {
         self.cpu_of(task) <= self.cpu_milli
             && task.memory_bytes <= self.memory_bytes
             && self.resources.lanes(&Amounts::default(), &task.resources) > 0
@@ -56,8 +56,8 @@ impl Needs {
 
     /// Returns the total needs of `count` such tasks.
     #[must_use]
-    pub fn times(&self, count: u64) -> Needs {
-        Needs {
+    pub fn times(&self, count: u64) -> Resources {
+        Resources {
             cpu_milli: self.cpu_milli.saturating_mul(count),
             memory_bytes: self.memory_bytes.saturating_mul(count),
             resources: self.resources.times(count),
@@ -67,8 +67,8 @@ impl Needs {
 
     /// Returns the sum of `self` and `other`.
     #[must_use]
-    pub fn plus(&self, other: &Needs) -> Needs {
-        Needs {
+    pub fn plus(&self, other: &Resources) -> Resources {
+        Resources {
             cpu_milli: self.cpu_milli.saturating_add(other.cpu_milli),
             memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
             resources: self.resources.plus(&other.resources),
@@ -87,9 +87,9 @@ pub struct WorkerView {
     /// The number of slots.
     pub slot_count: u64,
     /// The total resources available to tasks.
-    pub room: Needs,
+    pub room: Resources,
     /// The total resources of the tasks that the worker holds.
-    pub used: Needs,
+    pub used: Resources,
     /// The number of tasks on the worker that occupy or wait for a slot.
     pub busy_count: u64,
     /// The estimated slot time of those tasks in microseconds, minus the work that the slots do
@@ -112,7 +112,7 @@ impl WorkerView {
 
     /// Returns how many tasks with these needs the worker could start immediately.
     #[must_use]
-    pub fn free_lanes(&self, needs: &Needs) -> u64 {
+    pub fn startable_count(&self, needs: &Resources) -> u64 {
         let lanes = |room: u64, used: u64, need: u64| {
             room.saturating_sub(used).checked_div(need).unwrap_or(u64::MAX)
         };
@@ -136,7 +136,7 @@ pub struct JobView {
     /// The job's priority.
     pub priority: i32,
     /// The needs of one task.
-    pub needs: Needs,
+    pub needs: Resources,
     /// The number of waiting tasks.
     pub pending_count: u64,
     /// For each machine, an upper bound on the waiting tasks that have most of their inputs there.
@@ -154,7 +154,7 @@ pub struct JobView {
 
 /// A decision to dispatch tasks of one job to one worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Deal {
+pub struct Dispatch {
     /// The worker.
     pub worker: NodeId,
     /// The job.
@@ -171,11 +171,11 @@ pub struct Deal {
 /// dispatched tasks comes first, then the least recently served. A small job therefore finishes
 /// promptly next to a huge one.
 #[must_use]
-pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
+pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
     let mut workers: Vec<WorkerView> =
         workers.iter().filter(|worker| worker.slot_count > 0).cloned().collect();
     let mut jobs = jobs.to_vec();
-    let mut deals = Vec::new();
+    let mut dispatches = Vec::new();
     loop {
         jobs.retain(|job| job.pending_count > 0);
         let Some(at) = neediest(&workers) else { break };
@@ -195,7 +195,7 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
         }
         let worker = &mut workers[at];
         let is_only_near = near.is_some();
-        deals.push(Deal { worker: worker.worker, job: job.job, task_count, is_only_near });
+        dispatches.push(Dispatch { worker: worker.worker, job: job.job, task_count, is_only_near });
         if let Some(left) = job.near.as_mut().and_then(|near| near.get_mut(&machine)) {
             *left -= task_count;
         }
@@ -206,7 +206,7 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Deal> {
         job.busy_count += task_count;
         job.pending_count -= task_count;
     }
-    deals
+    dispatches
 }
 
 /// Returns the next job that fits the worker: highest priority first, then fewest dispatched tasks,
@@ -239,7 +239,7 @@ fn neediest(workers: &[WorkerView]) -> Option<usize> {
 /// Returns how many tasks of a job a worker gets: one per free slot, or enough to fill the prefetch
 /// window if the job's rate is known.
 fn share(worker: &WorkerView, job: &JobView) -> u64 {
-    let free = worker.free_lanes(&job.needs);
+    let free = worker.startable_count(&job.needs);
     let ahead = match job.mean_us {
         Some(mean_us) if worker.filled() < 0.5 => {
             let left_us = (window_us(worker) - worker.busy_us).max(0.0);
@@ -258,14 +258,14 @@ mod tests {
     use super::*;
 
     fn worker(id: u128, slot_count: u64, busy_count: u64, busy_us: f64) -> WorkerView {
-        let room = Needs::new(1000 * slot_count, 1 << 30);
-        let used = Needs::new(1000 * busy_count, 0);
+        let room = Resources::new(1000 * slot_count, 1 << 30);
+        let used = Resources::new(1000 * busy_count, 0);
         let machine = MachineId(id);
         WorkerView { worker: NodeId(id), machine, slot_count, room, used, busy_count, busy_us }
     }
 
     fn job(id: u128, pending_count: u64, busy_count: u64, mean_us: Option<f64>) -> JobView {
-        let needs = Needs::new(1000, 0);
+        let needs = Resources::new(1000, 0);
         JobView {
             job: JobId(id),
             priority: 0,
@@ -279,70 +279,76 @@ mod tests {
         }
     }
 
-    fn of(deals: &[Deal], id: u128) -> u64 {
-        deals.iter().filter(|deal| deal.job == JobId(id)).map(|deal| deal.task_count).sum()
+    fn of(dispatches: &[Dispatch], id: u128) -> u64 {
+        dispatches
+            .iter()
+            .filter(|dispatch| dispatch.job == JobId(id))
+            .map(|dispatch| dispatch.task_count)
+            .sum()
     }
 
     #[test]
     fn one_task_for_each_slot_while_the_rate_is_unknown() {
-        let deals = plan(&[worker(1, 2, 0, 0.0), worker(2, 2, 0, 0.0)], &[job(9, 100, 0, None)]);
-        assert_eq!(of(&deals, 9), 4);
+        let dispatches =
+            plan(&[worker(1, 2, 0, 0.0), worker(2, 2, 0, 0.0)], &[job(9, 100, 0, None)]);
+        assert_eq!(of(&dispatches, 9), 4);
     }
 
     #[test]
     fn a_known_rate_fills_the_window_and_no_more() {
-        let deals = plan(&[worker(1, 2, 0, 0.0)], &[job(9, 1_000_000, 0, Some(20.0))]);
-        assert_eq!(of(&deals, 9), 5_000);
+        let dispatches = plan(&[worker(1, 2, 0, 0.0)], &[job(9, 1_000_000, 0, Some(20.0))]);
+        assert_eq!(of(&dispatches, 9), 5_000);
         let full = plan(&[worker(1, 2, 5_000, 100_000.0)], &[job(9, 1_000_000, 0, Some(20.0))]);
         assert!(full.is_empty());
     }
 
     #[test]
     fn long_tasks_are_not_prefetched() {
-        let deals = plan(&[worker(1, 4, 0, 0.0)], &[job(9, 100, 0, Some(10e6))]);
-        assert_eq!(of(&deals, 9), 4);
+        let dispatches = plan(&[worker(1, 4, 0, 0.0)], &[job(9, 100, 0, Some(10e6))]);
+        assert_eq!(of(&dispatches, 9), 4);
     }
 
     #[test]
     fn prefetch_of_very_short_tasks_is_bounded() {
-        let deals = plan(&[worker(1, 2, 0, 0.0)], &[job(9, u64::MAX, 0, Some(0.0))]);
-        assert_eq!(of(&deals, 9), WINDOW_TASKS);
+        let dispatches = plan(&[worker(1, 2, 0, 0.0)], &[job(9, u64::MAX, 0, Some(0.0))]);
+        assert_eq!(of(&dispatches, 9), WINDOW_TASKS);
     }
 
     #[test]
     fn a_small_job_comes_before_a_huge_one_of_the_same_priority() {
         let huge = job(1, 1 << 40, 10_000, Some(100.0));
-        let deals = plan(&[worker(1, 2, 0, 0.0)], &[huge, job(2, 3, 0, Some(100.0))]);
-        assert_eq!(deals.first().map(|deal| deal.job), Some(JobId(2)));
-        assert_eq!(of(&deals, 2), 3);
-        assert!(of(&deals, 1) > 0);
+        let dispatches = plan(&[worker(1, 2, 0, 0.0)], &[huge, job(2, 3, 0, Some(100.0))]);
+        assert_eq!(dispatches.first().map(|dispatch| dispatch.job), Some(JobId(2)));
+        assert_eq!(of(&dispatches, 2), 3);
+        assert!(of(&dispatches, 1) > 0);
     }
 
     #[test]
     fn a_higher_priority_is_dispatched_first() {
         let urgent = JobView { priority: 5, ..job(2, 2, 50, None) };
-        let deals = plan(&[worker(1, 2, 0, 0.0)], &[urgent, job(1, 10, 0, None)]);
-        assert_eq!(of(&deals, 2), 2);
-        assert_eq!(of(&deals, 1), 0);
+        let dispatches = plan(&[worker(1, 2, 0, 0.0)], &[urgent, job(1, 10, 0, None)]);
+        assert_eq!(of(&dispatches, 2), 2);
+        assert_eq!(of(&dispatches, 1), 0);
     }
 
     #[test]
     fn a_task_goes_only_where_it_fits() {
-        let needs = Needs::new(4000, 0);
+        let needs = Resources::new(4000, 0);
         let wide = JobView { needs, ..job(9, 10, 0, None) };
-        let deals =
+        let dispatches =
             plan(&[worker(1, 2, 0, 0.0), worker(2, 4, 0, 0.0)], &[wide, job(8, 1, 5, None)]);
-        let to = |id: u128| deals.iter().filter(move |deal| deal.worker == NodeId(id));
-        assert!(to(1).all(|deal| deal.job == JobId(8)), "{deals:?}");
-        assert!(to(2).any(|deal| deal.job == JobId(9)), "{deals:?}");
+        let to = |id: u128| dispatches.iter().filter(move |dispatch| dispatch.worker == NodeId(id));
+        assert!(to(1).all(|dispatch| dispatch.job == JobId(8)), "{dispatches:?}");
+        assert!(to(2).any(|dispatch| dispatch.job == JobId(9)), "{dispatches:?}");
     }
 
     #[test]
     fn wide_tasks_are_spread_instead_of_queued() {
-        let needs = Needs::new(4000, 0);
+        let needs = Resources::new(4000, 0);
         let wide = JobView { needs, ..job(9, 4, 0, None) };
-        let deals = plan(&[worker(1, 4, 0, 0.0), worker(2, 4, 0, 0.0)], &[wide]);
-        let counts: Vec<_> = deals.iter().map(|deal| (deal.worker.0, deal.task_count)).collect();
+        let dispatches = plan(&[worker(1, 4, 0, 0.0), worker(2, 4, 0, 0.0)], &[wide]);
+        let counts: Vec<_> =
+            dispatches.iter().map(|dispatch| (dispatch.worker.0, dispatch.task_count)).collect();
         assert_eq!(counts, [(1, 1), (2, 1)]);
     }
 
@@ -350,19 +356,19 @@ mod tests {
     fn a_task_goes_to_the_free_worker_that_has_its_inputs() {
         let near = Some(BTreeMap::from([(MachineId(3), 1), (MachineId(4), 1)]));
         let workers: Vec<_> = (1..=4).map(|id| worker(id, 2, 0, 0.0)).collect();
-        let deals = plan(&workers, &[JobView { near, ..job(9, 2, 0, None) }]);
-        let who = deals.iter().map(|it| (it.worker.0, it.task_count)).collect::<Vec<_>>();
+        let dispatches = plan(&workers, &[JobView { near, ..job(9, 2, 0, None) }]);
+        let who = dispatches.iter().map(|it| (it.worker.0, it.task_count)).collect::<Vec<_>>();
         assert_eq!(who, [(4, 1), (3, 1)]);
-        assert!(deals.iter().all(|it| it.is_only_near));
+        assert!(dispatches.iter().all(|it| it.is_only_near));
     }
 
     #[test]
     fn work_is_spread_over_the_workers() {
         let workers: Vec<_> = (1..=5).map(|id| worker(id, 1, 0, 0.0)).collect();
-        let deals = plan(&workers, &[job(9, 5, 0, Some(50_000.0))]);
-        let mut who: Vec<_> = deals.iter().map(|deal| deal.worker).collect();
+        let dispatches = plan(&workers, &[job(9, 5, 0, Some(50_000.0))]);
+        let mut who: Vec<_> = dispatches.iter().map(|dispatch| dispatch.worker).collect();
         who.sort();
         who.dedup();
-        assert_eq!((who.len(), of(&deals, 9)), (5, 5));
+        assert_eq!((who.len(), of(&dispatches, 9)), (5, 5));
     }
 }

@@ -59,7 +59,7 @@ pub(super) enum Renewed {
 
 /// The balancer's membership and role in its group.
 #[derive(Clone, Debug)]
-pub(super) struct Seat {
+pub(super) struct GroupRole {
     pub(super) group: u64,
     pub(super) epoch: Epoch,
     /// The index of the log entry that assigned the seat.
@@ -81,16 +81,20 @@ pub(super) struct Seat {
     asked: VecDeque<(RequestId, Instant)>,
 }
 
-impl Seat {
+impl GroupRole {
     /// Creates the seat that the masters assigned.
     ///
     /// The lease from `before` continues if the seat and epoch are the same. If `before` is newer,
     /// it is kept, because the reply may come from a lagging master. The lease of a seat from an
     /// earlier log entry is void.
-    pub(super) fn given(now: Instant, registered: &NodeRegistered, before: Option<&Seat>) -> Seat {
+    pub(super) fn given(
+        now: Instant,
+        registered: &NodeRegistered,
+        before: Option<&GroupRole>,
+    ) -> GroupRole {
         let (group, epoch) = (registered.group, Epoch(registered.epoch));
         let (number, is_primary) = (LogIndex(registered.index), registered.is_primary == 1);
-        let seat = Seat {
+        let role = GroupRole {
             group,
             epoch,
             number,
@@ -105,15 +109,15 @@ impl Seat {
         };
         match before {
             // A different seat starts without tasks in doubt.
-            Some(before) if before.number < number => seat,
+            Some(before) if before.number < number => role,
             Some(before) if before.number == number && is_primary && before.epoch == epoch => {
-                let Seat { until, held, worker_count, .. } = *before;
-                Seat { until, held, grace: before.grace.clone(), worker_count, ..seat }
+                let GroupRole { until, held, worker_count, .. } = *before;
+                GroupRole { until, held, grace: before.grace.clone(), worker_count, ..role }
             }
             Some(before) if number < before.number || epoch < before.epoch => {
-                Seat { renew_due: now, asked: VecDeque::new(), ..before.clone() }
+                GroupRole { renew_due: now, asked: VecDeque::new(), ..before.clone() }
             }
-            _ => seat,
+            _ => role,
         }
     }
 

@@ -11,81 +11,84 @@ use proto::messages::task::TaskRun;
 use proto::status::TaskState;
 use proto::time::Instant;
 
-use super::held::{Dealt, HeldIndex, Stage};
-use super::job_tasks::{GrantedJob, JobTasks, Meant};
+use super::held::{DispatchState, DispatchedRun, HeldIndex};
+use super::job_tasks::{GrantedJob, JobTasks, PlacementPreference};
 use super::limits::{Limits, Usage};
-use super::moved::{Read, Recent};
+use super::moved::{MovedBatch, Recent};
 use super::near::Locality;
-use super::plan::{Needs, WINDOW};
+use super::plan::{Resources, WINDOW};
 use super::ranges::Ranges;
 
 /// The placeholder worker for tasks that no worker is known to hold.
-pub(super) const NOBODY: NodeId = NodeId(0);
+pub(super) const NO_WORKER: NodeId = NodeId(0);
 
 /// The weight of the newest report in the moving average. About the last ten reports matter.
 const MEAN_WEIGHT: f64 = 0.2;
 
 /// Mutable access to a job's dispatched runs that keeps the index by worker up to date.
-pub(super) struct Dealing<'a> {
+pub(super) struct Dispatching<'a> {
     id: JobId,
     pub(super) job: &'a mut JobTasks,
     pub(super) index: &'a mut HeldIndex,
 }
 
-impl Dealing<'_> {
-    pub(super) fn put(&mut self, first: u64, dealt: Dealt) {
-        self.index.add(self.id, first, &dealt);
-        if dealt.stage == Stage::Busy {
-            self.job.busy_count += dealt.end - first;
+impl Dispatching<'_> {
+    pub(super) fn put(&mut self, first: u64, dispatched: DispatchedRun) {
+        self.index.add(self.id, first, &dispatched);
+        if dispatched.stage == DispatchState::Busy {
+            self.job.busy_count += dispatched.end - first;
         }
-        self.job.dealt.insert(first, dealt);
+        self.job.dispatched.insert(first, dispatched);
     }
 
     /// Adds tasks that may have been dispatched but that no worker lists. The balancer then asks
     /// the masters for their outcomes.
     pub(super) fn put_unlisted(&mut self, tasks: &Range<u64>) {
-        let (worker, stage) = (NOBODY, Stage::Asked(TaskState::Returned));
+        let (worker, stage) = (NO_WORKER, DispatchState::Asked(TaskState::Returned));
         let (end, locality) = (tasks.end, Locality::Any);
-        self.put(tasks.start, Dealt { end, attempt: 0, worker, deal: 0, stage, locality });
+        self.put(
+            tasks.start,
+            DispatchedRun { end, attempt: 0, worker, dispatch: 0, stage, locality },
+        );
     }
 
-    fn take(&mut self, first: u64) -> Option<Dealt> {
-        let dealt = self.job.dealt.remove(&first)?;
-        self.index.remove(self.id, first, &dealt);
-        if dealt.stage == Stage::Busy {
-            self.job.busy_count -= dealt.end - first;
+    fn take(&mut self, first: u64) -> Option<DispatchedRun> {
+        let dispatched = self.job.dispatched.remove(&first)?;
+        self.index.remove(self.id, first, &dispatched);
+        if dispatched.stage == DispatchState::Busy {
+            self.job.busy_count -= dispatched.end - first;
         }
-        Some(dealt)
+        Some(dispatched)
     }
 
     /// Removes `piece`, which must be within one dispatched run, and keeps the rest of that run.
-    fn take_piece(&mut self, piece: &Range<u64>) -> Option<Dealt> {
-        let (&first, _) = self.job.dealt.range(..=piece.start).next_back()?;
+    fn take_piece(&mut self, piece: &Range<u64>) -> Option<DispatchedRun> {
+        let (&first, _) = self.job.dispatched.range(..=piece.start).next_back()?;
         let whole = self.take(first)?;
         if first < piece.start {
-            self.put(first, Dealt { end: piece.start, ..whole });
+            self.put(first, DispatchedRun { end: piece.start, ..whole });
         }
         if piece.end < whole.end {
             self.put(piece.end, whole);
         }
-        Some(Dealt { end: piece.end, ..whole })
+        Some(DispatchedRun { end: piece.end, ..whole })
     }
 
     /// Inserts a run, and merges it with the adjacent previous run if their states are equal.
-    fn put_joined(&mut self, first: u64, dealt: Dealt) {
-        let before = self.job.dealt.range(..first).next_back();
+    fn put_joined(&mut self, first: u64, dispatched: DispatchedRun) {
+        let before = self.job.dispatched.range(..first).next_back();
         let joined = before
-            .filter(|(_, before)| before.end == first && before.is_like(&dealt))
+            .filter(|(_, before)| before.end == first && before.is_like(&dispatched))
             .map(|(&before, _)| before);
         match joined.and_then(|before| Some((before, self.take(before)?))) {
-            Some((before, run)) => self.put(before, Dealt { end: dealt.end, ..run }),
-            None => self.put(first, dealt),
+            Some((before, run)) => self.put(before, DispatchedRun { end: dispatched.end, ..run }),
+            None => self.put(first, dispatched),
         }
     }
 
-    fn set_stage(&mut self, piece: &Range<u64>, stage: Stage) {
-        if let Some(dealt) = self.take_piece(piece) {
-            self.put_joined(piece.start, Dealt { stage, ..dealt });
+    fn set_stage(&mut self, piece: &Range<u64>, stage: DispatchState) {
+        if let Some(dispatched) = self.take_piece(piece) {
+            self.put_joined(piece.start, DispatchedRun { stage, ..dispatched });
         }
     }
 }
@@ -98,7 +101,7 @@ pub struct Tasks {
     pub(super) waiting: BTreeSet<(std::cmp::Reverse<i32>, LogIndex, JobId)>,
     pub(super) index: HeldIndex,
     /// The number of dispatches so far.
-    deal_count: u64,
+    dispatch_count: u64,
     /// True if a dispatched task was requeued since the last call of `take_requeued`.
     is_requeued: bool,
     /// The grants that an earlier primary may have dispatched from, if any.
@@ -151,9 +154,9 @@ impl Tasks {
         std::mem::take(&mut self.is_requeued)
     }
 
-    pub(super) fn dealing(&mut self, id: JobId) -> Option<Dealing<'_>> {
+    pub(super) fn dispatching(&mut self, id: JobId) -> Option<Dispatching<'_>> {
         let job = self.jobs.get_mut(&id)?;
-        Some(Dealing { id, job, index: &mut self.index })
+        Some(Dispatching { id, job, index: &mut self.index })
     }
 
     /// Adds a granted range. Skips tasks that were granted before.
@@ -198,11 +201,14 @@ impl Tasks {
         };
         self.waiting.remove(&(std::cmp::Reverse(job.priority), job.index, id));
         let (mut busy, mut counts) = (Vec::new(), BTreeMap::new());
-        for (&first, dealt) in &job.dealt {
-            self.index.remove(id, first, dealt);
-            if dealt.stage == Stage::Busy {
-                *counts.entry(dealt.worker).or_default() += dealt.end - first;
-                busy.push((dealt.worker, run_of(id, &(first..dealt.end), dealt.attempt)));
+        for (&first, dispatched) in &job.dispatched {
+            self.index.remove(id, first, dispatched);
+            if dispatched.stage == DispatchState::Busy {
+                *counts.entry(dispatched.worker).or_default() += dispatched.end - first;
+                busy.push((
+                    dispatched.worker,
+                    run_of(id, &(first..dispatched.end), dispatched.attempt),
+                ));
             }
         }
         self.limits.end(id, &job, counts);
@@ -212,26 +218,26 @@ impl Tasks {
     /// Takes up to `limit` waiting tasks of a job, with the preference `from`, and records them as
     /// dispatched.
     ///
-    /// `dealt` builds the entry from the tasks, their locality and their move number (0 if they did
+    /// `dispatched` builds the entry from the tasks, their locality and their move number (0 if they did
     /// not move).
-    pub(super) fn deal(
+    pub(super) fn dispatch(
         &mut self,
         id: JobId,
         limit: u64,
-        from: Meant,
-        dealt: impl FnOnce(&Range<u64>, Locality, Epoch) -> Dealt,
-    ) -> Option<(Range<u64>, Dealt)> {
-        self.deal_count += 1;
-        let served = self.deal_count;
-        let mut dealing = self.dealing(id)?;
-        let (taken, locality) = dealing.job.take_waiting(limit, from)?;
-        let (range, number) = dealing.job.moves.first_of(taken.clone());
+        from: PlacementPreference,
+        dispatched: impl FnOnce(&Range<u64>, Locality, Epoch) -> DispatchedRun,
+    ) -> Option<(Range<u64>, DispatchedRun)> {
+        self.dispatch_count += 1;
+        let served = self.dispatch_count;
+        let mut dispatching = self.dispatching(id)?;
+        let (taken, locality) = dispatching.job.take_waiting(limit, from)?;
+        let (range, number) = dispatching.job.moves.first_of(taken.clone());
         if range.end < taken.end {
-            dealing.job.waiting.open(range.end..taken.end);
+            dispatching.job.waiting.open(range.end..taken.end);
         }
-        dealing.job.served = served;
-        let entry = dealt(&range, locality, number);
-        dealing.put(range.start, entry);
+        dispatching.job.served = served;
+        let entry = dispatched(&range, locality, number);
+        dispatching.put(range.start, entry);
         self.note_waiting(id);
         Some((range, entry))
     }
@@ -240,37 +246,37 @@ impl Tasks {
     /// this balancer because it restarted or is the auxiliary.
     ///
     /// Returns the parts that are finished or dispatched elsewhere, which the worker need not run.
-    pub fn adopt(&mut self, id: JobId, range: &Range<u64>, held: Dealt) -> Vec<Range<u64>> {
-        let Some(mut dealing) = self.dealing(id) else {
+    pub fn adopt(&mut self, id: JobId, range: &Range<u64>, held: DispatchedRun) -> Vec<Range<u64>> {
+        let Some(mut dispatching) = self.dispatching(id) else {
             return vec![range.clone()];
         };
-        let range = dealing.job.clip(range);
+        let range = dispatching.job.clip(range);
         let mut superseded = Vec::new();
         let mut unknown = Ranges::default();
         unknown.insert(range.clone());
-        for (piece, known) in dealing.job.overlaps(&range) {
+        for (piece, known) in dispatching.job.overlaps(&range) {
             unknown.remove(piece.clone());
             if (known.worker, known.attempt) == (held.worker, held.attempt) {
                 if known.stage != held.stage {
-                    dealing.set_stage(&piece, held.stage);
+                    dispatching.set_stage(&piece, held.stage);
                 }
             } else if known.attempt >= held.attempt {
                 // If the recorded worker lost the tasks, let this worker keep its older attempt.
-                if !matches!(known.stage, Stage::Asked(_)) {
+                if !matches!(known.stage, DispatchState::Asked(_)) {
                     superseded.push(piece);
                 }
             } else {
-                dealing.take_piece(&piece);
-                dealing.put_joined(piece.start, Dealt { end: piece.end, ..held });
+                dispatching.take_piece(&piece);
+                dispatching.put_joined(piece.start, DispatchedRun { end: piece.end, ..held });
             }
         }
         for piece in unknown.iter() {
-            let waiting = dealing.job.waiting.within(&piece);
-            let foreign = dealing.job.granted.missing(&piece);
+            let waiting = dispatching.job.waiting.within(&piece);
+            let foreign = dispatching.job.granted.missing(&piece);
             for taken in waiting.iter().chain(&foreign) {
-                dealing.job.waiting.remove(taken);
-                dealing.job.granted.insert(taken.clone());
-                dealing.put_joined(taken.start, Dealt { end: taken.end, ..held });
+                dispatching.job.waiting.remove(taken);
+                dispatching.job.granted.insert(taken.clone());
+                dispatching.put_joined(taken.start, DispatchedRun { end: taken.end, ..held });
             }
             let mut settled = Ranges::default();
             settled.insert(piece);
@@ -293,12 +299,12 @@ impl Tasks {
     /// Records that the tasks have freed their slots. Returns how many of them were not yet
     /// recorded as ended.
     pub fn free(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> u64 {
-        let Some(mut dealing) = self.dealing(id) else { return 0 };
+        let Some(mut dispatching) = self.dispatching(id) else { return 0 };
         let mut freed = 0;
-        for (piece, dealt) in dealing.job.overlaps(range) {
-            if dealt.attempt == attempt && dealt.stage != Stage::Free {
+        for (piece, dispatched) in dispatching.job.overlaps(range) {
+            if dispatched.attempt == attempt && dispatched.stage != DispatchState::Free {
                 freed += piece.end - piece.start;
-                dealing.set_stage(&piece, Stage::Free);
+                dispatching.set_stage(&piece, DispatchState::Free);
             }
         }
         freed
@@ -316,42 +322,43 @@ impl Tasks {
 
     /// Settles tasks whose outcomes the masters have recorded.
     pub fn settle_final(&mut self, id: JobId, range: &Range<u64>) {
-        let Some(mut dealing) = self.dealing(id) else { return };
-        let range = dealing.job.clip(range);
-        for (piece, _) in dealing.job.overlaps(&range) {
-            dealing.take_piece(&piece);
+        let Some(mut dispatching) = self.dispatching(id) else { return };
+        let range = dispatching.job.clip(range);
+        for (piece, _) in dispatching.job.overlaps(&range) {
+            dispatching.take_piece(&piece);
         }
-        dealing.job.waiting.remove(&range);
+        dispatching.job.waiting.remove(&range);
         // Also remember tasks that have not been granted yet, so that they stay settled.
-        dealing.job.granted.insert(range);
+        dispatching.job.granted.insert(range);
         self.note_waiting(id);
     }
 
     /// Requeues tasks of this attempt, unless they have a later attempt or an outcome. Returns true
     /// if any task was requeued.
     pub fn again(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> bool {
-        self.requeue(id, range, |dealt| dealt.attempt <= attempt)
+        self.requeue(id, range, |dispatched| dispatched.attempt <= attempt)
     }
 
     /// Requeues tasks of this attempt for which the masters reported no outcome. Skips tasks that a
     /// worker has listed since the query.
     pub fn unfinished(&mut self, id: JobId, range: &Range<u64>, attempt: u64) -> bool {
-        let is_asked = |dealt: &Dealt| matches!(dealt.stage, Stage::Asked(_));
-        self.requeue(id, range, |dealt| is_asked(dealt) && dealt.attempt == attempt)
+        let is_asked =
+            |dispatched: &DispatchedRun| matches!(dispatched.stage, DispatchState::Asked(_));
+        self.requeue(id, range, |dispatched| is_asked(dispatched) && dispatched.attempt == attempt)
     }
 
     pub(super) fn requeue(
         &mut self,
         id: JobId,
         range: &Range<u64>,
-        is_meant: impl Fn(&Dealt) -> bool,
+        is_meant: impl Fn(&DispatchedRun) -> bool,
     ) -> bool {
-        let Some(mut dealing) = self.dealing(id) else { return false };
+        let Some(mut dispatching) = self.dispatching(id) else { return false };
         let mut is_any = false;
-        for (piece, dealt) in dealing.job.overlaps(range) {
-            if is_meant(&dealt) {
-                dealing.take_piece(&piece);
-                dealing.job.waiting.open(piece);
+        for (piece, dispatched) in dispatching.job.overlaps(range) {
+            if is_meant(&dispatched) {
+                dispatching.take_piece(&piece);
+                dispatching.job.waiting.open(piece);
                 is_any = true;
             }
         }
@@ -370,11 +377,11 @@ impl Tasks {
         attempt: u64,
         state: TaskState,
     ) {
-        let Some(mut dealing) = self.dealing(id) else { return };
-        for (piece, dealt) in dealing.job.overlaps(range) {
-            let is_it = dealt.worker == worker && dealt.attempt == attempt;
-            if is_it && !matches!(dealt.stage, Stage::Asked(_)) {
-                dealing.set_stage(&piece, Stage::Asked(state));
+        let Some(mut dispatching) = self.dispatching(id) else { return };
+        for (piece, dispatched) in dispatching.job.overlaps(range) {
+            let is_it = dispatched.worker == worker && dispatched.attempt == attempt;
+            if is_it && !matches!(dispatched.stage, DispatchState::Asked(_)) {
+                dispatching.set_stage(&piece, DispatchState::Asked(state));
             }
         }
     }
@@ -396,8 +403,8 @@ impl Tasks {
     /// Clears the doubts of a balancer that is no longer the primary. Ranges that were moved from
     /// another group stay in doubt until their own deadline.
     pub fn drop_doubt(&mut self) {
-        for (id, range, _) in self.held_by(NOBODY) {
-            self.requeue(id, &range, |dealt| dealt.worker == NOBODY);
+        for (id, range, _) in self.held_by(NO_WORKER) {
+            self.requeue(id, &range, |dispatched| dispatched.worker == NO_WORKER);
         }
         if self.doubt.take().is_none() {
             return;
@@ -405,7 +412,7 @@ impl Tasks {
         let ids: Vec<JobId> = self.jobs.keys().copied().collect();
         for id in ids {
             if let Some(job) = self.jobs.get_mut(&id) {
-                let trusted = job.waiting.take_doubtful_but(&job.moves.recent);
+                let trusted = job.waiting.take_in_doubt_but(&job.moves.recent);
                 trusted.into_iter().for_each(|piece| job.waiting.open(piece));
             }
             self.note_waiting(id);
@@ -418,10 +425,10 @@ impl Tasks {
         self.doubt = None;
         let ids: Vec<JobId> = self.jobs.keys().copied().collect();
         for id in ids {
-            let Some(mut dealing) = self.dealing(id) else { continue };
-            let recent = &dealing.job.moves.recent;
-            for piece in dealing.job.waiting.take_doubtful_but(recent) {
-                dealing.put_unlisted(&piece);
+            let Some(mut dispatching) = self.dispatching(id) else { continue };
+            let recent = &dispatching.job.moves.recent;
+            for piece in dispatching.job.waiting.take_in_doubt_but(recent) {
+                dispatching.put_unlisted(&piece);
             }
         }
     }
@@ -432,9 +439,9 @@ impl Tasks {
         let (worker, _, _) = self.index.asked().next()?;
         let of_worker = self.index.asked().take_while(|(other, _, _)| *other == worker);
         let runs = of_worker.take(limit).filter_map(|(_, id, first)| {
-            let dealt = self.jobs.get(&id)?.dealt.get(&first)?;
-            let Stage::Asked(state) = dealt.stage else { return None };
-            let run = run_of(id, &(first..dealt.end), dealt.attempt);
+            let dispatched = self.jobs.get(&id)?.dispatched.get(&first)?;
+            let DispatchState::Asked(state) = dispatched.stage else { return None };
+            let run = run_of(id, &(first..dispatched.end), dispatched.attempt);
             Some(TaskRun { state: state.to_wire(), ..run })
         });
         Some((worker, runs.collect()))
@@ -448,21 +455,23 @@ impl Tasks {
 
     /// Returns the runs that a worker is known to hold, ordered by job and task.
     #[must_use]
-    pub fn held_by(&self, worker: NodeId) -> Vec<(JobId, Range<u64>, Dealt)> {
+    pub fn held_by(&self, worker: NodeId) -> Vec<(JobId, Range<u64>, DispatchedRun)> {
         let run = |(id, first): (JobId, u64)| {
-            let dealt = self.jobs.get(&id)?.dealt.get(&first)?;
-            Some((id, first..dealt.end, *dealt))
+            let dispatched = self.jobs.get(&id)?.dispatched.get(&first)?;
+            Some((id, first..dispatched.end, *dispatched))
         };
         self.index.runs_of(worker).filter_map(run).collect()
     }
 
     /// Resets a worker's dispatch sequence numbers after it reconnects. Each dispatch from the old
     /// connection is either in its next inventory or lost.
-    pub fn forget_deals(&mut self, worker: NodeId) {
+    pub fn reset_dispatch_numbers(&mut self, worker: NodeId) {
         let runs: Vec<(JobId, u64)> = self.index.runs_of(worker).collect();
         for (id, first) in runs {
-            if let Some(dealt) = self.jobs.get_mut(&id).and_then(|job| job.dealt.get_mut(&first)) {
-                dealt.deal = 0;
+            if let Some(dispatched) =
+                self.jobs.get_mut(&id).and_then(|job| job.dispatched.get_mut(&first))
+            {
+                dispatched.dispatch = 0;
             }
         }
     }
@@ -470,8 +479,8 @@ impl Tasks {
     /// Returns a worker's load: the number of busy tasks, their total needs, and their total
     /// estimated time in microseconds.
     #[must_use]
-    pub fn load_of(&self, worker: NodeId) -> (u64, Needs, f64) {
-        let mut load = (0u64, Needs::default(), 0.0);
+    pub fn load_of(&self, worker: NodeId) -> (u64, Resources, f64) {
+        let mut load = (0u64, Resources::default(), 0.0);
         for (id, count) in self.index.busy_of(worker) {
             let Some(job) = self.jobs.get(&id) else { continue };
             load.0 += count;
@@ -507,14 +516,14 @@ impl Tasks {
         for (&id, job) in &self.jobs {
             let mut end_before = 0;
             let mut busy = 0;
-            for (&first, dealt) in &job.dealt {
-                assert!(first >= end_before && first < dealt.end, "a task is dealt twice");
-                end_before = dealt.end;
-                index.add(id, first, dealt);
-                if dealt.stage == Stage::Busy {
-                    busy += dealt.end - first;
+            for (&first, dispatched) in &job.dispatched {
+                assert!(first >= end_before && first < dispatched.end, "a task is dealt twice");
+                end_before = dispatched.end;
+                index.add(id, first, dispatched);
+                if dispatched.stage == DispatchState::Busy {
+                    busy += dispatched.end - first;
                 }
-                let range = first..dealt.end;
+                let range = first..dispatched.end;
                 assert!(job.waiting.within(&range).is_empty(), "dealt and waiting");
                 assert!(job.granted.missing(&range).is_empty(), "dealt and not granted");
             }
@@ -524,8 +533,8 @@ impl Tasks {
             job.waiting.check_invariants();
             assert_eq!(busy, job.busy_count, "the count of busy tasks");
             let key = (std::cmp::Reverse(job.priority), job.index, id);
-            let may_be_dealt = job.waiting.open_count() > 0 && !job.is_held;
-            assert_eq!(self.waiting.contains(&key), may_be_dealt, "the waiting list");
+            let may_be_dispatched = job.waiting.open_count() > 0 && !job.is_held;
+            assert_eq!(self.waiting.contains(&key), may_be_dispatched, "the waiting list");
         }
         assert_eq!(index, self.index, "the index by worker");
     }
@@ -560,10 +569,10 @@ impl Tasks {
 
 impl Tasks {
     /// Sets the end of the grace period for the moved ranges that were read since the last call.
-    pub fn date_moved(&mut self, until: Instant) {
+    pub fn set_moved_deadline(&mut self, until: Instant) {
         let ranges = std::mem::take(&mut self.recent.new);
         if !ranges.is_empty() {
-            self.recent.read.push_back(Read { until, ranges });
+            self.recent.read.push_back(MovedBatch { until, ranges });
         }
     }
 
@@ -589,17 +598,17 @@ impl Tasks {
 
     fn end_moved_range(&mut self, id: JobId, range: &Range<u64>, is_primary: bool) {
         let has_doubt = self.doubt.is_some();
-        let Some(mut dealing) = self.dealing(id) else { return };
-        dealing.job.moves.recent.remove(range.clone());
+        let Some(mut dispatching) = self.dispatching(id) else { return };
+        dispatching.job.moves.recent.remove(range.clone());
         if has_doubt {
             // An earlier primary of this group may also have dispatched the range.
             return;
         }
-        for piece in dealing.job.waiting.take_doubtful(range) {
+        for piece in dispatching.job.waiting.take_in_doubt(range) {
             if is_primary {
-                dealing.put_unlisted(&piece);
+                dispatching.put_unlisted(&piece);
             } else {
-                dealing.job.waiting.open(piece);
+                dispatching.job.waiting.open(piece);
             }
         }
     }

@@ -16,7 +16,7 @@ use proto::record::{Message, encode};
 use proto::status::{ErrorCode, Order, Reason, TaskState, Verdict};
 use proto::time::Duration;
 
-use self::scene::{Scene, Turn, grant, job_record, run};
+use self::scene::{Scene, SentDispatch, grant, job_record, run};
 use super::*;
 
 const JOB: JobId = JobId(0x0b);
@@ -43,13 +43,13 @@ fn tasks_are_dispatched_in_order_one_per_slot_until_the_rate_is_known() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..100)], &[job_record(100)]);
-    let deals = scene.deals();
-    assert_eq!(scene::tasks_of(&deals), [(0, 2)]);
-    assert_eq!((deals[0].attempt >> 32, deals[0].number), (1, 1));
+    let dispatches = scene.dispatches();
+    assert_eq!(scene::tasks_of(&dispatches), [(0, 2)]);
+    assert_eq!((dispatches[0].attempt >> 32, dispatches[0].number), (1, 1));
     // The tasks took 10 ms each, so a 50 ms window on two slots holds ten.
-    scene.free(&worker, 20_000, &[run(JOB, 0..2, deals[0].attempt)]);
-    assert_eq!(scene::tasks_of(&scene.deals()), [(2, 12)]);
-    scene.settled(&worker, &[run(JOB, 0..2, deals[0].attempt)], Verdict::Final);
+    scene.free(&worker, 20_000, &[run(JOB, 0..2, dispatches[0].attempt)]);
+    assert_eq!(scene::tasks_of(&scene.dispatches()), [(2, 12)]);
+    scene.settled(&worker, &[run(JOB, 0..2, dispatches[0].attempt)], Verdict::Final);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
     assert_eq!(scene.explain(JOB, 2), Some(Reason::AtWorker));
     assert_eq!(scene.explain(JOB, 12), Some(Reason::SlotsBusy));
@@ -61,7 +61,7 @@ fn an_echoed_dispatch_missing_from_the_inventory_is_dispatched_again() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    let first = scene.deals().remove(0);
+    let first = scene.dispatches().remove(0);
     // The worker sent this heartbeat before the dispatch arrived.
     scene.heartbeat(&worker, 1, 0, &[]);
     assert!(scene.to_masters::<RunsLost>().is_none());
@@ -69,8 +69,8 @@ fn an_echoed_dispatch_missing_from_the_inventory_is_dispatched_again() {
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     assert_eq!(runs[0].state, TaskState::Returned.to_wire());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Asked));
-    scene.fates(request, &runs);
-    let second = scene.deals().remove(0);
+    scene.outcomes(request, &runs);
+    let second = scene.dispatches().remove(0);
     assert!(second.attempt > first.attempt);
 }
 
@@ -80,7 +80,7 @@ fn a_dispatch_lost_with_its_connection_is_detected_on_the_next_one() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    assert_eq!(scene.deals().len(), 1);
+    assert_eq!(scene.dispatches().len(), 1);
     let again = scene.worker(1, 1);
     assert_ne!(worker.peer, again.peer);
     scene.heartbeat(&again, 1, 0, &[]);
@@ -93,7 +93,7 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     let silent = scene.worker(1, 1);
     scene.heartbeat(&silent, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
-    let first = scene.deals().remove(0);
+    let first = scene.dispatches().remove(0);
     assert_eq!(first.tasks, 0..2);
     let other = scene.worker(2, 1);
     for _ in 0..7 {
@@ -104,11 +104,11 @@ fn only_unfinished_tasks_of_an_unresponsive_worker_are_dispatched_again() {
     assert_eq!(NodeId::from(question.worker_uuid), silent.node);
     assert_eq!(runs[0].state, TaskState::Lost.to_wire());
     // Task 0 was recorded before the worker died.
-    scene.fates(request, &[run(JOB, 1..2, first.attempt)]);
-    let deals = scene.deals();
-    assert_eq!(scene::tasks_of(&deals), [(1, 2)]);
-    assert_eq!(deals[0].worker, other.node);
-    assert!(deals[0].attempt > first.attempt);
+    scene.outcomes(request, &[run(JOB, 1..2, first.attempt)]);
+    let dispatches = scene.dispatches();
+    assert_eq!(scene::tasks_of(&dispatches), [(1, 2)]);
+    assert_eq!(dispatches[0].worker, other.node);
+    assert!(dispatches[0].attempt > first.attempt);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
     // The worker was only cut off and still runs both tasks. One is finished, and the other was
     // dispatched elsewhere.
@@ -123,13 +123,13 @@ fn a_worker_that_returns_during_the_outcome_query_keeps_its_tasks() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    let deal = scene.deals().remove(0);
+    let dispatch = scene.dispatches().remove(0);
     scene.wait_renewing(Duration::from_millis(3_500));
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.heartbeat(&worker, 1, deal.number, &[run(JOB, 0..1, deal.attempt)]);
+    scene.heartbeat(&worker, 1, dispatch.number, &[run(JOB, 0..1, dispatch.attempt)]);
     assert!(scene.orders(&worker).is_empty(), "a healthy run is not killed");
-    scene.fates(request, &runs);
-    assert!(scene.deals().is_empty(), "it is not dealt twice");
+    scene.outcomes(request, &runs);
+    assert!(scene.dispatches().is_empty(), "it is not dealt twice");
     assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
 }
 
@@ -139,23 +139,23 @@ fn an_older_attempt_is_not_killed_while_the_newer_one_has_no_worker() {
     let first = scene.worker(1, 1);
     scene.heartbeat(&first, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    let old = scene.deals().remove(0);
+    let old = scene.dispatches().remove(0);
     scene.wait_renewing(Duration::from_millis(3_100));
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     let second = scene.worker(2, 1);
     scene.heartbeat(&second, 1, 0, &[]);
-    scene.fates(request, &runs);
-    assert_eq!(scene.deals().len(), 1, "the second attempt");
+    scene.outcomes(request, &runs);
+    assert_eq!(scene.dispatches().len(), 1, "the second attempt");
     // The second worker dies too, and the first one returns with the only remaining run.
     let restarted = scene.worker(2, 2);
     scene.heartbeat(&restarted, 1, 0, &[]);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     scene.heartbeat(&first, 1, old.number, &[run(JOB, 0..1, old.attempt)]);
     assert!(scene.orders(&first).is_empty());
-    scene.fates(request, &runs);
+    scene.outcomes(request, &runs);
     scene.heartbeat(&first, 1, old.number, &[run(JOB, 0..1, old.attempt)]);
     let orders = scene.orders(&first);
-    let third = scene.deals();
+    let third = scene.dispatches();
     assert_eq!(orders.len(), third.len(), "superseded only by what is dealt");
 }
 
@@ -165,7 +165,7 @@ fn a_query_is_resent_with_the_same_id_until_it_is_answered() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    scene.deals();
+    scene.dispatches();
     let restarted = scene.worker(1, 2);
     scene.heartbeat(&restarted, 1, 0, &[]);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
@@ -173,9 +173,9 @@ fn a_query_is_resent_with_the_same_id_until_it_is_answered() {
     scene.wait_renewing(Duration::from_millis(1_100));
     let (repeated, _, _) = scene.asked_with_runs::<RunsLost>().expect("the question again");
     assert_eq!(repeated, request);
-    scene.fates(RequestId(request.0 + 77), &[]);
+    scene.outcomes(RequestId(request.0 + 77), &[]);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Asked), "another one's answer");
-    scene.fates(request, &[]);
+    scene.outcomes(request, &[]);
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
 }
 
@@ -185,19 +185,19 @@ fn refused_outcomes_and_returned_tasks_get_a_later_attempt() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
-    let first = scene.deals().remove(0);
+    let first = scene.dispatches().remove(0);
     scene.free(&worker, 2_000_000, &[run(JOB, 0..1, first.attempt)]);
     scene.settled(&worker, &[run(JOB, 0..1, first.attempt)], Verdict::Again);
-    let second = scene.deals().remove(0);
+    let second = scene.dispatches().remove(0);
     assert_eq!(second.tasks, 0..1);
     assert!(second.attempt > first.attempt);
     // A duplicate of the verdict refers to the earlier attempt.
     scene.settled(&worker, &[run(JOB, 0..1, first.attempt)], Verdict::Again);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     scene.returned(&worker, &[run(JOB, 1..2, first.attempt)]);
-    assert!(scene.deals().is_empty(), "nothing is forced on a worker that gave tasks back");
+    assert!(scene.dispatches().is_empty(), "nothing is forced on a worker that gave tasks back");
     scene.heartbeat(&worker, 2, 2, &[run(JOB, 0..1, second.attempt)]);
-    let third = scene.deals().remove(0);
+    let third = scene.dispatches().remove(0);
     assert_eq!(third.tasks, 1..2);
     assert!(third.attempt > first.attempt);
 }
@@ -208,13 +208,13 @@ fn a_late_message_never_requeues_a_settled_task() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    let deal = scene.deals().remove(0);
-    scene.free(&worker, 10, &[run(JOB, 0..1, deal.attempt)]);
-    scene.settled(&worker, &[run(JOB, 0..1, deal.attempt)], Verdict::Final);
-    scene.settled(&worker, &[run(JOB, 0..1, deal.attempt)], Verdict::Again);
-    scene.returned(&worker, &[run(JOB, 0..1, deal.attempt)]);
+    let dispatch = scene.dispatches().remove(0);
+    scene.free(&worker, 10, &[run(JOB, 0..1, dispatch.attempt)]);
+    scene.settled(&worker, &[run(JOB, 0..1, dispatch.attempt)], Verdict::Final);
+    scene.settled(&worker, &[run(JOB, 0..1, dispatch.attempt)], Verdict::Again);
+    scene.returned(&worker, &[run(JOB, 0..1, dispatch.attempt)]);
     scene.heartbeat(&worker, 1, 1, &[]);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::Finished));
 }
 
@@ -224,13 +224,13 @@ fn tasks_of_an_ended_job_get_kill_orders_at_once_and_on_heartbeats() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(2)]);
-    let deal = scene.deals().remove(0);
+    let dispatch = scene.dispatches().remove(0);
     scene.orders(&worker);
     scene.feed(20, &[scene::ended(JOB, 20)], &[]);
     let orders = scene.orders(&worker);
     assert_eq!((orders[0].first_task, { orders[0].task_count }), (0, 2));
     assert!(orders.iter().all(|order| order.state == Order::Kill.to_wire()));
-    scene.heartbeat(&worker, 2, 1, &[run(JOB, 0..2, deal.attempt)]);
+    scene.heartbeat(&worker, 2, 1, &[run(JOB, 0..2, dispatch.attempt)]);
     assert_eq!(scene.orders(&worker).len(), 1, "the first order may have been lost");
     assert_eq!(scene.explain(JOB, 0), None);
 }
@@ -265,10 +265,13 @@ fn the_oldest_page_of_a_complete_feed_sets_the_feed_position() {
     assert_eq!({ pull.after_index }, 40);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 4, 0, &[]);
-    assert!(scene.deals().is_empty(), "what the leader knew at the lease is not known here yet");
+    assert!(
+        scene.dispatches().is_empty(),
+        "what the leader knew at the lease is not known here yet"
+    );
     assert_eq!(scene.explain(JOB, 0), Some(Reason::TakingOver));
     scene.batch(request, 50, 0, None, &[grant(OTHER, 45, 0..1)], &[job_record(1)]);
-    assert_eq!(scene.deals().len(), 2, "both jobs");
+    assert_eq!(scene.dispatches().len(), 2, "both jobs");
 }
 
 #[test]
@@ -295,23 +298,23 @@ fn a_new_epoch_waits_for_inventories_before_dispatching_old_grants() {
     let held = run(JOB, 0..1, (1 << 32) | 4);
     scene.heartbeat(&worker, 3, 0, &[held]);
     assert!(scene.orders(&worker).is_empty());
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert_eq!(scene.explain(JOB, 1), Some(Reason::TakingOver));
     // An earlier primary cannot have dispatched tasks granted after this lease began.
     scene.feed(20, &[grant(OTHER, 9, 0..1)], &[job_record(1)]);
-    assert_eq!(scene.deals().iter().map(|deal| deal.job).collect::<Vec<_>>(), [OTHER]);
+    assert_eq!(scene.dispatches().iter().map(|dispatch| dispatch.job).collect::<Vec<_>>(), [OTHER]);
     for _ in 0..7 {
         scene.wait_renewing(Duration::from_millis(500));
         scene.heartbeat(&worker, 3, 1, &[held, run(OTHER, 0..1, (2 << 32) | 1)]);
     }
-    assert!(scene.deals().is_empty(), "it may have its outcome by now");
+    assert!(scene.dispatches().is_empty(), "it may have its outcome by now");
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     assert_eq!((runs[0].first_task, { runs[0].task_count }), (1, 1));
     assert_eq!(runs[0].state, TaskState::Returned.to_wire());
-    scene.fates(request, &runs);
-    let deals = scene.deals();
-    assert_eq!(scene::tasks_of(&deals), [(1, 2)]);
-    assert_eq!(deals[0].attempt >> 32, 2);
+    scene.outcomes(request, &runs);
+    let dispatches = scene.dispatches();
+    assert_eq!(scene::tasks_of(&dispatches), [(1, 2)]);
+    assert_eq!(dispatches[0].attempt >> 32, 2);
 }
 
 #[test]
@@ -330,7 +333,7 @@ fn an_auxiliary_tracks_tasks_but_never_acts() {
     assert!(scene.orders(&worker).is_empty());
     scene.is_primary = 0;
     scene.wait_renewing(Duration::from_secs(5));
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert!(scene.to_masters::<RunsLost>().is_none(), "only the primary asks");
     // After the leader promotes it, the balancer sends the queries that it held back.
     (scene.is_primary, scene.epoch) = (1, 2);
@@ -350,10 +353,10 @@ fn dispatching_stops_when_the_lease_expires_and_resumes_on_renewal() {
     assert!(!scene.balancer.is_primary(scene.now));
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     scene.heartbeat(&worker, 1, 0, &[]);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::NoBalancer));
     scene.answer_lease();
-    assert_eq!(scene.deals().len(), 1);
+    assert_eq!(scene.dispatches().len(), 1);
 }
 
 #[test]
@@ -377,7 +380,7 @@ fn a_worker_with_a_newer_epoch_makes_the_primary_confirm_its_lease() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    assert_eq!(scene.deals().len(), 1);
+    assert_eq!(scene.dispatches().len(), 1);
     let refusal = ErrorReply { code: ErrorCode::OldEpoch.to_wire(), ..ErrorReply::default() };
     scene.worker_says(&worker, &encode(&refusal, &[b"", b""]));
     assert!(!scene.balancer.is_primary(scene.now));
@@ -395,7 +398,7 @@ fn a_worker_with_a_newer_epoch_makes_the_primary_confirm_its_lease() {
     };
     scene.worker_says(&worker, &encode(&newer, &[b""]));
     scene.feed(20, &[grant(OTHER, 12, 0..1)], &[job_record(1)]);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
 }
 
 #[test]
@@ -441,15 +444,15 @@ fn queued_tasks_are_recalled_for_an_idle_worker() {
     let busy = scene.worker(1, 1);
     scene.heartbeat(&busy, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..9)], &[job_record(9)]);
-    let first = scene.deals().remove(0);
+    let first = scene.dispatches().remove(0);
     // Tasks of 10 ms: the rest fits the window.
     scene.free(&busy, 10_000, &[run(JOB, 0..1, first.attempt)]);
-    let ahead = scene.deals().remove(0);
+    let ahead = scene.dispatches().remove(0);
     assert_eq!(ahead.tasks, 1..6);
     scene.settled(&busy, &[run(JOB, 0..1, first.attempt)], Verdict::Final);
     let idle = scene.worker(2, 1);
     scene.heartbeat(&idle, 1, 0, &[]);
-    assert_eq!(scene.deals().remove(0).tasks, 6..9);
+    assert_eq!(scene.dispatches().remove(0).tasks, 6..9);
     scene.free(&idle, 30_000, &[run(JOB, 6..9, first.attempt)]);
     scene.settled(&idle, &[run(JOB, 6..9, first.attempt)], Verdict::Final);
     // One worker is idle while four tasks are queued on the other, so half of them are recalled.
@@ -462,8 +465,8 @@ fn queued_tasks_are_recalled_for_an_idle_worker() {
     scene.heartbeat(&idle, 1, 1, &[]);
     assert!(scene.recall().is_none(), "the answer is awaited");
     scene.returned(&busy, &recalled);
-    let deals = scene.deals();
-    assert_eq!((deals[0].worker, deals[0].tasks.clone()), (idle.node, 4..6));
+    let dispatches = scene.dispatches();
+    assert_eq!((dispatches[0].worker, dispatches[0].tasks.clone()), (idle.node, 4..6));
 }
 
 #[test]
@@ -472,10 +475,10 @@ fn tasks_that_fit_no_idle_worker_are_not_recalled() {
     let large = scene.worker(1, 1);
     scene.heartbeat(&large, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..9)], &[scene::wide_job_record(9, 2_000)]);
-    let first = scene.deals().remove(0);
+    let first = scene.dispatches().remove(0);
     assert_eq!(first.tasks, 0..1, "it takes the whole machine");
     scene.free(&large, 10_000, &[run(JOB, 0..1, first.attempt)]);
-    assert_eq!(scene.deals().len(), 1);
+    assert_eq!(scene.dispatches().len(), 1);
     let small = scene.worker(2, 1);
     scene.heartbeat(&small, 1, 0, &[]);
     scene.wait(Duration::from_millis(30));
@@ -489,16 +492,24 @@ fn a_small_job_finishes_while_a_huge_one_runs() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..1_000_000)], &[job_record(1_000_000)]);
-    let mut deal = scene.deals().remove(0);
+    let mut dispatch = scene.dispatches().remove(0);
     scene.feed(20, &[grant(OTHER, 12, 0..3)], &[job_record(3)]);
     let mut small = 0;
     for _ in 0..8 {
-        scene.free(&worker, 1_000, &[run(deal.job, deal.tasks.clone(), deal.attempt)]);
-        scene.settled(&worker, &[run(deal.job, deal.tasks.clone(), deal.attempt)], Verdict::Final);
-        let deals = scene.deals();
-        small += deals.iter().filter(|deal| deal.job == OTHER).map(Turn::count).sum::<u64>();
-        if let Some(next) = deals.into_iter().next() {
-            deal = next;
+        scene.free(&worker, 1_000, &[run(dispatch.job, dispatch.tasks.clone(), dispatch.attempt)]);
+        scene.settled(
+            &worker,
+            &[run(dispatch.job, dispatch.tasks.clone(), dispatch.attempt)],
+            Verdict::Final,
+        );
+        let dispatches = scene.dispatches();
+        small += dispatches
+            .iter()
+            .filter(|dispatch| dispatch.job == OTHER)
+            .map(SentDispatch::count)
+            .sum::<u64>();
+        if let Some(next) = dispatches.into_iter().next() {
+            dispatch = next;
         }
     }
     assert_eq!(small, 3);
@@ -527,10 +538,10 @@ fn a_closed_connection_gets_no_dispatches() {
     scene.heartbeat(&worker, 1, 0, &[]);
     scene.event(NetworkEvent::Gone { sender: worker });
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     let again = scene.worker(1, 1);
     scene.heartbeat(&again, 1, 0, &[]);
-    assert_eq!(scene.deals().len(), 1);
+    assert_eq!(scene.dispatches().len(), 1);
 }
 
 #[test]
@@ -539,8 +550,8 @@ fn heartbeats_are_answered_with_the_epoch_and_the_last_dispatch() {
     let worker = scene.worker(1, 1);
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     scene.heartbeat(&worker, 1, 0, &[]);
-    let deal = scene.deals().remove(0);
-    scene.heartbeat(&worker, 1, 0, &[run(JOB, 0..1, deal.attempt)]);
+    let dispatch = scene.dispatches().remove(0);
+    scene.heartbeat(&worker, 1, 0, &[run(JOB, 0..1, dispatch.attempt)]);
     let reply = scene.effects.iter().rev().find_map(|effect| match effect {
         NetworkEffect::Send { to: Peer::Inbound(_), record } => {
             scene::read::<WorkerHeartbeatReply>(record)
@@ -548,7 +559,7 @@ fn heartbeats_are_answered_with_the_epoch_and_the_last_dispatch() {
         _ => None,
     });
     let (_, reply) = reply.expect("an answer");
-    assert_eq!(({ reply.epoch }, { reply.last_deal }), (1, deal.number));
+    assert_eq!(({ reply.epoch }, { reply.last_deal }), (1, dispatch.number));
     assert!(scene.effects.iter().all(|effect| match effect {
         NetworkEffect::Send { record, .. } => scene::read::<TaskRecall>(record).is_none(),
         _ => true,

@@ -12,7 +12,7 @@ pub(super) struct Waiting {
     /// The tasks that may be dispatched.
     open: Ranges,
     /// The tasks in doubt: an earlier primary may have dispatched them.
-    doubtful: Ranges,
+    in_doubt: Ranges,
 }
 
 impl Waiting {
@@ -23,27 +23,27 @@ impl Waiting {
 
     /// Returns the number of waiting tasks.
     pub(super) fn count(&self) -> u64 {
-        self.open.count() + self.doubtful.count()
+        self.open.count() + self.in_doubt.count()
     }
 
     /// Returns the number of tasks in doubt.
-    pub(super) fn doubtful_count(&self) -> u64 {
-        self.doubtful.count()
+    pub(super) fn in_doubt_count(&self) -> u64 {
+        self.in_doubt.count()
     }
 
     /// Returns true if the task is in doubt.
-    pub(super) fn is_doubtful(&self, task: u64) -> bool {
-        self.doubtful.contains(task)
+    pub(super) fn is_in_doubt(&self, task: u64) -> bool {
+        self.in_doubt.contains(task)
     }
 
     /// Returns true if the task is waiting.
     pub(super) fn contains(&self, task: u64) -> bool {
-        [&self.open, &self.doubtful].iter().any(|set| set.contains(task))
+        [&self.open, &self.in_doubt].iter().any(|set| set.contains(task))
     }
 
     /// Returns the waiting parts of `range`, in order.
     pub(super) fn within(&self, range: &Range<u64>) -> Vec<Range<u64>> {
-        let sets = [&self.open, &self.doubtful];
+        let sets = [&self.open, &self.in_doubt];
         let mut pieces: Vec<Range<u64>> = sets.iter().flat_map(|set| set.within(range)).collect();
         pieces.sort_by_key(|piece| piece.start);
         pieces
@@ -51,7 +51,7 @@ impl Waiting {
 
     /// Removes `range` from all sets.
     pub(super) fn remove(&mut self, range: &Range<u64>) {
-        for set in [&mut self.open, &mut self.doubtful] {
+        for set in [&mut self.open, &mut self.in_doubt] {
             set.remove(range.clone());
         }
     }
@@ -70,22 +70,22 @@ impl Waiting {
     pub(super) fn doubt_waiting(&mut self, range: &Range<u64>) {
         for piece in self.within(range) {
             self.remove(&piece);
-            self.doubtful.insert(piece);
+            self.in_doubt.insert(piece);
         }
     }
 
     /// Removes and returns the tasks in `range` that are in doubt.
-    pub(super) fn take_doubtful(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
-        let pieces = self.doubtful.within(range);
-        pieces.iter().for_each(|piece| self.doubtful.remove(piece.clone()));
+    pub(super) fn take_in_doubt(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
+        let pieces = self.in_doubt.within(range);
+        pieces.iter().for_each(|piece| self.in_doubt.remove(piece.clone()));
         pieces
     }
 
     /// Removes and returns all tasks in doubt, except those in `kept`.
-    pub(super) fn take_doubtful_but(&mut self, kept: &Ranges) -> Vec<Range<u64>> {
-        let doubtful: Vec<Range<u64>> = self.doubtful.iter().collect();
-        let taken: Vec<Range<u64>> = doubtful.iter().flat_map(|it| kept.missing(it)).collect();
-        taken.iter().for_each(|piece| self.doubtful.remove(piece.clone()));
+    pub(super) fn take_in_doubt_but(&mut self, kept: &Ranges) -> Vec<Range<u64>> {
+        let in_doubt: Vec<Range<u64>> = self.in_doubt.iter().collect();
+        let taken: Vec<Range<u64>> = in_doubt.iter().flat_map(|it| kept.missing(it)).collect();
+        taken.iter().for_each(|piece| self.in_doubt.remove(piece.clone()));
         taken
     }
 
@@ -96,7 +96,7 @@ impl Waiting {
 
     /// Panics if a task is in two sets.
     pub(super) fn check_invariants(&self) {
-        for range in self.doubtful.iter() {
+        for range in self.in_doubt.iter() {
             assert!(self.open.within(&range).is_empty(), "a task waits twice");
         }
     }

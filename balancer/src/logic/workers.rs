@@ -15,8 +15,8 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::amounts::Amounts;
-use super::foreign::Foreign;
-use super::plan::{Needs, WINDOW, WorkerView};
+use super::foreign::OtherGroupTasks;
+use super::plan::{Resources, WINDOW, WorkerView};
 use super::tasks::Tasks;
 
 /// How long a worker may send nothing before its tasks are dispatched again.
@@ -37,7 +37,7 @@ const RECALL_PAUSE: Duration = Duration::from_millis(500);
 
 /// A worker's availability for new tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum WorkerState {
     /// The worker accepts tasks.
     Takes,
     /// The worker has reached its limit of unacknowledged results.
@@ -72,12 +72,12 @@ pub(super) struct Worker {
     /// The worker's machine, or nil if unknown.
     pub(super) machine: MachineId,
     slot_count: u32,
-    room: Needs,
+    room: Resources,
     /// The number of tasks that lend their slots, and their needs.
-    lent: (u32, Needs),
+    lent: (u32, Resources),
     /// The worker's tasks from other groups, which occupy slots too.
-    foreign: Foreign,
-    pub(super) standing: Standing,
+    foreign: OtherGroupTasks,
+    pub(super) standing: WorkerState,
     /// The sequence number of the last dispatch on this connection.
     pub(super) last_deal: u64,
     /// The job in each occupied slot, as of the last heartbeat.
@@ -102,7 +102,7 @@ impl Worker {
 
 /// The relation of a heartbeat to the known state of its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum HeartbeatOrigin {
     /// The heartbeat is from an old incarnation, or the worker table is full.
     Refused,
     /// The worker is known on this connection.
@@ -124,7 +124,7 @@ pub(super) struct Workers {
     /// The earliest time at which a worker can time out.
     check_at: Option<Instant>,
     /// The progress of reporting gone workers to the masters.
-    telling: Telling,
+    telling: GoneReports,
     /// The machine that a worker reported last.
     machine: MachineId,
     /// True if workers have reported different machines.
@@ -141,7 +141,7 @@ impl Workers {
         if is_anew {
             self.unasked.clear();
             self.workers.values_mut().for_each(|worker| {
-                (worker.group, worker.foreign) = (0, Foreign::default());
+                (worker.group, worker.foreign) = (0, OtherGroupTasks::default());
             });
         }
     }
@@ -153,11 +153,13 @@ impl Workers {
 
     fn of_group(&self) -> impl Iterator<Item = (NodeId, &Worker)> {
         let all = self.workers.iter().map(|(&node, worker)| (node, worker));
-        all.filter(|(_, worker)| worker.group == self.group && worker.standing != Standing::Moved)
+        all.filter(|(_, worker)| {
+            worker.group == self.group && worker.standing != WorkerState::Moved
+        })
     }
 
     fn reachable(&self) -> impl Iterator<Item = (NodeId, &Worker)> {
-        self.of_group().filter(|(_, worker)| worker.standing != Standing::Silent)
+        self.of_group().filter(|(_, worker)| worker.standing != WorkerState::Silent)
     }
 
     /// Returns true if the worker reports this balancer's group, even if it is moving away.
@@ -167,12 +169,12 @@ impl Workers {
 
     /// Returns true if the worker belongs to the group.
     pub(super) fn is_ours(&self, worker: NodeId) -> bool {
-        let is_moved = |worker: &Worker| worker.standing == Standing::Moved;
+        let is_moved = |worker: &Worker| worker.standing == WorkerState::Moved;
         self.knows_group(worker) && !self.workers.get(&worker).is_some_and(is_moved)
     }
 
     /// Returns the availability and total resources of each reachable worker.
-    pub(super) fn rooms(&self) -> impl Iterator<Item = (NodeId, Standing, Needs)> {
+    pub(super) fn rooms(&self) -> impl Iterator<Item = (NodeId, WorkerState, Resources)> {
         self.reachable().map(|(node, worker)| (node, worker.standing, worker.room))
     }
 
@@ -202,17 +204,17 @@ impl Workers {
         node: NodeId,
         peer: Inbound,
         heartbeat: &WorkerHeartbeat,
-    ) -> Heard {
+    ) -> HeartbeatOrigin {
         let incarnation = Incarnation(heartbeat.worker_incarnation);
         let known = self.workers.get(&node);
         let heard = match known {
-            Some(known) if incarnation < known.incarnation => return Heard::Refused,
-            None if self.workers.len() >= WORKERS => return Heard::Refused,
-            Some(known) if incarnation > known.incarnation => Heard::Restarted,
-            Some(known) if known.peer == peer => Heard::Known,
-            _ => Heard::NewConnection,
+            Some(known) if incarnation < known.incarnation => return HeartbeatOrigin::Refused,
+            None if self.workers.len() >= WORKERS => return HeartbeatOrigin::Refused,
+            Some(known) if incarnation > known.incarnation => HeartbeatOrigin::Restarted,
+            Some(known) if known.peer == peer => HeartbeatOrigin::Known,
+            _ => HeartbeatOrigin::NewConnection,
         };
-        let before = known.filter(|_| heard == Heard::Known);
+        let before = known.filter(|_| heard == HeartbeatOrigin::Known);
         let worker = Worker {
             incarnation,
             group: heartbeat.group,
@@ -223,22 +225,22 @@ impl Workers {
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
             slot_count: heartbeat.slot_count,
-            room: Needs {
+            room: Resources {
                 resources: before.map(|it| it.room.resources).unwrap_or_default(),
                 time: Duration(heartbeat.left_us),
-                ..Needs::new(heartbeat.cpu_milli, heartbeat.memory_bytes)
+                ..Resources::new(heartbeat.cpu_milli, heartbeat.memory_bytes)
             },
             lent: (
                 heartbeat.lent_count,
-                Needs::new(heartbeat.lent_cpu_milli, heartbeat.lent_memory_bytes),
+                Resources::new(heartbeat.lent_cpu_milli, heartbeat.lent_memory_bytes),
             ),
             standing: match heartbeat.refusing {
-                0 => Standing::Takes,
-                1 => Standing::Full,
-                3 => Standing::Moved,
-                _ => Standing::Leaves,
+                0 => WorkerState::Takes,
+                1 => WorkerState::Full,
+                3 => WorkerState::Moved,
+                _ => WorkerState::Leaves,
             },
-            foreign: before.map_or_else(Foreign::default, |before| before.foreign.judged()),
+            foreign: before.map_or_else(OtherGroupTasks::default, |before| before.foreign.judged()),
             running: Vec::new(),
             last_deal: before.map_or(0, |before| before.last_deal),
             recall_until: before.map_or(Instant(0), |before| before.recall_until),
@@ -269,7 +271,7 @@ impl Workers {
 
     /// Counts the running tasks of each job, as of the last heartbeats.
     pub(super) fn running_counts(&self) -> BTreeMap<JobId, u64> {
-        let heard = self.workers.values().filter(|worker| worker.standing != Standing::Silent);
+        let heard = self.workers.values().filter(|worker| worker.standing != WorkerState::Silent);
         let mut counts = BTreeMap::new();
         heard
             .flat_map(|worker| &worker.running)
@@ -281,9 +283,9 @@ impl Workers {
     /// that moved away does not reconnect.
     pub(super) fn disconnected(&mut self, worker: NodeId, peer: Peer) {
         let is_it = |known: &Worker| Peer::Inbound(known.peer) == peer;
-        let is_moved = |known: &Worker| is_it(known) && known.standing == Standing::Moved;
+        let is_moved = |known: &Worker| is_it(known) && known.standing == WorkerState::Moved;
         if !self.workers.get(&worker).is_some_and(is_moved) {
-            self.stand(worker, peer, Standing::Disconnected);
+            self.stand(worker, peer, WorkerState::Disconnected);
         }
     }
 
@@ -296,7 +298,7 @@ impl Workers {
     ) -> Vec<TaskRun> {
         let Some(worker) = self.workers.get_mut(&node) else { return Vec::new() };
         // If the worker moved away, its new group queries the runs that it dispatched.
-        let is_moved = worker.standing == Standing::Moved;
+        let is_moved = worker.standing == WorkerState::Moved;
         let over = worker.foreign.list(runs, |job| is_moved || is_known(job));
         if worker.foreign.has_questions() {
             self.unasked.insert(node);
@@ -309,7 +311,7 @@ impl Workers {
         self.change_foreign(node, |foreign| foreign.ended(run));
     }
 
-    fn change_foreign(&mut self, node: NodeId, change: impl FnOnce(&mut Foreign)) {
+    fn change_foreign(&mut self, node: NodeId, change: impl FnOnce(&mut OtherGroupTasks)) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         change(&mut worker.foreign);
         if !worker.foreign.has_questions() {
@@ -354,9 +356,9 @@ impl Workers {
     /// Stops dispatching to a worker until its next heartbeat.
     pub(super) fn pause(&mut self, worker: NodeId) {
         if let Some(worker) = self.workers.get_mut(&worker)
-            && worker.standing == Standing::Takes
+            && worker.standing == WorkerState::Takes
         {
-            worker.standing = Standing::Paused;
+            worker.standing = WorkerState::Paused;
         }
     }
 
@@ -368,17 +370,17 @@ impl Workers {
         }
     }
 
-    fn stand(&mut self, worker: NodeId, peer: Peer, standing: Standing) {
+    fn stand(&mut self, worker: NodeId, peer: Peer, standing: WorkerState) {
         if let Some(worker) = self.workers.get_mut(&worker)
             && Peer::Inbound(worker.peer) == peer
-            && worker.standing != Standing::Silent
+            && worker.standing != WorkerState::Silent
         {
             worker.standing = standing;
         }
     }
 
     /// Marks the workers that have timed out as unresponsive, and returns them.
-    pub(super) fn fall_silent(&mut self, now: Instant) -> Vec<NodeId> {
+    pub(super) fn expire_unresponsive(&mut self, now: Instant) -> Vec<NodeId> {
         if self.check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
@@ -386,27 +388,27 @@ impl Workers {
         self.check_at = None;
         for (&node, worker) in &mut self.workers {
             let until = match worker.standing {
-                Standing::Silent => worker.heard_at + FORGET,
+                WorkerState::Silent => worker.heard_at + FORGET,
                 _ => worker.heard_at + WORKER_TIMEOUT,
             };
-            if worker.standing != Standing::Silent && now >= until {
-                if worker.standing == Standing::Moved {
+            if worker.standing != WorkerState::Silent && now >= until {
+                if worker.standing == WorkerState::Moved {
                     // The worker belongs to another group and was only finishing its tasks here.
                     worker.group = 0;
                 }
-                worker.standing = Standing::Silent;
+                worker.standing = WorkerState::Silent;
                 worker.foreign.drop_questions();
                 self.unasked.remove(&node);
                 silent.push(node);
             }
             let next = match worker.standing {
-                Standing::Silent => worker.heard_at + FORGET,
+                WorkerState::Silent => worker.heard_at + FORGET,
                 _ => until,
             };
             self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
         }
         self.workers.retain(|_, worker| {
-            worker.standing != Standing::Silent || now < worker.heard_at + FORGET
+            worker.standing != WorkerState::Silent || now < worker.heard_at + FORGET
         });
         silent
     }
@@ -416,7 +418,7 @@ impl Workers {
     }
 
     /// Increments a worker's dispatch sequence number and returns the worker.
-    pub(super) fn next_deal(&mut self, worker: NodeId) -> Option<&Worker> {
+    pub(super) fn next_dispatch(&mut self, worker: NodeId) -> Option<&Worker> {
         let worker = self.workers.get_mut(&worker)?;
         worker.last_deal += 1;
         Some(worker)
@@ -446,7 +448,7 @@ impl Workers {
     pub(super) fn view(&self, node: NodeId, epoch: Epoch, tasks: &Tasks) -> Option<WorkerView> {
         let worker = self.workers.get(&node)?;
         let is_ours = worker.group == self.group;
-        let takes = is_ours && worker.standing == Standing::Takes && worker.epoch <= epoch;
+        let takes = is_ours && worker.standing == WorkerState::Takes && worker.epoch <= epoch;
         takes.then(|| worker.view(node, tasks))
     }
 
@@ -458,7 +460,7 @@ impl Workers {
     /// Picks the worker for the next locality query, round-robin.
     pub(super) fn next_to_ask(&mut self) -> Option<Inbound> {
         let takes =
-            |worker: &&Worker| worker.group == self.group && worker.standing == Standing::Takes;
+            |worker: &&Worker| worker.group == self.group && worker.standing == WorkerState::Takes;
         let behind = self.workers.range((Bound::Excluded(self.asked), Bound::Unbounded));
         let mut in_turn = behind.chain(&self.workers);
         let (&node, worker) = in_turn.find(|(_, worker)| takes(worker))?;
@@ -470,7 +472,8 @@ impl Workers {
     /// a recall now.
     pub(super) fn busiest(&self, now: Instant, tasks: &Tasks) -> Option<WorkerView> {
         let can_be_asked = |worker: &Worker| {
-            let is_there = !matches!(worker.standing, Standing::Disconnected | Standing::Silent);
+            let is_there =
+                !matches!(worker.standing, WorkerState::Disconnected | WorkerState::Silent);
             is_there && worker.group == self.group && now >= worker.recall_until
         };
         let asked = self.workers.iter().filter(|(_, worker)| can_be_asked(worker));
@@ -485,7 +488,7 @@ impl Worker {
         let foreign = self.foreign.task_count();
         if foreign > 0 {
             // Only the worker knows the needs of foreign tasks, so assume the default.
-            let one = Needs::new(u64::from(DEFAULT_CPU_MILLI), 0);
+            let one = Resources::new(u64::from(DEFAULT_CPU_MILLI), 0);
             busy_count = busy_count.saturating_add(foreign);
             used = used.plus(&one.times(foreign));
             busy_us += foreign as f64 * WINDOW.as_micros() as f64;
@@ -512,7 +515,7 @@ impl Worker {
 
 /// The time of the next report, and the number of gone workers already reported in this round.
 #[derive(Clone, Copy, Debug, Default)]
-struct Telling {
+struct GoneReports {
     due: Instant,
     told: usize,
 }
@@ -577,16 +580,16 @@ mod tests {
             ..WorkerHeartbeat::default()
         };
         let heard = workers.take_heartbeat(Instant(1), WORKER, inbound(), &heartbeat);
-        assert_eq!(heard, Heard::NewConnection);
+        assert_eq!(heard, HeartbeatOrigin::NewConnection);
         workers.view(WORKER, Epoch(1), &Tasks::default()).unwrap()
     }
 
     /// Returns how many 1 ms tasks the worker gets.
-    fn dealt(worker: WorkerView) -> u64 {
+    fn dispatched(worker: WorkerView) -> u64 {
         let job = JobView {
             job: JobId(7),
             priority: 0,
-            needs: Needs::new(1_000, 0),
+            needs: Resources::new(1_000, 0),
             pending_count: 1_000_000,
             near: None,
             busy_count: 0,
@@ -594,17 +597,17 @@ mod tests {
             refused_by: Default::default(),
             mean_us: Some(1_000.0),
         };
-        plan(&[worker], &[job]).iter().map(|deal| deal.task_count).sum()
+        plan(&[worker], &[job]).iter().map(|dispatch| dispatch.task_count).sum()
     }
 
     #[test]
     fn prefetch_grows_with_the_round_trip_time() {
         let ms = Duration::from_millis;
         for (way, tasks) in [(ms(0), 100), (ms(100), 300), (ms(2_000), 4_100)] {
-            assert_eq!(dealt(away(way)), tasks, "{way}");
+            assert_eq!(dispatched(away(way)), tasks, "{way}");
         }
         for way in [ms(2_001), Duration(u64::MAX)] {
-            assert_eq!(dealt(away(way)), 4_100, "{way} is not believed");
+            assert_eq!(dispatched(away(way)), 4_100, "{way} is not believed");
         }
     }
 
@@ -613,8 +616,8 @@ mod tests {
         let holds = |round_trip, count: u64| {
             let view = away(round_trip);
             let busy_us = view.busy_us + 1_000.0 * count as f64;
-            let used = Needs::new(1_000 * count, 0);
-            dealt(WorkerView { busy_count: count, busy_us, used, ..view })
+            let used = Resources::new(1_000 * count, 0);
+            dispatched(WorkerView { busy_count: count, busy_us, used, ..view })
         };
         // With two slots, half a window is 50 tasks and 100 ms is 200 tasks.
         assert_eq!([holds(Duration::ZERO, 40), holds(Duration::ZERO, 60)], [60, 0]);

@@ -9,15 +9,15 @@ use proto::segment::AccountingEntry;
 use proto::status::Role;
 use proto::time::Duration;
 
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 /// The number of tasks to check.
 const SAMPLE: usize = 1_000;
 
 /// The timeout for entries to appear. An entry may lag its outcome by two seconds; the rest allows
 /// for a slow disk.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -29,16 +29,16 @@ pub(super) fn check(
     noop: &Noop,
     task_count: u64,
 ) -> Result<(), Failure> {
-    let mut random = node::random::generator().during(|| "draw tasks".into())?;
+    let mut random = node::random::generator().context(|| "draw tasks".into())?;
     let mut drawn: Vec<u64> = (0..SAMPLE).map(|_| random.u64(0..task_count)).collect();
     // Neighbouring tasks share segments.
     drawn.sort_unstable();
     let mut accounting = await_listed(client, job, &drawn)?;
-    let nodes = client.nodes().asked()?;
+    let nodes = client.nodes().or_fail()?;
     let workers = nodes.iter().filter(|it| it.role == Role::Worker).map(|it| it.node);
     let workers: Vec<NodeId> = workers.collect();
     for task in drawn {
-        match &accounting.entries_of(TaskIndex(task)).asked()?[..] {
+        match &accounting.entries_of(TaskIndex(task)).or_fail()?[..] {
             [entry] => check_entry(entry, noop, &workers)?,
             entries => {
                 let text = format!("task {task} has {} entries in its segment", entries.len());
@@ -56,15 +56,15 @@ fn await_listed<'a>(
     drawn: &[u64],
 ) -> Result<Accounting<'a>, Failure> {
     let clock = Clock::start();
-    let mut accounting = client.accounting(job).asked()?;
+    let mut accounting = client.accounting(job).or_fail()?;
     loop {
         let is_missing = |task: &&u64| accounting.segment_of(TaskIndex(**task)).is_none();
         let Some(missing) = drawn.iter().find(is_missing) else { return Ok(accounting) };
-        if clock.now().0 > PATIENCE.0 {
+        if clock.now().0 > TIMEOUT.0 {
             return Err(Failure::failed(format!("no segment has task {missing}")));
         }
         std::thread::park_timeout(PAUSE.to_std());
-        accounting.look_again().asked()?;
+        accounting.look_again().or_fail()?;
     }
 }
 

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::disk;
 use super::report::{Line, Printer, ms};
 use crate::dev;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// The default parent of the cluster's folder. Unlike /tmp, it is conventionally on a disk.
@@ -25,7 +25,7 @@ const ROOM: &str = "/var/tmp";
 const FUSE: u64 = 0x6573_5546;
 
 /// The timeout for a mount to appear.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The default number of masters.
 pub(super) const MASTERS: u32 = 3;
@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// The restart policy for a cluster's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TheDead {
+pub(super) enum RestartPolicy {
     /// A dead process is restarted after a second.
     ComeBack,
     /// A dead process is restarted only on request.
@@ -66,17 +66,17 @@ impl Shape {
 }
 
 /// A folder in which clusters run one at a time. A signal stops the running cluster.
-pub(super) struct Room {
+pub(super) struct ClusterRunner {
     folder: PathBuf,
     running: Arc<Mutex<Option<Running>>>,
 }
 
-impl Room {
+impl ClusterRunner {
     /// Opens the folder from the flags, which must be on a real disk.
-    pub(super) fn open(flags: &Bench) -> Result<Room, Failure> {
+    pub(super) fn open(flags: &Bench) -> Result<ClusterRunner, Failure> {
         let folder = flags.dir.clone().unwrap_or_else(|| PathBuf::from(ROOM));
         disk::refuse_memory(&folder)?;
-        let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+        let stop = Stop::on_signals().context(|| "watch for signals".into())?;
         let running = Arc::new(Mutex::new(None));
         let interrupted = Arc::clone(&running);
         stop.on_request(move || {
@@ -84,11 +84,11 @@ impl Room {
             let _ = end(&interrupted);
             std::process::exit(130);
         });
-        Ok(Room { folder, running })
+        Ok(ClusterRunner { folder, running })
     }
 
     /// Starts a cluster in a new folder.
-    pub(super) fn start(&self, shape: Shape, dead: TheDead) -> Result<BenchCluster, Failure> {
+    pub(super) fn start(&self, shape: Shape, dead: RestartPolicy) -> Result<BenchCluster, Failure> {
         self.start_with(shape, dead, &[])
     }
 
@@ -96,12 +96,12 @@ impl Room {
     pub(super) fn start_with(
         &self,
         shape: Shape,
-        dead: TheDead,
+        dead: RestartPolicy,
         flags: &[&str],
     ) -> Result<BenchCluster, Failure> {
-        let bits = node::random::bits().during(|| "draw a name".into())?;
+        let bits = node::random::bits().context(|| "draw a name".into())?;
         let folder = self.folder.join(format!("remuda-bench-{:016x}", bits as u64));
-        std::fs::create_dir(&folder).during(|| format!("make {}", folder.display()))?;
+        std::fs::create_dir(&folder).context(|| format!("make {}", folder.display()))?;
         let mut supervisor = match spawn(shape, dead, &folder, flags) {
             Ok(supervisor) => supervisor,
             Err(failure) => {
@@ -116,14 +116,14 @@ impl Room {
         let mut addresses = String::new();
         if let Some(stdout) = stdout {
             let mut stdout = BufReader::new(stdout);
-            stdout.read_line(&mut addresses).during(|| "hear from the cluster".into())?;
+            stdout.read_line(&mut addresses).context(|| "hear from the cluster".into())?;
         }
         if addresses.trim().is_empty() {
             let _ = end(&running);
             return Err(Failure::failed("the cluster for the figures does not come up"));
         }
         let addresses = addresses.trim().split(',').map(str::to_owned).collect();
-        let client = Client::connect(addresses).during(|| "start a client".into())?;
+        let client = Client::connect(addresses).context(|| "start a client".into())?;
         Ok(BenchCluster { client, running, folder })
     }
 }
@@ -162,7 +162,7 @@ impl BenchCluster {
     pub(super) fn mount(&self) -> Result<Option<PathBuf>, Failure> {
         let (at, cache) = (self.folder.join("mount"), self.folder.join("mount-cache"));
         for folder in [&at, &cache] {
-            std::fs::create_dir(folder).during(|| format!("make {}", folder.display()))?;
+            std::fs::create_dir(folder).context(|| format!("make {}", folder.display()))?;
         }
         let mut daemon = this_program()?
             .arg("mount")
@@ -175,15 +175,15 @@ impl BenchCluster {
             .stdout(Stdio::null())
             .process_group(0)
             .spawn()
-            .during(|| "start a mount".into())?;
+            .context(|| "start a mount".into())?;
         let clock = Clock::start();
         let is_there = loop {
-            let told = rustix::fs::statfs(&at).during(|| format!("look at {}", at.display()))?;
+            let told = rustix::fs::statfs(&at).context(|| format!("look at {}", at.display()))?;
             if told.f_type as u64 & 0xffff_ffff == FUSE {
                 break true;
             }
-            if daemon.try_wait().during(|| "wait for a mount".into())?.is_some()
-                || clock.now().0 > PATIENCE.0
+            if daemon.try_wait().context(|| "wait for a mount".into())?.is_some()
+                || clock.now().0 > TIMEOUT.0
             {
                 break false;
             }
@@ -236,10 +236,15 @@ impl Running {
 }
 
 fn this_program() -> Result<Command, Failure> {
-    Ok(Command::new(std::env::current_exe().during(|| "find this program".into())?))
+    Ok(Command::new(std::env::current_exe().context(|| "find this program".into())?))
 }
 
-fn spawn(shape: Shape, dead: TheDead, folder: &Path, flags: &[&str]) -> Result<Child, Failure> {
+fn spawn(
+    shape: Shape,
+    dead: RestartPolicy,
+    folder: &Path,
+    flags: &[&str],
+) -> Result<Child, Failure> {
     let mut command = this_program()?;
     command.args(["dev", "--dir"]).arg(folder);
     command
@@ -247,20 +252,20 @@ fn spawn(shape: Shape, dead: TheDead, folder: &Path, flags: &[&str]) -> Result<C
         .args(["--workers", &shape.workers.to_string()])
         .args(["--slots", &shape.slots.to_string()])
         .args(["--parent", &std::process::id().to_string()])
-        .args((dead == TheDead::StayDead).then_some("--no-restart"))
+        .args((dead == RestartPolicy::StayDead).then_some("--no-restart"))
         .args(flags)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         // Only this process should receive Ctrl-C. It then stops the cluster cleanly.
         .process_group(0)
         .spawn()
-        .during(|| "start a cluster".into())
+        .context(|| "start a cluster".into())
 }
 
 /// Returns the resident memory of a process, in bytes.
 pub(super) fn resident_memory(pid: u32) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
-    let status = std::fs::read_to_string(&path).during(|| format!("read {path}"))?;
+    let status = std::fs::read_to_string(&path).context(|| format!("read {path}"))?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = resident.and_then(|rest| rest.trim().trim_end_matches("kB").trim().parse().ok());
     let kib: u64 = kib.ok_or_else(|| Failure::failed(format!("{path} has no VmRSS")))?;

@@ -6,12 +6,12 @@ use client::logic::jobs::{Change, JobSelector, Submission};
 use proto::description::{After, FullDescription, JobDescription, Noop, Options, Runtime};
 use proto::ids::JobId;
 
-use super::cluster::{Room, Shape, TheDead};
+use super::cluster::{ClusterRunner, RestartPolicy, Shape};
 use super::idle::{TICKS_PER_S, used};
 use super::noop::new_job;
 use super::report::{Line, Printer};
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Graph {
@@ -23,7 +23,7 @@ enum Graph {
 }
 
 /// Runs the measurements, each on a new cluster.
-pub(super) fn run(room: &Room, shape: Shape, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
     for (graph, count, cpu, log) in [
         (Graph::Chain, 1_000, "chain_cpu_s", "chain_log_bytes"),
         (Graph::Fan, 10_000, "fan_cpu_s", "fan_log_bytes"),
@@ -39,8 +39,13 @@ pub(super) fn run(room: &Room, shape: Shape, printer: Printer) -> Result<(), Fai
 
 /// Returns the CPU seconds of all masters and the log bytes of one. The first job is held until all
 /// jobs are submitted.
-fn cost(room: &Room, shape: Shape, graph: Graph, count: usize) -> Result<(f64, f64), Failure> {
-    let cluster = room.start(shape, TheDead::ComeBack)?;
+fn cost(
+    room: &ClusterRunner,
+    shape: Shape,
+    graph: Graph,
+    count: usize,
+) -> Result<(f64, f64), Failure> {
+    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
     let client = cluster.client();
     let ticks = || -> Result<u64, Failure> {
         Ok(used(&cluster)?.iter().filter(|it| it.0.starts_with("master")).map(|it| it.1).sum())
@@ -55,20 +60,20 @@ fn cost(room: &Room, shape: Shape, graph: Graph, count: usize) -> Result<(f64, f
         };
         let submission = submission(jobs.is_empty(), awaited.copied())?;
         jobs.push(submission.job);
-        client.submit(submission).asked()?;
+        client.submit(submission).or_fail()?;
     }
     for job in jobs.iter().take(1) {
-        client.change(*job, Change::Release).asked()?;
+        client.change(*job, Change::Release).or_fail()?;
     }
     // Wait for the last job first. The others have ended by then, so each costs one query in every
     // graph.
     for job in jobs.iter().rev() {
-        client.wait(JobSelector::Id(*job)).asked()?;
+        client.wait(JobSelector::Id(*job)).or_fail()?;
     }
     let seconds = ticks()?.saturating_sub(before) as f64 / TICKS_PER_S;
     let log = cluster.folder().join("master-1/consensus/log");
-    let bytes = written(&log).during(|| format!("read {}", log.display()))?;
-    cluster.end().during(|| "end the cluster".into())?;
+    let bytes = written(&log).context(|| format!("read {}", log.display()))?;
+    cluster.end().context(|| "end the cluster".into())?;
     Ok((seconds, bytes as f64))
 }
 
@@ -76,11 +81,11 @@ fn submission(is_held: bool, awaited: Option<JobId>) -> Result<Submission, Failu
     let description =
         JobDescription { is_held, ..JobDescription::new(Runtime::Noop(Noop::default())) };
     let plain =
-        Submission::new(new_job()?, &description, 1, Vec::new()).during(|| "make a job".into())?;
+        Submission::new(new_job()?, &description, 1, Vec::new()).context(|| "make a job".into())?;
     let mut options = Options::default();
     options.after.extend(awaited.map(|job| After { job, is_any_end: false }));
     let description = FullDescription::new(description, &options).encode();
-    Ok(Submission { description: description.during(|| "make a job".into())?, ..plain })
+    Ok(Submission { description: description.context(|| "make a job".into())?, ..plain })
 }
 
 /// Returns the bytes written to a new log. Its files start as zeros and must not have been reused.

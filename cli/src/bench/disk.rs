@@ -8,7 +8,7 @@ use node::clock::Clock;
 use proto::time::Duration;
 
 use super::report::quantile;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// The `statfs` types of the in-memory file systems tmpfs and ramfs.
 const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
@@ -20,7 +20,7 @@ const SYNCS: usize = 300;
 
 /// Refuses a folder in memory, because its free syncs would distort every measurement.
 pub(super) fn refuse_memory(folder: &Path) -> Result<(), Failure> {
-    let told = rustix::fs::statfs(folder).during(|| format!("look at {}", folder.display()))?;
+    let told = rustix::fs::statfs(folder).context(|| format!("look at {}", folder.display()))?;
     if IN_MEMORY.contains(&(told.f_type as u64 & 0xffff_ffff)) {
         let text = format!("{} is in memory (tmpfs), where a sync costs nothing", folder.display());
         return Err(Failure::usage(text).hint("name a folder on a real disk with --dir"));
@@ -34,19 +34,19 @@ pub(super) fn sync_p50(folder: &Path) -> Result<Duration, Failure> {
     let path = folder.join("sync");
     let failed = || format!("measure the disk in {}", path.display());
     let mut options = OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).open(&path).during(failed)?;
+    let file = options.write(true).create(true).truncate(true).open(&path).context(failed)?;
     let zeros = vec![0; WRITE_BYTES * SYNCS];
-    file.write_all_at(&zeros, 0).and_then(|()| file.sync_all()).during(failed)?;
+    file.write_all_at(&zeros, 0).and_then(|()| file.sync_all()).context(failed)?;
     let clock = Clock::start();
     let content = [7; WRITE_BYTES];
     let mut times = Vec::with_capacity(SYNCS);
     for at in 0..SYNCS {
         let begin = clock.now();
-        file.write_all_at(&content, (at * WRITE_BYTES) as u64).during(failed)?;
-        file.sync_data().during(failed)?;
+        file.write_all_at(&content, (at * WRITE_BYTES) as u64).context(failed)?;
+        file.sync_data().context(failed)?;
         times.push(clock.now().since(begin));
     }
-    std::fs::remove_file(&path).during(failed)?;
+    std::fs::remove_file(&path).context(failed)?;
     times.sort_unstable();
     quantile(&times, 0.5).ok_or_else(|| Failure::failed("the disk was not measured"))
 }

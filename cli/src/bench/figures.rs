@@ -1,12 +1,12 @@
 //! Starts a cluster of the right shape for each benchmark, and runs the benchmark on it.
 
-use super::cluster::{MASTERS, Room, Shape, TheDead, print_sync};
+use super::cluster::{ClusterRunner, MASTERS, RestartPolicy, Shape, print_sync};
 use super::report::Printer;
 use super::{
     dependencies, files, idle, latency, locality, noop, python, recover, registers, scale, spawn,
     speedup, submit,
 };
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::{Bench, Figure};
 
 /// The benchmarks of `remuda bench all`, in the order in which they run.
@@ -33,14 +33,19 @@ pub(crate) fn run(flags: &Bench) -> Result<(), Failure> {
         eprintln!("warning: this is not a release build; measure with target/release/remuda");
     }
     let printer = Printer { json: flags.json, masters: None };
-    let room = Room::open(flags)?;
+    let room = ClusterRunner::open(flags)?;
     match flags.figure {
         Figure::All => ALL.iter().try_for_each(|figure| take(*figure, &room, flags, printer)),
         figure => take(figure, &room, flags, printer),
     }
 }
 
-fn take(figure: Figure, room: &Room, flags: &Bench, printer: Printer) -> Result<(), Failure> {
+fn take(
+    figure: Figure,
+    room: &ClusterRunner,
+    flags: &Bench,
+    printer: Printer,
+) -> Result<(), Failure> {
     let shape = Shape::of(flags);
     match figure {
         Figure::Speedup => speedup::run(room, shape.masters, printer),
@@ -52,26 +57,33 @@ fn take(figure: Figure, room: &Room, flags: &Bench, printer: Printer) -> Result<
         Figure::Noop | Figure::Latency | Figure::Submit if flags.masters.is_none() => {
             REPLICATION.iter().try_for_each(|masters| {
                 let printer = Printer { masters: Some(*masters), ..printer };
-                take_on(room, Shape { masters: *masters, ..shape }, figure, flags, printer)
+                run_on_new_cluster(
+                    room,
+                    Shape { masters: *masters, ..shape },
+                    figure,
+                    flags,
+                    printer,
+                )
             })
         }
         Figure::Recover if shape.masters < MASTERS => {
             Err(Failure::usage("with one master there is no other to take over from it")
                 .hint("leave --masters out"))
         }
-        figure => take_on(room, shape, figure, flags, printer),
+        figure => run_on_new_cluster(room, shape, figure, flags, printer),
     }
 }
 
 /// Runs one benchmark on a new cluster.
-fn take_on(
-    room: &Room,
+fn run_on_new_cluster(
+    room: &ClusterRunner,
     shape: Shape,
     figure: Figure,
     flags: &Bench,
     printer: Printer,
 ) -> Result<(), Failure> {
-    let dead = if figure == Figure::Recover { TheDead::StayDead } else { TheDead::ComeBack };
+    let dead =
+        if figure == Figure::Recover { RestartPolicy::StayDead } else { RestartPolicy::ComeBack };
     // Measure files through sockets, as between machines.
     let machines: &[&str] = if figure == Figure::Files { &["--machines", "apart"] } else { &[] };
     let cluster = room.start_with(shape, dead, machines)?;
@@ -95,5 +107,5 @@ fn take_on(
             unreachable!("they have no cluster of their own")
         }
     }
-    cluster.end().during(|| "end the cluster".into())
+    cluster.end().context(|| "end the cluster".into())
 }

@@ -18,8 +18,8 @@ use super::mounted::{LARGE_BYTES, SMALL, small_paths};
 use super::native::Until;
 use super::report::{Line, Printer, mib};
 use super::{mounted, native};
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 const SMALL_BYTES: u64 = 4 << 10;
 
@@ -33,7 +33,7 @@ const WRITTEN: &str = "the file system: copy";
 pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failure> {
     let place = cluster.folder().join("files");
     make_folder(&place)?;
-    let mut random = node::random::generator().during(|| "draw bytes".into())?;
+    let mut random = node::random::generator().context(|| "draw bytes".into())?;
     let file = large(cluster.client(), &place, &mut random, printer)?;
     let tree = small(cluster.client(), &place, &mut random, printer)?;
     let large = InputSource::File { file, length: LARGE_BYTES, is_executable: false };
@@ -42,7 +42,7 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
 }
 
 fn make_folder(path: &Path) -> Result<(), Failure> {
-    std::fs::create_dir(path).during(|| format!("make {}", path.display()))
+    std::fs::create_dir(path).context(|| format!("make {}", path.display()))
 }
 
 fn timed<T>(
@@ -67,7 +67,7 @@ fn large(
     let clock = Clock::start();
 
     let limit = native::copy(&files, Until::Synced)?;
-    let (file, put) = timed(clock, || client.put_file(&source).asked())?;
+    let (file, put) = timed(clock, || client.put_file(&source).or_fail())?;
     let line = Line::new("files", "put_mib_per_s", per_second(put), "MiB/s");
     printer.line(&line.beside(per_second(limit), SYNCED))?;
 
@@ -76,7 +76,7 @@ fn large(
     remove_file(&copy)?;
     let limit = native::copy(&files, Until::Written)?;
     remove_file(&copy)?;
-    let (_, get) = timed(clock, || client.get_file(file, &got).asked())?;
+    let (_, get) = timed(clock, || client.get_file(file, &got).or_fail())?;
     native::compare(&source, &got)?;
     let line = Line::new("files", "get_mib_per_s", per_second(get), "MiB/s");
     printer.line(&line.beside(per_second(limit), WRITTEN))?;
@@ -85,7 +85,7 @@ fn large(
 }
 
 fn remove_file(path: &Path) -> Result<(), Failure> {
-    std::fs::remove_file(path).during(|| format!("remove {}", path.display()))
+    std::fs::remove_file(path).context(|| format!("remove {}", path.display()))
 }
 
 /// Creates `folder` with the empty subfolders for the small files.
@@ -112,14 +112,14 @@ fn small(
     let clock = Clock::start();
 
     let limit = native::copy(&copies(&synced)?, Until::SyncedAtOnce)?;
-    let put = || client.put_tree(&source, Times::Without, &mut |_| ()).asked();
+    let put = || client.put_tree(&source, Times::Without, &mut |_| ()).or_fail();
     let (stored, put) = timed(clock, put)?;
     let tree = stored.pointer;
     let line = Line::new("files", "small_put_per_s", per_second(put), "files/s");
     printer.line(&line.beside(per_second(limit), SYNCED_AT_ONCE))?;
 
     let limit = native::copy(&copies(&written)?, Until::Written)?;
-    let get = || client.get_tree(tree.file, &got, &mut |_| ()).asked();
+    let get = || client.get_tree(tree.file, &got, &mut |_| ()).or_fail();
     let (_, get) = timed(clock, get)?;
     for (stored, found) in small_paths(&source).zip(small_paths(&got)) {
         native::compare(&stored, &found)?;

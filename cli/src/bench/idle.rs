@@ -11,9 +11,9 @@ use proto::time::Duration;
 use super::cluster::BenchCluster;
 use super::noop::new_job;
 use super::report::{Line, Printer};
-use crate::commands::connect::Asked;
+use crate::commands::connect::OrFail;
 use crate::dev;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// The time allowed for the activity after a start and a job: registrations, accounting and leases.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -32,12 +32,13 @@ pub(super) fn run(cluster: &BenchCluster, printer: Printer) -> Result<(), Failur
     let job = new_job()?;
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let submission =
-        Submission::new(job, &description, 1, Vec::new()).during(|| "submit".into())?;
-    client.submit(submission).asked()?;
-    client.wait(JobSelector::Id(job)).asked()?;
+        Submission::new(job, &description, 1, Vec::new()).context(|| "submit".into())?;
+    client.submit(submission).or_fail()?;
+    client.wait(JobSelector::Id(job)).or_fail()?;
     let clock = Clock::start();
-    let index =
-        || -> Result<LogIndex, Failure> { Ok(client.status(JobSelector::Id(job)).asked()?.index) };
+    let index = || -> Result<LogIndex, Failure> {
+        Ok(client.status(JobSelector::Id(job)).or_fail()?.index)
+    };
     pause(clock, SETTLE);
     let entries = index()?.0;
     let before = used(cluster)?;
@@ -72,7 +73,7 @@ pub(super) fn used(cluster: &BenchCluster) -> Result<Vec<(String, u64)>, Failure
     for tier in TIERS {
         for (name, pid) in dev::running(cluster.folder(), tier)? {
             let path = format!("/proc/{pid}/stat");
-            let stat = std::fs::read_to_string(&path).during(|| format!("read {path}"))?;
+            let stat = std::fs::read_to_string(&path).context(|| format!("read {path}"))?;
             let ticks = ticks(&stat).ok_or_else(|| Failure::failed(format!("read {path}")))?;
             used.push((name, ticks));
         }

@@ -10,9 +10,9 @@ use proto::time::Duration;
 use super::cluster::BenchCluster;
 use super::noop::new_job;
 use super::report::{Line, Printer, ms, quantile};
-use super::turns::in_turns;
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use super::turns::interleaved;
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 const ROUNDS: usize = 500;
 
@@ -31,7 +31,7 @@ const LIMIT: &str = "9 one-way messages at half of ZeroMQ's round trip + 2 fdata
 /// Runs the measurements. `sync` is the disk's median sync time.
 pub(super) fn run(cluster: &BenchCluster, sync: Duration, printer: Printer) -> Result<(), Failure> {
     let clock = Clock::start();
-    let (trip, mut times) = in_turns(ROUNDS, MESSAGE_BYTES, 1, |_| one_task(cluster, clock))?;
+    let (trip, mut times) = interleaved(ROUNDS, MESSAGE_BYTES, 1, |_| one_task(cluster, clock))?;
     printer.line(&Line::new("zeromq", "round_trip_p50_ms", ms(trip), "ms"))?;
     times.sort_unstable();
     let limit = MESSAGES * ms(trip) / 2.0 + SYNCS * ms(sync);
@@ -47,10 +47,10 @@ fn one_task(cluster: &BenchCluster, clock: Clock) -> Result<Duration, Failure> {
     let job = new_job()?;
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let submission =
-        Submission::new(job, &description, 1, Vec::new()).during(|| "submit".into())?;
+        Submission::new(job, &description, 1, Vec::new()).context(|| "submit".into())?;
     let begin = clock.now();
-    client.submit(submission).asked()?;
-    let ended = client.wait(JobSelector::Id(job)).asked()?;
+    client.submit(submission).or_fail()?;
+    let ended = client.wait(JobSelector::Id(job)).or_fail()?;
     let time = clock.now().since(begin);
     match ended.state {
         JobState::Done => Ok(time),

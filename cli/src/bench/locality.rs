@@ -8,11 +8,11 @@ use client::{Client, Draft, DraftInput, DraftProgram, InputFrom, Tasks, Times, W
 use proto::description::Array;
 use proto::status::JobState;
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead};
+use super::cluster::{BenchCluster, ClusterRunner, RestartPolicy, Shape};
 use super::native;
 use super::report::{Line, Printer, mib};
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 /// The number of workers, and also of storage nodes.
 const NODES: u32 = 4;
@@ -27,15 +27,15 @@ const SCRIPT: &[u8] = b"#!/bin/sh\nexec cat \"$REMUDA_INPUTS/part\" >/dev/null\n
 const ALL_BYTES: &str = "bytes of all inputs";
 
 /// Runs the measurements, each on a new cluster with one slot per worker.
-pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run(room: &ClusterRunner, masters: u32, printer: Printer) -> Result<(), Failure> {
     let all = mib(INPUTS * INPUT_BYTES);
     let mut on = 0.0;
     for (machines, metric) in [("together", "socket_mib_on"), ("apart", "socket_mib_off")] {
         let shape = Shape { masters, workers: NODES, slots: 1 };
         let flags = ["--storage", &NODES.to_string(), "--machines", machines];
-        let cluster = room.start_with(shape, TheDead::ComeBack, &flags)?;
+        let cluster = room.start_with(shape, RestartPolicy::ComeBack, &flags)?;
         let sent = mib(read_all(&cluster)?);
-        cluster.end().during(|| "end the cluster".into())?;
+        cluster.end().context(|| "end the cluster".into())?;
         printer.line(&Line::new("locality", metric, sent, "MiB").beside(all, ALL_BYTES))?;
         if machines == "together" {
             on = sent;
@@ -49,13 +49,13 @@ pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Fai
 fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
     let client = cluster.client();
     let source = cluster.folder().join("inputs");
-    std::fs::create_dir(&source).during(|| format!("make {}", source.display()))?;
-    let mut random = node::random::generator().during(|| "draw bytes".into())?;
+    std::fs::create_dir(&source).context(|| format!("make {}", source.display()))?;
+    let mut random = node::random::generator().context(|| "draw bytes".into())?;
     for number in 0..INPUTS {
         native::make(&source.join(number.to_string()), INPUT_BYTES, &mut random)?;
     }
-    let tree = client.put_tree(&source, Times::Without, &mut |_| ()).asked()?.pointer;
-    std::fs::remove_dir_all(&source).during(|| format!("remove {}", source.display()))?;
+    let tree = client.put_tree(&source, Times::Without, &mut |_| ()).or_fail()?.pointer;
+    std::fs::remove_dir_all(&source).context(|| format!("remove {}", source.display()))?;
     let program = DraftProgram::Script(SCRIPT.to_vec());
     let mut draft = Draft::new(Work::Command { program, arguments: Vec::new() });
     draft.tasks = Tasks::Array { array: Array::default(), count: INPUTS };
@@ -64,12 +64,12 @@ fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
         from: InputFrom::File { file: tree.file, path: Vec::new() },
         entry: "{index}".to_owned(),
     }];
-    let draft = draft.check().during(|| "make a job".into())?;
-    let job = client::new_job_id().during(|| "draw a job".into())?;
-    let submission = client.upload(draft, job, &mut |_| ()).asked()?;
+    let draft = draft.check().context(|| "make a job".into())?;
+    let job = client::new_job_id().context(|| "draw a job".into())?;
+    let submission = client.upload(draft, job, &mut |_| ()).or_fail()?;
     let before = sent_bytes(client)?;
-    client.submit(submission).asked()?;
-    let ended = client.wait(client::logic::jobs::JobSelector::Id(job)).asked()?;
+    client.submit(submission).or_fail()?;
+    let ended = client.wait(client::logic::jobs::JobSelector::Id(job)).or_fail()?;
     if ended.state != JobState::Done {
         return Err(Failure::failed(format!("the job that reads its inputs is {}", ended.state)));
     }
@@ -78,7 +78,7 @@ fn read_all(cluster: &BenchCluster) -> Result<u64, Failure> {
 
 /// Returns the bytes that the storage nodes have sent since they started.
 fn sent_bytes(client: &Client) -> Result<u64, Failure> {
-    let nodes = client.storage().asked()?;
+    let nodes = client.storage().or_fail()?;
     let sent = nodes.iter().map(|(node, state)| match state {
         Some(state) => Ok(state.counters.get_bytes),
         None => Err(Failure::failed(format!("storage node {} does not answer", node.node))),

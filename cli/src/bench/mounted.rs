@@ -15,8 +15,8 @@ use super::cluster::BenchCluster;
 use super::native;
 use super::noop::new_job;
 use super::report::{Line, Printer, mib, quantile};
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 const COLD: &str = "the file system, nothing cached";
 
@@ -29,7 +29,7 @@ const PAGES: u32 = 200_000;
 const ROUNDS: u32 = 5;
 
 /// The timeout for the task to report the path of its inputs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The interval between checks for that report.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -60,7 +60,7 @@ impl Holding<'_> {
         inputs: [(&str, InputSource); 2],
     ) -> Result<Option<Holding<'a>>, Failure> {
         let told = cluster.folder().join("inputs-are-at");
-        let told = std::path::absolute(told).during(|| "find the folder".into())?;
+        let told = std::path::absolute(told).context(|| "find the folder".into())?;
         let script =
             r#"printf %s "$REMUDA_INPUTS" > "$1.part"; mv "$1.part" "$1"; exec sleep 86400"#;
         let path = told.display().to_string();
@@ -71,19 +71,19 @@ impl Holding<'_> {
         description.inputs = inputs.map(input).to_vec();
         let job = new_job()?;
         let submission = Submission::new(job, &description, 1, Vec::new());
-        let submission = submission.during(|| "submit a job".into())?;
-        cluster.client().submit(submission).asked()?;
+        let submission = submission.context(|| "submit a job".into())?;
+        cluster.client().submit(submission).or_fail()?;
         let clock = Clock::start();
         while !told.exists() {
-            if clock.now().0 > PATIENCE.0 {
+            if clock.now().0 > TIMEOUT.0 {
                 return Err(Failure::failed("no task sees the files for the figures"));
             }
             std::thread::park_timeout(PAUSE.to_std());
         }
-        let inputs = std::fs::read_to_string(&told).during(|| "read where inputs are".into())?;
+        let inputs = std::fs::read_to_string(&told).context(|| "read where inputs are".into())?;
         let inputs = PathBuf::from(inputs);
         let kind =
-            rustix::fs::statfs(&inputs).during(|| format!("look at {}", inputs.display()))?;
+            rustix::fs::statfs(&inputs).context(|| format!("look at {}", inputs.display()))?;
         let is_mounted = MOUNTED.contains(&(kind.f_type as u64 & 0xffff_ffff));
         let holding = Holding { cluster, job, inputs };
         if is_mounted {
@@ -94,7 +94,7 @@ impl Holding<'_> {
     }
 
     fn end(self) -> Result<(), Failure> {
-        self.cluster.client().cancel(self.job).asked().map(drop)
+        self.cluster.client().cancel(self.job).or_fail().map(drop)
     }
 }
 

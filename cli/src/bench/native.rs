@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use node::clock::Clock;
 use proto::time::Duration;
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// The size of one read or write of a large file.
 const PIECE: usize = 1 << 20;
@@ -32,16 +32,16 @@ pub(super) enum Until {
 /// Creates a file of random bytes, so that none of its blocks is already stored.
 pub(super) fn make(path: &Path, length: u64, random: &mut fastrand::Rng) -> Result<(), Failure> {
     let failed = || format!("make {}", path.display());
-    let mut file = File::create_new(path).during(failed)?;
+    let mut file = File::create_new(path).context(failed)?;
     let mut piece = vec![0; PIECE];
     let mut left = length;
     while left > 0 {
         let count = PIECE.min(usize::try_from(left).unwrap_or(PIECE));
         random.fill(&mut piece[..count]);
-        file.write_all(&piece[..count]).during(failed)?;
+        file.write_all(&piece[..count]).context(failed)?;
         left -= count as u64;
     }
-    file.sync_all().during(failed)
+    file.sync_all().context(failed)
 }
 
 /// Copies files to new paths and returns the time taken. Syncing happens after all writes. Sync
@@ -51,7 +51,7 @@ pub(super) fn copy(files: &[(PathBuf, PathBuf)], until: Until) -> Result<Duratio
     let begin = clock.now();
     let mut piece = vec![0; PIECE];
     for (from, to) in files {
-        copy_file(from, to, &mut piece).during(|| format!("copy to {}", to.display()))?;
+        copy_file(from, to, &mut piece).context(|| format!("copy to {}", to.display()))?;
     }
     sync(files, until)?;
     Ok(clock.now().since(begin))
@@ -61,7 +61,7 @@ fn sync(files: &[(PathBuf, PathBuf)], until: Until) -> Result<(), Failure> {
     let mut copies = files.iter().map(|(_, to)| to);
     let sync = |to: &PathBuf, of: fn(&File) -> io::Result<()>| {
         let synced = File::open(to).and_then(|file| of(&file));
-        synced.during(|| format!("sync {}", to.display()))
+        synced.context(|| format!("sync {}", to.display()))
     };
     match until {
         Until::Written => Ok(()),
@@ -88,7 +88,7 @@ fn copy_file(from: &Path, to: &Path, piece: &mut [u8]) -> io::Result<()> {
 pub(super) fn forget(path: &Path) -> Result<(), Failure> {
     let forgotten = File::open(path)
         .and_then(|file| Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?));
-    forgotten.during(|| format!("forget {}", path.display()))
+    forgotten.context(|| format!("forget {}", path.display()))
 }
 
 /// Reads a whole file and returns the time taken.
@@ -96,8 +96,8 @@ pub(super) fn read(path: &Path) -> Result<Duration, Failure> {
     let clock = Clock::start();
     let begin = clock.now();
     let mut piece = vec![0; READ];
-    let mut file = File::open(path).during(|| format!("open {}", path.display()))?;
-    while file.read(&mut piece).during(|| format!("read {}", path.display()))? > 0 {}
+    let mut file = File::open(path).context(|| format!("open {}", path.display()))?;
+    while file.read(&mut piece).context(|| format!("read {}", path.display()))? > 0 {}
     Ok(clock.now().since(begin))
 }
 
@@ -108,14 +108,14 @@ pub(super) fn read_pages(
     random: &mut fastrand::Rng,
 ) -> Result<Duration, Failure> {
     let failed = || format!("read {}", path.display());
-    let file = File::open(path).during(failed)?;
-    let pages = file.metadata().during(failed)?.len() / PAGE as u64;
+    let file = File::open(path).context(failed)?;
+    let pages = file.metadata().context(failed)?.len() / PAGE as u64;
     let clock = Clock::start();
     let begin = clock.now();
     let mut page = [0; PAGE];
     for _ in 0..count {
         let at = random.u64(0..pages.max(1)) * PAGE as u64;
-        file.read_exact_at(&mut page, at).during(failed)?;
+        file.read_exact_at(&mut page, at).context(failed)?;
     }
     Ok(clock.now().since(begin))
 }
@@ -127,7 +127,7 @@ pub(super) fn read_each(paths: &[PathBuf]) -> Result<Duration, Failure> {
     let mut content = [0; 2 * PAGE];
     for path in paths {
         let read = File::open(path).and_then(|mut file| file.read(&mut content));
-        if read.during(|| format!("read {}", path.display()))? == 0 {
+        if read.context(|| format!("read {}", path.display()))? == 0 {
             return Err(Failure::failed(format!("{} is empty", path.display())));
         }
     }
@@ -136,7 +136,7 @@ pub(super) fn read_each(paths: &[PathBuf]) -> Result<Duration, Failure> {
 
 /// Fails if two files differ.
 pub(super) fn compare(one: &Path, other: &Path) -> Result<(), Failure> {
-    let is_same = is_same(one, other).during(|| format!("compare {}", other.display()))?;
+    let is_same = is_same(one, other).context(|| format!("compare {}", other.display()))?;
     if is_same {
         return Ok(());
     }

@@ -13,9 +13,9 @@ use proto::time::Duration;
 use super::accounting;
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, quantile};
-use crate::commands::connect::Asked;
+use crate::commands::connect::OrFail;
 use crate::commands::jobs::outcomes;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// One task in a thousand fails, with one of three exit codes. The failing tasks are unpredictable.
@@ -48,7 +48,7 @@ pub(super) fn warm_up(cluster: &BenchCluster) -> Result<(), Failure> {
 
 /// Returns a new random job UUID.
 pub(super) fn new_job() -> Result<JobId, Failure> {
-    Ok(JobId::from_random(node::random::bits().during(|| "draw a job UUID".into())?))
+    Ok(JobId::from_random(node::random::bits().context(|| "draw a job UUID".into())?))
 }
 
 /// The result of running a job.
@@ -69,12 +69,12 @@ pub(super) fn timed_job(
     task_count: u64,
 ) -> Result<Ran, Failure> {
     let submission =
-        Submission::new(job, description, task_count, Vec::new()).during(|| "submit".into())?;
+        Submission::new(job, description, task_count, Vec::new()).context(|| "submit".into())?;
     let clock = Clock::start();
     let begin = clock.now();
-    client.submit(submission).asked()?;
+    client.submit(submission).or_fail()?;
     let selector = JobSelector::Id(job);
-    let ended = client.wait(selector.clone()).asked()?;
+    let ended = client.wait(selector.clone()).or_fail()?;
     let mut runs = Vec::new();
     outcomes(client, &selector, |run| {
         runs.push(run);

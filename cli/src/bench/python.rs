@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead, print_sync};
+use super::cluster::{BenchCluster, ClusterRunner, RestartPolicy, Shape, print_sync};
 use super::report::{Line, Printer};
 use super::speedup;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 const MEASUREMENTS: &str = include_str!("python.py");
 
@@ -20,14 +20,14 @@ const SMALL: &str = "after 10,000 calls";
 
 /// Runs `remuda bench python`. The largest map makes ten times `calls` calls.
 pub(super) fn run(
-    room: &Room,
+    room: &ClusterRunner,
     shape: Shape,
     calls: Option<u64>,
     printer: Printer,
 ) -> Result<(), Failure> {
     let calls = calls.unwrap_or(CALLS);
     let line = |metric, value, unit| Line::new("python", metric, value, unit);
-    let cluster = room.start(shape, TheDead::ComeBack)?;
+    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
     print_sync(&cluster, printer)?;
     let [rate, pool_rate, p50, p95, max, pool_p50] = measure(
         &cluster,
@@ -38,7 +38,7 @@ pub(super) fn run(
     printer.line(&line("p50_ms", p50, "ms").beside(pool_p50, POOL).up_to(p95, max))?;
     end(cluster)?;
 
-    let cluster = room.start(shape, TheDead::ComeBack)?;
+    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
     let arguments =
         ["memory", &calls.saturating_mul(10).to_string(), &cluster.leader()?.to_string()];
     let [client, client_small, master, master_small] = measure(
@@ -50,21 +50,25 @@ pub(super) fn run(
     printer.line(&line("master_peak_mib", master, "MiB").beside(master_small, SMALL))?;
     end(cluster)?;
 
-    let cluster = room.start(Shape { workers: 1, slots: 4, ..shape }, TheDead::ComeBack)?;
+    let cluster = room.start(Shape { workers: 1, slots: 4, ..shape }, RestartPolicy::ComeBack)?;
     let [mib] = measure(&cluster, &["array"], ["mib"])?;
     printer.line(&line("array_mib", mib, "MiB").beside(1024.0, "one copy for 4 slots"))?;
     end(cluster)
 }
 
 /// Runs `remuda bench script`.
-pub(super) fn run_script(room: &Room, masters: u32, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run_script(
+    room: &ClusterRunner,
+    masters: u32,
+    printer: Printer,
+) -> Result<(), Failure> {
     speedup::compare(room, masters, printer, "script", |cluster| {
         measure(cluster, &["script", QUERY_JOB], ["seconds"]).map(|[seconds]| seconds)
     })
 }
 
 fn end(cluster: BenchCluster) -> Result<(), Failure> {
-    cluster.end().during(|| "end the cluster".into())
+    cluster.end().context(|| "end the cluster".into())
 }
 
 /// Runs one measurement, and returns the named figures.
@@ -83,7 +87,7 @@ fn measure<const N: usize>(
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
-        .during(|| format!("run {}", python.display()))?;
+        .context(|| format!("run {}", python.display()))?;
     let figures: BTreeMap<String, f64> = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let found: Vec<f64> = names.iter().filter_map(|name| figures.get(*name).copied()).collect();
     found.try_into().map_err(|_| {

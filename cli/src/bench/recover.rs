@@ -17,12 +17,12 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
-use self::load::{LOOK, Load, Moment, PATIENCE};
+use self::load::{LOOK, Load, Moment, TIMEOUT};
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, ms, quantile};
-use crate::commands::connect::Asked;
+use crate::commands::connect::OrFail;
 use crate::dev;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// The pause after a restart. It lets a balancer synchronize with its partner and a worker receive
@@ -31,7 +31,7 @@ const REST: Duration = Duration::from_millis(1_500);
 
 /// The minimum time to observe the cluster after killing a leader or primary. It outlasts the
 /// workers' prefetched tasks and every recovery target.
-const LOOKED_AT: Duration = Duration::from_secs(3);
+const OBSERVATION_TIME: Duration = Duration::from_secs(3);
 
 /// A slower reply came from a different master than the first one tried. Outcomes that are new in
 /// it may have been recorded earlier.
@@ -104,17 +104,17 @@ impl Recover<'_> {
         for round in 0..kills {
             let (dead, time) = kill(self, round)?;
             times.push(time);
-            self.mend(&dead)?;
+            self.repair(&dead)?;
         }
         Ok(times)
     }
 
     /// Restarts a dead process, and waits until the cluster is complete and has settled.
-    fn mend(&self, dead: &str) -> Result<(), Failure> {
+    fn repair(&self, dead: &str) -> Result<(), Failure> {
         let begin = self.clock.now();
         // The supervisor may not have noticed the death yet.
         while dev::is_running(self.cluster.folder(), dead) {
-            self.check_patience(begin, self.clock.now(), dead)?;
+            self.check_timeout(begin, self.clock.now(), dead)?;
             std::thread::park_timeout(LOOK.to_std());
         }
         dev::start_again(self.cluster.folder(), dead)?;
@@ -123,8 +123,8 @@ impl Recover<'_> {
             if lacks.is_empty() {
                 break;
             }
-            if self.clock.now().since(begin) > PATIENCE {
-                let text = format!("the cluster lacks {} for {PATIENCE}", lacks.join(", "));
+            if self.clock.now().since(begin) > TIMEOUT {
+                let text = format!("the cluster lacks {} for {TIMEOUT}", lacks.join(", "));
                 return Err(Failure::failed(text));
             }
             std::thread::park_timeout(LOOK.to_std());
@@ -146,7 +146,7 @@ impl Recover<'_> {
         self.moments.push(moment);
         let raw = i32::try_from(pid).ok().and_then(Pid::from_raw);
         let process = raw.ok_or_else(|| Failure::failed(format!("{pid} is not a process")))?;
-        kill_process(process, Signal::KILL).during(|| format!("kill process {pid}"))?;
+        kill_process(process, Signal::KILL).context(|| format!("kill process {pid}"))?;
         Ok(self.clock.now())
     }
 
@@ -161,7 +161,7 @@ impl Recover<'_> {
             if let Some(time) = self.held(&name, killed)? {
                 return Ok((name, time));
             }
-            self.mend(&name)?;
+            self.repair(&name)?;
         }
         Err(Failure::failed("no worker was killed amid a task"))
     }
@@ -179,7 +179,7 @@ impl Recover<'_> {
             if open.len() < before && now.since(killed) > ON_THE_WAY {
                 return Ok(Some(now.since(killed)));
             }
-            self.check_patience(killed, now, name)?;
+            self.check_timeout(killed, now, name)?;
             std::thread::park_timeout(LOOK.to_std());
         }
         Ok(None)
@@ -205,7 +205,7 @@ impl Recover<'_> {
     /// Returns the time from a kill to the end of the longest stall in recorded outcomes.
     fn silence(&self, name: &str, killed: Instant) -> Result<Duration, Failure> {
         let client = self.cluster.client();
-        let mut silence = Silence::since(killed);
+        let mut silence = StallTracker::since(killed);
         let mut known = None;
         loop {
             let asked = self.clock.now();
@@ -215,20 +215,20 @@ impl Recover<'_> {
                 silence.ended(now);
             }
             known = Some(count);
-            let is_over = now.since(killed) > LOOKED_AT && silence.after >= STEADY;
+            let is_over = now.since(killed) > OBSERVATION_TIME && silence.after >= STEADY;
             if is_over {
                 return Ok(silence.longest_until(killed));
             }
-            self.check_patience(killed, now, name)?;
+            self.check_timeout(killed, now, name)?;
             std::thread::park_timeout(LOOK.to_std());
         }
     }
 
-    fn check_patience(&self, killed: Instant, now: Instant, name: &str) -> Result<(), Failure> {
-        if now.since(killed) <= PATIENCE {
+    fn check_timeout(&self, killed: Instant, now: Instant, name: &str) -> Result<(), Failure> {
+        if now.since(killed) <= TIMEOUT {
             return Ok(());
         }
-        Err(Failure::failed(format!("nothing goes on {PATIENCE} after {name} was killed")))
+        Err(Failure::failed(format!("nothing goes on {TIMEOUT} after {name} was killed")))
     }
 
     /// Kills the storage nodes in rotation. Measures the time to read a file whose first owner is
@@ -241,9 +241,9 @@ impl Recover<'_> {
         let none = || Failure::failed(format!("{name} is the first owner of no file"));
         let (first, second) = (mine.next().ok_or_else(none)?, mine.next().ok_or_else(none)?);
         let client = self.cluster.client();
-        client.get_bytes(*first).asked()?;
+        client.get_bytes(*first).or_fail()?;
         let killed = self.kill(pid)?;
-        client.get_bytes(*second).asked()?;
+        client.get_bytes(*second).or_fail()?;
         let time = self.clock.now().since(killed);
         Ok((name, time))
     }
@@ -255,7 +255,7 @@ fn chosen(processes: &[(String, u32)], round: u32) -> Result<(String, u32), Fail
 }
 
 /// A tracker for the longest stall between events.
-struct Silence {
+struct StallTracker {
     last: Instant,
     longest: Duration,
     /// The end of the longest stall.
@@ -264,9 +264,9 @@ struct Silence {
     after: usize,
 }
 
-impl Silence {
-    fn since(begin: Instant) -> Silence {
-        Silence { last: begin, longest: Duration::ZERO, end: begin, after: 0 }
+impl StallTracker {
+    fn since(begin: Instant) -> StallTracker {
+        StallTracker { last: begin, longest: Duration::ZERO, end: begin, after: 0 }
     }
 
     fn ended(&mut self, now: Instant) {
@@ -293,11 +293,11 @@ struct Files {
 impl Files {
     fn put(client: &Client) -> Result<Files, Failure> {
         let mut by_owner: BTreeMap<NodeId, Vec<FileId>> = BTreeMap::new();
-        let ring = client.ring().asked()?;
+        let ring = client.ring().or_fail()?;
         for number in 0..FILES {
             let mut content = vec![0; FILE_BYTES];
             content.splice(..8, number.to_le_bytes());
-            let file = client.put_bytes(content).asked()?;
+            let file = client.put_bytes(content).or_fail()?;
             // A single-block file has the same UUID as its block.
             if let Some(owner) = ring.ring.owners(BlockId(file.0), ring.replica_count).first() {
                 by_owner.entry(*owner).or_default().push(file);
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_stall_ends_with_the_event_after_the_longest_gap() {
-        let mut silence = Silence::since(Instant(1_000));
+        let mut silence = StallTracker::since(Instant(1_000));
         for now in [1_010, 1_020, 5_000, 5_010, 5_500] {
             silence.ended(Instant(now));
         }

@@ -7,8 +7,8 @@ use proto::time::Duration;
 
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, ms, quantile};
-use super::turns::in_turns;
-use crate::commands::connect::Asked;
+use super::turns::interleaved;
+use crate::commands::connect::OrFail;
 use crate::failure::Failure;
 
 const ROUNDS: usize = 1_000;
@@ -32,7 +32,7 @@ pub(super) fn run(cluster: &BenchCluster, sync: Duration, printer: Printer) -> R
     let client = cluster.client();
     let clock = Clock::start();
     let round = |round| one_round(client, clock, round as u64);
-    let (trip, times) = in_turns(ROUNDS, VALUE_BYTES, MAJORITY, round)?;
+    let (trip, times) = interleaved(ROUNDS, VALUE_BYTES, MAJORITY, round)?;
     let trip = ms(trip);
     let (mut writes, mut reads): (Vec<_>, Vec<_>) = times.into_iter().unzip();
     let of = [
@@ -58,9 +58,9 @@ fn one_round(client: &Client, clock: Clock, round: u64) -> Result<(Duration, Dur
     value.resize(VALUE_BYTES, 7);
     // Use a different register each time, to cover all register shards.
     let begin = clock.now();
-    client.register_write(round, value.clone()).asked()?;
+    client.register_write(round, value.clone()).or_fail()?;
     let between = clock.now();
-    let found = client.register_read(round).asked()?;
+    let found = client.register_read(round).or_fail()?;
     let end = clock.now();
     if found != Some(value) {
         return Err(Failure::failed(format!("register {round} does not hold what was written")));
@@ -78,7 +78,7 @@ fn many_writers(client: &Client, clock: Clock) -> Result<Duration, Failure> {
     std::thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS).map(|at| scope.spawn(move || writer(at))).collect();
         writers.into_iter().try_for_each(|writer| match writer.join() {
-            Ok(result) => result.asked(),
+            Ok(result) => result.or_fail(),
             Err(_) => Err(Failure::failed("a writer panicked")),
         })
     })?;

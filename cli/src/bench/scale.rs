@@ -3,10 +3,12 @@
 
 use proto::time::Duration;
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead, print_sync, resident_memory};
+use super::cluster::{
+    BenchCluster, ClusterRunner, RestartPolicy, Shape, print_sync, resident_memory,
+};
 use super::noop;
 use super::report::{Line, Printer, mib, ms, quantile};
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// One job size, with its number of rounds and its metric names.
 struct Size {
@@ -83,13 +85,13 @@ const ROUNDS_OF_WORKERS: usize = 3;
 /// Measures job sizes up to `largest` tasks on a cluster of this shape, then each number of workers
 /// on a new cluster.
 pub(super) fn run(
-    room: &Room,
+    room: &ClusterRunner,
     shape: Shape,
     largest: Option<u64>,
     printer: Printer,
 ) -> Result<(), Failure> {
     let largest = largest.unwrap_or(u64::MAX);
-    let cluster = room.start(shape, TheDead::ComeBack)?;
+    let cluster = room.start(shape, RestartPolicy::ComeBack)?;
     print_sync(&cluster, printer)?;
     noop::warm_up(&cluster)?;
     for size in SIZES.iter().filter(|size| size.tasks <= largest) {
@@ -100,14 +102,14 @@ pub(super) fn run(
         printer.line(&Line::new("scale", size.cost, cost, "us"))?;
         printer.line(&Line::new("scale", size.memory, mib(memory), "MiB"))?;
     }
-    cluster.end().during(|| "end the cluster".into())?;
+    cluster.end().context(|| "end the cluster".into())?;
     for (workers, metric) in WORKERS {
-        let cluster = room.start(Shape { workers, slots: 1, ..shape }, TheDead::ComeBack)?;
+        let cluster = room.start(Shape { workers, slots: 1, ..shape }, RestartPolicy::ComeBack)?;
         noop::warm_up(&cluster)?;
         let tasks = TASKS_OF_WORKERS.min(largest);
         let time = median(&cluster, tasks, ROUNDS_OF_WORKERS)?;
         printer.line(&Line::new("scale", metric, tasks as f64 / time.as_secs_f64(), "tasks/s"))?;
-        cluster.end().during(|| "end the cluster".into())?;
+        cluster.end().context(|| "end the cluster".into())?;
     }
     Ok(())
 }

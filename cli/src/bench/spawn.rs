@@ -9,7 +9,7 @@ use proto::time::Duration;
 use super::cluster::{BenchCluster, Shape};
 use super::processes;
 use super::report::{Line, Printer, quantile};
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::Bench;
 
 /// A program that exits immediately.
@@ -71,7 +71,7 @@ fn limit(count: u32, in_flight: u32) -> Result<f64, Failure> {
 fn start(count: u32) -> Result<(), Failure> {
     for _ in 0..count {
         let status = Command::new(PROGRAM).stdin(Stdio::inherit()).status();
-        let status = status.during(|| format!("start {PROGRAM}"))?;
+        let status = status.context(|| format!("start {PROGRAM}"))?;
         if !status.success() {
             return Err(Failure::failed(format!("{PROGRAM} failed: {status}")));
         }

@@ -1,10 +1,10 @@
 //! Measures how a job of sleeping tasks speeds up with more workers. This shows the overhead of
 //! dispatching, starting and reporting tasks.
 
-use super::cluster::{BenchCluster, Room, Shape, TheDead, print_sync};
+use super::cluster::{BenchCluster, ClusterRunner, RestartPolicy, Shape, print_sync};
 use super::processes;
 use super::report::{Line, Printer};
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// The number of tasks per job.
 const TASKS: u64 = 500;
@@ -21,7 +21,7 @@ const WARM_UP_TASKS: u64 = 50;
 const LIMIT: &str = "as many times as there are workers";
 
 /// Runs the measurements, each on a new cluster with one slot per worker.
-pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Failure> {
+pub(super) fn run(room: &ClusterRunner, masters: u32, printer: Printer) -> Result<(), Failure> {
     compare(room, masters, printer, "speedup", |cluster| {
         processes::job(cluster.client(), "/bin/sleep", &[SECONDS], WARM_UP_TASKS)?;
         Ok(processes::job(cluster.client(), "/bin/sleep", &[SECONDS], TASKS)?.as_secs_f64())
@@ -30,7 +30,7 @@ pub(super) fn run(room: &Room, masters: u32, printer: Printer) -> Result<(), Fai
 
 /// Prints the speedup of `seconds` on 1 to 5 workers.
 pub(super) fn compare(
-    room: &Room,
+    room: &ClusterRunner,
     masters: u32,
     printer: Printer,
     bench: &'static str,
@@ -38,12 +38,12 @@ pub(super) fn compare(
 ) -> Result<(), Failure> {
     let mut alone = None;
     for (workers, metric) in (1..).zip(METRICS) {
-        let cluster = room.start(Shape { masters, workers, slots: 1 }, TheDead::ComeBack)?;
+        let cluster = room.start(Shape { masters, workers, slots: 1 }, RestartPolicy::ComeBack)?;
         if alone.is_none() {
             print_sync(&cluster, printer)?;
         }
         let time = seconds(&cluster)?;
-        cluster.end().during(|| "end the cluster".into())?;
+        cluster.end().context(|| "end the cluster".into())?;
         let alone = *alone.get_or_insert(time);
         let line = Line::new(bench, metric, alone / time, "x");
         printer.line(&line.beside(f64::from(workers), LIMIT))?;

@@ -10,8 +10,8 @@ use proto::time::Duration;
 use super::cluster::{BenchCluster, resident_memory};
 use super::noop::new_job;
 use super::report::{Line, Printer, mib, ms, quantile};
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 /// The number of jobs of each size. The median is reported.
 const ROUNDS: usize = 9;
@@ -67,13 +67,13 @@ fn submit_and_cancel(
     let noop = Noop { shortest: TASK_TIME, longest: TASK_TIME, ..Noop::default() };
     let description = JobDescription::new(Runtime::Noop(noop));
     let submission =
-        Submission::new(job, &description, task_count, Vec::new()).during(|| "submit".into())?;
+        Submission::new(job, &description, task_count, Vec::new()).context(|| "submit".into())?;
     let clock = Clock::start();
     let before = resident_memory(leader)?;
     let begin = clock.now();
-    client.submit(submission).asked()?;
+    client.submit(submission).or_fail()?;
     let time = clock.now().since(begin);
     let growth = resident_memory(leader)?.saturating_sub(before);
-    client.cancel(job).asked()?;
+    client.cancel(job).or_fail()?;
     Ok((time, growth))
 }

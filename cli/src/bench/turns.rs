@@ -8,7 +8,7 @@ use node::clock::Clock;
 use proto::time::Duration;
 
 use super::report::quantile;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 const TURNS: usize = 20;
 
@@ -17,7 +17,7 @@ const WARM_UP: usize = 50;
 
 /// Calls `round` with increasing numbers. Returns the median round trip of `bytes` bytes to
 /// `peer_count` peers, and the results of `count` rounds.
-pub(super) fn in_turns<T>(
+pub(super) fn interleaved<T>(
     count: usize,
     bytes: usize,
     peer_count: usize,
@@ -27,7 +27,7 @@ pub(super) fn in_turns<T>(
     let (mut trips, mut results) = (Vec::new(), Vec::new());
     for _ in 0..TURNS {
         let bare = bare::round_trips(Clock::start(), count / TURNS, bytes, peer_count);
-        trips.extend(bare.during(|| "measure ZeroMQ's round trip".into())?);
+        trips.extend(bare.context(|| "measure ZeroMQ's round trip".into())?);
         for _ in 0..count / TURNS {
             results.push(round(WARM_UP + results.len())?);
         }

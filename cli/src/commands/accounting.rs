@@ -1,7 +1,7 @@
 //! `remuda accounting`: prints the accounting of each task of a job, and a summary.
 //!
 //! Rows are printed as they are read, so a job of a hundred million tasks needs no more memory than
-//! a small one. See `Spread` for how the summary is accumulated.
+//! a small one. See `Histogram` for how the summary is accumulated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
@@ -14,9 +14,9 @@ use proto::status::TaskState;
 use proto::time::Duration;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::jobs::selector;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags;
 use crate::output;
 use crate::quantity::{shown_bytes, shown_time};
@@ -89,9 +89,9 @@ enum Form {
 
 /// Runs `remuda accounting`.
 pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
-    let job = client.status(selector(&flags.job)).asked()?;
-    let mut accounting = client.accounting(job.job).asked()?;
+    let client = connect(&flags.cluster_args)?;
+    let job = client.status(selector(&flags.job)).or_fail()?;
+    let mut accounting = client.accounting(job.job).or_fail()?;
     await_late(&job, &mut accounting)?;
     let form = match (flags.csv, flags.json) {
         (true, _) => Form::Csv,
@@ -100,7 +100,7 @@ pub(crate) fn run(flags: &flags::Accounting) -> Result<(), Failure> {
     };
     let mut rows = Rows::new(form, &job);
     let mut outcomes = Outcomes::new(&client, job.job);
-    while let Some(entry) = accounting.next_entry().asked()? {
+    while let Some(entry) = accounting.next_entry().or_fail()? {
         let run = outcomes.of(entry.task_index)?;
         rows.add(&row(&entry, run.as_ref()))?;
     }
@@ -120,7 +120,7 @@ fn await_late(job: &JobSummary, accounting: &mut Accounting<'_>) -> Result<(), F
     while is_new && waited < LATE && accounting.listed_count() < ended_count {
         std::thread::park_timeout(PAUSE.to_std());
         waited = waited + PAUSE;
-        accounting.look_again().asked()?;
+        accounting.look_again().or_fail()?;
     }
     Ok(())
 }
@@ -175,7 +175,7 @@ impl Outcomes<'_> {
     /// Reads the next page. Returns false if there is none.
     fn read(&mut self) -> Result<bool, Failure> {
         let Some(first) = self.next else { return Ok(false) };
-        let page = self.client.outcomes(self.job, first, PAGE).asked()?;
+        let page = self.client.outcomes(self.job, first, PAGE).or_fail()?;
         let ended = |run: &&OutcomeRun| matches!(run.state, TaskState::Done | TaskState::Failed);
         let finished = page.items.iter().filter(ended);
         self.finished_count += finished.map(|run| run.tasks.end - run.tasks.start).sum::<u64>();
@@ -201,9 +201,9 @@ struct Rows {
     /// The width of the task column.
     task_width: usize,
     text: String,
-    wall: Spread,
-    cpu: Spread,
-    memory: Spread,
+    wall: Histogram,
+    cpu: Histogram,
+    memory: Histogram,
 }
 
 impl Rows {
@@ -217,7 +217,8 @@ impl Rows {
                 ["TASK", "STATE", "ATTEMPTS", "WALL", "CPU", "MEMORY", "STARTED", "WORKER"],
             ),
         };
-        let (wall, cpu, memory) = (Spread::default(), Spread::default(), Spread::default());
+        let (wall, cpu, memory) =
+            (Histogram::default(), Histogram::default(), Histogram::default());
         let is_final = job.state.is_final();
         Rows { form, job: job.job, is_final, task_width, text, wall, cpu, memory }
     }
@@ -237,7 +238,7 @@ impl Rows {
             Form::Json => {
                 let comma = if self.wall.count > 0 { "," } else { "" };
                 self.text += comma;
-                self.text += &serde_json::to_string(row).during(|| "write JSON".into())?;
+                self.text += &serde_json::to_string(row).context(|| "write JSON".into())?;
             }
             Form::Table => {
                 let time = |us| shown_time(Duration::from_micros(us));
@@ -270,7 +271,7 @@ impl Rows {
         match self.form {
             Form::Csv => {}
             Form::Json => {
-                let summary = serde_json::to_string(&summary).during(|| "write JSON".into())?;
+                let summary = serde_json::to_string(&summary).context(|| "write JSON".into())?;
                 let _ = writeln!(self.text, "],\"summary\":{summary}}}");
             }
             Form::Table => self.text += &table(&summary),
@@ -334,7 +335,7 @@ fn utc(unix_us: u64) -> String {
 
 /// A compact histogram that buckets values by their eight most significant bits.
 #[derive(Clone, Debug, Default)]
-struct Spread {
+struct Histogram {
     count: u64,
     sum: u64,
     max: u64,
@@ -343,7 +344,7 @@ struct Spread {
     counts: BTreeMap<u64, u64>,
 }
 
-impl Spread {
+impl Histogram {
     /// The number of significant bits after the leading one.
     const DIGITS: u32 = 7;
 
@@ -351,19 +352,19 @@ impl Spread {
         self.count += 1;
         self.sum = self.sum.saturating_add(value);
         self.max = self.max.max(value);
-        *self.counts.entry(Spread::bucket(value)).or_default() += 1;
+        *self.counts.entry(Histogram::bucket(value)).or_default() += 1;
     }
 
     /// Returns a value's bucket. Buckets are ordered like their values.
     fn bucket(value: u64) -> u64 {
-        let dropped = (u64::BITS - value.leading_zeros()).saturating_sub(Spread::DIGITS + 1);
-        (u64::from(dropped) << Spread::DIGITS) + (value >> dropped)
+        let dropped = (u64::BITS - value.leading_zeros()).saturating_sub(Histogram::DIGITS + 1);
+        (u64::from(dropped) << Histogram::DIGITS) + (value >> dropped)
     }
 
     /// Returns the value in the middle of a bucket.
     fn middle(bucket: u64) -> u64 {
-        let dropped = (bucket >> Spread::DIGITS).saturating_sub(1);
-        let digits = bucket - (dropped << Spread::DIGITS);
+        let dropped = (bucket >> Histogram::DIGITS).saturating_sub(1);
+        let digits = bucket - (dropped << Histogram::DIGITS);
         (digits << dropped) + ((1u64 << dropped) >> 1)
     }
 
@@ -374,7 +375,7 @@ impl Spread {
         for (&bucket, &count) in &self.counts {
             seen += count;
             if seen >= rank {
-                return Spread::middle(bucket).min(self.max);
+                return Histogram::middle(bucket).min(self.max);
             }
         }
         self.max
@@ -398,7 +399,7 @@ mod tests {
     #[test]
     fn percentiles_are_accurate_to_one_percent() {
         for scale in [1, 997, 1_000_003, 1 << 40] {
-            let mut spread = Spread::default();
+            let mut spread = Histogram::default();
             (1..=1_000u64).rev().for_each(|value| spread.add(value * scale));
             let figures = spread.figures();
             assert_eq!((figures.max, figures.sum), (1_000 * scale, 500_500 * scale));
@@ -406,7 +407,7 @@ mod tests {
                 assert!(found.abs_diff(wanted) <= wanted / 100, "{found} instead of {wanted}");
             }
         }
-        let mut spread = Spread::default();
+        let mut spread = Histogram::default();
         assert_eq!(spread.figures(), Figures { sum: 0, mean: 0, p50: 0, p95: 0, max: 0 });
         spread.add(u64::MAX);
         assert!(spread.figures().p50 >= u64::MAX / 100 * 99);
@@ -414,7 +415,7 @@ mod tests {
 
     #[test]
     fn small_values_are_exact() {
-        let exact = (0..256).all(|value| Spread::middle(Spread::bucket(value)) == value);
+        let exact = (0..256).all(|value| Histogram::middle(Histogram::bucket(value)) == value);
         assert!(exact);
     }
 

@@ -2,10 +2,10 @@
 
 use client::logic::jobs::Change;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::jobs::{awaited, one, selector, show, show_waiting};
 use crate::failure::Failure;
-use crate::flags::{ChangeJob, Forget, Listing, Priority};
+use crate::flags::{ChangeJob, Forget, OutputArgs, Priority};
 
 /// Runs `remuda hold`.
 pub(super) fn hold(flags: &ChangeJob) -> Result<(), Failure> {
@@ -28,10 +28,10 @@ pub(super) fn forget(flags: &Forget) -> Result<(), Failure> {
 }
 
 /// Changes a job and prints its new state.
-fn change(job: &str, change: Change, flags: &Listing) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
+fn change(job: &str, change: Change, flags: &OutputArgs) -> Result<(), Failure> {
+    let client = connect(&flags.cluster_args)?;
     let job = one(&client, &selector(job))?;
-    let changed = client.change(job, change).asked()?;
+    let changed = client.change(job, change).or_fail()?;
     if flags.json {
         return show(&changed, true);
     }

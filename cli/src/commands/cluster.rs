@@ -7,7 +7,7 @@ use master::MasterError;
 use node::config::Loaded;
 use proto::ids::ClusterId;
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::Cluster;
 use crate::identity::identity_of;
 use crate::output;
@@ -16,8 +16,8 @@ use crate::output;
 pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
     match flags {
         Cluster::Init { config } => match found(config.as_deref())? {
-            Founding::Now(cluster) => output::print(&format!("{cluster}\n")),
-            Founding::Before(cluster) => Err(is_made(cluster)),
+            InitResult::Now(cluster) => output::print(&format!("{cluster}\n")),
+            InitResult::Before(cluster) => Err(is_made(cluster)),
         },
         Cluster::Join { config } => {
             let config: Loaded<master::Config> = super::serve::load(config.as_deref(), &[])?;
@@ -37,7 +37,9 @@ fn join(config: &master::Config) -> Result<ClusterId, Failure> {
         let cluster = identity_of(&config.node.data).and_then(|identity| identity.cluster);
         let text = format!("join a cluster: {}", node::log::chain(&error));
         match (&error, cluster) {
-            (MasterError::Disk(DiskError::AlreadyMade(_)), Some(cluster)) => is_made(cluster),
+            (MasterError::Disk(DiskError::AlreadyInitialized(_)), Some(cluster)) => {
+                is_made(cluster)
+            }
             (MasterError::NoAnswer(_), _) => Failure::unreachable(text)
                 .hint("check that the masters in the configuration are running"),
             (MasterError::NoCluster(_), _) => {
@@ -52,7 +54,7 @@ fn join(config: &master::Config) -> Result<ClusterId, Failure> {
 
 /// The result of initializing the data folder of a cluster's first master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Founding {
+pub(crate) enum InitResult {
     /// This call created the cluster.
     Now(ClusterId),
     /// The folder already belonged to a master and was left unchanged.
@@ -60,18 +62,18 @@ pub(crate) enum Founding {
 }
 
 /// Creates a cluster whose first master has this configuration, unless that master already has one.
-pub(crate) fn found(config: Option<&Path>) -> Result<Founding, Failure> {
+pub(crate) fn found(config: Option<&Path>) -> Result<InitResult, Failure> {
     let config: Loaded<master::Config> = super::serve::load(config, &[])?;
     let data = &config.settings.node.data;
     match master::init(&config.settings) {
-        Ok(cluster) => Ok(Founding::Now(cluster)),
+        Ok(cluster) => Ok(InitResult::Now(cluster)),
         Err(error) => {
             let cluster = identity_of(data).and_then(|identity| identity.cluster);
             match (&error, cluster) {
-                (MasterError::Disk(DiskError::AlreadyMade(_)), Some(cluster)) => {
-                    Ok(Founding::Before(cluster))
+                (MasterError::Disk(DiskError::AlreadyInitialized(_)), Some(cluster)) => {
+                    Ok(InitResult::Before(cluster))
                 }
-                _ => Err(error).during(|| "create the cluster".into()),
+                _ => Err(error).context(|| "create the cluster".into()),
             }
         }
     }
@@ -88,10 +90,10 @@ mod tests {
         let data = folder.path().join("data");
         let text = format!("[node]\ndata = {data:?}\nlisten = \"tcp://127.0.0.1:7000\"\n");
         std::fs::write(&config, text).unwrap();
-        let Founding::Now(cluster) = found(Some(&config)).unwrap() else {
+        let InitResult::Now(cluster) = found(Some(&config)).unwrap() else {
             panic!("there was no cluster before");
         };
-        assert_eq!(found(Some(&config)).unwrap(), Founding::Before(cluster));
+        assert_eq!(found(Some(&config)).unwrap(), InitResult::Before(cluster));
         let refused = run(&Cluster::Init { config: Some(config) }).unwrap_err();
         assert!(format!("{refused:?}").contains(&cluster.to_string()), "{refused:?}");
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use clap_complete::Shell;
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags;
 use crate::output;
 
@@ -21,7 +21,7 @@ pub(crate) fn print(shell: Shell) -> Result<(), Failure> {
 
 /// Writes the manual pages into a folder: one for the program and one per command.
 pub(crate) fn write_pages(folder: &Path) -> Result<(), Failure> {
-    std::fs::create_dir_all(folder).during(|| format!("make {}", folder.display()))?;
+    std::fs::create_dir_all(folder).context(|| format!("make {}", folder.display()))?;
     clap_mangen::generate_to(flags::command(), folder)
-        .during(|| format!("write into {}", folder.display()))
+        .context(|| format!("write into {}", folder.display()))
 }

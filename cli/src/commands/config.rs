@@ -24,7 +24,7 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
         ConfigKind::Worker => check(file, |it: &worker::config::Config| &it.node)?,
         ConfigKind::Storage => check(file, |it: &storage::config::Config| &it.node)?,
         ConfigKind::Client => {
-            none_of(file, &config::check_flat::<ClusterFile>(file))?;
+            fail_on_errors(file, &config::check_flat::<ClusterFile>(file))?;
             client::find::read_cluster_file(file)
                 .map_err(|error| Failure::usage(node::log::chain(&error)))?;
             Vec::new()
@@ -42,7 +42,7 @@ fn check<C: DeserializeOwned>(
     file: &Path,
     node: fn(&C) -> &NodeConfig,
 ) -> Result<Vec<String>, Failure> {
-    none_of(file, &config::check::<C>(file))?;
+    fail_on_errors(file, &config::check::<C>(file))?;
     // The file has no errors by itself, so it can be loaded.
     let loaded: Loaded<C> = super::serve::load_file(file)?;
     let node = node(&loaded.settings);
@@ -53,7 +53,7 @@ fn check<C: DeserializeOwned>(
 }
 
 /// Fails with a list of all errors, if there are any.
-fn none_of(file: &Path, found: &[ConfigError]) -> Result<(), Failure> {
+fn fail_on_errors(file: &Path, found: &[ConfigError]) -> Result<(), Failure> {
     let lines: Vec<String> = found.iter().map(|error| node::log::chain(error)).collect();
     match lines.as_slice() {
         [] => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use client::find::{FindError, Found, LOCAL_FOLDER, Surroundings, VARIABLE};
+use client::find::{ClusterAddresses, ClusterLookup, FindError, LOCAL_FOLDER, VARIABLE};
 use client::logic::registers::RegisterError;
 use client::logic::session::CallFailure;
 use client::{Client, ClientError};
@@ -10,26 +10,26 @@ use proto::name::NameError;
 use proto::status::ErrorCode;
 use proto::time::Duration;
 
-use crate::failure::{During, Failure};
-use crate::flags::Where;
+use crate::failure::{Context, Failure};
+use crate::flags::ClusterArgs;
 use crate::output;
 
 /// The timeout for requests to the masters. It covers several elections.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a client of the selected cluster.
-pub(crate) fn connect(place: &Where) -> Result<Client, Failure> {
+pub(crate) fn connect(place: &ClusterArgs) -> Result<Client, Failure> {
     let found = find(place)?;
-    let mut client = Client::connect(found.addresses).during(|| "start a client".into())?;
-    client.set_patience(PATIENCE);
+    let mut client = Client::connect(found.addresses).context(|| "start a client".into())?;
+    client.set_timeout(TIMEOUT);
     Ok(client)
 }
 
 /// Locates the selected cluster without contacting it.
-pub(super) fn find(place: &Where) -> Result<Found, Failure> {
-    let around = Surroundings::of_process(place.cluster.clone());
+pub(super) fn find(place: &ClusterArgs) -> Result<ClusterAddresses, Failure> {
+    let around = ClusterLookup::of_process(place.cluster.clone());
     let is_named = around.flag.iter().chain(&around.variable).any(|it| !it.is_empty());
-    let note_if_unnamed = |found: &Found| {
+    let note_if_unnamed = |found: &ClusterAddresses| {
         let is_near = |folder: &&PathBuf| {
             folder.ends_with(LOCAL_FOLDER)
                 && folder.parent().is_some_and(|it| around.folder.starts_with(it))
@@ -129,13 +129,13 @@ fn register_failure(error: &RegisterError, text: String) -> Failure {
 }
 
 /// An extension trait that converts client errors to failures.
-pub(crate) trait Asked<T> {
+pub(crate) trait OrFail<T> {
     /// Converts the error to a failure with an exit code.
-    fn asked(self) -> Result<T, Failure>;
+    fn or_fail(self) -> Result<T, Failure>;
 }
 
-impl<T> Asked<T> for Result<T, ClientError> {
-    fn asked(self) -> Result<T, Failure> {
+impl<T> OrFail<T> for Result<T, ClientError> {
+    fn or_fail(self) -> Result<T, Failure> {
         self.map_err(|error| failure(&error))
     }
 }

@@ -2,14 +2,14 @@
 
 use client::StorageState;
 use client::logic::answers::NodeSummary;
-use client::logic::rings::RingStanding;
+use client::logic::rings::RingReport;
 use proto::status::RingState;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::ring;
 use crate::failure::Failure;
-use crate::flags::Listing;
+use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::shown_bytes;
@@ -17,7 +17,7 @@ use crate::quantity::shown_bytes;
 /// The JSON form of a storage node. Values that only the node knows are `None` if it is
 /// unresponsive.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct StorageNodeJson {
     node: String,
     address: String,
     zone: String,
@@ -39,21 +39,21 @@ struct Shown {
 
 /// The JSON form of all storage nodes.
 #[derive(Debug, Serialize)]
-struct Space {
+struct StorageNodesJson {
     /// The default number of replicas per file.
     replicas: usize,
-    nodes: Vec<Shown>,
+    nodes: Vec<StorageNodeJson>,
 }
 
 /// Runs `remuda df`.
-pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
-    let replicas = client.ring().asked()?.replica_count;
+pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
+    let client = connect(&flags.cluster_args)?;
+    let replicas = client.ring().or_fail()?.replica_count;
     let standing = ring::beside(&client);
-    let nodes = client.storage().asked()?.into_iter();
-    let mut nodes: Vec<Shown> = nodes.map(|it| shown(it, standing.as_ref())).collect();
+    let nodes = client.storage().or_fail()?.into_iter();
+    let mut nodes: Vec<StorageNodeJson> = nodes.map(|it| shown(it, standing.as_ref())).collect();
     nodes.sort_by(|one, other| one.address.cmp(&other.address));
-    let space = Space { replicas, nodes };
+    let space = StorageNodesJson { replicas, nodes };
     if flags.json {
         return json::print(&space);
     }
@@ -70,10 +70,10 @@ pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
 
 fn shown(
     (node, state): (NodeSummary, Option<StorageState>),
-    standing: Option<&RingStanding>,
-) -> Shown {
+    standing: Option<&RingReport>,
+) -> StorageNodeJson {
     let on_ring = ring::state_of(standing, node.node);
-    Shown {
+    StorageNodeJson {
         ring: on_ring.map(|it| it.state.name()),
         lacking: on_ring.map(|it| it.progress.lacking_count),
         node: node.node.to_string(),
@@ -90,7 +90,7 @@ fn shown(
 
 /// Returns the state column: `down`, `ok`, or the ring state of a node that is not a regular
 /// member.
-fn state(node: &Shown) -> &'static str {
+fn state(node: &StorageNodeJson) -> &'static str {
     match node.ring {
         _ if !node.answers => "down",
         Some(ring) if ring != RingState::Member.name() => ring,
@@ -98,7 +98,7 @@ fn state(node: &Shown) -> &'static str {
     }
 }
 
-fn table(space: &Space) -> String {
+fn table(space: &StorageNodesJson) -> String {
     let bytes = |bytes: Option<u64>| bytes.map(shown_bytes).unwrap_or_default();
     let count = |count: Option<u64>| count.map(|it| it.to_string()).unwrap_or_default();
     let mut table = Table::new(&["address", "state", "used", "blocks", "free", "of", "node"]);
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn an_unresponsive_node_is_listed_as_down() {
         let nodes = vec![
-            Shown {
+            StorageNodeJson {
                 node: "n1".into(),
                 address: "tcp://a:1".into(),
                 zone: String::new(),
@@ -143,7 +143,7 @@ mod tests {
                 blocks: Some(7),
                 damaged: Some(0),
             },
-            Shown {
+            StorageNodeJson {
                 node: "n2".into(),
                 address: "tcp://b:1".into(),
                 zone: String::new(),
@@ -158,7 +158,7 @@ mod tests {
             },
         ];
         assert_eq!(
-            table(&Space { replicas: 2, nodes }),
+            table(&StorageNodesJson { replicas: 2, nodes }),
             "ADDRESS    STATE     USED     BLOCKS  FREE     OF        NODE\n\
              tcp://a:1  draining  3.0 MiB  7       5.0 GiB  10.0 GiB  n1\n\
              tcp://b:1  down      -        -       -        -         n2\n\

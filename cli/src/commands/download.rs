@@ -8,8 +8,8 @@ use client::{Client, FileProgress};
 use node::stop::Stop;
 use proto::ids::FileId;
 
-use super::connect::Asked;
-use crate::failure::{During, Failure};
+use super::connect::OrFail;
+use crate::failure::{Context, Failure};
 use crate::output;
 use crate::output::progress::Progress;
 
@@ -34,8 +34,8 @@ pub(super) fn guard_download(to: &Path) -> Result<(), Failure> {
         ));
     }
     let failed = || "watch for signals".to_owned();
-    node::stop::survive_file_size_limit().during(failed)?;
-    let stop = Stop::on_signals().during(failed)?;
+    node::stop::survive_file_size_limit().context(failed)?;
+    let stop = Stop::on_signals().context(failed)?;
     let asked = stop.clone();
     stop.on_request(move || {
         client::abandon_downloads();
@@ -79,7 +79,7 @@ pub(super) fn print(client: &Client, file: FileId) -> Result<(), Failure> {
     let mut pieces = client.stream(file, 0..u64::MAX);
     let mut early: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
     let mut at = 0;
-    while let Some(piece) = pieces.next_piece().asked()? {
+    while let Some(piece) = pieces.next_piece().or_fail()? {
         early.insert(piece.offset, piece.content);
         while let Some(content) = early.remove(&at) {
             stdout.write_all(&content).map_err(|error| Failure::output(&error))?;

@@ -20,7 +20,7 @@ use crate::output::{self, json};
 
 /// The JSON form of the job that would be submitted.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct DryRunJson {
     name: String,
     tasks: u64,
     /// The number of the first task, or `None` if tasks come from lines. The same holds for `step`.
@@ -31,7 +31,7 @@ struct Shown {
     /// The origin of the program: `worker`, `upload` or `script`.
     program_from: Option<&'static str>,
     arguments: Vec<String>,
-    inputs: Vec<ShownInput>,
+    inputs: Vec<InputJson>,
     registers: Vec<u64>,
     outputs: Vec<String>,
     environment: BTreeMap<String, String>,
@@ -67,7 +67,7 @@ struct Shown {
 
 /// The JSON form of an input.
 #[derive(Debug, Serialize)]
-struct ShownInput {
+struct InputJson {
     name: String,
     source: String,
     /// The number of files, or `None` if the input is already in the cluster.
@@ -86,7 +86,7 @@ pub(super) fn run(
     if as_json { json::print(&shown) } else { output::print(&text(draft.draft(), &shown, survey)) }
 }
 
-fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String) -> Shown {
+fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String) -> DryRunJson {
     let options = draft.options();
     let after = |is_any_end| {
         options
@@ -97,7 +97,7 @@ fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String)
             .collect()
     };
     let own = |name: &str| draft.draft().inputs.iter().find(|it| it.name == name).map(source);
-    let results = options.results.iter().map(|it| ShownInput {
+    let results = options.results.iter().map(|it| InputJson {
         name: it.name.clone(),
         source: format!("job:{}/{}", label(it.job), it.path).trim_end_matches('/').to_owned(),
         files: None,
@@ -127,7 +127,7 @@ fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String)
     };
     let inputs = draft.draft().inputs.iter().zip(&survey.inputs);
     let whole = survey.whole();
-    Shown {
+    DryRunJson {
         name: settings.name.clone(),
         tasks: draft.task_count(),
         first_index,
@@ -136,7 +136,7 @@ fn shown(draft: &CheckedDraft, survey: &Survey, label: &dyn Fn(JobId) -> String)
         program_from,
         arguments,
         inputs: inputs
-            .map(|(input, extent)| ShownInput {
+            .map(|(input, extent)| InputJson {
                 name: input.name.clone(),
                 source: source(input),
                 files: extent.map(|it| it.files),
@@ -207,7 +207,7 @@ fn source(input: &DraftInput) -> String {
 }
 
 /// Formats the job as text.
-fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
+fn text(draft: &Draft, shown: &DryRunJson, survey: &Survey) -> String {
     let mut lines: Vec<(&str, String)> = Vec::new();
     if !shown.name.is_empty() {
         lines.push(("name", shown.name.clone()));
@@ -265,7 +265,7 @@ fn text(draft: &Draft, shown: &Shown, survey: &Survey) -> String {
     lines.collect::<Vec<_>>().join("\n") + "\n"
 }
 
-fn tasks(draft: &Draft, shown: &Shown) -> String {
+fn tasks(draft: &Draft, shown: &DryRunJson) -> String {
     let count = shown.tasks;
     match (&draft.tasks, shown.first_index, shown.step) {
         _ if shown.columns.is_some() => format!("{count}, a row of the table each"),
@@ -285,7 +285,7 @@ fn tasks(draft: &Draft, shown: &Shown) -> String {
     }
 }
 
-fn program(shown: &Shown, survey: &Survey) -> String {
+fn program(shown: &DryRunJson, survey: &Survey) -> String {
     let size = survey.program.map(|it| format!("{} bytes", it.bytes)).unwrap_or_default();
     match (&shown.program, shown.program_from) {
         (Some(_), Some("script")) => format!("a script of {size}"),

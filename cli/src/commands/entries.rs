@@ -12,7 +12,7 @@ use crate::output::{self, json};
 
 /// The JSON form of a folder entry. Invalid UTF-8 in names becomes replacement characters.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct ShownEntry {
+pub(super) struct EntryJson {
     pub(super) name: String,
     pub(super) kind: &'static str,
     pub(super) mode: Option<u16>,
@@ -24,9 +24,9 @@ pub(super) struct ShownEntry {
     pub(super) is_cut: bool,
 }
 
-impl ShownEntry {
+impl EntryJson {
     /// Converts an entry of a tree.
-    pub(super) fn of_tree(entry: &Entry) -> ShownEntry {
+    pub(super) fn of_tree(entry: &Entry) -> EntryJson {
         let (kind, file, bytes, target) = match &entry.node {
             Node::File { file, length } => ("file", Some(file.to_string()), Some(*length), None),
             Node::Folder(_) => ("folder", None, None, None),
@@ -34,11 +34,11 @@ impl ShownEntry {
             Node::Link { target } => ("link", None, None, Some(lossy(target))),
         };
         let (name, mode) = (lossy(&entry.name), Some(entry.mode));
-        ShownEntry { name, kind, mode, file, bytes, target, is_cut: false }
+        EntryJson { name, kind, mode, file, bytes, target, is_cut: false }
     }
 
     /// Converts an output of a task.
-    pub(super) fn of_output(output: &Output) -> ShownEntry {
+    pub(super) fn of_output(output: &Output) -> EntryJson {
         let (file, target) = match (&output.content, output.kind) {
             (OutputContent::File { file, .. }, _) => (Some(file.to_string()), None),
             (OutputContent::Packed(target), OutputKind::Link) => (None, Some(lossy(target))),
@@ -46,7 +46,7 @@ impl ShownEntry {
         };
         let has_bytes = !matches!(output.kind, OutputKind::Link | OutputKind::Folder);
         let has_mode = matches!(output.kind, OutputKind::File | OutputKind::Folder);
-        ShownEntry {
+        EntryJson {
             name: lossy(output_path(output)),
             kind: output.kind.name(),
             mode: has_mode.then_some(output.mode),
@@ -59,7 +59,7 @@ impl ShownEntry {
 }
 
 /// Prints entries as a table or as a JSON array.
-pub(super) fn print(entries: Vec<ShownEntry>, as_json: bool) -> Result<(), Failure> {
+pub(super) fn print(entries: Vec<EntryJson>, as_json: bool) -> Result<(), Failure> {
     if as_json {
         return json::print(&entries);
     }
@@ -96,19 +96,19 @@ mod tests {
     #[test]
     fn tree_entries_are_shown_with_their_kind() {
         let entry = |node| Entry { name: b"a\n\xff".to_vec(), mode: 0o755, modified: None, node };
-        let file = ShownEntry::of_tree(&entry(Node::File { file: FileId(1), length: 5 }));
+        let file = EntryJson::of_tree(&entry(Node::File { file: FileId(1), length: 5 }));
         assert_eq!((file.kind, file.bytes, file.mode), ("file", Some(5), Some(0o755)));
         assert_eq!(plain(&file.name), "a?\u{fffd}");
-        let link = ShownEntry::of_tree(&entry(Node::Link { target: b"../x".to_vec() }));
+        let link = EntryJson::of_tree(&entry(Node::Link { target: b"../x".to_vec() }));
         assert_eq!((link.kind, link.target.as_deref()), ("link", Some("../x")));
-        let tree = ShownEntry::of_tree(&entry(Node::Tree { tree: FileId(2), length: 9 }));
+        let tree = EntryJson::of_tree(&entry(Node::Tree { tree: FileId(2), length: 9 }));
         assert_eq!((tree.kind, tree.bytes, tree.file.is_some()), ("folder", None, true));
     }
 
     #[test]
     fn outputs_are_shown_with_their_kind() {
         let output = |kind, name: &str, content| {
-            ShownEntry::of_output(&Output {
+            EntryJson::of_output(&Output {
                 kind,
                 name: name.as_bytes().to_vec(),
                 mode: 0o640,

@@ -3,15 +3,15 @@
 //! This module builds the sentences. Nodes send a reason code, a number and the node concerned.
 
 use client::logic::answers::NodeSummary;
-use client::logic::explain::Told;
-use client::{ClientError, Explained};
+use client::logic::explain::ReportedReason;
+use client::{ClientError, TaskExplanation};
 use node::clock::time_of_day;
 use proto::ids::{NodeId, TaskIndex};
 use proto::status::{Cause, JobState, Reason, Role, TaskState};
 use proto::time::Duration;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::jobs::{seen_state, selector};
 use crate::failure::Failure;
 use crate::flags::Explain;
@@ -20,7 +20,7 @@ use crate::quantity::{shown_bytes, shown_time};
 
 /// The JSON form of a reason.
 #[derive(Debug, Serialize)]
-struct ShownReason {
+struct ReasonJson {
     reason: &'static str,
     /// The first task that the reason applies to.
     first_task: u64,
@@ -44,7 +44,7 @@ struct ShownReason {
 
 /// The JSON form of an unresponsive node.
 #[derive(Debug, Serialize)]
-struct ShownSilent {
+struct SilentNodeJson {
     node: String,
     tier: &'static str,
     address: String,
@@ -52,25 +52,25 @@ struct ShownSilent {
 
 /// The JSON form of the whole explanation.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct ExplanationJson {
     job: String,
     task: Option<u64>,
     state: &'static str,
-    reasons: Vec<ShownReason>,
-    silent: Vec<ShownSilent>,
+    reasons: Vec<ReasonJson>,
+    silent: Vec<SilentNodeJson>,
 }
 
 /// Runs `remuda explain`.
 pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
+    let client = connect(&flags.listing.cluster_args)?;
     let task = flags.task.map(TaskIndex);
     let explained = match client.explain(selector(&flags.job), task) {
         Err(error @ ClientError::NoTask { .. }) => {
             return Err(Failure::usage(error.to_string()).hint("task indexes start at 0"));
         }
-        other => other.asked()?,
+        other => other.or_fail()?,
     };
-    let words = Words { explained: &explained, task, now: time_of_day() };
+    let words = ExplanationFormatter { explained: &explained, task, now: time_of_day() };
     if flags.listing.json {
         return json::print(&words.shown());
     }
@@ -78,19 +78,19 @@ pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
 }
 
 /// A formatter for an explanation.
-struct Words<'a> {
-    explained: &'a Explained,
+struct ExplanationFormatter<'a> {
+    explained: &'a TaskExplanation,
     task: Option<TaskIndex>,
     /// The current wall-clock time.
     now: Duration,
 }
 
-impl Words<'_> {
-    fn shown(&self) -> Shown {
-        let Explained { job, told, silent, .. } = self.explained;
-        let reason = |it: &Told| {
+impl ExplanationFormatter<'_> {
+    fn shown(&self) -> ExplanationJson {
+        let TaskExplanation { job, told, silent, .. } = self.explained;
+        let reason = |it: &ReportedReason| {
             let (words, advice) = self.sentence(it);
-            ShownReason {
+            ReasonJson {
                 reason: it.reason.name(),
                 first_task: it.first_task,
                 tasks: it.task_count,
@@ -103,12 +103,12 @@ impl Words<'_> {
                 advice,
             }
         };
-        let silent = silent.iter().map(|node| ShownSilent {
+        let silent = silent.iter().map(|node| SilentNodeJson {
             node: node.node.to_string(),
             tier: node.role.name(),
             address: node.address.clone(),
         });
-        Shown {
+        ExplanationJson {
             job: job.job.to_string(),
             task: self.task.map(|task| task.0),
             state: self.state(),
@@ -119,7 +119,7 @@ impl Words<'_> {
 
     /// Returns the state of the requested job or task.
     fn state(&self) -> &'static str {
-        let Explained { job, task, told, .. } = self.explained;
+        let TaskExplanation { job, task, told, .. } = self.explained;
         let is_running = told.iter().any(|it| it.reason == Reason::Running);
         match task {
             Some(run) if run.state == TaskState::Queued && is_running => TaskState::Running.name(),
@@ -130,7 +130,7 @@ impl Words<'_> {
     }
 
     fn text(&self) -> String {
-        let Explained { job, told, silent, .. } = self.explained;
+        let TaskExplanation { job, told, silent, .. } = self.explained;
         let head = match self.task {
             Some(task) => format!("task {task} of job {} is {}", job.job, self.state()),
             None => format!(
@@ -171,7 +171,7 @@ impl Words<'_> {
     }
 
     /// Returns a prefix that names the tasks of a reason, unless they are obvious.
-    fn tasks(&self, told: &Told) -> String {
+    fn tasks(&self, told: &ReportedReason) -> String {
         match told.task_count {
             _ if self.task.is_some() => String::new(),
             0 => String::new(),
@@ -191,8 +191,8 @@ impl Words<'_> {
     }
 
     /// Returns the sentence for one reason, and the suggested action.
-    fn sentence(&self, told: &Told) -> (String, Option<String>) {
-        let Explained { job, cpu_milli, memory_bytes, .. } = self.explained;
+    fn sentence(&self, told: &ReportedReason) -> (String, Option<String>) {
+        let TaskExplanation { job, cpu_milli, memory_bytes, .. } = self.explained;
         let id = job.job;
         let number = told.number;
         let beside = |words: String| match &*told.text {
@@ -356,7 +356,7 @@ impl Words<'_> {
         }
     }
 
-    fn finished(&self, told: &Told) -> String {
+    fn finished(&self, told: &ReportedReason) -> String {
         let Some(run) = &self.explained.task else {
             let all = told.task_count == self.explained.job.task_count;
             return if all { "all tasks have" } else { "they have" }.to_owned() + " their outcome";
@@ -378,7 +378,7 @@ impl Words<'_> {
         }
     }
 
-    fn running(&self, told: &Told) -> String {
+    fn running(&self, told: &ReportedReason) -> String {
         let worker = self.name(told.subject);
         let there = self.explained.running.iter().filter(|(node, _)| Some(*node) == told.subject);
         // Clock skew between machines can put the start in the future.

@@ -8,7 +8,7 @@ use client::logic::transfer::PutReport;
 use client::{FolderOptions, Links, Resolved, Stored};
 use proto::name;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::download::{guard_download, is_link, print, refuse_missing_folder, refuse_used, show};
 use super::outputs;
 use super::source::Source;
@@ -35,7 +35,7 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
     }
     let metadata = std::fs::metadata(path)
         .map_err(|error| Failure::usage(format!("look at {}: {error}", path.display())))?;
-    let mut client = connect(&flags.place)?;
+    let mut client = connect(&flags.cluster_args)?;
     client.set_replicas(flags.replicas.unwrap_or(0));
     let Stored { pointer, report } = if metadata.is_dir() {
         let mut options = FolderOptions::default();
@@ -43,18 +43,18 @@ pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
         options.links = if flags.keep_links { Links::Keep } else { Links::FollowOutside };
         let mut bar = Progress::files();
         let (stored, notes) =
-            client.put_tree_with(path, options, &mut |so_far| bar.count(so_far)).asked()?;
+            client.put_tree_with(path, options, &mut |so_far| bar.count(so_far)).or_fail()?;
         drop(bar);
         notes.iter().for_each(|note| output::note(note));
         stored
     } else {
         let mut bar = None;
-        client.put_file_with(path, &mut |so_far| show(&mut bar, so_far)).asked()?
+        client.put_file_with(path, &mut |so_far| show(&mut bar, so_far)).or_fail()?
     };
     if let Some(name) = name {
         client
             .set_name_as(name, pointer, (metadata.mode() & 0o777) as u16, report.stamp)
-            .asked()?;
+            .or_fail()?;
     }
     output::print(&format!("file:{}\n", pointer.file))?;
     for note in notes(report, flags.replicas) {
@@ -101,7 +101,7 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
     // `x/` and `x/.` mean `x`.
     let to: PathBuf = to.components().collect();
     refuse_missing_folder(&to)?;
-    let mut client = connect(&flags.place)?;
+    let mut client = connect(&flags.cluster_args)?;
     client.obey_umask();
     guard_download(&to)?;
     let stored = match source {
@@ -114,13 +114,13 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
             let mut bar = None;
             client
                 .get_file_as(file, mode.unwrap_or(0o666), &to, &mut |so_far| show(&mut bar, so_far))
-                .asked()
+                .or_fail()
                 .map(drop)
         }
         Resolved::Folder(folder) => {
             refuse_used(&to)?;
             let mut bar = Progress::files();
-            client.get_folder(&folder, &to, &mut |so_far| bar.count(so_far)).asked()?;
+            client.get_folder(&folder, &to, &mut |so_far| bar.count(so_far)).or_fail()?;
             Ok(())
         }
         Resolved::Link(target) => Err(is_link(&target)),
@@ -130,7 +130,7 @@ pub(crate) fn get(flags: &Get) -> Result<(), Failure> {
 /// Runs `remuda cat`.
 pub(crate) fn cat(flags: &Cat) -> Result<(), Failure> {
     let source = Source::parse(&flags.source)?;
-    let client = connect(&flags.place)?;
+    let client = connect(&flags.cluster_args)?;
     let stored = match source {
         Source::Stored(stored) => stored,
         Source::Written(written) => return outputs::cat(&client, &written),

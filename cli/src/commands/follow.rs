@@ -9,7 +9,7 @@ use client::logic::answers::NodeSummary;
 use node::clock::{self, Clock};
 use node::logic::following::FollowingEffect;
 use node::logic::network::{Identity, Link};
-use node::logic::updates::{AlertLevel, News, Update};
+use node::logic::updates::{AlertLevel, Update, UpdateContent};
 use node::network::Network;
 use node::pubsub::Subscriber;
 use node::stop::Stop;
@@ -18,9 +18,9 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use crate::failure::Failure;
-use crate::flags::Listing;
+use crate::flags::OutputArgs;
 use crate::output;
 
 /// The interval between reads of the roster.
@@ -46,9 +46,9 @@ struct Line<'a> {
 
 /// Prints one line per update until interrupted. JSON output has every update; text output skips
 /// unchanged statuses.
-pub(crate) fn follow(flags: &Listing) -> Result<(), Failure> {
+pub(crate) fn follow(flags: &OutputArgs) -> Result<(), Failure> {
     let failed = |error: &dyn std::error::Error| Failure::failed(node::log::chain(error));
-    let client = connect(&flags.place)?;
+    let client = connect(&flags.cluster_args)?;
     let stop = Stop::on_signals().map_err(|error| failed(&error))?;
     let clock = Clock::start();
     let identity = Identity {
@@ -71,7 +71,7 @@ pub(crate) fn follow(flags: &Listing) -> Result<(), Failure> {
         let now = clock.now();
         if roster_due <= now {
             roster_due = now + ROSTER;
-            for node in client.nodes().asked()? {
+            for node in client.nodes().or_fail()? {
                 begin(&node, &mut followed, &mut subscriber, &mut effects)
                     .map_err(|error| failed(&error))?;
             }
@@ -112,7 +112,7 @@ fn begin(
 /// Returns true unless the update repeats the node's previous status. Nodes publish their status
 /// every second, even if it is unchanged.
 fn is_new(update: &Update, latest: &mut BTreeMap<NodeId, Vec<u8>>) -> bool {
-    let News::Status(status) = &update.news else { return true };
+    let UpdateContent::Status(status) = &update.news else { return true };
     let before = latest.insert(update.publisher, status.clone());
     before.as_ref() != Some(status)
 }
@@ -128,8 +128,8 @@ fn fields(status: &str) -> String {
 
 fn print(update: &Update, as_json: bool) -> Result<(), Failure> {
     let (status, level, alert) = match &update.news {
-        News::Status(status) => (Some(String::from_utf8_lossy(status)), None, None),
-        News::Alert { level, text } => (None, Some(name_of(*level)), Some(text.as_str())),
+        UpdateContent::Status(status) => (Some(String::from_utf8_lossy(status)), None, None),
+        UpdateContent::Alert { level, text } => (None, Some(name_of(*level)), Some(text.as_str())),
     };
     if as_json {
         let line = Line {

@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use client::logic::rings::RingStanding;
+use client::logic::rings::RingReport;
 use client::{Client, NodeState, survey};
 use proto::status::{RingState, Role};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::connect::{Asked, find};
+use super::connect::{OrFail, find};
 use super::ring;
 use crate::failure::Failure;
-use crate::flags::Listing;
+use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::shown_bytes;
@@ -70,10 +70,10 @@ struct Health {
 }
 
 /// Runs `remuda health`.
-pub(crate) fn run(flags: &Listing) -> Result<(), Failure> {
-    let found = find(&flags.place)?;
-    let nodes = survey(&found.addresses).asked()?;
-    let client = Client::connect(found.addresses).asked()?;
+pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
+    let found = find(&flags.cluster_args)?;
+    let nodes = survey(&found.addresses).or_fail()?;
+    let client = Client::connect(found.addresses).or_fail()?;
     let health = health(&nodes, ring::beside(&client).as_ref());
     if flags.json {
         json::print(&health)?;
@@ -108,7 +108,7 @@ fn table(health: &Health) -> String {
     table.render()
 }
 
-fn health(nodes: &[NodeState], standing: Option<&RingStanding>) -> Health {
+fn health(nodes: &[NodeState], standing: Option<&RingReport>) -> Health {
     let of = |role: Role| -> Vec<&NodeState> {
         let mut of_role: Vec<&NodeState> = nodes.iter().filter(|it| it.node.role == role).collect();
         of_role.sort_by(|one, other| one.node.address.cmp(&other.node.address));
@@ -218,7 +218,7 @@ fn workers(nodes: &[&NodeState]) -> Tier {
     workers
 }
 
-fn storage(nodes: &[&NodeState], standing: Option<&RingStanding>) -> Tier {
+fn storage(nodes: &[&NodeState], standing: Option<&RingReport>) -> Tier {
     let mut storage = tier(Role::Storage, nodes);
     let states = || nodes.iter().filter_map(|it| Some((it, it.storage?)));
     if let Some(least) = states().map(|(_, it)| it.free_bytes).min() {

@@ -9,7 +9,7 @@ use proto::status::{Cause, JobState, TaskState};
 use proto::time::Duration;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::progress;
 use crate::failure::Failure;
 use crate::flags::{Cancel, Jobs, OneJob, Status, Tasks};
@@ -37,7 +37,7 @@ pub(crate) fn selector(text: &str) -> JobSelector {
 
 /// Runs `remuda wait`.
 pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
-    super::waiting::wait_for(&connect(&flags.place)?, &[selector(&flags.job)])
+    super::waiting::wait_for(&connect(&flags.cluster_args)?, &[selector(&flags.job)])
 }
 
 /// Describes how long a job's results are kept.
@@ -50,7 +50,7 @@ pub(super) fn kept_text(kept: Kept) -> String {
 
 /// The JSON form of a job.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct JobJson {
     pub(super) job: String,
     name: String,
     state: &'static str,
@@ -74,10 +74,10 @@ struct Shown {
     segments: u64,
 }
 
-impl From<&JobSummary> for Shown {
-    fn from(job: &JobSummary) -> Shown {
+impl From<&JobSummary> for JobJson {
+    fn from(job: &JobSummary) -> JobJson {
         let seconds = |finished: Duration| (finished - job.submitted).as_secs_f64();
-        Shown {
+        JobJson {
             job: job.job.to_string(),
             name: job.name.clone(),
             state: job.state.name(),
@@ -101,14 +101,14 @@ impl From<&JobSummary> for Shown {
 
 /// Runs `remuda status`.
 pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
-    let job = client.status(selector(&flags.job)).asked()?;
-    let kept = client.kept(&job).asked()?;
+    let client = connect(&flags.listing.cluster_args)?;
+    let job = client.status(selector(&flags.job)).or_fail()?;
+    let kept = client.kept(&job).or_fail()?;
     let after = awaited(&client, &job)?;
     if flags.listing.json {
         let kept_seconds =
             if let Some(Kept::For(span)) = kept { Some(span.as_secs_f64()) } else { None };
-        return json::print(&JobWithRetention { job: Shown::from(&job), after, kept_seconds });
+        return json::print(&JobWithRetention { job: JobJson::from(&job), after, kept_seconds });
     }
     show_waiting(&job, &after)?;
     kept.map_or(Ok(()), |kept| output::print(&format!("{:8} {}\n", "kept", kept_text(kept))))
@@ -118,7 +118,7 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
 #[derive(Debug, Serialize)]
 struct JobWithRetention {
     #[serde(flatten)]
-    pub(super) job: Shown,
+    pub(super) job: JobJson,
     /// The jobs that this job still waits for.
     after: Vec<String>,
     /// The remaining retention time, if it is limited.
@@ -128,10 +128,10 @@ struct JobWithRetention {
 
 /// Runs `remuda cancel`.
 pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
+    let client = connect(&flags.listing.cluster_args)?;
     let cancel = |text: &String| {
         let job = one(&client, &selector(text))?;
-        show(&client.cancel(job).asked()?, flags.listing.json)
+        show(&client.cancel(job).or_fail()?, flags.listing.json)
     };
     // Cancel the other jobs even if one is unknown.
     let mut failures: Vec<Failure> =
@@ -146,7 +146,7 @@ pub(crate) fn cancel(flags: &Cancel) -> Result<(), Failure> {
 /// Returns the UUIDs of the jobs that `job` still waits for.
 pub(super) fn awaited(client: &Client, job: &JobSummary) -> Result<Vec<String>, Failure> {
     let jobs = if job.state == JobState::Queued { vec![job.job] } else { Vec::new() };
-    Ok(client.awaited(&jobs).asked()?.iter().map(|it| it.job.to_string()).collect())
+    Ok(client.awaited(&jobs).or_fail()?.iter().map(|it| it.job.to_string()).collect())
 }
 
 /// Returns the state to display. A job is shown as running only while one of its tasks runs,
@@ -166,12 +166,12 @@ fn paint_state(state: &str) -> String {
 
 /// Prints one job.
 pub(super) fn show(job: &JobSummary, as_json: bool) -> Result<(), Failure> {
-    if as_json { json::print(&Shown::from(job)) } else { show_waiting(job, &[]) }
+    if as_json { json::print(&JobJson::from(job)) } else { show_waiting(job, &[]) }
 }
 
 /// Prints one job as text, with the jobs that it waits for.
 pub(super) fn show_waiting(job: &JobSummary, after: &[String]) -> Result<(), Failure> {
-    let shown = Shown::from(job);
+    let shown = JobJson::from(job);
     let mut lines = vec![
         ("job", shown.job),
         ("name", if shown.name.is_empty() { "-".to_owned() } else { shown.name }),
@@ -203,12 +203,12 @@ pub(super) fn show_waiting(job: &JobSummary, after: &[String]) -> Result<(), Fai
 
 /// Runs `remuda jobs`.
 pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
+    let client = connect(&flags.listing.cluster_args)?;
     let mut jobs: Vec<JobSummary> = Vec::new();
     let mut before = LogIndex(0);
     loop {
         let left = flags.limit.saturating_sub(u32::try_from(jobs.len()).unwrap_or(u32::MAX));
-        let page = client.jobs(before, left.min(PAGE)).asked()?;
+        let page = client.jobs(before, left.min(PAGE)).or_fail()?;
         let is_empty = page.items.is_empty();
         jobs.extend(page.items);
         match page.next {
@@ -217,16 +217,16 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
         }
     }
     if flags.listing.json {
-        return json::print(&jobs.iter().map(Shown::from).collect::<Vec<_>>());
+        return json::print(&jobs.iter().map(JobJson::from).collect::<Vec<_>>());
     }
     let mut table =
         Table::new(&["job", "name", "owner", "age", "state", "tasks", "done", "failed", "running"]);
     let queued =
         jobs.iter().filter(|it| it.state == JobState::Queued && !it.is_held).map(|it| it.job);
-    let awaited = client.awaited(&queued.collect::<Vec<JobId>>()).asked()?;
+    let awaited = client.awaited(&queued.collect::<Vec<JobId>>()).or_fail()?;
     let waiting: std::collections::BTreeSet<JobId> = awaited.iter().map(|it| it.by).collect();
     for job in &jobs {
-        let it = Shown::from(job);
+        let it = JobJson::from(job);
         let counts = [it.tasks, it.done, it.failed, it.running].map(|count| count.to_string());
         let state = if waiting.contains(&job.job) { WAITING } else { seen_state(job) }.to_owned();
         let age = quantity::span(job.age);
@@ -237,7 +237,7 @@ pub(crate) fn list(flags: &Jobs) -> Result<(), Failure> {
 
 /// The JSON form of consecutive tasks with the same outcome.
 #[derive(Debug, Serialize)]
-struct ShownRun {
+struct TaskRunJson {
     first_task: u64,
     task_count: u64,
     state: &'static str,
@@ -257,11 +257,11 @@ pub(crate) fn outcomes(
 ) -> Result<(), Failure> {
     let job = match job {
         JobSelector::Id(job) => *job,
-        text @ JobSelector::Text(_) => client.status(text.clone()).asked()?.job,
+        text @ JobSelector::Text(_) => client.status(text.clone()).or_fail()?.job,
     };
     let mut first = Some(0);
     while let Some(from) = first {
-        let page = client.outcomes(job, from, PAGE).asked()?;
+        let page = client.outcomes(job, from, PAGE).or_fail()?;
         page.items.into_iter().try_for_each(&mut each)?;
         first = page.next;
     }
@@ -270,8 +270,8 @@ pub(crate) fn outcomes(
 
 /// Runs `remuda tasks`.
 pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
-    let job = client.status(selector(&flags.job)).asked()?;
+    let client = connect(&flags.listing.cluster_args)?;
+    let job = client.status(selector(&flags.job)).or_fail()?;
     let this = JobSelector::Id(job.job);
     // The masters do not know which dispatched tasks are running.
     if flags.running || flags.state.as_deref() == Some(TaskState::Running.name()) {
@@ -282,7 +282,7 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
     let mut shown = Vec::new();
     outcomes(&client, &this, |run| {
         if wanted(run.state) {
-            shown.push(ShownRun {
+            shown.push(TaskRunJson {
                 first_task: run.tasks.start,
                 task_count: run.tasks.end - run.tasks.start,
                 state: run.state.name(),
@@ -331,6 +331,6 @@ pub(crate) fn tasks(flags: &Tasks) -> Result<(), Failure> {
 pub(super) fn one(client: &Client, job: &JobSelector) -> Result<JobId, Failure> {
     match job {
         JobSelector::Id(job) => Ok(*job),
-        text @ JobSelector::Text(_) => Ok(client.status(text.clone()).asked()?.job),
+        text @ JobSelector::Text(_) => Ok(client.status(text.clone()).or_fail()?.job),
     }
 }

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use client::LackingBlock;
+use client::UnderReplicatedBlock;
 use client::logic::answers::NodeSummary;
 use proto::ids::NodeId;
 use proto::status::Role;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use crate::failure::Failure;
-use crate::flags::Listing;
+use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::shown_bytes;
 
 /// The JSON form of an under-replicated block.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct LackingBlockJson {
     block: String,
     kind: &'static str,
     bytes: u64,
@@ -29,9 +29,9 @@ struct Shown {
     missing: Vec<String>,
 }
 
-impl Shown {
-    fn of(it: &LackingBlock) -> Shown {
-        Shown {
+impl LackingBlockJson {
+    fn of(it: &UnderReplicatedBlock) -> LackingBlockJson {
+        LackingBlockJson {
             block: it.block.to_string(),
             kind: it.kind.name(),
             bytes: it.bytes,
@@ -43,18 +43,18 @@ impl Shown {
 }
 
 /// Runs `remuda ring lacking`.
-pub(super) fn list(flags: &Listing) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
-    let mut nodes = client.nodes().asked()?;
+pub(super) fn list(flags: &OutputArgs) -> Result<(), Failure> {
+    let client = connect(&flags.cluster_args)?;
+    let mut nodes = client.nodes().or_fail()?;
     nodes.retain(|node| node.role == Role::Storage);
-    let lacking = client.lacking(&nodes).asked()?;
+    let lacking = client.lacking(&nodes).or_fail()?;
     if flags.json {
-        return json::print(&lacking.blocks.iter().map(Shown::of).collect::<Vec<_>>());
+        return json::print(&lacking.blocks.iter().map(LackingBlockJson::of).collect::<Vec<_>>());
     }
     output::print(&text(&lacking.blocks, lacking.total, &nodes))
 }
 
-fn text(blocks: &[LackingBlock], total: u64, roster: &[NodeSummary]) -> String {
+fn text(blocks: &[UnderReplicatedBlock], total: u64, roster: &[NodeSummary]) -> String {
     if total == 0 {
         return "all blocks have enough replicas\n".to_owned();
     }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn blocks_are_shown_with_their_holder_and_missing_owners() {
         assert_eq!(text(&[], 0, &[]), "all blocks have enough replicas\n");
-        let block = LackingBlock {
+        let block = UnderReplicatedBlock {
             block: BlockId(5),
             kind: BlockKind::Content,
             bytes: 4 << 20,

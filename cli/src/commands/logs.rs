@@ -9,14 +9,14 @@ use std::ops::Range;
 
 use client::logic::answers::{JobSummary, OutcomeRun};
 use client::logic::jobs::JobSelector;
-use client::logic::live::Shown;
+use client::logic::live::OutputEvent;
 use client::{Attempt, Client, FollowEvent, Interest, TaskEnded};
 use proto::ids::{JobId, TaskIndex};
 use proto::segment::TaskOutputs;
 use proto::status::{Cause, JobState, OutputKind, TaskState};
 use proto::time::Duration;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::jobs::selector;
 use super::waiting::{reason, summary};
 use crate::failure::Failure;
@@ -30,8 +30,8 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Prints the output of a whole job or of one task.
 pub(crate) fn run(flags: &Logs) -> Result<(), Failure> {
     let (job, task) = parse(&flags.job)?;
-    let client = connect(&flags.place)?;
-    let job = client.status(job).asked()?;
+    let client = connect(&flags.cluster_args)?;
+    let job = client.status(job).or_fail()?;
     if let Some(task) = task.filter(|task| task.0 >= job.task_count) {
         return Err(Failure::usage(format!("job {} has no task {task}", job.job))
             .hint(format!("its tasks are 0 to {}", job.task_count - 1)));
@@ -64,8 +64,8 @@ fn follow_task(
     task: TaskIndex,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let mut follow = client.follow_task(job, task).asked()?;
-    while let Some(event) = follow.next_event().asked()? {
+    let mut follow = client.follow_task(job, task).or_fail()?;
+    while let Some(event) = follow.next_event().or_fail()? {
         let is_cancelled =
             matches!(event, FollowEvent::Ended(TaskEnded { state: TaskState::Cancelled, .. }));
         if is_cancelled && !printer.has_printed {
@@ -83,9 +83,9 @@ fn show_newest(
     tasks: Range<u64>,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let attempts = client.other_attempts(job, tasks).asked()?;
+    let attempts = client.other_attempts(job, tasks).or_fail()?;
     for newest in attempts.chunk_by(|a, b| a.task == b.task).filter_map(<[_]>::last) {
-        let run = client.outcomes(job, newest.task.0, 1).asked()?.items.pop();
+        let run = client.outcomes(job, newest.task.0, 1).or_fail()?.items.pop();
         if run.is_some_and(|it| !matches!(it.state, TaskState::Done | TaskState::Failed)) {
             printer.attempt(client, newest)?;
         }
@@ -100,8 +100,8 @@ fn show_attempts(
     task: TaskIndex,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let run = client.outcomes(job.job, task.0, 1).asked()?.items.pop();
-    let attempts = client.other_attempts(job.job, task.0..task.0 + 1).asked()?;
+    let run = client.outcomes(job.job, task.0, 1).or_fail()?.items.pop();
+    let attempts = client.other_attempts(job.job, task.0..task.0 + 1).or_fail()?;
     let earlier = run.as_ref().map_or(0, |run| run.earlier_attempts);
     let missing = (earlier as usize)
         .saturating_sub(attempts.iter().filter(|it| it.number <= earlier).count());
@@ -125,7 +125,7 @@ fn show_attempts(
         end_text(TaskEnded { state, exit_code, cause })
     };
     note(&format!("attempt {}: {end}", earlier.saturating_add(1)));
-    for event in client.follow_task(job.job, task).and_then(|mut it| it.so_far()).asked()? {
+    for event in client.follow_task(job.job, task).and_then(|mut it| it.so_far()).or_fail()? {
         if !matches!(event, FollowEvent::Ended(_)) {
             printer.event(task, event)?;
         }
@@ -148,8 +148,8 @@ fn show_task(
     task: TaskIndex,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let mut follow = client.follow_task(job, task).asked()?;
-    let events = follow.so_far().asked()?;
+    let mut follow = client.follow_task(job, task).or_fail()?;
+    let events = follow.so_far().or_fail()?;
     let has_ended = events.iter().any(|event| matches!(event, FollowEvent::Ended(_)));
     if follow.worker().is_none() || has_ended {
         show_newest(client, job, task.0..task.0 + 1, printer)?;
@@ -170,7 +170,7 @@ fn show_task(
 
 fn show_job(client: &Client, job: &JobSummary, printer: &mut Printer) -> Result<(), Failure> {
     let mut logs = client.job_logs(job.job);
-    while let Some(log) = logs.next_log().asked()? {
+    while let Some(log) = logs.next_log().or_fail()? {
         printer.log(client, &log)?;
     }
     let left = job.task_count - job.done_count - job.failed_count;
@@ -193,16 +193,16 @@ fn show_job(client: &Client, job: &JobSummary, printer: &mut Printer) -> Result<
 
 fn follow_job(client: &Client, job: JobId, printer: &mut Printer) -> Result<(), Failure> {
     let mut logs = client.job_logs(job);
-    let mut watch = client.watch(&[job], Interest::Segments).asked()?;
+    let mut watch = client.watch(&[job], Interest::Segments).or_fail()?;
     while !watch.is_over() {
-        let Some(news) = watch.next_news(SILENCE).asked()?.pop() else {
+        let Some(news) = watch.next_news(SILENCE).or_fail()?.pop() else {
             // A watch waits for the masters forever, but this command should time out.
-            client.status(JobSelector::Id(job)).asked()?;
+            client.status(JobSelector::Id(job)).or_fail()?;
             continue;
         };
         let job = summary(client, &news)?;
         logs.add(news.segments);
-        while let Some(log) = logs.next_known().asked()? {
+        while let Some(log) = logs.next_known().or_fail()? {
             printer.log(client, &log)?;
         }
         if news.is_last && job.state != JobState::Done {
@@ -235,11 +235,11 @@ impl Printer {
 
     fn event(&mut self, task: TaskIndex, event: FollowEvent) -> Result<(), Failure> {
         match event {
-            FollowEvent::Shown(Shown::Attempt { instead_of: None, .. }) => {}
-            FollowEvent::Shown(Shown::Attempt { instead_of: Some(_), .. }) => {
+            FollowEvent::Shown(OutputEvent::Attempt { instead_of: None, .. }) => {}
+            FollowEvent::Shown(OutputEvent::Attempt { instead_of: Some(_), .. }) => {
                 note(&format!("task {task} was restarted; the output of the new attempt follows"))
             }
-            FollowEvent::Shown(Shown::Printed { kind, content }) => {
+            FollowEvent::Shown(OutputEvent::Printed { kind, content }) => {
                 self.print(task, kind, &content)?;
             }
             FollowEvent::Cut(kind) => self.cut(task, kind),
@@ -259,7 +259,7 @@ impl Printer {
     }
 
     fn attempt(&mut self, client: &Client, attempt: &Attempt) -> Result<(), Failure> {
-        let outputs = client.attempt_streams(attempt).asked()?;
+        let outputs = client.attempt_streams(attempt).or_fail()?;
         self.log(
             client,
             &TaskOutputs { task_index: attempt.task.0, attempt: attempt.attempt, outputs },
@@ -272,7 +272,7 @@ impl Printer {
             if self.only.is_some_and(|only| only != stream.kind) {
                 continue;
             }
-            let content = client.read_output(stream).asked()?;
+            let content = client.read_output(stream).or_fail()?;
             self.print(task, stream.kind, &content)?;
             if stream.is_cut {
                 self.cut(task, stream.kind);

@@ -11,8 +11,8 @@ use ::mount::{CacheError, MountConfig, MountError, MountingError, THREADS, Watch
 use client::Client;
 use node::stop::Stop;
 
-use super::connect::{Asked, connect};
-use crate::failure::{During, Failure};
+use super::connect::{OrFail, connect};
+use crate::failure::{Context, Failure};
 use crate::flags::Mount;
 use crate::output;
 
@@ -22,10 +22,10 @@ const CACHES: usize = 16;
 /// Mounts the cluster's files until a signal arrives or the folder is unmounted.
 pub(crate) fn run(flags: &Mount) -> Result<(), Failure> {
     node::log::start("warn", None).map_err(|error| Failure::usage(node::log::chain(&error)))?;
-    let client = Arc::new(connect(&flags.place)?);
+    let client = Arc::new(connect(&flags.cluster_args)?);
     // Fail early: without a cluster, the mount would only return errors.
-    client.ring().asked()?;
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+    client.ring().or_fail()?;
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let mut mount = match &flags.cache {
         Some(cache) => start(flags, cache, &client).map_err(|error| failure(flags, &error))?,
         None => start_with_own_cache(flags, &client)?,
@@ -40,7 +40,7 @@ pub(crate) fn run(flags: &Mount) -> Result<(), Failure> {
         tracing::info!(error, "trees are shown plainly");
     }
     let watchdog = Watchdog::start(mount.connections());
-    let _watchdog = watchdog.during(|| "start a thread".into())?;
+    let _watchdog = watchdog.context(|| "start a thread".into())?;
     let ended = stop.clone();
     mount.on_end(move || ended.request());
     let at = mount.at().display().to_string();

@@ -5,12 +5,12 @@ use std::ffi::OsStr;
 use client::Resolved;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
-use super::entries::{self, ShownEntry};
+use super::connect::{OrFail, connect};
+use super::entries::{self, EntryJson};
 use super::outputs;
 use super::source::{Source, Stored};
 use crate::failure::Failure;
-use crate::flags::{Listing, Ls, Rm};
+use crate::flags::{Ls, OutputArgs, Rm};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
@@ -19,7 +19,7 @@ const PAGE: u32 = 1_000;
 
 /// The JSON form of a name.
 #[derive(Debug, Serialize)]
-struct ShownName {
+struct NameJson {
     name: String,
     kind: &'static str,
     file: String,
@@ -34,20 +34,20 @@ pub(crate) fn list(flags: &Ls) -> Result<(), Failure> {
     match Source::parse(&flags.source)? {
         Source::Stored(stored) => list_folder(&stored, &flags.listing),
         Source::Written(written) => {
-            outputs::list(&connect(&flags.listing.place)?, &written, flags.listing.json)
+            outputs::list(&connect(&flags.listing.cluster_args)?, &written, flags.listing.json)
         }
     }
 }
 
-fn list_names(prefix: &OsStr, flags: &Listing) -> Result<(), Failure> {
+fn list_names(prefix: &OsStr, flags: &OutputArgs) -> Result<(), Failure> {
     let prefix =
         prefix.to_str().ok_or_else(|| Failure::usage(format!("no name begins with {prefix:?}")))?;
-    let client = connect(&flags.place)?;
+    let client = connect(&flags.cluster_args)?;
     let mut shown = Vec::new();
     let mut after = String::new();
     loop {
-        let page = client.names(prefix, &after, PAGE).asked()?;
-        shown.extend(page.items.into_iter().map(|it| ShownName {
+        let page = client.names(prefix, &after, PAGE).or_fail()?;
+        shown.extend(page.items.into_iter().map(|it| NameJson {
             name: it.name,
             kind: if it.pointer.is_tree { "tree" } else { "file" },
             file: it.pointer.file.to_string(),
@@ -70,19 +70,19 @@ fn list_names(prefix: &OsStr, flags: &Listing) -> Result<(), Failure> {
     output::print(&table.render())
 }
 
-fn list_folder(source: &Stored, flags: &Listing) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
+fn list_folder(source: &Stored, flags: &OutputArgs) -> Result<(), Failure> {
+    let client = connect(&flags.cluster_args)?;
     let name = source.file_name().to_string_lossy().into_owned();
-    let alone = |kind| ShownEntry { name, kind, ..ShownEntry::default() };
+    let alone = |kind| EntryJson { name, kind, ..EntryJson::default() };
     let shown = match source.resolve(&client)? {
-        Resolved::Folder(folder) => folder.entries().iter().map(ShownEntry::of_tree).collect(),
+        Resolved::Folder(folder) => folder.entries().iter().map(EntryJson::of_tree).collect(),
         Resolved::File { file, length, mode } => {
             let file = Some(file.to_string());
-            vec![ShownEntry { mode, file, bytes: length, ..alone("file") }]
+            vec![EntryJson { mode, file, bytes: length, ..alone("file") }]
         }
         Resolved::Link(target) => {
             let target = Some(String::from_utf8_lossy(&target).into_owned());
-            vec![ShownEntry { target, ..alone("link") }]
+            vec![EntryJson { target, ..alone("link") }]
         }
     };
     entries::print(shown, flags.json)
@@ -92,5 +92,5 @@ fn list_folder(source: &Stored, flags: &Listing) -> Result<(), Failure> {
 pub(crate) fn remove(flags: &Rm) -> Result<(), Failure> {
     // Also accept the source form with the `name:` prefix.
     let name = flags.name.strip_prefix("name:").unwrap_or(&flags.name);
-    connect(&flags.place)?.remove_name(name).asked()
+    connect(&flags.cluster_args)?.remove_name(name).or_fail()
 }

@@ -2,19 +2,19 @@
 //! permanently gone.
 
 use client::logic::answers::NodeSummary;
-use client::logic::rings::RingStanding;
+use client::logic::rings::RingReport;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::ring;
 use crate::failure::Failure;
-use crate::flags::{ForgetNodes, Listing};
+use crate::flags::{ForgetNodes, OutputArgs};
 use crate::output::human::Table;
 use crate::output::{self, json};
 
 /// The JSON form of a node.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct NodeJson {
     node: String,
     tier: &'static str,
     leads: bool,
@@ -36,9 +36,9 @@ struct Shown {
     resources: Option<serde_json::Value>,
 }
 
-impl Shown {
-    fn of((node, answers): (NodeSummary, bool), ring: Option<&RingStanding>) -> Shown {
-        Shown {
+impl NodeJson {
+    fn of((node, answers): (NodeSummary, bool), ring: Option<&RingReport>) -> NodeJson {
+        NodeJson {
             answers,
             inputs: None,
             resources: None,
@@ -58,18 +58,18 @@ impl Shown {
 }
 
 /// Lists the nodes.
-pub(crate) fn list(flags: &Listing) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
-    let nodes = client.nodes().asked()?;
-    let statuses = client.statuses(&nodes).asked()?;
+pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
+    let client = connect(&flags.cluster_args)?;
+    let nodes = client.nodes().or_fail()?;
+    let statuses = client.statuses(&nodes).or_fail()?;
     let standing = ring::beside(&client);
     let shown = nodes.into_iter().zip(statuses).map(|(node, status)| {
         let inputs = status.as_deref().and_then(inputs_of);
-        let shown = Shown::of((node, status.is_some()), standing.as_ref());
+        let shown = NodeJson::of((node, status.is_some()), standing.as_ref());
         let status = status.and_then(|it| serde_json::from_str::<serde_json::Value>(&it).ok());
-        Shown { inputs, resources: status.and_then(|it| it.get("resources").cloned()), ..shown }
+        NodeJson { inputs, resources: status.and_then(|it| it.get("resources").cloned()), ..shown }
     });
-    let mut shown: Vec<Shown> = shown.collect();
+    let mut shown: Vec<NodeJson> = shown.collect();
     shown.sort_by(|one, other| (one.tier, &one.address).cmp(&(other.tier, &other.address)));
     if flags.json {
         return json::print(&shown);
@@ -98,8 +98,8 @@ fn inputs_of(status: &str) -> Option<String> {
 
 /// Removes permanently gone nodes from the roster. Removes none if any of them still responds.
 pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
-    let roster = client.nodes().asked()?;
+    let client = connect(&flags.listing.cluster_args)?;
+    let roster = client.nodes().or_fail()?;
     let mut gone: Vec<NodeSummary> = Vec::new();
     for text in &flags.nodes {
         let node = named(&roster, text)?;
@@ -107,7 +107,7 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
             gone.push(node.clone());
         }
     }
-    let answering = client.answering(&gone).asked()?;
+    let answering = client.answering(&gone).or_fail()?;
     if let Some((node, _)) = gone.iter().zip(answering).find(|(_, answers)| *answers) {
         return Err(Failure::failed(format!(
             "{} still responds and cannot be forgotten",
@@ -118,7 +118,7 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
     let mut forgotten = Vec::new();
     let mut failure = None;
     for node in gone {
-        match client.forget_node(node.node, node.incarnation).asked() {
+        match client.forget_node(node.node, node.incarnation).or_fail() {
             Ok(_) => forgotten.push(node),
             Err(error) => {
                 failure = Some(error);
@@ -134,8 +134,8 @@ pub(crate) fn forget(flags: &ForgetNodes) -> Result<(), Failure> {
 
 fn show_forgotten(forgotten: Vec<NodeSummary>, as_json: bool) -> Result<(), Failure> {
     if as_json {
-        let shown = forgotten.into_iter().map(|node| Shown::of((node, false), None));
-        return json::print(&shown.collect::<Vec<Shown>>());
+        let shown = forgotten.into_iter().map(|node| NodeJson::of((node, false), None));
+        return json::print(&shown.collect::<Vec<NodeJson>>());
     }
     let lines = forgotten.iter().map(|node| format!("{} is forgotten\n", described(node)));
     output::print(&lines.collect::<String>())

@@ -9,20 +9,20 @@ use proto::segment::{Output, OutputContent};
 use proto::status::OutputKind;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::download::{is_link, print, refuse_used, show};
 use super::entries;
-use super::entries::ShownEntry;
-use super::source::{Written, tidy_path};
-use crate::failure::{During, Failure};
+use super::entries::EntryJson;
+use super::source::{OutputSource, tidy_path};
+use crate::failure::{Context, Failure};
 use crate::flags::Put;
 use crate::output::human::Table;
 use crate::output::progress::Progress;
 use crate::output::{self, json};
 
 /// Fetches the selected outputs into a new folder or file.
-pub(super) fn get(client: &Client, source: &Written, to: &Path) -> Result<(), Failure> {
-    let job = client.status(source.job()).asked()?;
+pub(super) fn get(client: &Client, source: &OutputSource, to: &Path) -> Result<(), Failure> {
+    let job = client.status(source.job()).or_fail()?;
     fetch(client, &job, source, to)?;
     // The download succeeded, so ignore it if the masters have stopped responding since.
     if let Ok(Some(kept)) = client.kept(&job) {
@@ -31,11 +31,16 @@ pub(super) fn get(client: &Client, source: &Written, to: &Path) -> Result<(), Fa
     Ok(())
 }
 
-fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Result<(), Failure> {
+fn fetch(
+    client: &Client,
+    job: &JobSummary,
+    source: &OutputSource,
+    to: &Path,
+) -> Result<(), Failure> {
     let mut bar = Progress::files();
     let Some(task) = source.task else {
         refuse_used(to)?;
-        client.get_job_outputs(job.job, to, &mut |so_far| bar.count(so_far)).asked()?;
+        client.get_job_outputs(job.job, to, &mut |so_far| bar.count(so_far)).or_fail()?;
         drop(bar);
         note_rest(job);
         if job.done_count + job.failed_count > 0 {
@@ -48,10 +53,10 @@ fn fetch(client: &Client, job: &JobSummary, source: &Written, to: &Path) -> Resu
         }
         return Ok(());
     };
-    match client.output_at(job.job, task, &source.path).asked()? {
+    match client.output_at(job.job, task, &source.path).or_fail()? {
         OutputAt::Folder(outputs) => {
             refuse_used(to)?;
-            client.get_outputs(&outputs, to, &mut |so_far| bar.count(so_far)).asked()?;
+            client.get_outputs(&outputs, to, &mut |so_far| bar.count(so_far)).or_fail()?;
             drop(bar);
             outputs.iter().for_each(note_cut);
             if source.path.is_empty() {
@@ -74,11 +79,11 @@ fn get_one(client: &Client, output: &Output, to: &Path) -> Result<(), Failure> {
         OutputContent::Packed(bytes)
             if to.metadata().is_ok_and(|it| !it.is_file()) || to.starts_with("/dev") =>
         {
-            std::fs::write(to, bytes).during(|| format!("write {}", to.display()))
+            std::fs::write(to, bytes).context(|| format!("write {}", to.display()))
         }
         _ => {
             let mut bar = None;
-            client.get_output(output, to, &mut |so_far| show(&mut bar, so_far)).asked()
+            client.get_output(output, to, &mut |so_far| show(&mut bar, so_far)).or_fail()
         }
     }
 }
@@ -97,17 +102,18 @@ fn note_no_files(to: &Path, depth: usize) {
 }
 
 /// Runs `remuda put job:…`, which stores results so that they outlive their job.
-pub(super) fn put(flags: &Put, source: &Written, name: Option<&str>) -> Result<(), Failure> {
+pub(super) fn put(flags: &Put, source: &OutputSource, name: Option<&str>) -> Result<(), Failure> {
     let name = name.ok_or_else(|| {
         Failure::usage("results need a name to be kept").hint("remuda put job:JOB NAME")
     })?;
-    let mut client = connect(&flags.place)?;
+    let mut client = connect(&flags.cluster_args)?;
     client.set_replicas(flags.replicas.unwrap_or(0));
-    let job = client.status(source.job()).asked()?;
+    let job = client.status(source.job()).or_fail()?;
     let task = source.task.map(|task| task.to_string()).unwrap_or_default();
     let path = tidy_path(&[b"./", task.as_bytes(), b"/", &source.path].concat());
-    let (pointer, round) = client.put_results(&client.lineage(job.job).asked()?, &path).asked()?;
-    client.set_name(name, pointer, round).asked()?;
+    let (pointer, round) =
+        client.put_results(&client.lineage(job.job).or_fail()?, &path).or_fail()?;
+    client.set_name(name, pointer, round).or_fail()?;
     output::print(&format!("file:{}\n", pointer.file))?;
     note_rest(&job);
     if job.state.is_final() && job.done_count < job.task_count {
@@ -117,7 +123,7 @@ pub(super) fn put(flags: &Put, source: &Written, name: Option<&str>) -> Result<(
 }
 
 /// Prints one output.
-pub(super) fn cat(client: &Client, source: &Written) -> Result<(), Failure> {
+pub(super) fn cat(client: &Client, source: &OutputSource) -> Result<(), Failure> {
     let is_folder = || {
         Failure::usage("the outputs of a task are a folder")
             .hint("print a file of it: remuda cat job:JOB/TASK/stdout")
@@ -125,8 +131,8 @@ pub(super) fn cat(client: &Client, source: &Written) -> Result<(), Failure> {
     let Some(task) = source.task else {
         return Err(is_folder());
     };
-    let job = client.status(source.job()).asked()?.job;
-    match client.output_at(job, task, &source.path).asked()? {
+    let job = client.status(source.job()).or_fail()?.job;
+    match client.output_at(job, task, &source.path).or_fail()? {
         OutputAt::Folder(_) => Err(is_folder()),
         OutputAt::One(output) => {
             note_cut(&output);
@@ -143,37 +149,37 @@ pub(super) fn cat(client: &Client, source: &Written) -> Result<(), Failure> {
 
 /// The JSON summary of one task's outputs.
 #[derive(Debug, Serialize)]
-struct ShownTask {
+struct TaskOutputsJson {
     task: u64,
     outputs: usize,
     bytes: u64,
 }
 
 /// Lists the selected outputs.
-pub(super) fn list(client: &Client, source: &Written, as_json: bool) -> Result<(), Failure> {
-    let job = client.status(source.job()).asked()?;
+pub(super) fn list(client: &Client, source: &OutputSource, as_json: bool) -> Result<(), Failure> {
+    let job = client.status(source.job()).or_fail()?;
     let Some(task) = source.task else {
         return list_tasks(client, &job, as_json);
     };
-    let outputs = match client.output_at(job.job, task, &source.path).asked()? {
+    let outputs = match client.output_at(job.job, task, &source.path).or_fail()? {
         OutputAt::Folder(outputs) => outputs,
         OutputAt::One(output) => vec![output],
     };
     let mut outputs: Vec<&Output> = outputs.iter().collect();
     outputs.sort_by_key(|output| output_path(output));
-    entries::print(outputs.into_iter().map(ShownEntry::of_output).collect(), as_json)
+    entries::print(outputs.into_iter().map(EntryJson::of_output).collect(), as_json)
 }
 
 fn list_tasks(client: &Client, job: &JobSummary, as_json: bool) -> Result<(), Failure> {
     // Tasks arrive in the order in which they were recorded, so sort them by index.
     let mut tasks = BTreeMap::new();
     let mut written = client.outputs(job.job, 0..u64::MAX);
-    while let Some(task) = written.next_task().asked()? {
+    while let Some(task) = written.next_task().or_fail()? {
         let bytes: u64 = task.outputs.iter().map(output_length).sum();
         tasks.insert(task.task_index, (task.outputs.len(), bytes));
     }
     let shown =
-        tasks.into_iter().map(|(task, (outputs, bytes))| ShownTask { task, outputs, bytes });
+        tasks.into_iter().map(|(task, (outputs, bytes))| TaskOutputsJson { task, outputs, bytes });
     if as_json {
         json::print(&shown.collect::<Vec<_>>())?;
     } else {

@@ -7,8 +7,8 @@ use proto::time::Duration;
 use serde::Serialize;
 use worker::progress::{Progress as Told, VARIABLE};
 
-use super::connect::Asked;
-use crate::failure::{During, Failure};
+use super::connect::OrFail;
+use crate::failure::{Context, Failure};
 use crate::flags::Progress;
 use crate::output::human::Table;
 use crate::output::{self, json};
@@ -24,12 +24,12 @@ pub(crate) fn tell(flags: &Progress) -> Result<(), Failure> {
                 --running",
             ));
     };
-    told.write(file.as_ref()).during(|| format!("write {}", file.display()))
+    told.write(file.as_ref()).context(|| format!("write {}", file.display()))
 }
 
 /// The JSON form of a running task.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct RunningTaskJson {
     task: u64,
     attempt: u64,
     worker: String,
@@ -45,15 +45,15 @@ pub(crate) fn list_running(
     job: JobSelector,
     as_json: bool,
 ) -> Result<(), Failure> {
-    let job = client.status(job).asked()?;
+    let job = client.status(job).or_fail()?;
     let Activities { mut tasks, silent } =
-        client.workers().asked()?.activities(Some(job.job)).asked()?;
+        client.workers().or_fail()?.activities(Some(job.job)).or_fail()?;
     if !silent.is_empty() {
         let count = silent.len();
         output::note(&format!("{count} workers do not respond; their tasks are not listed"));
     }
     tasks.sort_by_key(|(_, activity)| (activity.task, activity.attempt));
-    let shown = tasks.into_iter().map(|(place, activity)| Shown {
+    let shown = tasks.into_iter().map(|(place, activity)| RunningTaskJson {
         task: activity.task.0,
         attempt: activity.attempt,
         worker: place.node.to_string(),
@@ -61,7 +61,7 @@ pub(crate) fn list_running(
         progress: activity.progress.map(|thousandths| f64::from(thousandths) / 1_000.0),
         text: activity.text,
     });
-    let shown: Vec<Shown> = shown.collect();
+    let shown: Vec<RunningTaskJson> = shown.collect();
     if as_json {
         return json::print(&shown);
     }

@@ -6,16 +6,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use client::Client;
-use client::logic::registers::Found;
+use client::logic::registers::TaggedValue;
 use node::stop::Stop;
 use proto::ids::NodeId;
 use proto::limits::REGISTER_VALUE_BYTES;
 use proto::time::Duration;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::nodes::named;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
 use crate::output::{self, json};
 
@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// The JSON form of a register.
 #[derive(Debug, PartialEq, Serialize)]
-struct Shown {
+struct RegisterJson {
     register: u64,
     /// True if the register has ever been written.
     written: bool,
@@ -37,12 +37,12 @@ struct Shown {
     operation: u64,
 }
 
-impl Shown {
-    fn of(register: u64, found: Option<&Found>) -> Shown {
+impl RegisterJson {
+    fn of(register: u64, found: Option<&TaggedValue>) -> RegisterJson {
         let tag = found.map(|found| found.tag).unwrap_or_default();
         let value = found.map(|found| found.value.as_slice());
         let text = value.and_then(|value| std::str::from_utf8(value).ok());
-        Shown {
+        RegisterJson {
             register,
             written: found.is_some(),
             text: text.map(str::to_owned),
@@ -78,19 +78,19 @@ pub(super) fn run(flags: &Register) -> Result<(), Failure> {
 
 /// Prints the raw value, so that it can be redirected to a file.
 fn get(flags: &GetRegister) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
+    let client = connect(&flags.listing.cluster_args)?;
     let address = flags.address;
     let (found, whose) = match &flags.node {
         None => (read(&client, address)?, "no value was ever written to".to_owned()),
         Some(node) => {
-            let roster = client.nodes().asked()?;
+            let roster = client.nodes().or_fail()?;
             let node = named(&roster, node)?.node;
             let whose = format!("storage node {node} has no copy of");
-            (client.register_local(address, node).asked()?, whose)
+            (client.register_local(address, node).or_fail()?, whose)
         }
     };
     if flags.listing.json {
-        json::print(&Shown::of(address, found.as_ref()))?;
+        json::print(&RegisterJson::of(address, found.as_ref()))?;
     }
     let Some(found) = found else {
         return Err(Failure::failed(format!("{whose} register {address}")));
@@ -104,9 +104,9 @@ fn get(flags: &GetRegister) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() && !ends_line { output::print("\n") } else { Ok(()) }
 }
 
-fn read(client: &Client, address: u64) -> Result<Option<Found>, Failure> {
+fn read(client: &Client, address: u64) -> Result<Option<TaggedValue>, Failure> {
     let found = client.begin_register_read(address).wait().map_err(Into::into).flatten();
-    let found = found.asked()?;
+    let found = found.or_fail()?;
     Ok(found.is_written().then_some(found))
 }
 
@@ -118,11 +118,11 @@ fn set(flags: &SetRegister) -> Result<(), Failure> {
         }
         (None, value) => value.as_deref().unwrap_or_default().as_bytes().to_vec(),
     };
-    let client = connect(&flags.listing.place)?;
+    let client = connect(&flags.listing.cluster_args)?;
     let stored = client.begin_register_write(flags.address, value);
-    let stored = stored.wait().map_err(Into::into).flatten().asked()?;
+    let stored = stored.wait().map_err(Into::into).flatten().or_fail()?;
     if flags.listing.json {
-        json::print(&Shown::of(flags.address, Some(&stored)))?;
+        json::print(&RegisterJson::of(flags.address, Some(&stored)))?;
     }
     Ok(())
 }
@@ -138,7 +138,7 @@ fn file(path: &Path) -> Result<Vec<u8>, Failure> {
 fn limited(source: impl Read, what: &str) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     let mut source = source.take(REGISTER_VALUE_BYTES as u64 + 1);
-    source.read_to_end(&mut value).during(|| format!("read {what}"))?;
+    source.read_to_end(&mut value).context(|| format!("read {what}"))?;
     if value.len() > REGISTER_VALUE_BYTES {
         return Err(Failure::usage(format!(
             "{what} is too long: a register holds at most {REGISTER_VALUE_BYTES} \
@@ -151,11 +151,11 @@ fn limited(source: impl Read, what: &str) -> Result<Vec<u8>, Failure> {
 
 /// Prints each new value until interrupted. Continues if a majority is temporarily unavailable.
 fn watch(flags: &WatchRegister) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+    let client = connect(&flags.listing.cluster_args)?;
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let waiter = std::thread::current();
     stop.on_request(move || waiter.unpark());
-    let mut latest = Found::default();
+    let mut latest = TaggedValue::default();
     while !stop.is_requested() {
         let mut pending = client.begin_register_read(flags.address);
         let found = loop {
@@ -169,7 +169,7 @@ fn watch(flags: &WatchRegister) -> Result<(), Failure> {
         match found {
             Ok(found) if found.tag != latest.tag => {
                 if flags.listing.json {
-                    json::print(&Shown::of(flags.address, Some(&found)))?;
+                    json::print(&RegisterJson::of(flags.address, Some(&found)))?;
                 } else {
                     output::print(&format!("{}\n", line(&found.value)))?;
                 }
@@ -201,12 +201,12 @@ mod tests {
 
     #[test]
     fn an_unwritten_register_has_no_value() {
-        let empty = Shown::of(7, None);
+        let empty = RegisterJson::of(7, None);
         assert_eq!((empty.written, empty.text, empty.hex), (false, None, None));
         let tag = Tag { sequence: 3, writer: 1, operation: 2 };
-        let bytes = Shown::of(7, Some(&Found { tag, value: vec![0xff] }));
+        let bytes = RegisterJson::of(7, Some(&TaggedValue { tag, value: vec![0xff] }));
         assert_eq!((bytes.text, bytes.hex.as_deref()), (None, Some("ff")));
-        let text = Shown::of(7, Some(&Found { tag, value: b"on".to_vec() }));
+        let text = RegisterJson::of(7, Some(&TaggedValue { tag, value: b"on".to_vec() }));
         assert_eq!((text.text.as_deref(), text.hex.as_deref()), (Some("on"), Some("6f6e")));
         assert_eq!((text.sequence, text.operation), (3, 2));
     }

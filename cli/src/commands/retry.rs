@@ -5,7 +5,7 @@ use proto::description::{DEFAULT_CPU_MILLI, JobDescription, Options};
 use proto::status::TaskState;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::jobs::selector;
 use super::submit::apply_limits;
 use super::waiting::wait_for;
@@ -15,7 +15,7 @@ use crate::output::{self, json};
 
 /// The JSON form of the new job.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct RetryJson {
     job: String,
     tasks: u64,
     /// The original job of the tasks. When a retry is retried, this is still the first job.
@@ -24,12 +24,12 @@ struct Shown {
 
 /// Submits the new job and prints its UUID on standard output.
 pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
-    let client = connect(&flags.listing.place)?;
-    let other = client.status(selector(&flags.job)).asked()?;
+    let client = connect(&flags.listing.cluster_args)?;
+    let other = client.status(selector(&flags.job)).or_fail()?;
     let failed = flags.failed.then_some(TaskState::Failed);
     let cancelled = flags.cancelled.then_some(TaskState::Cancelled);
     let states: Vec<TaskState> = failed.into_iter().chain(cancelled).collect();
-    let job = client::new_job_id().asked()?;
+    let job = client::new_job_id().or_fail()?;
     let mut applied = Ok(());
     let change = |settings: &mut JobDescription, options: &mut Options| {
         // `--cpus 1` set this variable. For any other number of CPUs, the workers set it.
@@ -46,17 +46,17 @@ pub(super) fn run(flags: &Retry) -> Result<(), Failure> {
             settings.name.clone_from(name);
         }
     };
-    let Some(retried) = client.retry_with(other.job, &states, job, change).asked()? else {
+    let Some(retried) = client.retry_with(other.job, &states, job, change).or_fail()? else {
         let states = states.iter().map(|state| state.name()).collect::<Vec<_>>().join(" or ");
         return Err(Failure::usage(format!("job {} has no {states} tasks", other.job))
             .hint(format!("list its tasks: remuda tasks {}", other.job)));
     };
     applied?;
     let tasks = retried.submission.task_count;
-    client.submit(retried.submission).asked()?;
+    client.submit(retried.submission).or_fail()?;
     if flags.listing.json {
         let retry_of = retried.of.to_string();
-        json::print(&Shown { job: job.to_string(), tasks, retry_of })?;
+        json::print(&RetryJson { job: job.to_string(), tasks, retry_of })?;
     } else {
         output::print(&format!("{job}\n"))?;
     }

@@ -6,30 +6,30 @@ use std::collections::BTreeMap;
 use client::Client;
 use client::logic::answers::{Answer, NodeSummary};
 use client::logic::jobs::Request;
-use client::logic::rings::{NodeStanding, RingStanding};
+use client::logic::rings::{NodeRingReport, RingReport};
 use proto::ids::NodeId;
 use proto::messages::node::StorageProgress;
 use proto::status::RingState;
 use proto::time::Duration;
 use serde::Serialize;
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use crate::failure::Failure;
-use crate::flags::Listing;
+use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
 use crate::quantity::{shown_bytes, span};
 
 /// How long other commands wait for the ring status as extra information. They must also work on a
 /// cluster without a leader.
-const BESIDE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node that has sent nothing for this long is shown as unresponsive. Nodes report every second.
 const SILENT: Duration = Duration::from_secs(3);
 
 /// The JSON form of a storage node.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct RingNodeJson {
     node: String,
     address: String,
     zone: String,
@@ -61,7 +61,7 @@ struct Shown {
 
 /// The JSON form of the ring.
 #[derive(Debug, Serialize)]
-struct Status {
+struct RingStatusJson {
     version: u64,
     oldest_version: u64,
     register_parts: u64,
@@ -74,14 +74,14 @@ struct Status {
     missed_nodes: u64,
     /// Human-readable descriptions of the current activity.
     text: Vec<String>,
-    nodes: Vec<Shown>,
+    nodes: Vec<RingNodeJson>,
 }
 
 /// Runs `remuda ring status`.
-pub(super) fn status(flags: &Listing) -> Result<(), Failure> {
-    let client = connect(&flags.place)?;
-    let standing = client.ring_status().asked()?;
-    let status = shown(&standing, &client.nodes().asked()?);
+pub(super) fn status(flags: &OutputArgs) -> Result<(), Failure> {
+    let client = connect(&flags.cluster_args)?;
+    let standing = client.ring_status().or_fail()?;
+    let status = shown(&standing, &client.nodes().or_fail()?);
     if flags.json {
         return json::print(&status);
     }
@@ -90,25 +90,25 @@ pub(super) fn status(flags: &Listing) -> Result<(), Failure> {
 
 /// Fetches the ring status as extra information for another command. Returns `None` on an error or
 /// after a short timeout.
-pub(super) fn beside(client: &Client) -> Option<RingStanding> {
-    match client.begin(Request::RingStatus).wait_for(BESIDE).ok()?? {
+pub(super) fn beside(client: &Client) -> Option<RingReport> {
+    match client.begin(Request::RingStatus).wait_for(STATUS_TIMEOUT).ok()?? {
         Ok(Answer::RingStatus(standing)) => Some(standing),
         Ok(_) | Err(_) => None,
     }
 }
 
 /// Returns a node's state in the ring, if known.
-pub(super) fn state_of(standing: Option<&RingStanding>, node: NodeId) -> Option<&NodeStanding> {
+pub(super) fn state_of(standing: Option<&RingReport>, node: NodeId) -> Option<&NodeRingReport> {
     standing?.nodes.iter().find(|it| it.node == node)
 }
 
 /// Returns the number of under-replicated blocks that the nodes have reported.
-pub(super) fn lacking(standing: &RingStanding) -> u64 {
+pub(super) fn lacking(standing: &RingReport) -> u64 {
     standing.nodes.iter().filter(|it| takes_part(it)).map(|it| it.progress.lacking_count).sum()
 }
 
 /// Returns a warning if files may be unavailable because their nodes were removed from the ring.
-pub(super) fn missed(standing: &RingStanding) -> Option<String> {
+pub(super) fn missed(standing: &RingReport) -> Option<String> {
     (standing.missed_count > 0).then(|| {
         format!(
             "{} storage nodes stopped responding and were removed from the ring; \
@@ -120,7 +120,7 @@ pub(super) fn missed(standing: &RingStanding) -> Option<String> {
 }
 
 /// Returns true if the node takes part in replica checks and scrubs.
-pub(super) fn takes_part(node: &NodeStanding) -> bool {
+pub(super) fn takes_part(node: &NodeRingReport) -> bool {
     matches!(node.state, RingState::Member | RingState::Draining)
 }
 
@@ -128,9 +128,9 @@ fn seconds(span: Duration) -> f64 {
     span.as_secs_f64()
 }
 
-fn shown(standing: &RingStanding, roster: &[NodeSummary]) -> Status {
+fn shown(standing: &RingReport, roster: &[NodeSummary]) -> RingStatusJson {
     let roster: BTreeMap<NodeId, &NodeSummary> = roster.iter().map(|it| (it.node, it)).collect();
-    let node = |it: &NodeStanding| {
+    let node = |it: &NodeRingReport| {
         let known = roster.get(&it.node);
         let StorageProgress {
             ring_version,
@@ -154,7 +154,7 @@ fn shown(standing: &RingStanding, roster: &[NodeSummary]) -> Status {
             swept_round,
             swept_count,
         } = it.progress;
-        Shown {
+        RingNodeJson {
             node: it.node.to_string(),
             address: known.map(|known| known.address.clone()).unwrap_or_default(),
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
@@ -184,9 +184,9 @@ fn shown(standing: &RingStanding, roster: &[NodeSummary]) -> Status {
             free_bytes,
         }
     };
-    let mut nodes: Vec<Shown> = standing.nodes.iter().map(node).collect();
+    let mut nodes: Vec<RingNodeJson> = standing.nodes.iter().map(node).collect();
     nodes.sort_by(|one, other| (&one.address, &one.node).cmp(&(&other.address, &other.node)));
-    Status {
+    RingStatusJson {
         version: standing.version.0,
         oldest_version: standing.oldest.0,
         register_parts: standing.register_parts,
@@ -203,9 +203,9 @@ fn shown(standing: &RingStanding, roster: &[NodeSummary]) -> Status {
 }
 
 /// Describes the current activity in sentences.
-fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
+fn told(standing: &RingReport, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
     let mut lines = Vec::new();
-    let parts: Vec<&NodeStanding> = standing.nodes.iter().filter(|it| takes_part(it)).collect();
+    let parts: Vec<&NodeRingReport> = standing.nodes.iter().filter(|it| takes_part(it)).collect();
     let version = standing.version.0;
     if standing.oldest == standing.version {
         lines.push(format!("ring version {version}: nothing moves"));
@@ -270,8 +270,8 @@ fn told(standing: &RingStanding, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec
 
 /// Returns the number of blocks that all owners have confirmed for the newest version, and the
 /// total.
-pub(super) fn passes(standing: &RingStanding) -> (u64, u64) {
-    let of_node = |it: &NodeStanding| {
+pub(super) fn passes(standing: &RingReport) -> (u64, u64) {
+    let of_node = |it: &NodeRingReport| {
         let progress = &it.progress;
         if progress.passed_version >= standing.version.0 {
             (progress.block_count, progress.block_count)
@@ -285,8 +285,8 @@ pub(super) fn passes(standing: &RingStanding) -> (u64, u64) {
 }
 
 /// Returns the number of blocks that the requested replica check has covered, and the total.
-pub(super) fn rounds(standing: &RingStanding) -> (u64, u64) {
-    let of_node = |it: &NodeStanding| {
+pub(super) fn rounds(standing: &RingReport) -> (u64, u64) {
+    let of_node = |it: &NodeRingReport| {
         let progress = &it.progress;
         if progress.pass_round >= standing.pass_round {
             (progress.block_count, progress.block_count)
@@ -300,8 +300,8 @@ pub(super) fn rounds(standing: &RingStanding) -> (u64, u64) {
 }
 
 /// Returns the number of blocks that the requested scrub has checked, and the total.
-pub(super) fn scrubs(standing: &RingStanding) -> (u64, u64) {
-    let of_node = |it: &NodeStanding| {
+pub(super) fn scrubs(standing: &RingReport) -> (u64, u64) {
+    let of_node = |it: &NodeRingReport| {
         let progress = &it.progress;
         if progress.scrub_round >= standing.scrub_round {
             (progress.block_count, progress.block_count)
@@ -316,22 +316,22 @@ pub(super) fn scrubs(standing: &RingStanding) -> (u64, u64) {
 
 /// Returns the number of blocks on nodes that have finished the requested garbage collection, and
 /// the total.
-pub(super) fn sweeps(standing: &RingStanding) -> (u64, u64) {
-    let of_node = |it: &NodeStanding| {
+pub(super) fn sweeps(standing: &RingReport) -> (u64, u64) {
+    let of_node = |it: &NodeRingReport| {
         let is_done = it.progress.swept_round >= standing.sweep_target;
         (if is_done { it.progress.block_count } else { 0 }, it.progress.block_count)
     };
     sum(standing, of_node)
 }
 
-fn sum(standing: &RingStanding, of_node: impl Fn(&NodeStanding) -> (u64, u64)) -> (u64, u64) {
+fn sum(standing: &RingReport, of_node: impl Fn(&NodeRingReport) -> (u64, u64)) -> (u64, u64) {
     let parts = standing.nodes.iter().filter(|it| takes_part(it)).map(of_node);
     parts.fold((0, 0), |(done, total), (more, all)| {
         (done.saturating_add(more), total.saturating_add(all))
     })
 }
 
-fn table(status: &Status) -> String {
+fn table(status: &RingStatusJson) -> String {
     let head = [
         "address", "node", "zone", "weight", "state", "blocks", "bytes", "lacking", "foreign",
         "moved", "silent",
@@ -373,14 +373,14 @@ pub(super) mod tests {
         number: u128,
         state: RingState,
         progress: StorageProgress,
-    ) -> NodeStanding {
+    ) -> NodeRingReport {
         let silent = Some(Duration::from_millis(200));
         let node = NodeId(number);
-        NodeStanding { node, weight: 100, zone: 0, state, silent, removal: None, progress }
+        NodeRingReport { node, weight: 100, zone: 0, state, silent, removal: None, progress }
     }
 
-    pub(in crate::commands) fn standing(nodes: Vec<NodeStanding>) -> RingStanding {
-        RingStanding {
+    pub(in crate::commands) fn standing(nodes: Vec<NodeRingReport>) -> RingReport {
+        RingReport {
             version: RingVersion(7),
             oldest: RingVersion(7),
             register_parts: 0,
@@ -412,7 +412,7 @@ pub(super) mod tests {
         }
     }
 
-    fn moving() -> RingStanding {
+    fn moving() -> RingReport {
         let passed = StorageProgress {
             ring_version: 7,
             passed_version: 7,
@@ -444,12 +444,7 @@ pub(super) mod tests {
         nodes[2].silent = Some(Duration::from_secs(60));
         nodes[2].removal = Some(Duration::from_secs(240));
         nodes[3].silent = None;
-        RingStanding {
-            oldest: RingVersion(5),
-            register_parts: 12,
-            scrub_round: 1,
-            ..standing(nodes)
-        }
+        RingReport { oldest: RingVersion(5), register_parts: 12, scrub_round: 1, ..standing(nodes) }
     }
 
     #[test]
@@ -492,7 +487,7 @@ pub(super) mod tests {
         let progress = StorageProgress { passed_version: 7, ..Default::default() };
         let at_rest = standing(vec![node(1, RingState::Member, progress)]);
         assert_eq!(shown(&at_rest, &[]).text, ["ring version 7: nothing moves"]);
-        let missed = shown(&RingStanding { missed_count: 2, ..at_rest.clone() }, &[]).text;
+        let missed = shown(&RingReport { missed_count: 2, ..at_rest.clone() }, &[]).text;
         assert!(missed[1].starts_with("2 storage nodes stopped responding"), "{missed:?}");
         assert_eq!(lacking(&at_rest), 0);
     }

@@ -6,16 +6,16 @@
 use client::Client;
 use client::logic::answers::NodeSummary;
 use client::logic::jobs::RingOrder;
-use client::logic::rings::RingStanding;
+use client::logic::rings::RingReport;
 use node::stop::Stop;
 use proto::ids::RingVersion;
 use proto::status::{RingAction, Role};
 
-use super::connect::{Asked, connect};
+use super::connect::{OrFail, connect};
 use super::lacking;
 use super::nodes::{described, named};
 use super::ring::{passes, rounds, scrubs, status, sweeps, takes_part};
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::{Ring, Waiting};
 use crate::output;
 use crate::output::progress::Progress;
@@ -51,15 +51,15 @@ pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
 
 /// Requests an operation on one storage node.
 fn change_node(order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
-    let client = connect(&waiting.place)?;
-    let node = of_storage(&client.nodes().asked()?, node)?;
+    let client = connect(&waiting.cluster_args)?;
+    let node = of_storage(&client.nodes().or_fail()?, node)?;
     let order = RingOrder { node: Some(node.node), ..order };
     change(&client, order, &described(&node), waiting)
 }
 
 /// Requests an operation on all storage nodes.
 fn change_all(order: RingOrder, waiting: &Waiting) -> Result<(), Failure> {
-    change(&connect(&waiting.place)?, order, "", waiting)
+    change(&connect(&waiting.cluster_args)?, order, "", waiting)
 }
 
 /// Finds the storage node that `text` selects.
@@ -74,9 +74,9 @@ fn of_storage(roster: &[NodeSummary], text: &str) -> Result<NodeSummary, Failure
 
 /// Requests a ring operation, prints its effect, and waits for it if `--wait` is set.
 fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> Result<(), Failure> {
-    let before = client.ring_status().asked()?;
+    let before = client.ring_status().or_fail()?;
     let action = order.action;
-    let version = client.change_ring(order).asked()?;
+    let version = client.change_ring(order).or_fail()?;
     output::print(&format!("{}\n", said(action, node, before.version, version)))?;
     if !waiting.wait {
         return Ok(());
@@ -92,12 +92,12 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
         }
         RingAction::Rebalance => format!("all blocks were looked at; {moved} were moved\n"),
         RingAction::Scrub => {
-            let of = |it: &RingStanding| (damaged(it), mended(it));
-            let ((damaged, mended), (damaged_before, mended_before)) = (of(&after), of(&before));
+            let of = |it: &RingReport| (damaged(it), mended(it));
+            let ((damaged, mended), (damaged_before, repaired_before)) = (of(&after), of(&before));
             format!(
                 "the digests of all blocks were checked: {} were damaged, {} were repaired\n",
                 damaged.saturating_sub(damaged_before),
-                mended.saturating_sub(mended_before)
+                mended.saturating_sub(repaired_before)
             )
         }
         RingAction::Sweep => {
@@ -124,19 +124,19 @@ fn said(action: RingAction, node: &str, before: RingVersion, version: RingVersio
     }
 }
 
-fn moved(standing: &RingStanding) -> u64 {
+fn moved(standing: &RingReport) -> u64 {
     standing.nodes.iter().map(|it| it.progress.moved_bytes).sum()
 }
 
-fn damaged(standing: &RingStanding) -> u64 {
+fn damaged(standing: &RingReport) -> u64 {
     standing.nodes.iter().map(|it| it.progress.damaged_count).sum()
 }
 
-fn swept(standing: &RingStanding) -> u64 {
+fn swept(standing: &RingReport) -> u64 {
     standing.nodes.iter().map(|it| it.progress.swept_count).sum()
 }
 
-fn mended(standing: &RingStanding) -> u64 {
+fn mended(standing: &RingReport) -> u64 {
     standing.nodes.iter().map(|it| it.progress.mended_count).sum()
 }
 
@@ -146,12 +146,12 @@ fn wait_for(
     action: RingAction,
     version: RingVersion,
     moved_before: u64,
-) -> Result<RingStanding, Failure> {
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+) -> Result<RingReport, Failure> {
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let waiter = std::thread::current();
     stop.on_request(move || waiter.unpark());
     let mut bar = Progress::blocks();
-    let asked = client.ring_status().asked()?;
+    let asked = client.ring_status().or_fail()?;
     let round = match action {
         RingAction::Scrub => asked.scrub_round,
         RingAction::Sweep => asked.sweep_target,
@@ -173,7 +173,7 @@ fn wait_for(
             return Err(Failure::interrupted(&stop));
         }
         std::thread::park_timeout(LOOK);
-        standing = client.ring_status().asked()?;
+        standing = client.ring_status().or_fail()?;
     }
     Ok(standing)
 }
@@ -181,7 +181,7 @@ fn wait_for(
 /// Returns true if the operation is done. For a change of members, no block or register may still
 /// be needed from its old location. An unresponsive member delays completion until the masters
 /// remove it from the ring.
-fn is_done(standing: &RingStanding, action: RingAction, version: RingVersion, round: u64) -> bool {
+fn is_done(standing: &RingReport, action: RingAction, version: RingVersion, round: u64) -> bool {
     let mut parts = standing.nodes.iter().filter(|it| takes_part(it));
     match action {
         RingAction::Add | RingAction::Drain | RingAction::Remove => {
@@ -205,7 +205,7 @@ mod tests {
     fn a_change_is_done_when_no_older_version_holds_anything() {
         let mut ring = standing(vec![node(1, RingState::Draining, StorageProgress::default())]);
         ring.oldest = RingVersion(6);
-        let is_done = |ring: &RingStanding| is_done(ring, RingAction::Drain, RingVersion(7), 0);
+        let is_done = |ring: &RingReport| is_done(ring, RingAction::Drain, RingVersion(7), 0);
         assert!(!is_done(&ring));
         ring.oldest = RingVersion(7);
         ring.register_parts = 1;

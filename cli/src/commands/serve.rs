@@ -10,10 +10,10 @@ use node::stop::Stop;
 use rustix::process::{Pid, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use worker::Stay;
+use worker::FolderLifetime;
 
-use crate::failure::{During, Failure};
-use crate::flags::{Serve, Tier, VERSION, Where};
+use crate::failure::{Context, Failure};
+use crate::flags::{ClusterArgs, Serve, Tier, VERSION};
 use crate::output;
 use joining::{TemporaryData, own_address, setting};
 
@@ -47,7 +47,7 @@ pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
 fn serve<C, E>(
     flags: &Serve,
     node: fn(&C) -> &NodeConfig,
-    run: fn(C, Stop, Stay) -> Result<(), E>,
+    run: fn(C, Stop, FolderLifetime) -> Result<(), E>,
 ) -> Result<(), Failure>
 where
     C: DeserializeOwned + Serialize,
@@ -55,7 +55,7 @@ where
 {
     let (loaded, temporary): (Loaded<C>, _) = settings(flags, node)?;
     if flags.show_config {
-        let text = loaded.show().during(|| "show the configuration".into())?;
+        let text = loaded.show().context(|| "show the configuration".into())?;
         return output::print(&text);
     }
     let settings = node(&loaded.settings);
@@ -64,20 +64,23 @@ where
     if let Err(error) = node::descriptors::raise() {
         tracing::warn!(%error, "the limit of open descriptors stays low");
     }
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let tier = flags.tier.role();
     tracing::info!(%tier, version = VERSION, "starting");
     let log_file = settings.log_file.is_some();
     end_with_folder(&settings.data, stop.clone());
-    let ended =
-        run(loaded.settings, stop, if temporary.is_some() { Stay::Once } else { Stay::Lasting });
+    let ended = run(
+        loaded.settings,
+        stop,
+        if temporary.is_some() { FolderLifetime::Once } else { FolderLifetime::Lasting },
+    );
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
         // Without a log file, the log is standard error, which gets the final error anyway.
         Err(error) if log_file => tracing::error!(%tier, error = node::log::chain(error), "ended"),
         Err(_) => {}
     }
-    ended.during(|| format!("run a {tier}"))
+    ended.context(|| format!("run a {tier}"))
 }
 
 /// Returns the effective settings, and a temporary data folder for a worker that has none
@@ -104,7 +107,7 @@ fn settings<C: DeserializeOwned>(
     if flags.cluster.is_none() {
         return Ok((load(file, &overrides)?, None));
     }
-    let masters = super::connect::find(&Where { cluster: flags.cluster.clone() })?.addresses;
+    let masters = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?.addresses;
     overrides.push(setting("masters", masters.join(",")));
     let trial = node::config::load::<C>(file, &node::config::environment(), &overrides);
     let lacks_data = matches!(&trial, Err(ConfigError::Missing { key, .. }) if key == "node.data");
@@ -168,7 +171,7 @@ pub(crate) fn load_file<C: DeserializeOwned>(file: &Path) -> Result<Loaded<C>, F
 /// Asks the kernel to send SIGTERM to this process when its parent exits.
 pub(crate) fn end_with(parent: u32) -> Result<(), Failure> {
     let failed = || "watch the process that started this one".into();
-    rustix::process::set_parent_process_death_signal(Some(Signal::TERM)).during(failed)?;
+    rustix::process::set_parent_process_death_signal(Some(Signal::TERM)).context(failed)?;
     // The parent may have exited before the call above.
     let is_there = rustix::process::getppid().map(Pid::as_raw_nonzero);
     if is_there.and_then(|pid| u32::try_from(pid.get()).ok()) == Some(parent) {

@@ -9,7 +9,7 @@ use client::{Client, InputFrom, Resolved};
 use proto::ids::{FileId, TaskIndex};
 use proto::name;
 
-use super::connect::Asked;
+use super::connect::OrFail;
 use super::jobs::selector;
 use crate::failure::Failure;
 
@@ -19,7 +19,7 @@ pub(crate) enum Source {
     /// A stored file or folder.
     Stored(Stored),
     /// The outputs of tasks.
-    Written(Written),
+    Written(OutputSource),
 }
 
 /// The address of a stored file or folder.
@@ -38,7 +38,7 @@ enum Root {
 
 /// The address of a job's outputs.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct OutputSource {
     job: String,
     /// The task, or `None` for all tasks.
     pub(crate) task: Option<TaskIndex>,
@@ -79,7 +79,9 @@ impl Source {
                 Root::Name(root.to_owned())
             }
             b"file" => Root::File(root.parse().map_err(|error| usage(&error))?),
-            b"job" if !root.is_empty() => return Written::parse(root, path).map(Source::Written),
+            b"job" if !root.is_empty() => {
+                return OutputSource::parse(root, path).map(Source::Written);
+            }
             _ => return Err(wrong()),
         };
         Ok(Source::Stored(Stored { root, path: path.to_vec() }))
@@ -129,23 +131,23 @@ impl Stored {
     /// Returns the permissions that are stored with a name.
     pub(crate) fn mode(&self, client: &Client) -> Result<Option<u16>, Failure> {
         let Root::Name(name) = &self.root else { return Ok(None) };
-        client.mode_of(&client.name(name).asked()?).asked()
+        client.mode_of(&client.name(name).or_fail()?).or_fail()
     }
 
     /// Looks up the file, folder or link at this address.
     pub(crate) fn resolve(&self, client: &Client) -> Result<Resolved, Failure> {
         match &self.root {
             Root::Name(name) => {
-                let pointer = client.name(name).asked()?.pointer;
-                client.resolve(pointer, &self.path).asked()
+                let pointer = client.name(name).or_fail()?.pointer;
+                client.resolve(pointer, &self.path).or_fail()
             }
-            Root::File(file) => client.resolve_file(*file, &self.path).asked(),
+            Root::File(file) => client.resolve_file(*file, &self.path).or_fail(),
         }
     }
 }
 
-impl Written {
-    fn parse(job: &str, path: &[u8]) -> Result<Written, Failure> {
+impl OutputSource {
+    fn parse(job: &str, path: &[u8]) -> Result<OutputSource, Failure> {
         let inside = path.strip_prefix(b"/").unwrap_or_default();
         let (task, path) = first_part(inside);
         let task = match task {
@@ -162,7 +164,7 @@ impl Written {
         };
         let parts = path.split(|byte| *byte == b'/').filter(|part| !part.is_empty());
         let path = parts.collect::<Vec<_>>().join(&b'/');
-        Ok(Written { job: job.to_owned(), task, path })
+        Ok(OutputSource { job: job.to_owned(), task, path })
     }
 
     /// Returns the selector of the job.
@@ -234,7 +236,7 @@ mod tests {
             ("job:j/3/stdout", "j", Some(3), "stdout", "stdout"),
             ("job:j/3//a/b/", "j", Some(3), "a/b", "b"),
         ] {
-            let written = Written {
+            let written = OutputSource {
                 job: job.to_owned(),
                 task: task.map(TaskIndex),
                 path: path.as_bytes().to_vec(),

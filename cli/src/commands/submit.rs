@@ -22,7 +22,7 @@ use serde::Serialize;
 use self::draft::Planned;
 pub(super) use self::draft::apply_limits;
 use self::needed::Cluster;
-use super::connect::{Asked, failure};
+use super::connect::{OrFail, failure};
 use super::jobs::seen_state;
 use super::waiting;
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ use crate::quantity;
 
 /// The JSON form of a submitted job.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct SubmissionJson {
     job: String,
     tasks: u64,
 }
@@ -44,7 +44,7 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
         Some(_) => (None, flags.clone()),
         None => layers::with_script(flags.clone())?,
     };
-    let mut cluster = Cluster::new(&given.listing.place);
+    let mut cluster = Cluster::new(&given.listing.cluster_args);
     let jobs = match &flags.file {
         Some(path) => flow::plan(path, flags, &mut cluster)?,
         None => vec![draft::plan(given.clone(), script, &mut cluster)?],
@@ -52,9 +52,9 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
     if given.dry_run || jobs.len() > 1 {
         // Check now for errors that would otherwise only appear during the upload.
         for (at, job) in jobs.iter().enumerate() {
-            let (survey, notes) = job.draft.survey_with_notes().asked()?;
+            let (survey, notes) = job.draft.survey_with_notes().or_fail()?;
             if job.draft.draft().inputs.iter().any(|it| !matches!(it.from, InputFrom::Local(_))) {
-                cluster.client()?.look_up_inputs(&job.draft).asked()?;
+                cluster.client()?.look_up_inputs(&job.draft).or_fail()?;
             }
             if given.dry_run {
                 job.notes.iter().chain(&notes).for_each(|note| output::note(note));
@@ -74,9 +74,10 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
         planned.draft.rename_jobs(|job| needed::position(job).map_or(job, |at| ids[at]));
         let job = submit(client, &mut planned)?;
         match given.listing.json {
-            true => {
-                json::print(&Shown { job: job.to_string(), tasks: planned.draft.task_count() })?
-            }
+            true => json::print(&SubmissionJson {
+                job: job.to_string(),
+                tasks: planned.draft.task_count(),
+            })?,
             false => output::print(&format!("{job}\n"))?,
         }
         planned.notes.iter().for_each(|note| output::note(note));
@@ -92,12 +93,12 @@ pub(crate) fn run(flags: &Submit) -> Result<(), Failure> {
 
 fn submit(client: &mut Client, planned: &mut Planned) -> Result<JobId, Failure> {
     client.set_replicas(planned.flags.replicas.unwrap_or(0));
-    let job = planned.flags.job.map_or_else(client::new_job_id, Ok).asked()?;
+    let job = planned.flags.job.map_or_else(client::new_job_id, Ok).or_fail()?;
     let mut bar = Progress::files();
     loop {
         let uploaded =
             client.upload_with_notes(planned.draft.clone(), job, &mut |so_far| bar.count(so_far));
-        let (submission, notes) = uploaded.asked()?;
+        let (submission, notes) = uploaded.or_fail()?;
         let accepted = match planned.flags.reuse {
             true => client.submit_once(&submission),
             false => client.submit(submission).map(|_| (job, None)),
@@ -135,7 +136,7 @@ fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), F
     if limits.cpus.is_none_or(|milli| milli <= 1_000) && limits.mem.is_none() {
         return Ok(());
     }
-    let told = client.explained_by_masters(job, None).asked()?.told;
+    let told = client.explained_by_masters(job, None).or_fail()?.told;
     if let Some(told) = told.iter().find(|it| it.reason == Reason::TooLarge) {
         output::note(&format!(
             "no worker is large enough for these tasks: the largest has {}; they wait \

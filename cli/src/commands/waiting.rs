@@ -12,8 +12,8 @@ use proto::ids::JobId;
 use proto::status::{Cause, JobState, TaskState};
 use proto::time::Duration;
 
-use super::connect::Asked;
-use crate::failure::{During, Failure};
+use super::connect::OrFail;
+use crate::failure::{Context, Failure};
 use crate::output;
 use crate::output::progress::Progress;
 
@@ -31,16 +31,16 @@ const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn wait_for(client: &Client, jobs: &[JobSelector]) -> Result<(), Failure> {
     // Resolve the names now, because they may refer to other jobs later.
     let jobs: Vec<JobSummary> =
-        jobs.iter().map(|job| client.status(job.clone())).collect::<Result<_, _>>().asked()?;
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+        jobs.iter().map(|job| client.status(job.clone())).collect::<Result<_, _>>().or_fail()?;
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     jobs.into_iter().try_for_each(|job| verdict(client, &final_state(client, job, &stop)?))
 }
 
 fn final_state(client: &Client, mut shown: JobSummary, stop: &Stop) -> Result<JobSummary, Failure> {
     let (job, clock) = (shown.job, Clock::start());
     let mut progress = Progress::tasks(shown.task_count);
-    let interest = if progress.is_seen() { Interest::Counts } else { Interest::End };
-    let mut watch = client.watch(&[job], interest).asked()?;
+    let interest = if progress.is_visible() { Interest::Counts } else { Interest::End };
+    let mut watch = client.watch(&[job], interest).or_fail()?;
     let mut check_due = Some(clock.now() + PROGRESS_INTERVAL);
     while !shown.state.is_final() {
         let count = shown.done_count + shown.failed_count;
@@ -62,7 +62,7 @@ fn final_state(client: &Client, mut shown: JobSummary, stop: &Stop) -> Result<Jo
             }
             check_due = (!awaited.is_empty()).then(|| clock.now() + AWAITED_INTERVAL);
         }
-        if let Some(news) = watch.next_news(PROGRESS_INTERVAL).asked()?.pop() {
+        if let Some(news) = watch.next_news(PROGRESS_INTERVAL).or_fail()?.pop() {
             shown = summary(client, &news)?;
             if !news.is_last && shown.done_count + shown.failed_count > count {
                 std::thread::park_timeout(BAR_PAUSE.to_std());
@@ -74,7 +74,8 @@ fn final_state(client: &Client, mut shown: JobSummary, stop: &Stop) -> Result<Jo
 
 /// Prints a note if a job depends on a failed or cancelled job.
 pub(super) fn note_if_stuck(client: &Client, job: JobId) -> Result<(), Failure> {
-    if let Some(stuck) = client.awaited_deeply(job).asked()?.iter().find(|it| it.state.is_final()) {
+    if let Some(stuck) = client.awaited_deeply(job).or_fail()?.iter().find(|it| it.state.is_final())
+    {
         let (text, hint) = stuck_text(client, job, stuck.job)?;
         output::note(&format!("{text}; {hint}"));
     }
@@ -82,7 +83,7 @@ pub(super) fn note_if_stuck(client: &Client, job: JobId) -> Result<(), Failure> 
 }
 
 fn stuck_text(client: &Client, job: JobId, awaited: JobId) -> Result<(String, String), Failure> {
-    let [job, awaited] = [job, awaited].map(|it| client.status(JobSelector::Id(it)).asked());
+    let [job, awaited] = [job, awaited].map(|it| client.status(JobSelector::Id(it)).or_fail());
     let (job, awaited) = (job?, awaited?);
     let (missing, all) = (awaited.task_count - awaited.done_count, awaited.task_count);
     let how = if awaited.state == JobState::Failed { "failed" } else { "was cancelled" };
@@ -200,5 +201,5 @@ fn was_sent_alone(client: &Client, job: JobId) -> bool {
 
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
 pub(super) fn summary(client: &Client, news: &News) -> Result<JobSummary, Failure> {
-    news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).asked(), Ok)
+    news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).or_fail(), Ok)
 }

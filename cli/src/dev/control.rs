@@ -17,12 +17,12 @@ use super::lock;
 use super::lookup::plan_of;
 use super::plan::Planned;
 use super::record::{self, Process};
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 const FILE: &str = "control";
 
 /// The timeout for the supervisor to start a process.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -40,13 +40,13 @@ impl Requests {
         let path = folder.join(FILE);
         let failed = || format!("make {}", path.display());
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).during(failed)?,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context(failed)?,
             _ => {}
         }
         let mode = Mode::RUSR | Mode::WUSR;
-        rustix::fs::mknodat(CWD, &path, FileType::Fifo, mode, 0).during(failed)?;
+        rustix::fs::mknodat(CWD, &path, FileType::Fifo, mode, 0).context(failed)?;
         // Open it for writing too, so that it does not reach end of file between clients.
-        let file = OpenOptions::new().read(true).write(true).open(&path).during(failed)?;
+        let file = OpenOptions::new().read(true).write(true).open(&path).context(failed)?;
         Ok(Requests { lines: BufReader::new(file) })
     }
 
@@ -78,16 +78,16 @@ pub(crate) fn start_again(folder: &Path, name: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let starts = before.map_or(0, |process| process.starts);
-    ask(folder, name).during(|| "ask the cluster's supervisor".into())?;
+    ask(folder, name).context(|| "ask the cluster's supervisor".into())?;
     let clock = Clock::start();
     loop {
         if find().is_some_and(|process| process.starts > starts) {
             return Ok(());
         }
-        if clock.now().0 > PATIENCE.0 {
+        if clock.now().0 > TIMEOUT.0 {
             let ended = find().and_then(|process| process.ended).unwrap_or_default();
             return Err(Failure::failed(format!(
-                "{name} is not started within {PATIENCE}: {ended}"
+                "{name} is not started within {TIMEOUT}: {ended}"
             )));
         }
         std::thread::park_timeout(PAUSE.to_std());

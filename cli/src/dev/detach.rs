@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 use crate::output;
 
@@ -16,19 +16,19 @@ const LOG: &str = "dev.log";
 /// Starts the supervisor in its own session, waits for the cluster's addresses and prints them.
 /// Until then, the supervisor reports its errors on the same standard error.
 pub(crate) fn detach(flags: &DevStart) -> Result<(), Failure> {
-    let executable = std::env::current_exe().during(|| "find this program".into())?;
+    let executable = std::env::current_exe().context(|| "find this program".into())?;
     let mut child = Command::new(executable)
         .args(arguments(flags))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .during(|| "start the supervisor".into())?;
+        .context(|| "start the supervisor".into())?;
     let mut addresses = String::new();
     if let Some(mut stdout) = child.stdout.take() {
-        stdout.read_to_string(&mut addresses).during(|| "hear from the supervisor".into())?;
+        stdout.read_to_string(&mut addresses).context(|| "hear from the supervisor".into())?;
     }
     if addresses.is_empty() {
-        let status = child.wait().during(|| "wait for the supervisor".into())?;
+        let status = child.wait().context(|| "wait for the supervisor".into())?;
         return Err(Failure::said(status.code()));
     }
     output::print(&addresses)
@@ -61,23 +61,23 @@ fn arguments(flags: &DevStart) -> Vec<OsString> {
 
 /// Leaves the caller's session, so that this process outlives the caller and its terminal.
 pub(crate) fn leave_session() -> Result<(), Failure> {
-    rustix::process::setsid().during(|| "leave the terminal's session".into())?;
+    rustix::process::setsid().context(|| "leave the terminal's session".into())?;
     Ok(())
 }
 
 /// Sends the addresses to the waiting caller and releases its standard streams. All later output
 /// goes to a log file in the folder.
-pub(crate) fn let_go(folder: &Path, addresses: &str) -> Result<(), Failure> {
+pub(crate) fn release_caller(folder: &Path, addresses: &str) -> Result<(), Failure> {
     let path = folder.join(LOG);
     let failed = || format!("open {}", path.display());
-    let log = OpenOptions::new().create(true).append(true).open(&path).during(failed)?;
+    let log = OpenOptions::new().create(true).append(true).open(&path).context(failed)?;
     let mut stdout = std::io::stdout();
     stdout
         .write_all(addresses.as_bytes())
         .and_then(|()| stdout.flush())
-        .during(|| "answer the command that started this cluster".into())?;
-    rustix::stdio::dup2_stderr(&log).during(failed)?;
-    rustix::stdio::dup2_stdout(&log).during(failed)
+        .context(|| "answer the command that started this cluster".into())?;
+    rustix::stdio::dup2_stderr(&log).context(failed)?;
+    rustix::stdio::dup2_stdout(&log).context(failed)
 }
 
 #[cfg(test)]

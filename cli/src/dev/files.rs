@@ -4,14 +4,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// Replaces a file atomically, so that readers never see a partial file.
 pub(super) fn replace(path: &Path, text: &str) -> Result<(), Failure> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)
         .and_then(|()| std::fs::rename(&new, path))
-        .during(|| format!("write {}", path.display()))
+        .context(|| format!("write {}", path.display()))
 }
 
 /// Creates a folder that only this user can access, if it is missing. Refuses a link, another

@@ -14,7 +14,7 @@ use rustix::net;
 use rustix::net::{AddressFamily, Ipv4Addr, SocketAddrV4, SocketType};
 
 use super::files::make_private;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// The prefix of a socket folder's path. 16 hexadecimal digits follow it.
 const PREFIX: &str = "/tmp/remuda-";
@@ -47,7 +47,7 @@ impl Listeners {
         let new =
             || SocketFolder::take(format!("{PREFIX}{:016x}", node::random::bits()? as u64).into());
         let folder = before.and_then(SocketFolder::of).map_or_else(new, Ok);
-        Ok(Listeners::Sockets(folder.during(|| "make a folder for sockets in /tmp".into())?))
+        Ok(Listeners::Sockets(folder.context(|| "make a folder for sockets in /tmp".into())?))
     }
 
     /// Returns the next address. `name` is the name of its socket.

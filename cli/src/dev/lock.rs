@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::FlockOperation;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 const FILE: &str = "lock";
 
@@ -35,14 +35,14 @@ impl Lock {
         let failed = || format!("lock {}", path.display());
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let mut file = options.open(&path).during(failed)?;
+        let mut file = options.open(&path).context(failed)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => return Ok(None),
-            Err(error) => return Err(node::data_folder::lock_error(error)).during(failed),
+            Err(error) => return Err(node::data_folder::lock_error(error)).context(failed),
         }
         let pid = format!("{}\n", std::process::id());
-        file.set_len(0).and_then(|()| file.write_all(pid.as_bytes())).during(failed)?;
+        file.set_len(0).and_then(|()| file.write_all(pid.as_bytes())).context(failed)?;
         Ok(Some(Lock { _file: file }))
     }
 }
@@ -69,9 +69,9 @@ impl Holder {
     }
 
     /// Sends SIGTERM to the process.
-    pub(crate) fn ask_to_end(&self) -> Result<(), Failure> {
+    pub(crate) fn terminate(&self) -> Result<(), Failure> {
         pidfd_send_signal(&self.process, Signal::TERM)
-            .during(|| format!("ask process {} to end", self.pid))
+            .context(|| format!("ask process {} to end", self.pid))
     }
 
     /// Waits up to `seconds` for the process to exit. Returns true if it did.

@@ -8,12 +8,12 @@ use proto::time::Duration;
 
 use super::plan::{Plan, Planned};
 use super::{record, roster};
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 /// Returns the processes and leaders that a folder's cluster is missing.
 pub(crate) fn lacks(folder: &Path, client: &Client) -> Result<Vec<String>, Failure> {
-    let nodes = client.nodes().asked()?;
+    let nodes = client.nodes().or_fail()?;
     Ok(roster::lacks(&plan_of(folder)?, folder, &nodes))
 }
 
@@ -25,14 +25,14 @@ pub(super) fn plan_of(folder: &Path) -> Result<Plan, Failure> {
     })
 }
 
-/// Creates a client of the plan's masters with the timeout `patience`. It tries running masters
+/// Creates a client of the plan's masters with the timeout `timeout`. It tries running masters
 /// first.
-pub(super) fn client_of(plan: &Plan, folder: &Path, patience: Duration) -> Result<Client, Failure> {
+pub(super) fn client_of(plan: &Plan, folder: &Path, timeout: Duration) -> Result<Client, Failure> {
     let mut masters: Vec<&Planned> = plan.of(Role::Master).collect();
     masters.sort_by_key(|planned| !is_running(folder, &planned.name()));
     let masters = masters.into_iter().map(|planned| planned.listen.clone()).collect();
-    let mut client = Client::connect(masters).during(|| "start a client".into())?;
-    client.set_patience(patience);
+    let mut client = Client::connect(masters).context(|| "start a client".into())?;
+    client.set_timeout(timeout);
     Ok(client)
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files::replace;
 use super::listeners::Listeners;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 
 const FILE: &str = "dev.toml";
@@ -61,15 +61,15 @@ impl Plan {
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).during(|| format!("read {}", path.display())),
+            Err(error) => return Err(error).context(|| format!("read {}", path.display())),
         };
-        let plan = toml::from_str(&text).during(|| format!("read {}", path.display()))?;
+        let plan = toml::from_str(&text).context(|| format!("read {}", path.display()))?;
         Ok(Some(plan))
     }
 
     /// Writes the plan into a folder.
     pub(crate) fn write(&self, folder: &Path) -> Result<(), Failure> {
-        let text = toml::to_string(self).during(|| "write the plan".into())?;
+        let text = toml::to_string(self).context(|| "write the plan".into())?;
         let head = "# The processes of this local cluster. Written by `remuda dev`\n";
         replace(&folder.join(FILE), &format!("{head}{text}"))
     }

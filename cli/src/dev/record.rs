@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files::replace;
 use super::supervisor::Change;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 const FILE: &str = "processes.json";
 
@@ -52,7 +52,7 @@ impl Record {
                 }
             }
         }
-        let text = serde_json::to_string(&self.processes).during(|| "write JSON".into())?;
+        let text = serde_json::to_string(&self.processes).context(|| "write JSON".into())?;
         replace(&self.path, &text)
     }
 }

@@ -7,22 +7,22 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use client::find::{Surroundings, common_registry};
+use client::find::{ClusterLookup, common_registry};
 use proto::ids::ClusterId;
 
 use super::files::make_private;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// Returns the folder of the links, which clients also search.
 pub(crate) fn folder() -> PathBuf {
-    Surroundings::of_process(None).registry
+    ClusterLookup::of_process(None).registry
 }
 
 /// Also lists a cluster in the registry for processes without `XDG_RUNTIME_DIR`. Another user may
 /// have taken that folder's name; the cluster then runs without this entry.
 pub(crate) fn add_common(cluster: ClusterId, folder: &Path) -> Option<Entry> {
     let name =
-        format!("{cluster}@{}@{}", Surroundings::of_process(None).session(), std::process::id());
+        format!("{cluster}@{}@{}", ClusterLookup::of_process(None).session(), std::process::id());
     Entry::named(&common_registry(), &name, folder).ok()
 }
 
@@ -61,12 +61,12 @@ impl Entry {
 
     fn named(registry: &Path, name: &str, folder: &Path) -> Result<Entry, Failure> {
         let failed = || format!("list the cluster in {}", registry.display());
-        make_private(registry, 0o022).during(failed)?;
+        make_private(registry, 0o022).context(failed)?;
         remove_ended(registry);
         let link = registry.join(name);
         match std::fs::remove_file(&link) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).during(failed)?,
-            _ => symlink(folder, &link).during(failed)?,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context(failed)?,
+            _ => symlink(folder, &link).context(failed)?,
         }
         Ok(Entry { link })
     }

@@ -23,24 +23,24 @@ use super::record::Record;
 use super::registry::Entry;
 use super::supervisor::{Change, Program, Report, Restart, Starter, Supervisor};
 use super::{detach, lock, registry, roster};
-use crate::commands::cluster::Founding;
+use crate::commands::cluster::InitResult;
 use crate::commands::{cluster, serve};
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::DevStart;
 use crate::identity::identity_of;
 use crate::output;
 
 /// How long a process may take to exit after SIGTERM before it is killed.
-const PATIENCE: Duration = Duration::from_secs(17);
+const TIMEOUT: Duration = Duration::from_secs(17);
 
 /// How long the processes of a killed supervisor may take to exit.
-const LEFTOVER_PATIENCE: Duration = Duration::from_secs(20);
+const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The timeout for a cluster to become ready, including the recovery of large logs.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for one request to the masters of a starting cluster.
-const QUESTION_PATIENCE: Duration = Duration::from_secs(2);
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -60,16 +60,16 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     if flags.tcp.is_some() {
         eprintln!("warning: with --tcp every user of this machine can run programs as you");
     }
-    let stop = Stop::on_signals().during(|| "watch for signals".into())?;
+    let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let entry = Entry::add(&registry::folder(), made.cluster, &made.folder)?;
     let common = registry::add_common(made.cluster, &made.folder);
     serve::end_with_folder(&made.folder, stop.clone());
     let failure = Arc::new(Mutex::new(None));
     let (waiting, given_up, asked) = (made.clone(), Arc::clone(&failure), stop.clone());
     let told = match (flags.detached, flags.parent) {
-        (true, _) => Told::WhoWaits,
-        (false, Some(_)) => Told::Program,
-        (false, None) => Told::Person,
+        (true, _) => ReadyNotice::DetachingParent,
+        (false, Some(_)) => ReadyNotice::Program,
+        (false, None) => ReadyNotice::Person,
     };
     std::thread::spawn(move || {
         if let Err(failure) = announce(&waiting, told, &asked) {
@@ -80,7 +80,7 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
     let restart = if flags.no_restart { Restart::Never } else { Restart::AfterASecond };
     let programs = programs(&made)?;
     let report = report(&made, &programs, restart);
-    let mut supervisor = Supervisor::new(programs, restart, PATIENCE, report);
+    let mut supervisor = Supervisor::new(programs, restart, TIMEOUT, report);
     obey(made.clone(), Requests::open(&made.folder)?, supervisor.starter());
     supervisor.run(&stop);
     clean_mounts(&made);
@@ -95,7 +95,7 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
 
 /// Handles start requests from other commands on a new thread. Recreates the process's folder and
 /// configuration first, because they may have been removed.
-fn obey(made: Made, mut requests: Requests, starter: Starter) {
+fn obey(made: PreparedCluster, mut requests: Requests, starter: Starter) {
     std::thread::spawn(move || {
         while let Ok(name) = requests.next() {
             let mut planned = made.plan.processes.iter().enumerate();
@@ -104,7 +104,7 @@ fn obey(made: Made, mut requests: Requests, starter: Starter) {
             };
             let folder = Plan::folder_of(&made.folder, planned);
             let is_ready = std::fs::create_dir_all(&folder)
-                .during(|| format!("make {}", folder.display()))
+                .context(|| format!("make {}", folder.display()))
                 .and_then(|()| write_config(&made.folder, &made.plan, planned, Some(made.cluster)));
             match is_ready {
                 Ok(_) => starter.start(position),
@@ -115,7 +115,7 @@ fn obey(made: Made, mut requests: Requests, starter: Starter) {
 }
 
 /// Removes the mounts of killed workers, so that the folder can be deleted.
-fn clean_mounts(made: &Made) {
+fn clean_mounts(made: &PreparedCluster) {
     for planned in made.plan.of(Role::Worker) {
         for error in worker::inputs::clean(&Plan::folder_of(&made.folder, planned)) {
             eprintln!("warning: a mount of a worker stays behind: {}", node::log::chain(&error));
@@ -125,7 +125,7 @@ fn clean_mounts(made: &Made) {
 
 /// A local cluster whose folder is prepared for starting.
 #[derive(Clone, Debug)]
-struct Made {
+struct PreparedCluster {
     folder: PathBuf,
     plan: Plan,
     cluster: ClusterId,
@@ -133,14 +133,14 @@ struct Made {
 }
 
 /// Locks the folder and writes the plan, folders and configurations of the processes.
-fn prepare(flags: &DevStart) -> Result<(Made, Listeners), Failure> {
+fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     let named = &flags.folder.dir;
-    std::fs::create_dir_all(named).during(|| format!("make {}", named.display()))?;
+    std::fs::create_dir_all(named).context(|| format!("make {}", named.display()))?;
     // Use an absolute path, because daemons and other commands have different working folders.
-    let folder = named.canonicalize().during(|| format!("find {}", named.display()))?;
+    let folder = named.canonicalize().context(|| format!("find {}", named.display()))?;
     refuse_foreign(&folder)?;
     let closed = std::fs::set_permissions(&folder, Permissions::from_mode(0o700));
-    closed.during(|| format!("close {} to other users", folder.display()))?;
+    closed.context(|| format!("close {} to other users", folder.display()))?;
     let Some(lock) = Lock::take(&folder)? else {
         let holder = Holder::find(&folder);
         let who = holder.map_or("another process".into(), |it| format!("process {}", it.pid));
@@ -158,13 +158,13 @@ fn prepare(flags: &DevStart) -> Result<(Made, Listeners), Failure> {
     plan.write(&folder)?;
     for planned in &plan.processes {
         let path = Plan::folder_of(&folder, planned);
-        std::fs::create_dir_all(&path).during(|| format!("make {}", path.display()))?;
+        std::fs::create_dir_all(&path).context(|| format!("make {}", path.display()))?;
     }
-    let cluster = founded(&folder, &plan)?;
+    let cluster = ensure_cluster(&folder, &plan)?;
     for planned in &plan.processes {
         write_config(&folder, &plan, planned, Some(cluster))?;
     }
-    Ok((Made { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
+    Ok((PreparedCluster { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
 }
 
 /// Refuses a folder with unrelated content, so that a mistyped `--dir` does not fill it.
@@ -173,7 +173,7 @@ fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let mut entries =
-        std::fs::read_dir(folder).during(|| format!("read {}", folder.display()))?.flatten();
+        std::fs::read_dir(folder).context(|| format!("read {}", folder.display()))?.flatten();
     match entries.find(|entry| entry.file_name() != "lock") {
         None => Ok(()),
         Some(found) => Err(Failure::usage(format!(
@@ -189,7 +189,7 @@ fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
 fn wait_until_free(data: &Path) -> Result<(), Failure> {
     let clock = Clock::start();
     while lock::is_held(data) {
-        if clock.now().0 > LEFTOVER_PATIENCE.0 {
+        if clock.now().0 > LEFTOVER_TIMEOUT.0 {
             let who = Holder::find(data).map_or(String::new(), |it| format!(" by {}", it.pid));
             return Err(Failure::failed(format!("{} is in use{who}", data.display())));
         }
@@ -199,7 +199,7 @@ fn wait_until_free(data: &Path) -> Result<(), Failure> {
 }
 
 /// Returns the cluster's UUID, and creates the cluster if it does not exist yet.
-fn founded(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
+fn ensure_cluster(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
     let Some((first, others)) = plan.processes.split_first() else {
         return Err(Failure::failed(format!("{} has no master", folder.display())));
     };
@@ -211,7 +211,7 @@ fn founded(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
     }
     let config = write_config(folder, plan, first, None)?;
     match cluster::found(Some(&config))? {
-        Founding::Now(cluster) | Founding::Before(cluster) => Ok(cluster),
+        InitResult::Now(cluster) | InitResult::Before(cluster) => Ok(cluster),
     }
 }
 
@@ -272,7 +272,7 @@ fn write_config(
         }
         tables.insert("worker".into(), worker.into());
     }
-    let text = toml::to_string(&tables).during(|| "write a configuration".into())?;
+    let text = toml::to_string(&tables).context(|| "write a configuration".into())?;
     let path = config_of(folder, planned);
     let head = "# Written by `remuda dev` at each start: not to be edited\n";
     replace(&path, &format!("{head}{text}"))?;
@@ -289,8 +289,8 @@ fn stage(tier: Role) -> usize {
     }
 }
 
-fn programs(made: &Made) -> Result<Vec<Program>, Failure> {
-    let executable = std::env::current_exe().during(|| "find this program".into())?;
+fn programs(made: &PreparedCluster) -> Result<Vec<Program>, Failure> {
+    let executable = std::env::current_exe().context(|| "find this program".into())?;
     let program = |planned: &Planned| Program {
         name: planned.name(),
         executable: executable.clone(),
@@ -309,7 +309,7 @@ fn programs(made: &Made) -> Result<Vec<Program>, Failure> {
 }
 
 /// Returns a callback that records process changes and prints unexpected exits.
-fn report(made: &Made, programs: &[Program], restart: Restart) -> Report {
+fn report(made: &PreparedCluster, programs: &[Program], restart: Restart) -> Report {
     let names: Vec<String> = programs.iter().map(|program| program.name.clone()).collect();
     let logs: Vec<PathBuf> = programs.iter().map(|program| program.log.clone()).collect();
     let mut record = Record::new(&made.folder, names.iter().cloned());
@@ -346,35 +346,35 @@ fn last_line(log: &Path) -> Option<String> {
 
 /// The recipient of the announcement that the cluster is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum ReadyNotice {
     /// A user at the terminal.
     Person,
     /// A program that reads standard output.
     Program,
     /// The `--detach` command that started this process.
-    WhoWaits,
+    DetachingParent,
 }
 
 /// Waits until the cluster is ready and prints its addresses.
-fn announce(made: &Made, told: Told, stop: &Stop) -> Result<(), Failure> {
+fn announce(made: &PreparedCluster, told: ReadyNotice, stop: &Stop) -> Result<(), Failure> {
     let Some(()) = wait_until_it_answers(made, stop)? else {
         return Ok(());
     };
     let addresses = format!("{}\n", made.plan.masters().join(","));
     match told {
-        Told::WhoWaits => return detach::let_go(&made.folder, &addresses),
-        Told::Person => {
+        ReadyNotice::DetachingParent => return detach::release_caller(&made.folder, &addresses),
+        ReadyNotice::Person => {
             eprintln!("the cluster in {} answers; Ctrl-C ends it", made.folder.display());
         }
-        Told::Program => {}
+        ReadyNotice::Program => {}
     }
     output::print(&addresses)
 }
 
 /// Waits until the cluster is ready. Returns `None` if a stop is requested first.
-fn wait_until_it_answers(made: &Made, stop: &Stop) -> Result<Option<()>, Failure> {
+fn wait_until_it_answers(made: &PreparedCluster, stop: &Stop) -> Result<Option<()>, Failure> {
     let clock = Clock::start();
-    let client = client_of(&made.plan, &made.folder, QUESTION_PATIENCE)?;
+    let client = client_of(&made.plan, &made.folder, QUESTION_TIMEOUT)?;
     loop {
         let missing = match client.nodes() {
             Ok(nodes) => {
@@ -389,7 +389,7 @@ fn wait_until_it_answers(made: &Made, stop: &Stop) -> Result<Option<()>, Failure
         if stop.is_requested() {
             return Ok(None);
         }
-        if clock.now().0 > START_PATIENCE.0 {
+        if clock.now().0 > START_TIMEOUT.0 {
             let text = format!("the cluster does not come up: {missing}");
             let logs = made.folder.join("*/*.log");
             return Err(Failure::unreachable(text)
@@ -422,7 +422,7 @@ mod tests {
         let second = Plan::folder_of(outer.path(), &plan.processes[1]);
         let cluster = ClusterId(77);
         drop(node::data_folder::DataFolder::open(&second, Role::Master, Some(cluster)).unwrap());
-        assert_eq!(founded(outer.path(), &plan).unwrap(), cluster);
+        assert_eq!(ensure_cluster(outer.path(), &plan).unwrap(), cluster);
         let first = Plan::folder_of(outer.path(), &plan.processes[0]);
         assert!(identity_of(&first).is_none(), "it is left empty, to join the others");
     }

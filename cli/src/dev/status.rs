@@ -17,11 +17,11 @@ use crate::output;
 use crate::output::human::Table;
 
 /// How long to wait for a cluster that is electing a leader.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One process, as it is printed.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct ProcessJson {
     pub(super) name: String,
     tier: &'static str,
     /// The node UUID, or `None` before the first start.
@@ -50,7 +50,7 @@ pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
         let leads = leaders.as_ref().map(|leaders| {
             process.pid.is_some() && node.is_some_and(|node| leaders.contains(&node))
         });
-        Shown {
+        ProcessJson {
             name,
             tier: planned.tier.name(),
             node: node.map(|node| node.to_string()),
@@ -62,7 +62,7 @@ pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
             ended: process.ended.clone(),
         }
     };
-    let shown: Vec<Shown> = plan.processes.iter().map(show).collect();
+    let shown: Vec<ProcessJson> = plan.processes.iter().map(show).collect();
     if json {
         return output::json::print(&shown);
     }
@@ -75,7 +75,7 @@ pub(crate) fn status(folder: &Path, json: bool) -> Result<(), Failure> {
 
 /// Returns the leading master and the primary balancers, or `None` if no master responds.
 fn leaders(plan: &Plan, folder: &Path) -> Result<Option<Vec<NodeId>>, Failure> {
-    match client_of(plan, folder, PATIENCE)?.nodes() {
+    match client_of(plan, folder, TIMEOUT)?.nodes() {
         Ok(nodes) => Ok(Some(nodes.iter().filter(|it| it.leads).map(|it| it.node).collect())),
         Err(error) => {
             eprintln!("who leads is not known: {}", node::log::chain(&error));
@@ -116,7 +116,7 @@ pub(crate) fn node(folder: &Path, name: &str) -> Result<NodeId, Failure> {
     Ok(identity.ok_or_else(unknown)?.node)
 }
 
-fn table(shown: &[Shown]) -> String {
+fn table(shown: &[ProcessJson]) -> String {
     let mut table = Table::new(&["name", "pid", "leads", "address", "node", "starts", "ended"]);
     for it in shown {
         let leads = match it.leads {

@@ -9,7 +9,7 @@ use super::registry;
 use crate::failure::Failure;
 
 /// The timeout for the supervisor to exit. It stops four tiers in turn, each within 17 s.
-const PATIENCE_SECONDS: u32 = 75;
+const TIMEOUT_SECONDS: u32 = 75;
 
 /// Stops the cluster of a folder. Succeeds if the cluster is not running.
 pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
@@ -25,11 +25,11 @@ pub(crate) fn stop(folder: &Path) -> Result<(), Failure> {
         eprintln!("the cluster in {} does not run", folder.display());
         return Ok(());
     };
-    holder.ask_to_end()?;
-    if holder.wait(PATIENCE_SECONDS) {
+    holder.terminate()?;
+    if holder.wait(TIMEOUT_SECONDS) {
         return Ok(());
     }
-    let text = format!("process {} does not end within {PATIENCE_SECONDS} s", holder.pid);
+    let text = format!("process {} does not end within {TIMEOUT_SECONDS} s", holder.pid);
     Err(Failure::failed(text)
         .hint(format!("kill it: kill -9 {}; its processes follow", holder.pid)))
 }
@@ -44,11 +44,11 @@ fn resolved(folder: &Path) -> Option<PathBuf> {
 
 /// Waits for a cluster whose folder was removed. Such a cluster stops by itself.
 fn await_orphan(pid: u32) -> Result<(), Failure> {
-    for _ in 0..PATIENCE_SECONDS * 20 {
+    for _ in 0..TIMEOUT_SECONDS * 20 {
         if !registry::is_supervisor(pid) {
             return Ok(());
         }
         std::thread::park_timeout(std::time::Duration::from_millis(50));
     }
-    Err(Failure::failed(format!("process {pid} does not end within {PATIENCE_SECONDS} s")))
+    Err(Failure::failed(format!("process {pid} does not end within {TIMEOUT_SECONDS} s")))
 }

@@ -78,7 +78,7 @@ struct State {
     due: Option<Instant>,
 }
 
-enum Happened {
+enum SupervisorEvent {
     Exited { position: usize, start: u64, status: io::Result<ExitStatus> },
     Start { position: usize },
     Stop,
@@ -87,14 +87,14 @@ enum Happened {
 /// A handle for asking a supervisor to start a stopped program.
 #[derive(Clone)]
 pub(crate) struct Starter {
-    sender: Sender<Happened>,
+    sender: Sender<SupervisorEvent>,
 }
 
 impl Starter {
     /// Starts a program now, unless it is running.
     pub(crate) fn start(&self, position: usize) {
         // Sending fails only if the supervisor is gone.
-        let _ = self.sender.send(Happened::Start { position });
+        let _ = self.sender.send(SupervisorEvent::Start { position });
     }
 }
 
@@ -104,12 +104,12 @@ pub(crate) struct Supervisor {
     states: Vec<State>,
     restart: Restart,
     /// How long a process may take to exit after SIGTERM.
-    patience: Duration,
+    timeout: Duration,
     report: Report,
     clock: Clock,
     starts: u64,
-    sender: Sender<Happened>,
-    happened: Receiver<Happened>,
+    sender: Sender<SupervisorEvent>,
+    happened: Receiver<SupervisorEvent>,
 }
 
 impl Supervisor {
@@ -117,13 +117,13 @@ impl Supervisor {
     pub(crate) fn new(
         programs: Vec<Program>,
         restart: Restart,
-        patience: Duration,
+        timeout: Duration,
         report: Report,
     ) -> Supervisor {
         let (sender, happened) = channel();
         let states = programs.iter().map(|_| State::default()).collect();
         let (clock, starts) = (Clock::start(), 0);
-        Supervisor { programs, states, restart, patience, report, clock, starts, sender, happened }
+        Supervisor { programs, states, restart, timeout, report, clock, starts, sender, happened }
     }
 
     /// Returns a handle for restarting programs.
@@ -138,17 +138,17 @@ impl Supervisor {
     pub(crate) fn run(&mut self, stop: &Stop) {
         let sender = self.sender.clone();
         // Sending fails only if the supervisor is gone.
-        stop.on_request(move || drop(sender.send(Happened::Stop)));
+        stop.on_request(move || drop(sender.send(SupervisorEvent::Stop)));
         for position in 0..self.programs.len() {
             self.start(position);
         }
         while let Some(happened) = self.next() {
             match happened {
-                Happened::Stop => break,
-                Happened::Exited { position, start, status } => {
+                SupervisorEvent::Stop => break,
+                SupervisorEvent::Exited { position, start, status } => {
                     self.exited(position, start, &status, false);
                 }
-                Happened::Start { position } => {
+                SupervisorEvent::Start { position } => {
                     let state = self.states.get_mut(position);
                     if let Some(state) = state.filter(|state| state.running.is_none()) {
                         state.due = None;
@@ -161,7 +161,7 @@ impl Supervisor {
     }
 
     /// Waits for the next event, and performs the restarts that become due meanwhile.
-    fn next(&mut self) -> Option<Happened> {
+    fn next(&mut self) -> Option<SupervisorEvent> {
         loop {
             let due = self.states.iter().filter_map(|state| state.due).min();
             let Some(due) = due else {
@@ -196,7 +196,7 @@ impl Supervisor {
                 std::thread::spawn(move || {
                     let status = child.wait();
                     // Sending fails only if the supervisor is gone.
-                    let _ = sender.send(Happened::Exited { position, start, status });
+                    let _ = sender.send(SupervisorEvent::Exited { position, start, status });
                 });
                 (self.report)(position, &Change::Started { pid });
             }
@@ -235,7 +235,7 @@ impl Supervisor {
         stages.dedup();
         for stage in stages.into_iter().rev() {
             self.signal(stage, Signal::TERM);
-            if !self.wait_for(stage, Some(self.clock.now() + self.patience)) {
+            if !self.wait_for(stage, Some(self.clock.now() + self.timeout)) {
                 self.signal(stage, Signal::KILL);
                 self.wait_for(stage, None);
             }
@@ -268,10 +268,10 @@ impl Supervisor {
                 }
             };
             match happened {
-                Some(Happened::Exited { position, start, status }) => {
+                Some(SupervisorEvent::Exited { position, start, status }) => {
                     self.exited(position, start, &status, true);
                 }
-                Some(Happened::Start { .. } | Happened::Stop) => {}
+                Some(SupervisorEvent::Start { .. } | SupervisorEvent::Stop) => {}
                 None => return false,
             }
         }
@@ -348,8 +348,8 @@ mod tests {
             let thread = std::thread::spawn(move || {
                 let report: Report =
                     Box::new(move |position, change| drop(sender.send((position, change.clone()))));
-                let patience = Duration::from_millis(300);
-                let mut supervisor = Supervisor::new(programs, restart, patience, report);
+                let timeout = Duration::from_millis(300);
+                let mut supervisor = Supervisor::new(programs, restart, timeout, report);
                 starters.send(supervisor.starter()).unwrap();
                 supervisor.run(&asked);
             });

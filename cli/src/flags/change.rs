@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Limits, Listing};
+use super::{Limits, OutputArgs};
 use crate::quantity::number;
 
 /// `remuda hold` and `remuda release`.
@@ -11,7 +11,7 @@ pub(crate) struct ChangeJob {
     /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda forget`.
@@ -25,7 +25,7 @@ pub(crate) struct Forget {
     /// Job: UUID or unique UUID prefix, name, or `last`
     pub(crate) job: String,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda priority`.
@@ -39,7 +39,7 @@ pub(crate) struct Priority {
     #[arg(value_parser = number(i32::MIN..=i32::MAX, "the default is 0; a higher priority starts first"))]
     pub(crate) priority: i32,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda retry`.
@@ -68,5 +68,5 @@ pub(crate) struct Retry {
     #[command(flatten)]
     pub(crate) limits: Limits,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }

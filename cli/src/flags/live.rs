@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::Where;
+use super::ClusterArgs;
 
 /// `remuda logs`.
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ pub(crate) struct Logs {
     #[arg(long)]
     pub(crate) prefix: bool,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda progress`.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use proto::time::Duration;
 
-use super::Listing;
+use super::OutputArgs;
 use crate::quantity::{duration, register};
 
 /// The subcommands of `remuda register`.
@@ -31,7 +31,7 @@ pub(crate) struct GetRegister {
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda register set`.
@@ -51,7 +51,7 @@ pub(crate) struct SetRegister {
     #[arg(long, value_name = "FILE", group = "what")]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda register watch`.
@@ -65,5 +65,5 @@ pub(crate) struct WatchRegister {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration)]
     pub(crate) interval: Duration,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }

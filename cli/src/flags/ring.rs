@@ -2,20 +2,20 @@
 
 use clap::{Args, Subcommand};
 
-use super::{Listing, Where};
+use super::{ClusterArgs, OutputArgs};
 use crate::quantity::number;
 
 /// `remuda ring`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ring {
     /// Show the storage nodes, their data, and the progress of ring changes
-    Status(Listing),
+    Status(OutputArgs),
     /// List the blocks that have too few replicas
     #[command(
         after_help = "Missing replicas are created automatically when a node can take them. A \
                 file of up to 4 MiB is a single block with the same UUID."
     )]
-    Lacking(Listing),
+    Lacking(OutputArgs),
     /// Make a storage node a member of the ring, or change its weight or zone
     #[command(
         after_help = "New storage nodes with a weight join automatically. Use this command for \
@@ -53,7 +53,7 @@ pub(crate) struct Waiting {
     #[arg(long)]
     pub(crate) wait: bool,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }
 
 /// `remuda ring add`.

@@ -8,7 +8,7 @@ use proto::ids::JobId;
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::time::Duration;
 
-use super::Listing;
+use super::OutputArgs;
 use crate::quantity::{self, number};
 
 const TASKS: &str = "Tasks";
@@ -57,7 +57,7 @@ pub(crate) struct Submit {
     #[arg(long, value_name = "UUID")]
     pub(crate) job: Option<JobId>,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 
     /// Task numbers: 0-99, 0-99:10 or 1,3,7; a final %4 is --at-most 4. With a list or table, only
     /// these lines, from 0 [default: one task]

@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::limits::TASKS_PER_JOB;
 
-use super::{Listing, Where};
+use super::{ClusterArgs, OutputArgs};
 use crate::quantity::number;
 
 /// `remuda explain`.
@@ -18,7 +18,7 @@ pub(crate) struct Explain {
     #[arg(value_parser = number(0..=TASKS_PER_JOB - 1, "default: the job as a whole"))]
     pub(crate) task: Option<u64>,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) listing: OutputArgs,
 }
 
 /// `remuda accounting`.
@@ -37,5 +37,5 @@ pub(crate) struct Accounting {
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) cluster_args: ClusterArgs,
 }

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// Prints a value as one line of JSON.
 pub(crate) fn print(value: &impl Serialize) -> Result<(), Failure> {
-    let mut line = serde_json::to_string(value).during(|| "write JSON".into())?;
+    let mut line = serde_json::to_string(value).context(|| "write JSON".into())?;
     line.push('\n');
     super::print(&line)
 }

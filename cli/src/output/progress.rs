@@ -56,13 +56,13 @@ impl Progress {
     }
 
     /// Returns true if the bar is visible. Otherwise callers need not query the progress.
-    pub(crate) fn is_seen(&self) -> bool {
+    pub(crate) fn is_visible(&self) -> bool {
         !self.bar.is_hidden()
     }
 
     /// Shows the files and bytes done so far, without a total.
     pub(crate) fn count(&mut self, so_far: TreeProgress) {
-        if self.is_seen() {
+        if self.is_visible() {
             self.bar.set_message(so_far.files.to_string());
             self.bar.set_position(so_far.bytes);
         }

@@ -14,7 +14,7 @@ use super::{WorkerPlace, Workers};
 use crate::blocking::Client;
 use crate::error::ClientError;
 use crate::logic::answers::OutcomeRun;
-use crate::logic::live::{Chunk, Position, Shown};
+use crate::logic::live::{Chunk, OutputEvent, Position};
 use crate::watch::{Interest, Watch};
 
 /// The pauses between polls, which double while nothing arrives: the initial value, the maximum for
@@ -36,7 +36,7 @@ pub struct TaskEnded {
 
 /// The interval for checking whether a task has ended or moved although its worker still reports
 /// it. A worker may not know that the masters have given up on it.
-const LOOK_AROUND: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause between searches per worker, because a search queries all workers. With a thousand
 /// workers, the client searches once a second.
@@ -46,7 +46,7 @@ const PAUSE_PER_WORKER: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowEvent {
     /// The start of an attempt, or more of its output.
-    Shown(Shown),
+    Shown(OutputEvent),
     /// The task printed more than the limit, so the rest of this stream is lost.
     Cut(OutputKind),
     /// The result is recorded and all output was delivered.
@@ -171,7 +171,7 @@ impl TaskFollow<'_> {
 
     /// Waits before the next search, or until the job ends or begins to run.
     fn wait_for_job(&mut self) -> Result<(), ClientError> {
-        let longest = if self.is_job_idle { LOOK_AROUND } else { PAUSE_SEARCHING };
+        let longest = if self.is_job_idle { RECHECK_INTERVAL } else { PAUSE_SEARCHING };
         let longest = longest.max(self.workers.pause(PAUSE_PER_WORKER));
         let until = self.workers.now() + self.pause.min(longest);
         self.pause = self.pause.times(2).min(longest);
@@ -206,7 +206,7 @@ impl TaskFollow<'_> {
             return Ok(true);
         }
         let found = self.workers.find(self.job, self.task, from_attempt)?;
-        let wait = LOOK_AROUND.max(self.workers.pause(PAUSE_PER_WORKER));
+        let wait = RECHECK_INTERVAL.max(self.workers.pause(PAUSE_PER_WORKER));
         self.look_due = self.workers.now() + wait;
         let Some(place) = found else { return Ok(false) };
         self.stage = Stage::Running(place);

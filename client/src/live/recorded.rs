@@ -12,7 +12,7 @@ use proto::status::OutputKind;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::listed::{Listed, Segments};
+use crate::listed::{SegmentCache, SegmentMap};
 use crate::logic::answers::SegmentTasks;
 use crate::output_paths::accepted;
 
@@ -20,8 +20,8 @@ use crate::output_paths::accepted;
 #[derive(Debug)]
 pub struct JobLogs<'a> {
     client: &'a Client,
-    listed: Listed,
-    segments: Segments<Printed>,
+    listed: SegmentMap,
+    segments: SegmentCache<Printed>,
     /// The runs that were found but not returned yet, in task order.
     waiting: VecDeque<(Range<u64>, FileId)>,
 }
@@ -32,8 +32,8 @@ impl Client {
     pub fn job_logs(&self, job: JobId) -> JobLogs<'_> {
         JobLogs {
             client: self,
-            listed: Listed::new(job),
-            segments: Segments::new(job),
+            listed: SegmentMap::new(job),
+            segments: SegmentCache::new(job),
             waiting: VecDeque::new(),
         }
     }

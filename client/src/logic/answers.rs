@@ -29,7 +29,7 @@ use super::explain;
 use super::explain::read_reply;
 use super::fields::{text, value};
 use super::jobs::{JobSelector, Request};
-use super::rings::{RingAnswer, RingStanding, read_ring, read_ring_status};
+use super::rings::{RingAnswer, RingReport, read_ring, read_ring_status};
 
 /// The maximum number of records in one listing. A master sends far fewer at a time.
 const LISTED_RECORDS: usize = 100_000;
@@ -237,7 +237,7 @@ pub enum Answer {
         index: LogIndex,
     },
     /// The status of the ring.
-    RingStatus(RingStanding),
+    RingStatus(RingReport),
     /// A page of roots.
     Roots(RootPage),
     /// The garbage collection round has a live set, or the round is over.

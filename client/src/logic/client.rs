@@ -12,11 +12,11 @@ use proto::time::{Duration, Instant};
 use super::answers::Answer;
 use super::jobs::Request;
 use super::registers;
-use super::session::{CallId, Ended, NotCalled, Session};
+use super::session::{CallId, CallRejected, Ended, Session};
 use super::transfer::{Output, Transfer};
 
 /// The timeout of a request for the ring, after which a new request is made.
-const RING_PATIENCE: Duration = Duration::from_secs(10);
+const RING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request or a result that a [`Client`] passes to its event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,15 +74,15 @@ impl Client {
     /// Sends a request to the masters; see [`Session::call`].
     ///
     /// # Errors
-    /// [`NotCalled`].
+    /// [`CallRejected`].
     pub fn call<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
         request: Request,
-        patience: Duration,
+        timeout: Duration,
         effects: &mut Vec<E>,
-    ) -> Result<CallId, NotCalled> {
-        self.session.call(now, request, patience, effects)
+    ) -> Result<CallId, CallRejected> {
+        self.session.call(now, request, timeout, effects)
     }
 
     /// Ends a call without a reply; see [`Session::cancel`].
@@ -138,7 +138,7 @@ impl Client {
             if output != Output::FetchRing {
                 return Some(Done::Transfer(output));
             }
-            match self.session.call(now, Request::Ring, RING_PATIENCE, effects) {
+            match self.session.call(now, Request::Ring, RING_TIMEOUT, effects) {
                 Ok(call) => self.ring_call = Some(call),
                 Err(_) => self.transfer.ring_answered(now, None, effects),
             }

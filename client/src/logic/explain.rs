@@ -8,6 +8,9 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::{Reason, Role};
 use proto::wire::items_of;
 
+/// The name of [`ReportedReason`] in release 0.1.0.
+pub use self::ReportedReason as Told;
+
 /// The task index that stands for the whole job.
 const WHOLE_JOB: u64 = u64::MAX;
 
@@ -16,7 +19,7 @@ const EXPLANATIONS: usize = 64;
 
 /// The reason for the current state of some tasks, as one node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ReportedReason {
     /// The tier of the reporting node.
     pub tier: Role,
     /// The reporting node.
@@ -43,7 +46,7 @@ pub struct Reply {
     /// The balancer group that has the tasks, if known.
     pub group: Option<u64>,
     /// The reasons, most important first.
-    pub told: Vec<Told>,
+    pub told: Vec<ReportedReason>,
 }
 
 /// Encodes a request for the reasons of the current state of a task or a whole job.
@@ -73,7 +76,7 @@ pub fn read_reply(record: &Record<'_>, tier: Role) -> Result<Reply, RecordError>
         texts = rest;
         let Some(reason) = Reason::from_wire(item.reason) else { continue };
         let text = String::from_utf8_lossy(text);
-        told.push(Told {
+        told.push(ReportedReason {
             tier,
             by: record.node(),
             reason,
@@ -95,11 +98,16 @@ pub fn read_reply(record: &Record<'_>, tier: Role) -> Result<Reply, RecordError>
 /// Merges the reasons from a master, a balancer and workers for the same tasks, most important
 /// first. Prefers the node that is closer to the tasks and drops duplicates.
 #[must_use]
-pub fn merge(master: Vec<Told>, balancer: Vec<Told>, workers: Vec<Told>) -> Vec<Told> {
-    let is_at_worker = |it: &Told| matches!(it.reason, Reason::AtWorker | Reason::Reporting);
+pub fn merge(
+    master: Vec<ReportedReason>,
+    balancer: Vec<ReportedReason>,
+    workers: Vec<ReportedReason>,
+) -> Vec<ReportedReason> {
+    let is_at_worker =
+        |it: &ReportedReason| matches!(it.reason, Reason::AtWorker | Reason::Reporting);
     let answers = |node: Option<NodeId>| workers.iter().any(|it| Some(it.by) == node);
-    let has = |told: &[Told], reason: Reason| told.iter().any(|it| it.reason == reason);
-    let mut all: Vec<Told> = Vec::new();
+    let has = |told: &[ReportedReason], reason: Reason| told.iter().any(|it| it.reason == reason);
+    let mut all: Vec<ReportedReason> = Vec::new();
     // The masters are the authority on finished tasks; a balancer forgets them.
     let says_finished = has(&master, Reason::Finished) || has(&master, Reason::Cancelled);
     for it in balancer {
@@ -179,17 +187,22 @@ mod tests {
     const BALANCER: NodeId = NodeId(2);
     const WORKER: NodeId = NodeId(3);
 
-    fn told(by: NodeId, reason: Reason, first_task: u64, subject: Option<NodeId>) -> Told {
+    fn told(
+        by: NodeId,
+        reason: Reason,
+        first_task: u64,
+        subject: Option<NodeId>,
+    ) -> ReportedReason {
         let tier = match by {
             MASTER => Role::Master,
             BALANCER => Role::Balancer,
             _ => Role::Worker,
         };
         let text = String::new();
-        Told { tier, by, reason, first_task, task_count: 1, subject, number: 0, text }
+        ReportedReason { tier, by, reason, first_task, task_count: 1, subject, number: 0, text }
     }
 
-    fn reasons(all: &[Told]) -> Vec<(Reason, NodeId)> {
+    fn reasons(all: &[ReportedReason]) -> Vec<(Reason, NodeId)> {
         all.iter().map(|it| (it.reason, it.by)).collect()
     }
 
@@ -223,11 +236,14 @@ mod tests {
 
     #[test]
     fn a_full_worker_supplies_the_text_of_the_reason() {
-        let count = Told { number: 2, ..told(BALANCER, Reason::WorkersFull, 0, Some(WORKER)) };
-        let why =
-            Told { text: "the disk is full".into(), ..told(WORKER, Reason::WorkersFull, 0, None) };
+        let count =
+            ReportedReason { number: 2, ..told(BALANCER, Reason::WorkersFull, 0, Some(WORKER)) };
+        let why = ReportedReason {
+            text: "the disk is full".into(),
+            ..told(WORKER, Reason::WorkersFull, 0, None)
+        };
         let all = merge(Vec::new(), vec![count.clone()], vec![why]);
-        assert_eq!(all, [Told { text: "the disk is full".into(), ..count }]);
+        assert_eq!(all, [ReportedReason { text: "the disk is full".into(), ..count }]);
     }
 
     #[test]

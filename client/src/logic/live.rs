@@ -10,6 +10,9 @@ use proto::record::{Message, Record, RecordError, encode};
 use proto::status::OutputKind;
 use proto::wire::items_of;
 
+/// The name of [`OutputEvent`] in release 0.1.0.
+pub use self::OutputEvent as Shown;
+
 /// The progress value of a task that reports no progress.
 const NOTHING_SAID: u16 = u16::MAX;
 
@@ -114,7 +117,7 @@ pub fn read_chunk<'a>(
 
 /// An event in the output of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum OutputEvent {
     /// The start of an attempt. Its output follows from the first byte.
     Attempt {
         /// The attempt.
@@ -158,20 +161,20 @@ impl Position {
 
     /// Processes output from the worker that runs the task. Ignores earlier attempts, because a
     /// worker keeps running for a while after the masters have given up on it.
-    pub fn live(&mut self, chunk: Chunk<'_>) -> Vec<Shown> {
+    pub fn live(&mut self, chunk: Chunk<'_>) -> Vec<OutputEvent> {
         if chunk.attempt < self.attempt { Vec::new() } else { self.take(chunk) }
     }
 
     /// Processes output from storage. The attempt with the recorded result always counts, even if a
     /// later attempt was shown.
-    pub fn recorded(&mut self, chunk: Chunk<'_>) -> Vec<Shown> {
+    pub fn recorded(&mut self, chunk: Chunk<'_>) -> Vec<OutputEvent> {
         self.take(chunk)
     }
 
-    fn take(&mut self, chunk: Chunk<'_>) -> Vec<Shown> {
+    fn take(&mut self, chunk: Chunk<'_>) -> Vec<OutputEvent> {
         let mut shown = Vec::new();
         if chunk.attempt != self.attempt {
-            shown.push(Shown::Attempt { attempt: chunk.attempt, instead_of: self.attempt() });
+            shown.push(OutputEvent::Attempt { attempt: chunk.attempt, instead_of: self.attempt() });
             *self = Position { attempt: chunk.attempt, stdout: 0, stderr: 0 };
         }
         let at = match chunk.kind {
@@ -184,7 +187,7 @@ impl Position {
         let new = passed.and_then(|passed| chunk.content.get(passed..)).unwrap_or_default();
         if !new.is_empty() {
             *at += new.len() as u64;
-            shown.push(Shown::Printed { kind: chunk.kind, content: new.to_vec() });
+            shown.push(OutputEvent::Printed { kind: chunk.kind, content: new.to_vec() });
         }
         shown
     }
@@ -205,12 +208,12 @@ mod tests {
         Chunk { attempt, kind, offset, content: content.as_bytes() }
     }
 
-    fn printed(kind: OutputKind, content: &str) -> Shown {
-        Shown::Printed { kind, content: content.into() }
+    fn printed(kind: OutputKind, content: &str) -> OutputEvent {
+        OutputEvent::Printed { kind, content: content.into() }
     }
 
-    fn attempt(attempt: u64, instead_of: Option<u64>) -> Shown {
-        Shown::Attempt { attempt, instead_of }
+    fn attempt(attempt: u64, instead_of: Option<u64>) -> OutputEvent {
+        OutputEvent::Attempt { attempt, instead_of }
     }
 
     #[test]

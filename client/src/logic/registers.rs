@@ -20,10 +20,13 @@ use proto::register::Tag;
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
-use self::operation::{Kind, Operation, Place};
+use self::operation::{Kind, Operation, RegisterReplicas};
 use self::result::OPERATIONS;
-pub use self::result::{Found, RegisterError};
+pub use self::result::{RegisterError, TaggedValue};
 use super::ring_view::RingView;
+
+/// The name of [`TaggedValue`] in release 0.1.0.
+pub use self::TaggedValue as Found;
 
 /// The delay before retrying a request that did not fit into the send queue.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
@@ -76,7 +79,7 @@ pub struct Ended {
     /// The operation.
     pub operation: OperationId,
     /// The value that was read or written, or the error.
-    pub result: Result<Found, RegisterError>,
+    pub result: Result<TaggedValue, RegisterError>,
 }
 
 /// The register operations in progress.
@@ -102,7 +105,7 @@ impl Registers {
         self.operations.is_empty()
     }
 
-    /// Starts an operation that ends within the timeout `patience`.
+    /// Starts an operation that ends within the timeout `timeout`.
     ///
     /// # Errors
     /// [`RegisterError::TooLong`] and [`RegisterError::TooMany`].
@@ -112,7 +115,7 @@ impl Registers {
         view: &mut RingView,
         address: u64,
         request: RegisterRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<OperationId, RegisterError> {
         if self.operations.len() >= OPERATIONS {
             return Err(RegisterError::TooMany);
@@ -130,7 +133,7 @@ impl Registers {
         };
         self.last_operation += 1;
         let id = OperationId(self.last_operation);
-        self.operations.insert(id, (Operation::new(address, kind, now + patience), only));
+        self.operations.insert(id, (Operation::new(address, kind, now + timeout), only));
         self.place(now, view, id);
         Ok(id)
     }
@@ -142,7 +145,7 @@ impl Registers {
             view.want_again();
             return;
         };
-        let mut place = Place::of(known, operation.address);
+        let mut place = RegisterReplicas::of(known, operation.address);
         if let Some(node) = *only {
             if !known.addresses.contains_key(&node) {
                 return self.end(id, Err(RegisterError::NoNode { node }));
@@ -153,7 +156,7 @@ impl Registers {
         if operation.is_lost() {
             view.want_refresh(now);
         }
-        self.go_on(now, id);
+        self.advance(now, id);
     }
 
     /// Updates all operations after the masters sent the ring, which may be unchanged.
@@ -166,7 +169,7 @@ impl Registers {
     }
 
     /// Ends an operation if its result is decided, and otherwise queues the requests that are due.
-    fn go_on(&mut self, now: Instant, id: OperationId) {
+    fn advance(&mut self, now: Instant, id: OperationId) {
         let Some((operation, _)) = self.operations.get_mut(&id) else { return };
         if let Some(result) = operation.decide(now) {
             return self.end(id, result);
@@ -176,7 +179,7 @@ impl Registers {
         self.asks.extend(asks.into_iter().map(|(to, record)| Ask { to, key, record }));
     }
 
-    fn end(&mut self, operation: OperationId, result: Result<Found, RegisterError>) {
+    fn end(&mut self, operation: OperationId, result: Result<TaggedValue, RegisterError>) {
         if let Some((ended, _)) = self.operations.remove(&operation) {
             ended.note_slow(&mut self.slow);
         }
@@ -214,8 +217,8 @@ impl Registers {
         };
         let answers = (answer.register_address, RingVersion(answer.ring_version));
         if let Some(operation) = self.answered(now, view, (node, key), answers) {
-            operation.take_value(node, Found { tag, value: value.to_vec() });
-            self.go_on(now, key.operation);
+            operation.take_value(node, TaggedValue { tag, value: value.to_vec() });
+            self.advance(now, key.operation);
         }
     }
 
@@ -230,7 +233,7 @@ impl Registers {
         let answers = (answer.register_address, RingVersion(answer.ring_version));
         if let Some(operation) = self.answered(now, view, (node, key), answers) {
             operation.take_written(node);
-            self.go_on(now, key.operation);
+            self.advance(now, key.operation);
         }
     }
 
@@ -244,7 +247,7 @@ impl Registers {
         (address, version): (u64, RingVersion),
     ) -> Option<&mut Operation> {
         let operation = self.of(key)?;
-        if operation.address != address || !operation.goes_by(version) {
+        if operation.address != address || !operation.accepts_version(version) {
             let text = "it answers by another version of the ring";
             let refusal = Refusal::new(ErrorCode::StaleRing, 0, text);
             self.refused(now, view, (node, key), &refusal);
@@ -265,7 +268,7 @@ impl Registers {
         if self.of(key).is_some_and(|operation| operation.refused(now, node, refusal)) {
             view.want_again();
         }
-        self.go_on(now, key.operation);
+        self.advance(now, key.operation);
     }
 
     /// Schedules a quick retry of a request that did not fit into the send queue.
@@ -287,7 +290,7 @@ impl Registers {
         if let Some(operation) = self.of(key) {
             operation.failed(node, now, "");
         }
-        self.go_on(now, key.operation);
+        self.advance(now, key.operation);
     }
 
     /// Retries unanswered requests and fails operations that have timed out.
@@ -308,7 +311,7 @@ impl Registers {
                     };
                     self.end(id, Err(failure));
                 }
-                _ => self.go_on(now, id),
+                _ => self.advance(now, id),
             }
         }
     }

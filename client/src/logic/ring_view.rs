@@ -10,6 +10,9 @@ use proto::time::{Duration, Instant};
 
 use super::rings::{OlderVersion, RingAnswer};
 
+/// The name of [`BlockLocations`] in release 0.1.0.
+pub use self::BlockLocations as Places;
+
 /// The minimum delay after a fetch that brought nothing new. A refusing node may know a version
 /// that the queried master has not applied yet.
 const FETCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,7 +32,7 @@ enum Fetch {
 
 /// The nodes that may have a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places {
+pub struct BlockLocations {
     /// The nodes in search order:
     /// - the owners and then the candidates in the newest version;
     /// - those in older versions that are not drained yet, which may hold the only copy after a
@@ -129,7 +132,7 @@ impl RingView {
 
     /// Returns the nodes that may have a block, or `None` without a usable ring.
     #[must_use]
-    pub fn places(&self, block: BlockId) -> Option<Places> {
+    pub fn places(&self, block: BlockId) -> Option<BlockLocations> {
         let known = self.usable()?;
         let replicas = known.replica_count.max(1);
         let count = replicas + CANDIDATE_COUNT;
@@ -153,7 +156,7 @@ impl RingView {
         }
         let needed_count = nodes.len();
         add_new(&mut nodes, further);
-        Some(Places { nodes, owner_count, needed_count, is_away })
+        Some(BlockLocations { nodes, owner_count, needed_count, is_away })
     }
 
     /// Requests a ring newer than `refused`, unless one is cached. The cached ring is unusable

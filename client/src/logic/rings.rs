@@ -18,6 +18,12 @@ use proto::wire::items_of;
 
 use super::fields::{text, value};
 
+/// The name of [`NodeRingReport`] in release 0.1.0.
+pub use self::NodeRingReport as NodeStanding;
+
+/// The name of [`RingReport`] in release 0.1.0.
+pub use self::RingReport as RingStanding;
+
 /// The maximum number of versions in one reply. It covers the undrained versions, twice as many
 /// that are kept for unresponsive nodes, and one for each register shard.
 const VERSIONS: usize = 3 * limits::RING_VERSIONS + limits::REGISTER_PARTITIONS as usize;
@@ -67,7 +73,7 @@ impl RingAnswer {
 
 /// A storage node as the leading master sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeStanding {
+pub struct NodeRingReport {
     /// The node.
     pub node: NodeId,
     /// Its weight on the newest ring.
@@ -86,7 +92,7 @@ pub struct NodeStanding {
 
 /// The status of the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RingStanding {
+pub struct RingReport {
     /// The newest version.
     pub version: RingVersion,
     /// The oldest version that may still hold blocks. Equals the newest if no blocks are moving.
@@ -111,7 +117,7 @@ pub struct RingStanding {
     /// blocks. Those blocks are unavailable until the nodes return or a user removes them.
     pub missed_count: u64,
     /// The storage nodes, by UUID.
-    pub nodes: Vec<NodeStanding>,
+    pub nodes: Vec<NodeRingReport>,
 }
 
 /// Decodes a `ring_reply`. Public for callers that query the masters without a session.
@@ -238,7 +244,7 @@ fn register_versions_of(answer: &RingAnswer, runs: &[RegisterRun]) -> Option<Vec
 ///
 /// # Errors
 /// [`RecordError`].
-pub fn read_ring_status(record: &Record<'_>) -> Result<RingStanding, RecordError> {
+pub fn read_ring_status(record: &Record<'_>) -> Result<RingReport, RecordError> {
     let (status, [nodes, progress]) = record.open::<RingStatus, 2>()?;
     let wrong = value::<RingStatus>;
     let nodes = items_of::<RingNode>(nodes).ok_or(wrong("nodes"))?;
@@ -254,7 +260,7 @@ pub fn read_ring_status(record: &Record<'_>) -> Result<RingStanding, RecordError
             .then(|| Duration::from_micros(milliseconds.saturating_mul(1_000)))
     };
     let standing = |(node, progress): (&RingNode, &StorageProgress)| {
-        Ok(NodeStanding {
+        Ok(NodeRingReport {
             node: node.node_uuid.into(),
             weight: node.weight,
             zone: node.zone,
@@ -264,7 +270,7 @@ pub fn read_ring_status(record: &Record<'_>) -> Result<RingStanding, RecordError
             progress: *progress,
         })
     };
-    Ok(RingStanding {
+    Ok(RingReport {
         version: RingVersion(status.ring_version),
         oldest: RingVersion(status.oldest_version),
         register_parts: status.register_part_count,

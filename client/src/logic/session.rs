@@ -31,10 +31,13 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use self::call::Pending;
-pub use self::call::{CallFailure, CallId, Ended, NotCalled, Replied};
+pub use self::call::{CallFailure, CallId, CallRejected, Ended, Replied};
 pub use self::exchange::Exchange;
 use self::timeouts::{FOR_EVER, PROBE_ATTEMPT};
 use super::jobs::Request;
+
+/// The name of [`CallRejected`] in release 0.1.0.
+pub use self::CallRejected as NotCalled;
 
 /// The delays between attempts.
 const BACKOFF: Backoff =
@@ -72,7 +75,7 @@ struct Opened {
 #[derive(Debug)]
 pub struct Session {
     link: Link,
-    scouting: Scouting,
+    hedge: HedgedConnect,
     /// The addresses that the user gave, of nodes of any tier.
     addresses: Vec<String>,
     masters: Vec<String>,
@@ -112,10 +115,10 @@ impl Session {
             bytes: (limits::CLIENT_WINDOW as usize + 1) * limits::PACKED_FRAME_BYTES,
         };
         let mut calls = Calls::new(BACKOFF, limits, random);
-        calls.set_line(link, addresses.clone());
+        calls.set_endpoint(link, addresses.clone());
         Session {
             link,
-            scouting: Scouting::new(other),
+            hedge: HedgedConnect::new(other),
             addresses,
             masters: Vec::new(),
             calls,
@@ -188,20 +191,20 @@ impl Session {
         self.opened.map_or(limits::CLIENT_WINDOW as usize, |it| it.window)
     }
 
-    /// Starts a request, which ends with an [`Ended`]. `patience` is the total timeout; it does not
+    /// Starts a request, which ends with an [`Ended`]. `timeout` is the total timeout; it does not
     /// apply to a request that waits for the end of a job.
     ///
     /// # Errors
-    /// [`NotCalled`]. It contains the request if the window is full.
+    /// [`CallRejected`]. It contains the request if the window is full.
     pub fn call<E: From<NetworkEffect>>(
         &mut self,
         now: Instant,
         request: Request,
-        patience: Duration,
+        timeout: Duration,
         effects: &mut Vec<E>,
-    ) -> Result<CallId, NotCalled> {
-        let exchange = Exchange::of(&request).map_err(NotCalled::NotSendable)?;
-        self.ask(now, exchange, patience, effects).map_err(|_| NotCalled::Full(Box::new(request)))
+    ) -> Result<CallId, CallRejected> {
+        let exchange = Exchange::of(&request).map_err(CallRejected::NotSendable)?;
+        self.ask(now, exchange, timeout, effects).map_err(|_| CallRejected::Full(Box::new(request)))
     }
 
     /// Works like [`Session::call`], for any request of the catalogue. Ends with a [`Replied`].
@@ -212,7 +215,7 @@ impl Session {
         &mut self,
         now: Instant,
         exchange: Exchange,
-        patience: Duration,
+        timeout: Duration,
         effects: &mut Vec<E>,
     ) -> Result<CallId, Box<Exchange>> {
         if !self.has_room_for(&exchange) {
@@ -228,7 +231,7 @@ impl Session {
         self.last_call += 1;
         let call = CallId(self.last_call);
         let pending = Pending {
-            patience: if exchange.is_parked() { FOR_EVER } else { patience },
+            timeout: if exchange.is_parked() { FOR_EVER } else { timeout },
             exchange,
             began: now,
             number: None,
@@ -278,9 +281,9 @@ impl Session {
         random: fastrand::Rng,
         effects: &mut Vec<E>,
     ) {
-        let links = [self.link, self.scouting.link];
+        let links = [self.link, self.hedge.link];
         let mut fresh = Session::new(links, std::mem::take(&mut self.addresses), random);
-        fresh.calls.set_line(self.link, lines(&self.masters, &fresh.addresses));
+        fresh.calls.set_endpoint(self.link, lines(&self.masters, &fresh.addresses));
         fresh.masters = std::mem::take(&mut self.masters);
         fresh.last_number = self.last_number;
         fresh.last_call = self.last_call;
@@ -326,14 +329,14 @@ impl Session {
                 window,
                 masters,
                 ..
-            } if *link == self.link || self.is_scouting() && *link == self.scouting.link => {
+            } if *link == self.link || self.is_hedging() && *link == self.hedge.link => {
                 self.cluster = *cluster;
                 let (index, masters) = (*applied_index, named(masters));
                 let is_of_use = sender.role == Role::Master || !masters.is_empty();
-                if *link == self.scouting.link && is_of_use {
-                    self.follow_scout(&mut failed);
+                if *link == self.hedge.link && is_of_use {
+                    self.switch_to_hedge(&mut failed);
                 } else if is_of_use {
-                    self.end_scout(&mut failed);
+                    self.cancel_hedge(&mut failed);
                 }
                 self.connected(now, sender.role, index, *window, masters, &mut failed);
                 true
@@ -344,12 +347,12 @@ impl Session {
                 let masters = named(masters);
                 if !self.masters.is_empty() && !masters.is_empty() {
                     self.masters = masters;
-                    self.calls.set_line(self.link, self.masters.clone());
+                    self.calls.set_endpoint(self.link, self.masters.clone());
                 }
                 true
             }
             NetworkEvent::Refused { link, text, .. }
-                if *link == self.link || *link == self.scouting.link =>
+                if *link == self.link || *link == self.hedge.link =>
             {
                 self.last_refusal = Some(text.clone());
                 true
@@ -381,7 +384,7 @@ impl Session {
         let overdue = self
             .pending
             .iter()
-            .filter(|(_, it)| it.number.is_none() && now >= it.began + it.patience);
+            .filter(|(_, it)| it.number.is_none() && now >= it.began + it.timeout);
         let overdue: Vec<CallId> = overdue.map(|(call, _)| *call).collect();
         for call in overdue {
             let last = self.last_refusal.clone();
@@ -390,9 +393,9 @@ impl Session {
         // If no master answers, the nodes that the user named may know new masters.
         let resets = self.calls.counters().reset - self.resets_before;
         let is_in_vain = resets >= 2 * self.masters.len() as u64;
-        if !self.masters.is_empty() && is_in_vain && !self.is_scouting() {
+        if !self.masters.is_empty() && is_in_vain && !self.is_hedging() {
             self.resets_before = self.calls.counters().reset;
-            self.calls.set_line(self.link, lines(&self.masters, &self.addresses));
+            self.calls.set_endpoint(self.link, lines(&self.masters, &self.addresses));
         }
         self.send_pending(now);
         self.hand_out(effects);
@@ -402,9 +405,9 @@ impl Session {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let held = self.pending.values().filter(|it| it.number.is_none());
-        let held = held.map(|it| it.began + it.patience).min();
+        let held = held.map(|it| it.began + it.timeout).min();
         let probe = self.wants_probe().then_some(self.last_probe + PROBE_INTERVAL);
-        let all = [self.calls.next_deadline(), held, probe, self.scouting.due];
+        let all = [self.calls.next_deadline(), held, probe, self.hedge.due];
         all.into_iter().flatten().min()
     }
 
@@ -427,7 +430,7 @@ impl Session {
     /// Panics on a broken invariant.
     pub fn check_invariants(&self) {
         self.calls.check_invariants();
-        assert!(self.opened.is_none() || !self.is_scouting(), "an opened session has one line");
+        assert!(self.opened.is_none() || !self.is_hedging(), "an opened session has one line");
         let in_flight = self.pending.values().filter(|it| it.number.is_some()).count();
         assert_eq!(self.numbers.len(), in_flight, "every number belongs to a call");
         for (number, call) in &self.numbers {
@@ -459,13 +462,13 @@ impl Session {
         if self.pending.is_empty() {
             if let Some(probe) = self.probe.take() {
                 self.calls.answered(probe);
-                self.end_scout(&mut Vec::new());
+                self.cancel_hedge(&mut Vec::new());
             }
             return;
         }
         let Some(opened) = self.opened else {
-            if !self.scouting.is_resting || now >= self.last_probe + PROBE_INTERVAL {
-                self.scouting.is_resting = false;
+            if !self.hedge.is_resting || now >= self.last_probe + PROBE_INTERVAL {
+                self.hedge.is_resting = false;
                 self.send_probe(now);
             }
             return;
@@ -514,12 +517,13 @@ impl Session {
         }
         self.last_probe = now;
         let number = self.next_number();
-        let policy = CallPolicy { timeout: PROBE_ATTEMPT, attempts: u32::MAX, patience: FOR_EVER };
+        let policy =
+            CallPolicy { timeout: PROBE_ATTEMPT, attempts: u32::MAX, total_timeout: FOR_EVER };
         let record = encode(&Ping::default(), &[]);
         let called = self.calls.call(now, number, self.link, record, policy, &mut self.effects);
         if called.is_ok() {
             self.probe = Some(number);
-            self.scout_later(now);
+            self.schedule_hedge(now);
         }
     }
 }
@@ -538,7 +542,7 @@ fn lines(masters: &[String], addresses: &[String]) -> Vec<String> {
 
 /// The state of the second, parallel connection attempt.
 #[derive(Debug)]
-struct Scouting {
+struct HedgedConnect {
     /// The link that the session does not use.
     link: Link,
     /// The time at which to try a second address. `None` if that is unnecessary or already in
@@ -552,8 +556,8 @@ struct Scouting {
     is_resting: bool,
 }
 
-impl Scouting {
-    fn new(link: Link) -> Scouting {
-        Scouting { link, due: None, probe: None, passed_over: 0, is_resting: false }
+impl HedgedConnect {
+    fn new(link: Link) -> HedgedConnect {
+        HedgedConnect { link, due: None, probe: None, passed_over: 0, is_resting: false }
     }
 }

@@ -17,10 +17,10 @@ use crate::logic::jobs::{JobSelector, Submission, Until, Write};
 
 const LINK: Link = Link(3);
 const OTHER: Link = Link(4);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A session and its latest effects.
-struct Talk {
+struct TestSession {
     session: Session,
     now: Instant,
     /// The address of the session's link, or `None` while it is closed.
@@ -31,16 +31,16 @@ struct Talk {
     sent: Vec<Vec<u8>>,
 }
 
-impl Talk {
-    fn new(addresses: &[&str]) -> Talk {
+impl TestSession {
+    fn new(addresses: &[&str]) -> TestSession {
         let addresses = addresses.iter().map(|&it| it.to_owned()).collect();
         let session = Session::new([LINK, OTHER], addresses, fastrand::Rng::with_seed(1));
-        Talk { session, now: Instant(1_000_000), open: None, scout: None, sent: Vec::new() }
+        TestSession { session, now: Instant(1_000_000), open: None, scout: None, sent: Vec::new() }
     }
 
     /// Returns a session that a master has accepted.
-    fn opened(applied_index: u64) -> Talk {
-        let mut talk = Talk::new(&["master1"]);
+    fn opened(applied_index: u64) -> TestSession {
+        let mut talk = TestSession::new(&["master1"]);
         let call = talk.call(nodes());
         assert_eq!(talk.take_sent().len(), 1, "a probe only");
         talk.connected(Role::Master, applied_index, "master1,master2");
@@ -77,9 +77,9 @@ impl Talk {
         self.session.check_invariants();
     }
 
-    fn try_call(&mut self, request: Request) -> Result<CallId, NotCalled> {
+    fn try_call(&mut self, request: Request) -> Result<CallId, CallRejected> {
         let mut effects = Vec::new();
-        let call = self.session.call(self.now, request, PATIENCE, &mut effects);
+        let call = self.session.call(self.now, request, TIMEOUT, &mut effects);
         self.perform(effects);
         call
     }
@@ -96,7 +96,7 @@ impl Talk {
     fn connected(&mut self, role: Role, applied_index: u64, masters: &str) {
         let event = NetworkEvent::Connected {
             link: LINK,
-            sender: Talk::sender(role),
+            sender: TestSession::sender(role),
             cluster: ClusterId(5),
             applied_index: LogIndex(applied_index),
             window: 64,
@@ -110,7 +110,7 @@ impl Talk {
 
     fn answer(&mut self, record: &[u8]) {
         let record = Records::of(record).next().unwrap().unwrap();
-        let event = NetworkEvent::Record { sender: Talk::sender(Role::Master), record };
+        let event = NetworkEvent::Record { sender: TestSession::sender(Role::Master), record };
         let mut effects = Vec::new();
         assert!(self.session.handle(self.now, &event, &mut effects));
         self.perform(effects);
@@ -217,7 +217,7 @@ fn job(until: Until) -> Request {
 
 #[test]
 fn the_masters_are_found_through_any_tier() {
-    let mut talk = Talk::new(&["storage1"]);
+    let mut talk = TestSession::new(&["storage1"]);
     let call = talk.call(submit());
     assert_eq!(talk.open.as_deref(), Some("storage1"));
     talk.take_sent();
@@ -239,7 +239,7 @@ fn the_masters_are_found_through_any_tier() {
 
 #[test]
 fn a_node_that_knows_no_masters_is_skipped() {
-    let mut talk = Talk::new(&["storage1", "storage2"]);
+    let mut talk = TestSession::new(&["storage1", "storage2"]);
     talk.call(nodes());
     talk.take_sent();
     talk.connected(Role::Storage, 0, "");
@@ -249,7 +249,7 @@ fn a_node_that_knows_no_masters_is_skipped() {
 
 #[test]
 fn live_nodes_that_know_no_masters_are_skipped_until_a_master_is_found() {
-    let mut talk = Talk::new(&["worker1", "storage1", "master1"]);
+    let mut talk = TestSession::new(&["worker1", "storage1", "master1"]);
     let call = talk.call(nodes());
     for address in ["worker1", "storage1"] {
         assert_eq!(talk.open.as_deref(), Some(address));
@@ -267,7 +267,7 @@ fn live_nodes_that_know_no_masters_are_skipped_until_a_master_is_found() {
 #[test]
 fn if_no_node_knows_masters_all_are_probed_once_a_second() {
     for addresses in [&["worker1"][..], &["worker1", "worker2", "worker3"]] {
-        let mut talk = Talk::new(addresses);
+        let mut talk = TestSession::new(addresses);
         talk.call(nodes());
         let began = talk.now;
         let mut asked = 0;
@@ -289,7 +289,7 @@ fn if_no_node_knows_masters_all_are_probed_once_a_second() {
 
 #[test]
 fn the_second_probe_continues_if_the_first_node_knows_no_masters() {
-    let mut talk = Talk::new(&["worker1", "worker2", "master1"]);
+    let mut talk = TestSession::new(&["worker1", "worker2", "master1"]);
     talk.call(nodes());
     let first = talk.only_sent();
     talk.wait();
@@ -299,12 +299,12 @@ fn the_second_probe_continues_if_the_first_node_knows_no_masters() {
     talk.connected(Role::Worker, 0, "");
     talk.answer(&answer_to(number(&first), &Pong::default(), &[]));
     assert_eq!((talk.open.as_ref(), talk.scout.as_deref()), (None, Some("worker2")));
-    assert!(talk.session.probe.is_some() && !talk.session.is_scouting());
+    assert!(talk.session.probe.is_some() && !talk.session.is_hedging());
 }
 
 #[test]
 fn a_master_that_joined_later_is_asked_when_the_others_are_gone() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     let masters = "master1,master2,master3".to_owned();
     let event = NetworkEvent::Masters { link: LINK, masters };
     let mut effects = Vec::new();
@@ -324,7 +324,7 @@ fn a_master_that_joined_later_is_asked_when_the_others_are_gone() {
 
 #[test]
 fn a_call_fails_as_unreachable_after_the_timeout() {
-    let mut talk = Talk::new(&["master1", "master2"]);
+    let mut talk = TestSession::new(&["master1", "master2"]);
     let began = talk.now;
     talk.call(nodes());
     while talk.session.ended.is_empty() {
@@ -332,13 +332,13 @@ fn a_call_fails_as_unreachable_after_the_timeout() {
         talk.wait();
     }
     assert!(matches!(talk.ended(), Err(CallFailure::Unreachable { .. })));
-    assert!(talk.now.since(began) <= PATIENCE + Duration::from_secs(1));
+    assert!(talk.now.since(began) <= TIMEOUT + Duration::from_secs(1));
     assert!(talk.session.is_idle());
 }
 
 #[test]
 fn a_disk_that_stays_full_is_reported_as_full_not_as_unreachable() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     let began = talk.now;
     talk.call(submit());
     while talk.session.ended.is_empty() {
@@ -349,12 +349,12 @@ fn a_disk_that_stays_full_is_reported_as_full_not_as_unreachable() {
     }
     let refused = CallFailure::Refused { code: ErrorCode::DiskFull, text: "refused".into() };
     assert_eq!(talk.ended(), Err(refused));
-    assert!(talk.now.since(began) >= PATIENCE, "there may be room in a moment");
+    assert!(talk.now.since(began) >= TIMEOUT, "there may be room in a moment");
 }
 
 #[test]
 fn a_request_keeps_its_number_on_the_next_master() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(submit());
     let first = talk.only_sent();
     // The master dies without closing the connection.
@@ -377,7 +377,7 @@ fn a_request_keeps_its_number_on_the_next_master() {
 
 #[test]
 fn a_redirect_to_the_leader_is_followed() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(submit());
     let first = talk.only_sent();
     talk.refuse(number(&first), ErrorCode::NotLeader, "master9");
@@ -388,12 +388,12 @@ fn a_redirect_to_the_leader_is_followed() {
 
 #[test]
 fn a_request_that_exceeds_the_window_is_returned() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     let calls: Vec<CallId> = (0..63).map(|_| talk.call(nodes())).collect();
-    assert_eq!(talk.try_call(nodes()), Err(NotCalled::Full(Box::new(nodes()))));
+    assert_eq!(talk.try_call(nodes()), Err(CallRejected::Full(Box::new(nodes()))));
     // One slot is reserved for ring queries.
     talk.call(Request::Ring);
-    assert_eq!(talk.try_call(Request::Ring), Err(NotCalled::Full(Box::new(Request::Ring))));
+    assert_eq!(talk.try_call(Request::Ring), Err(CallRejected::Full(Box::new(Request::Ring))));
     let sent = talk.take_sent();
     assert_eq!(sent.len(), 64);
     let numbers: Vec<RequestId> = sent.iter().map(|it| number(it)).collect();
@@ -406,7 +406,7 @@ fn a_request_that_exceeds_the_window_is_returned() {
 
 #[test]
 fn changes_wait_for_the_oldest_unanswered_one() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     let oldest = talk.call(submit());
     talk.take_sent();
     for _ in 0..63 {
@@ -415,7 +415,7 @@ fn changes_wait_for_the_oldest_unanswered_one() {
         talk.answer(&accepted(number(&sent), 11));
         assert_ne!(talk.session.next_ended().unwrap().call, oldest);
     }
-    assert!(matches!(talk.try_call(submit()), Err(NotCalled::Full(_))));
+    assert!(matches!(talk.try_call(submit()), Err(CallRejected::Full(_))));
     talk.call(nodes());
     talk.session.cancel(oldest);
     talk.call(submit());
@@ -423,17 +423,17 @@ fn changes_wait_for_the_oldest_unanswered_one() {
 
 #[test]
 fn waiting_for_many_jobs_leaves_room_for_others() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     for _ in 0..32 {
         talk.call(job(Until::Final));
     }
-    assert!(matches!(talk.try_call(job(Until::Final)), Err(NotCalled::Full(_))));
+    assert!(matches!(talk.try_call(job(Until::Final)), Err(CallRejected::Full(_))));
     talk.call(submit());
 }
 
 #[test]
 fn a_long_poll_survives_the_death_of_its_master() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(job(Until::Final));
     let parked = talk.only_sent();
     // The master lives for an hour, then it dies.
@@ -457,7 +457,7 @@ fn a_long_poll_survives_the_death_of_its_master() {
 
 #[test]
 fn reads_carry_the_highest_index_seen() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(job(Until::Now));
     let sent = talk.only_sent();
     assert_eq!({ read::<JobQuery>(&sent).seen_index }, 5);
@@ -469,7 +469,7 @@ fn reads_carry_the_highest_index_seen() {
 
 #[test]
 fn a_listing_that_lost_records_is_requested_again() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(Request::Jobs { before: LogIndex(0), limit: 10 });
     let first = talk.only_sent();
     talk.answer(&status(number(&first), JobState::Done, 20));
@@ -484,7 +484,7 @@ fn a_listing_that_lost_records_is_requested_again() {
 
 #[test]
 fn a_permanent_refusal_ends_the_call() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(submit());
     let sent = talk.only_sent();
     talk.refuse(number(&sent), ErrorCode::JobDiffers, "");
@@ -494,7 +494,7 @@ fn a_permanent_refusal_ends_the_call() {
 
 #[test]
 fn a_forgotten_client_continues_as_a_new_one() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     let submitted = talk.call(submit());
     let written = talk.call(transaction());
     let read_call = talk.call(job(Until::Now));
@@ -526,7 +526,7 @@ fn a_forgotten_client_continues_as_a_new_one() {
 
 #[test]
 fn a_forgotten_transaction_that_was_sent_twice_is_never_repeated() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(transaction());
     talk.only_sent();
     talk.wait();
@@ -539,7 +539,7 @@ fn a_forgotten_transaction_that_was_sent_twice_is_never_repeated() {
 
 #[test]
 fn a_long_idle_client_sends_no_changes_under_its_old_uuid() {
-    let mut talk = Talk::opened(10);
+    let mut talk = TestSession::opened(10);
     talk.call(submit());
     let sent = talk.only_sent();
     talk.answer(&accepted(number(&sent), 11));
@@ -558,7 +558,7 @@ fn a_long_idle_client_sends_no_changes_under_its_old_uuid() {
 
 #[test]
 fn masters_that_all_moved_are_found_through_the_users_addresses() {
-    let mut talk = Talk::new(&["storage1"]);
+    let mut talk = TestSession::new(&["storage1"]);
     talk.call(nodes());
     talk.take_sent();
     talk.connected(Role::Storage, 0, "master1,master2");

@@ -39,7 +39,7 @@ pub use self::error::TransferError;
 use self::get_state::Gets;
 use self::ids::{BlockKey, FetchKey};
 pub use self::ids::{GetId, PutId};
-use self::nodes::{Asked, Nodes, Overdue};
+use self::nodes::{NodeRequest, Nodes, Overdue};
 use self::put_state::Puts;
 pub use self::put_state::{PutReport, PutTerms, SourceBlock};
 use super::registers::Registers;
@@ -50,7 +50,7 @@ use super::rings::RingAnswer;
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 /// The delay before a block is retried after all of its nodes failed.
-const REST: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The file in which a storage node on this machine keeps a requested block. The node is not
 /// trusted, so the path may lead to anything.
@@ -209,7 +209,7 @@ impl Transfer {
         self.last_id += 1;
         let put = PutId(self.last_id);
         self.begin_put(put, blocks, terms);
-        self.go_on(now, effects);
+        self.advance(now, effects);
         Ok(put)
     }
 
@@ -223,7 +223,7 @@ impl Transfer {
         effects: &mut Vec<E>,
     ) {
         self.take_source(now, BlockKey { put, index }, content);
-        self.go_on(now, effects);
+        self.advance(now, effects);
     }
 
     /// Supplies the content that [`Output::ReadFile`] requested. Pass `None` if the file could not
@@ -236,7 +236,7 @@ impl Transfer {
         effects: &mut Vec<E>,
     ) {
         self.take_file(now, file.node, file.key, content);
-        self.go_on(now, effects);
+        self.advance(now, effects);
     }
 
     /// Starts fetching one whole block of a known kind. Ends with [`Output::Fetched`]. `length` is
@@ -254,7 +254,7 @@ impl Transfer {
     ) -> Result<GetId, TransferError> {
         let get = self.next_get()?;
         self.begin_block(now, get, block, kind, length);
-        self.go_on(now, effects);
+        self.advance(now, effects);
         Ok(get)
     }
 
@@ -275,7 +275,7 @@ impl Transfer {
     ) -> Result<GetId, TransferError> {
         let get = self.next_get()?;
         self.begin_file(now, get, file, range, length);
-        self.go_on(now, effects);
+        self.advance(now, effects);
         Ok(get)
     }
 
@@ -297,7 +297,7 @@ impl Transfer {
         effects: &mut Vec<E>,
     ) {
         self.take_consumed(now, get, bytes);
-        self.go_on(now, effects);
+        self.advance(now, effects);
     }
 
     /// Ends a get without further output.
@@ -334,13 +334,13 @@ impl Transfer {
             }
         }
         if !is_answered {
-            self.puts_miss_the_ring(now);
-            self.gets_miss_the_ring(now);
+            self.record_ring_failure_for_puts(now);
+            self.record_ring_failure_for_gets(now);
         }
         self.wake_puts(now);
         self.wake_gets(now);
         self.registers.ring_answered(now, &mut self.view);
-        self.go_on(now, effects);
+        self.advance(now, effects);
     }
 
     /// Handles a network event. Returns false if the event is for a link that this transfer does
@@ -390,7 +390,7 @@ impl Transfer {
             // After an overflow, the dropped requests time out.
             _ => {}
         }
-        self.go_on(now, effects);
+        self.advance(now, effects);
         true
     }
 
@@ -402,7 +402,7 @@ impl Transfer {
                 Overdue::Late(node, all) => (node, all, "it answers late"),
             };
             for asked in all {
-                self.asked_failed(now, node, asked, why);
+                self.request_failed(now, node, asked, why);
             }
         }
         self.nodes.release(now);
@@ -410,7 +410,7 @@ impl Transfer {
         self.wake_puts(now);
         self.wake_gets(now);
         self.registers.tick(now, &mut self.view);
-        self.go_on(now, effects);
+        self.advance(now, effects);
     }
 
     /// Returns the time at which [`Transfer::tick`] is next due, or `now` if it is overdue.
@@ -436,7 +436,7 @@ impl Transfer {
         for node in self.nodes.lose_links() {
             self.reach_again(now, node);
         }
-        self.go_on(now, effects);
+        self.advance(now, effects);
     }
 
     /// Reopens the link to a node and resends the requests that were in flight.
@@ -448,7 +448,7 @@ impl Transfer {
             if is_reached {
                 self.ask_again(now, node, asked);
             } else {
-                self.asked_failed(now, node, asked, "its address is not known any more");
+                self.request_failed(now, node, asked, "its address is not known any more");
             }
         }
     }
@@ -467,7 +467,7 @@ impl Transfer {
     }
 
     /// Starts all work that can start, and appends the resulting effects.
-    fn go_on<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
+    fn advance<E: From<NetworkEffect>>(&mut self, now: Instant, effects: &mut Vec<E>) {
         self.start_puts(now);
         self.start_gets(now);
         self.send_registers(now);
@@ -497,8 +497,8 @@ impl Transfer {
             BlockPresence::TYPE => {
                 let (head, [present]) = record.open::<BlockPresence, 1>()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(Asked::Query(keys)) => {
-                        self.nodes.took_on(node);
+                    Some(NodeRequest::Query(keys)) => {
+                        self.nodes.clear_unavailable(node);
                         self.take_presence(now, node, &keys, present, head.stamp);
                     }
                     other => self.unexpected(now, node, other),
@@ -507,8 +507,8 @@ impl Transfer {
             BlockStored::TYPE => {
                 let stored: BlockStored = record.read()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(Asked::Put(key)) => {
-                        self.nodes.took_on(node);
+                    Some(NodeRequest::Put(key)) => {
+                        self.nodes.clear_unavailable(node);
                         self.take_stored(now, node, key, request, &stored);
                     }
                     other => self.unexpected(now, node, other),
@@ -517,21 +517,23 @@ impl Transfer {
             BlockContent::TYPE => {
                 let (head, [content]) = record.open::<BlockContent, 1>()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(Asked::Get(key)) => self.take_content(now, node, key, &head, content),
+                    Some(NodeRequest::Get(key)) => {
+                        self.take_content(now, node, key, &head, content)
+                    }
                     other => self.unexpected(now, node, other),
                 }
             }
             BlockPlace::TYPE => {
                 let (place, [path]) = record.open::<BlockPlace, 1>()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(Asked::Get(key)) => self.take_place(now, node, key, &place, path),
+                    Some(NodeRequest::Get(key)) => self.take_place(now, node, key, &place, path),
                     other => self.unexpected(now, node, other),
                 }
             }
             RegisterValue::TYPE => {
                 let (answer, [value]) = record.open::<RegisterValue, 1>()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(Asked::Register(key)) => {
+                    Some(NodeRequest::Register(key)) => {
                         let view = &mut self.view;
                         self.registers.take_value(now, view, (node, key), &answer, value);
                     }
@@ -541,7 +543,7 @@ impl Transfer {
             RegisterWritten::TYPE => {
                 let answer: RegisterWritten = record.read()?;
                 match self.nodes.answered(now, node, request) {
-                    Some(Asked::Register(key)) => {
+                    Some(NodeRequest::Register(key)) => {
                         self.registers.take_written(now, &mut self.view, (node, key), &answer);
                     }
                     other => self.unexpected(now, node, other),
@@ -558,16 +560,16 @@ impl Transfer {
 
     /// Handles a record that does not match the request with its number. Usually it is a late reply
     /// to an abandoned request.
-    fn unexpected(&mut self, now: Instant, node: NodeId, asked: Option<Asked>) {
+    fn unexpected(&mut self, now: Instant, node: NodeId, asked: Option<NodeRequest>) {
         self.unexpected_records += 1;
         if let Some(asked) = asked {
-            self.asked_failed(now, node, asked, "it answered something else");
+            self.request_failed(now, node, asked, "it answered something else");
         }
     }
 
     fn answer_failed(&mut self, now: Instant, node: NodeId, request: RequestId, why: &str) {
         if let Some(asked) = self.nodes.answered(now, node, request) {
-            self.asked_failed(now, node, asked, why);
+            self.request_failed(now, node, asked, why);
         }
     }
 
@@ -578,7 +580,7 @@ impl Transfer {
             return;
         };
         match (refusal.code, asked) {
-            (_, Asked::Register(key)) => {
+            (_, NodeRequest::Register(key)) => {
                 self.registers.refused(now, &mut self.view, (node, key), &refusal);
             }
             (ErrorCode::Busy, asked) => {
@@ -588,8 +590,8 @@ impl Transfer {
                 self.ask_again(now, node, asked);
             }
             // The node may just not know the newest ring yet.
-            (ErrorCode::Unavailable, asked @ (Asked::Put(_) | Asked::Query(_)))
-                if self.nodes.has_patience(now, node) =>
+            (ErrorCode::Unavailable, asked @ (NodeRequest::Put(_) | NodeRequest::Query(_)))
+                if self.nodes.should_retry_unavailable(now, node) =>
             {
                 let wait = refusal.retry_after;
                 let wait = wait.clamp(Duration::from_millis(10), Duration::from_millis(250));
@@ -600,9 +602,9 @@ impl Transfer {
             // The block was already placed and requested again with a newer ring.
             (ErrorCode::StaleRing, _) if is_outdated => {}
             (ErrorCode::StaleRing, asked) => self.ring_refused(asked),
-            (code, Asked::Get(key)) => self.get_refused(now, node, key, code, &refusal.text),
-            (code, Asked::Put(key)) => self.put_refused(now, node, key, code, refusal.text),
-            (code, Asked::Query(keys)) => {
+            (code, NodeRequest::Get(key)) => self.get_refused(now, node, key, code, &refusal.text),
+            (code, NodeRequest::Put(key)) => self.put_refused(now, node, key, code, refusal.text),
+            (code, NodeRequest::Query(keys)) => {
                 for key in keys {
                     self.put_refused(now, node, key, code, refusal.text.clone());
                 }
@@ -612,42 +614,46 @@ impl Transfer {
 
     /// Makes the blocks of a refused request wait for a newer ring. The node does not count as
     /// dead.
-    fn ring_refused(&mut self, asked: Asked) {
+    fn ring_refused(&mut self, asked: NodeRequest) {
         self.view.want_newer_than(self.view.version());
         match asked {
-            Asked::Get(key) => self.get_waits_for_ring(key),
-            Asked::Put(key) => self.put_waits_for_ring(key),
-            Asked::Query(keys) => keys.into_iter().for_each(|key| self.put_waits_for_ring(key)),
+            NodeRequest::Get(key) => self.get_waits_for_ring(key),
+            NodeRequest::Put(key) => self.put_waits_for_ring(key),
+            NodeRequest::Query(keys) => {
+                keys.into_iter().for_each(|key| self.put_waits_for_ring(key))
+            }
             // Registers track their ring versions themselves.
-            Asked::Register(_) => {}
+            NodeRequest::Register(_) => {}
         }
     }
 
     fn node_died(&mut self, now: Instant, node: NodeId, why: &str) {
         for asked in self.nodes.declare_down(now, node) {
-            self.asked_failed(now, node, asked, why);
+            self.request_failed(now, node, asked, why);
         }
     }
 
     /// Retries a request on the same node.
-    fn ask_again(&mut self, now: Instant, node: NodeId, asked: Asked) {
+    fn ask_again(&mut self, now: Instant, node: NodeId, asked: NodeRequest) {
         match asked {
-            Asked::Get(key) => self.get_again(now, node, key),
-            Asked::Put(key) => self.put_again(now, node, key),
-            Asked::Query(keys) => keys.into_iter().for_each(|key| self.query_again(now, node, key)),
-            Asked::Register(key) => self.registers.ask_again(now, node, key),
+            NodeRequest::Get(key) => self.get_again(now, node, key),
+            NodeRequest::Put(key) => self.put_again(now, node, key),
+            NodeRequest::Query(keys) => {
+                keys.into_iter().for_each(|key| self.query_again(now, node, key))
+            }
+            NodeRequest::Register(key) => self.registers.ask_again(now, node, key),
         }
     }
 
     /// Fails a request on one node, so that another node is tried.
-    fn asked_failed(&mut self, now: Instant, node: NodeId, asked: Asked, why: &str) {
+    fn request_failed(&mut self, now: Instant, node: NodeId, asked: NodeRequest, why: &str) {
         match asked {
-            Asked::Get(key) => self.get_failed(now, node, key, why),
-            Asked::Put(key) => self.put_failed(now, node, key, why),
-            Asked::Query(keys) => {
+            NodeRequest::Get(key) => self.get_failed(now, node, key, why),
+            NodeRequest::Put(key) => self.put_failed(now, node, key, why),
+            NodeRequest::Query(keys) => {
                 keys.into_iter().for_each(|key| self.put_failed(now, node, key, why));
             }
-            Asked::Register(key) => self.registers.failed(now, node, key, why),
+            NodeRequest::Register(key) => self.registers.failed(now, node, key, why),
         }
     }
 }

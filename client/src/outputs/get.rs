@@ -20,7 +20,7 @@ use crate::local::FileProgress;
 use crate::output_paths::output_path;
 use crate::partial::Partial;
 use crate::tree::TreeProgress;
-use crate::tree::get::{Fetching, Finish, fill_new_folder};
+use crate::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
 
 /// The mode of an implicit parent folder of an output.
 const FOLDER_MODE: u16 = 0o777;
@@ -42,7 +42,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
-            let mut fetching = Fetching::new(self, self.modes, progress);
+            let mut fetching = TreeDownload::new(self, self.modes, progress);
             let mut outputs = self.outputs(job, 0..u64::MAX);
             while let Some(task) = outputs.next_task()? {
                 let folder = part.join(task.task_index.to_string());
@@ -90,7 +90,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
-            let mut fetching = Fetching::new(self, self.modes, progress);
+            let mut fetching = TreeDownload::new(self, self.modes, progress);
             write(&mut fetching, outputs, part)?;
             fetching.finish()
         })
@@ -99,7 +99,7 @@ impl Client {
 
 /// Writes the outputs of one task into a new folder.
 pub(super) fn write(
-    fetching: &mut Fetching<'_>,
+    fetching: &mut TreeDownload<'_>,
     outputs: &[Output],
     to: &Path,
 ) -> Result<(), ClientError> {
@@ -107,11 +107,11 @@ pub(super) fn write(
         let path = to.join(OsStr::from_bytes(name));
         let output = match planned {
             Planned::Folder(mode) => {
-                fetching.make_folder(Finish { path, mode, modified: None })?;
+                fetching.make_folder(FinalAttributes { path, mode, modified: None })?;
                 continue;
             }
-            Planned::OnTheWay => {
-                fetching.make_folder(Finish {
+            Planned::ImplicitFolder => {
+                fetching.make_folder(FinalAttributes {
                     path,
                     mode: fetching.modes.unstored(FOLDER_MODE),
                     modified: None,
@@ -130,10 +130,10 @@ pub(super) fn write(
                     .map_err(|it| ClientError::file("make the link", &path, it))?;
             }
             (OutputContent::Packed(bytes), _) => {
-                fetching.packed(bytes, &Finish { path, mode, modified: None })?;
+                fetching.packed(bytes, &FinalAttributes { path, mode, modified: None })?;
             }
             (OutputContent::File { file, length }, _) => {
-                fetching.file(*file, *length, Finish { path, mode, modified: None })?;
+                fetching.file(*file, *length, FinalAttributes { path, mode, modified: None })?;
             }
         }
     }
@@ -143,7 +143,7 @@ pub(super) fn write(
 /// An entry to create at a path.
 enum Planned<'a> {
     Folder(u16),
-    OnTheWay,
+    ImplicitFolder,
     Output(&'a Output),
 }
 
@@ -166,7 +166,7 @@ fn plan(outputs: &[Output]) -> Result<BTreeMap<&[u8], Planned<'_>>, ClientError>
         let name = output_path(output);
         for (at, _) in name.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
             let outer = name.get(..at).unwrap_or_default();
-            let outer = planned.entry(outer).or_insert(Planned::OnTheWay);
+            let outer = planned.entry(outer).or_insert(Planned::ImplicitFolder);
             if matches!(outer, Planned::Output(_)) {
                 return Err(wrong(name));
             }
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(names, wanted);
         let modes = planned.values().filter_map(|it| match it {
             Planned::Folder(mode) => Some(*mode),
-            Planned::OnTheWay | Planned::Output(_) => None,
+            Planned::ImplicitFolder | Planned::Output(_) => None,
         });
         assert_eq!(modes.collect::<Vec<_>>(), [0o600]);
     }

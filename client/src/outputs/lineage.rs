@@ -21,7 +21,7 @@ use crate::logic::jobs::JobSelector;
 use crate::modes::Modes;
 use crate::output_paths::{OutputAt, at, output_path};
 use crate::tree::TreeProgress;
-use crate::tree::get::{Fetching, Finish, fill_new_folder};
+use crate::tree::get::{FinalAttributes, TreeDownload, fill_new_folder};
 
 /// A job and its retries.
 #[derive(Clone, Debug)]
@@ -125,13 +125,17 @@ impl Client {
         };
         let size = fill_new_folder(to, |part| {
             let mut unseen = |_| {};
-            let mut fetching = Fetching::new(self, Modes::ReadOnly, &mut unseen);
-            fetching.finish_later(Finish { path: part.to_owned(), mode: 0o755, modified: None });
+            let mut fetching = TreeDownload::new(self, Modes::ReadOnly, &mut unseen);
+            fetching.finish_later(FinalAttributes {
+                path: part.to_owned(),
+                mode: 0o755,
+                modified: None,
+            });
             match &outputs {
                 Some(outputs) => write(&mut fetching, outputs, part)?,
                 None => self.each_result(lineage, &mut |task, outputs| {
                     let path = part.join(task.to_string());
-                    fetching.make_folder(Finish {
+                    fetching.make_folder(FinalAttributes {
                         path: path.clone(),
                         mode: 0o755,
                         modified: None,

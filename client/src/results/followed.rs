@@ -10,7 +10,7 @@ use proto::segment::{Section, TaskOutputs};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::listed::{Listed, Segments};
+use crate::listed::{SegmentCache, SegmentMap};
 use crate::logic::answers::{SegmentTasks, read_job};
 use crate::logic::transfer::TransferError;
 use crate::output_paths::accepted;
@@ -32,7 +32,7 @@ pub(super) struct Followed {
     found: BTreeMap<u64, (u64, FileId)>,
     /// The number of runs in `found` for each segment.
     run_counts: BTreeMap<FileId, usize>,
-    segments: Segments<Vec<TaskOutputs>>,
+    segments: SegmentCache<Vec<TaskOutputs>>,
 }
 
 impl Followed {
@@ -44,7 +44,7 @@ impl Followed {
             open: tasks.iter().filter(|it| !it.is_empty()).map(|it| (it.start, it.end)).collect(),
             found: BTreeMap::new(),
             run_counts: BTreeMap::new(),
-            segments: Segments::new(job),
+            segments: SegmentCache::new(job),
         }
     }
 
@@ -93,7 +93,7 @@ impl Followed {
         match self.read_listed(client) {
             // The segment was merged into another one and then garbage collected.
             Err(ClientError::Transfer(TransferError::NotFound { .. })) => {
-                let listed = Listed::new(self.id()).read_new(client)?;
+                let listed = SegmentMap::new(self.id()).read_new(client)?;
                 let found = std::mem::take(&mut self.found);
                 self.open.extend(found.into_iter().map(|(start, (end, _))| (start, end)));
                 self.run_counts.clear();

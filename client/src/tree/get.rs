@@ -49,7 +49,7 @@ impl Client {
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<TreeProgress, ClientError> {
         fill_new_folder(to, |part| {
-            let mut fetching = Fetching::new(self, self.modes, progress);
+            let mut fetching = TreeDownload::new(self, self.modes, progress);
             fetching.folder(folder, part, 1)?;
             fetching.finish()
         })
@@ -84,15 +84,15 @@ fn refuse_used(to: &Path) -> Result<(), ClientError> {
 }
 
 /// The final mode and modification time of a file or folder.
-pub(crate) struct Finish {
+pub(crate) struct FinalAttributes {
     pub(crate) path: PathBuf,
     pub(crate) mode: u16,
     pub(crate) modified: Option<ModificationTime>,
 }
 
-impl Finish {
-    fn of(path: PathBuf, entry: &Entry) -> Finish {
-        Finish { path, mode: entry.mode, modified: entry.modified }
+impl FinalAttributes {
+    fn of(path: PathBuf, entry: &Entry) -> FinalAttributes {
+        FinalAttributes { path, mode: entry.mode, modified: entry.modified }
     }
 
     fn apply(&self, modes: Modes) -> Result<(), ClientError> {
@@ -104,26 +104,26 @@ impl Finish {
 }
 
 /// A download of files and folders into a new folder.
-pub(crate) struct Fetching<'a> {
+pub(crate) struct TreeDownload<'a> {
     client: &'a Client,
     pub(crate) modes: Modes,
     progress: &'a mut dyn FnMut(TreeProgress),
     so_far: TreeProgress,
     /// The small files in flight, with their lengths.
-    window: Window<Vec<u8>, (Finish, u64)>,
+    window: Window<Vec<u8>, (FinalAttributes, u64)>,
     /// The folders whose modes are set last, so that they stay writable while they are filled.
     /// Parents come first.
-    folders: Vec<Finish>,
+    folders: Vec<FinalAttributes>,
 }
 
-impl<'a> Fetching<'a> {
+impl<'a> TreeDownload<'a> {
     pub(crate) fn new(
         client: &'a Client,
         modes: Modes,
         progress: &'a mut dyn FnMut(TreeProgress),
-    ) -> Fetching<'a> {
+    ) -> TreeDownload<'a> {
         let (so_far, window, folders) = (TreeProgress::default(), Window::new(), Vec::new());
-        Fetching { client, modes, progress, so_far, window, folders }
+        TreeDownload { client, modes, progress, so_far, window, folders }
     }
 
     /// Waits for all files, sets the modes of the folders, and returns the totals.
@@ -138,7 +138,7 @@ impl<'a> Fetching<'a> {
             let path = to.join(OsStr::from_bytes(&entry.name));
             match &entry.node {
                 Node::File { file, length } => {
-                    self.file(*file, *length, Finish::of(path, entry))?;
+                    self.file(*file, *length, FinalAttributes::of(path, entry))?;
                 }
                 Node::Folder(inner) => self.inner_folder(inner, &path, entry, depth)?,
                 Node::Tree { tree, .. } => {
@@ -163,12 +163,12 @@ impl<'a> Fetching<'a> {
         depth: usize,
     ) -> Result<(), ClientError> {
         let depth = deeper(depth).map_err(|it| ClientError::from(it).at(path))?;
-        self.make_folder(Finish::of(path.to_owned(), entry))?;
+        self.make_folder(FinalAttributes::of(path.to_owned(), entry))?;
         self.folder(folder, path, depth)
     }
 
     /// Creates an empty folder.
-    pub(crate) fn make_folder(&mut self, finish: Finish) -> Result<(), ClientError> {
+    pub(crate) fn make_folder(&mut self, finish: FinalAttributes) -> Result<(), ClientError> {
         std::fs::create_dir(&finish.path)
             .map_err(|it| ClientError::file("make", &finish.path, it))?;
         self.finish_later(finish);
@@ -176,12 +176,16 @@ impl<'a> Fetching<'a> {
     }
 
     /// Defers setting the mode of a folder until it is filled.
-    pub(crate) fn finish_later(&mut self, finish: Finish) {
+    pub(crate) fn finish_later(&mut self, finish: FinalAttributes) {
         self.folders.push(finish);
     }
 
     /// Creates a file from bytes in memory.
-    pub(crate) fn packed(&mut self, bytes: &[u8], finish: &Finish) -> Result<(), ClientError> {
+    pub(crate) fn packed(
+        &mut self,
+        bytes: &[u8],
+        finish: &FinalAttributes,
+    ) -> Result<(), ClientError> {
         let written = new_file(&finish.path)?.write_all(bytes);
         written.map_err(|it| ClientError::file("write", &finish.path, it))?;
         self.finish_file(finish, bytes.len() as u64, bytes.len() as u64)
@@ -192,7 +196,7 @@ impl<'a> Fetching<'a> {
         &mut self,
         file: FileId,
         length: u64,
-        finish: Finish,
+        finish: FinalAttributes,
     ) -> Result<(), ClientError> {
         if length <= SMALL_BYTES {
             // Request one more byte, to detect a file that is longer than its tree entry claims.
@@ -220,7 +224,12 @@ impl<'a> Fetching<'a> {
         Ok(())
     }
 
-    fn finish_file(&mut self, finish: &Finish, wanted: u64, found: u64) -> Result<(), ClientError> {
+    fn finish_file(
+        &mut self,
+        finish: &FinalAttributes,
+        wanted: u64,
+        found: u64,
+    ) -> Result<(), ClientError> {
         if wanted != found {
             return Err(ClientError::OtherLength { wanted, found }.at(&finish.path));
         }

@@ -54,7 +54,7 @@ impl Client {
         options: FolderOptions,
         progress: &mut dyn FnMut(TreeProgress),
     ) -> Result<(Stored, Vec<String>), ClientError> {
-        let mut storing = Storing {
+        let mut storing = TreeUpload {
             client: self,
             progress,
             so_far: TreeProgress::default(),
@@ -71,20 +71,20 @@ impl Client {
 }
 
 /// A file in flight, with its path and length. The length is `None` for a tree file.
-struct UnderWay {
+struct InFlightFile {
     path: PathBuf,
     length: Option<u64>,
 }
 
-struct Storing<'a> {
+struct TreeUpload<'a> {
     client: &'a Client,
     progress: &'a mut dyn FnMut(TreeProgress),
     so_far: TreeProgress,
     report: PutReport,
-    window: Window<PutReport, UnderWay>,
+    window: Window<PutReport, InFlightFile>,
 }
 
-impl Visitor for Storing<'_> {
+impl Visitor for TreeUpload<'_> {
     /// Stores a large subfolder as tree files at once, so that its listing need not stay in memory.
     /// Small flat folders skip the check; encoding the parent splits them in the same way.
     fn folder(&mut self, path: &Path, folder: Folder) -> Result<Node, ClientError> {
@@ -111,13 +111,13 @@ impl Visitor for Storing<'_> {
             self.client.begin_put_file(path).map_err(|it| it.at(path))?
         };
         let held = if length <= SMALL_BYTES { length } else { 0 };
-        self.window.push(UnderWay { path: path.to_owned(), length: Some(length) }, begun, held);
+        self.window.push(InFlightFile { path: path.to_owned(), length: Some(length) }, begun, held);
         self.wait(false)?;
         Ok((file, length))
     }
 }
 
-impl Storing<'_> {
+impl TreeUpload<'_> {
     fn tree_files(
         &mut self,
         path: &Path,
@@ -134,7 +134,7 @@ impl Storing<'_> {
     fn tree_file(&mut self, path: &Path, tree: TreeFile) -> Result<(), ClientError> {
         let bytes = tree.bytes.len() as u64;
         let (_, begun) = self.client.begin_put_bytes(tree.bytes)?;
-        self.window.push(UnderWay { path: path.to_owned(), length: None }, begun, bytes);
+        self.window.push(InFlightFile { path: path.to_owned(), length: None }, begun, bytes);
         self.wait(false)
     }
 

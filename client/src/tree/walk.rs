@@ -64,7 +64,8 @@ pub(crate) fn walk(
     let roots = vec![Root { real: real.clone(), inside: PathBuf::new(), link: None }];
     let mut walk =
         Walk { options, visitor, roots, odd: Vec::new(), odd_count: 0, followed: (0, 0) };
-    let folder = walk.folder(&At { path: path.to_owned(), real, inside: PathBuf::new() }, 1)?;
+    let folder =
+        walk.folder(&EntryPaths { path: path.to_owned(), real, inside: PathBuf::new() }, 1)?;
     let mut notes = walk.odd;
     if walk.odd_count > NAMED {
         notes.push(format!(
@@ -85,7 +86,7 @@ pub(crate) fn walk(
 }
 
 /// The paths of an entry: as the user wrote it, with links resolved, and inside the tree.
-struct At {
+struct EntryPaths {
     path: PathBuf,
     real: PathBuf,
     inside: PathBuf,
@@ -110,7 +111,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn folder(&mut self, at: &At, depth: usize) -> Result<Folder, ClientError> {
+    fn folder(&mut self, at: &EntryPaths, depth: usize) -> Result<Folder, ClientError> {
         let failed = |source| ClientError::file("list", &at.path, source);
         let mut entries = Vec::new();
         for found in fs::read_dir(&at.path).map_err(failed)? {
@@ -119,8 +120,11 @@ impl Walk<'_> {
             if self.options.skips_clusters && name == LOCAL_FOLDER {
                 continue;
             }
-            let inner =
-                At { path: found.path(), real: at.real.join(&name), inside: at.inside.join(&name) };
+            let inner = EntryPaths {
+                path: found.path(),
+                real: at.real.join(&name),
+                inside: at.inside.join(&name),
+            };
             let mut metadata =
                 found.metadata().map_err(|it| ClientError::file("inspect", &inner.path, it))?;
             let node = match metadata.is_symlink() {
@@ -140,7 +144,7 @@ impl Walk<'_> {
 
     fn node(
         &mut self,
-        at: &At,
+        at: &EntryPaths,
         metadata: &Metadata,
         depth: usize,
     ) -> Result<Option<Node>, ClientError> {
@@ -164,7 +168,12 @@ impl Walk<'_> {
 
     /// Returns the node of a link, or of its target if the link is followed. In that case, replaces
     /// `metadata` with the target's.
-    fn link(&mut self, at: At, metadata: &mut Metadata, depth: usize) -> Result<Node, ClientError> {
+    fn link(
+        &mut self,
+        at: EntryPaths,
+        metadata: &mut Metadata,
+        depth: usize,
+    ) -> Result<Node, ClientError> {
         let text = fs::read_link(&at.path)
             .map_err(|it| ClientError::file("read the link", &at.path, it))?;
         let to = |target: &Path| Node::Link { target: target.as_os_str().as_bytes().to_vec() };
@@ -211,13 +220,13 @@ impl Walk<'_> {
             inside: at.inside.clone(),
             link: Some(at.real.clone()),
         });
-        let node = self.node(&At { real, ..at }, &found, depth)?;
+        let node = self.node(&EntryPaths { real, ..at }, &found, depth)?;
         self.roots.pop();
         *metadata = found;
         Ok(node.unwrap_or_else(|| to(&text)))
     }
 
-    fn note(&mut self, at: &At, text: &str) {
+    fn note(&mut self, at: &EntryPaths, text: &str) {
         self.odd_count += 1;
         if self.odd_count <= NAMED {
             self.odd.push(format!("{} {text}", at.path.display()));

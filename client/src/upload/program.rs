@@ -55,14 +55,16 @@ pub fn check_script(script: &[u8], name: &str) -> Result<Vec<String>, DraftError
     }
     let lines = || script.split(|it| *it == b'\n').map(String::from_utf8_lossy);
     let first = lines().next().unwrap_or_default();
-    let mend = format!(r"sed -i 's/\r$//' {file}");
+    let repair = format!(r"sed -i 's/\r$//' {file}");
     match first.find('\r') {
         // Perl accepts a carriage return after a flag.
         _ if first.contains("perl -") => {}
         Some(at) if at + 1 == first.len() => {
-            return Err(
-                Invalid::new(format!("line 1 of {name} ends as on Windows (CR LF)"), mend).into()
-            );
+            return Err(Invalid::new(
+                format!("line 1 of {name} ends as on Windows (CR LF)"),
+                repair,
+            )
+            .into());
         }
         Some(_) => {
             let text = format!("line 1 of {name} ends as on old Macs (CR)");
@@ -81,8 +83,9 @@ pub fn check_script(script: &[u8], name: &str) -> Result<Vec<String>, DraftError
     if first.split(['/', ' ']).any(|word| ["sh", "bash", "dash", "zsh", "ksh"].contains(&word)) {
         let windows = lines().position(|line| line.ends_with('\r'));
         notes.extend(
-            windows
-                .map(|at| format!("line {} of {name} ends as on Windows (CR LF): {mend}", at + 1)),
+            windows.map(|at| {
+                format!("line {} of {name} ends as on Windows (CR LF): {repair}", at + 1)
+            }),
         );
         // Inside straight quotes such characters are plain text.
         let outside = |line: &str| text::look_alike(line.split(['"', '\'', '#']).next()?);

@@ -8,7 +8,7 @@ use proto::ids::LogIndex;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 
-use super::digests::Mark;
+use super::digests::StateDigest;
 use super::effect::{Effect, Failure, HaltReason};
 use super::entry::{Kind, Origin, Stamped, Verdict};
 use super::ids::Ticket;
@@ -54,16 +54,16 @@ impl<S: StateMachine> Member<S> {
                 let (index, log_time) = (LogIndex(index), self.log_time);
                 let output = self.machine.apply(&Applied { index, log_time, origin }, stamped.body);
                 self.digests.command_applied();
-                if let Some(ticket) = self.asked_here(stamped) {
+                if let Some(ticket) = self.take_local_ticket(stamped) {
                     effects.push(Effect::Completed { ticket, index, output });
                 }
             }
-            Kind::DigestMark => self.mark(index, effects),
+            Kind::DigestCheck => self.mark(index, effects),
             Kind::DigestVerdict => {
                 let Ok(verdict) = bytemuck::try_pod_read_unaligned::<Verdict>(stamped.body) else {
                     return;
                 };
-                let mark = Mark { index: verdict.index, digest: verdict.digest };
+                let mark = StateDigest { index: verdict.index, digest: verdict.digest };
                 if self.digests.contradicts(mark) {
                     let index = LogIndex(mark.index);
                     self.halt(HaltReason::Differs { index }, effects);
@@ -76,7 +76,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     fn mark(&mut self, index: u64, effects: &mut Vec<EffectOf<S>>) {
-        let mark = Mark { index, digest: self.machine.digest() };
+        let mark = StateDigest { index, digest: self.machine.digest() };
         self.digests.marked(mark, self.now);
         if let Some(leader) = self.leader().filter(|&leader| leader != self.me) {
             let bytes = Message::Digest { index, digest: mark.digest }.encode();
@@ -97,7 +97,7 @@ impl<S: StateMachine> Member<S> {
             Err(error) => {
                 // Every member gets the same error, so all keep the old configuration.
                 tracing::warn!(%error, index = entry.index, "a change of members is impossible");
-                if let Some(ticket) = stamped.and_then(|stamped| self.asked_here(&stamped)) {
+                if let Some(ticket) = stamped.and_then(|stamped| self.take_local_ticket(&stamped)) {
                     let failure = Failure::Refused;
                     effects.push(Effect::Failed { ticket, failure });
                 }
@@ -146,7 +146,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     /// Removes and returns the entry's ticket if the request is pending at this member.
-    fn asked_here(&mut self, stamped: &Stamped<'_>) -> Option<Ticket> {
+    fn take_local_ticket(&mut self, stamped: &Stamped<'_>) -> Option<Ticket> {
         let origin = stamped.origin;
         (self.is_mine(origin) && self.pending.remove(origin.ticket)).then_some(origin.ticket)
     }

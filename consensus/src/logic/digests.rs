@@ -12,7 +12,7 @@ use crate::logic::ids::MemberId;
 
 /// A digest of the state after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct StateDigest {
     pub(super) index: u64,
     pub(super) digest: [u8; 32],
 }
@@ -25,7 +25,7 @@ pub(super) struct Digests {
     since: Instant,
     /// True if a command was applied since the last digest check. An idle cluster writes no checks.
     stale: bool,
-    last: Option<Mark>,
+    last: Option<StateDigest>,
     /// On the leader, the other members' digests at the last check. Bounded by the number of
     /// members.
     others: BTreeMap<MemberId, [u8; 32]>,
@@ -45,7 +45,7 @@ impl Digests {
 
     /// Returns true if the leader should propose a digest check now, and if so restarts the
     /// interval.
-    pub(super) fn is_mark_due(&mut self, now: Instant) -> bool {
+    pub(super) fn is_check_due(&mut self, now: Instant) -> bool {
         let due = self.stale && now.since(self.since) >= self.every;
         if due {
             self.since = now;
@@ -54,7 +54,7 @@ impl Digests {
     }
 
     /// Records this member's digest at a newly applied check.
-    pub(super) fn marked(&mut self, mark: Mark, now: Instant) {
+    pub(super) fn marked(&mut self, mark: StateDigest, now: Instant) {
         self.last = Some(mark);
         self.since = now;
         self.stale = false;
@@ -63,7 +63,7 @@ impl Digests {
     }
 
     /// Records another member's digest on the leader.
-    pub(super) fn told(&mut self, from: MemberId, mark: Mark) {
+    pub(super) fn told(&mut self, from: MemberId, mark: StateDigest) {
         if self.last.is_some_and(|last| last.index == mark.index) {
             self.others.insert(from, mark.digest);
         }
@@ -71,7 +71,7 @@ impl Digests {
 
     /// Returns the verdict when more than half of the voters agree, at most once per check. Called
     /// on the leader.
-    pub(super) fn judge(&mut self, me: MemberId, voters: &[u64]) -> Option<Mark> {
+    pub(super) fn judge(&mut self, me: MemberId, voters: &[u64]) -> Option<StateDigest> {
         let mine = self.last.filter(|_| !self.judged)?;
         let mut counts: BTreeMap<[u8; 32], usize> = BTreeMap::new();
         for &voter in voters {
@@ -83,12 +83,12 @@ impl Digests {
         }
         let (digest, _) = counts.into_iter().find(|(_, count)| *count > voters.len() / 2)?;
         self.judged = true;
-        Some(Mark { index: mine.index, digest })
+        Some(StateDigest { index: mine.index, digest })
     }
 
     /// Returns true if the verdict contradicts this member's digest. Returns false for a check that
     /// the member skipped by installing a snapshot.
-    pub(super) fn contradicts(&self, verdict: Mark) -> bool {
+    pub(super) fn contradicts(&self, verdict: StateDigest) -> bool {
         self.last.is_some_and(|last| last.index == verdict.index && last.digest != verdict.digest)
     }
 }
@@ -100,18 +100,18 @@ mod tests {
     #[test]
     fn the_majority_decides_even_against_the_leader() {
         let mut digests = Digests::new(Duration(10), Instant(0));
-        assert!(!digests.is_mark_due(Instant(20)), "nothing was applied");
+        assert!(!digests.is_check_due(Instant(20)), "nothing was applied");
         digests.command_applied();
-        assert!(digests.is_mark_due(Instant(20)));
-        let mine = Mark { index: 5, digest: [1; 32] };
+        assert!(digests.is_check_due(Instant(20)));
+        let mine = StateDigest { index: 5, digest: [1; 32] };
         digests.marked(mine, Instant(20));
         assert_eq!(digests.judge(MemberId(1), &[1, 2, 3]), None);
-        digests.told(MemberId(2), Mark { index: 5, digest: [2; 32] });
-        digests.told(MemberId(3), Mark { index: 4, digest: [2; 32] });
+        digests.told(MemberId(2), StateDigest { index: 5, digest: [2; 32] });
+        digests.told(MemberId(3), StateDigest { index: 4, digest: [2; 32] });
         assert_eq!(digests.judge(MemberId(1), &[1, 2, 3]), None);
-        digests.told(MemberId(3), Mark { index: 5, digest: [2; 32] });
+        digests.told(MemberId(3), StateDigest { index: 5, digest: [2; 32] });
         let verdict = digests.judge(MemberId(1), &[1, 2, 3]).unwrap();
-        assert_eq!(verdict, Mark { index: 5, digest: [2; 32] });
+        assert_eq!(verdict, StateDigest { index: 5, digest: [2; 32] });
         assert!(digests.contradicts(verdict));
         assert!(!digests.contradicts(mine));
         assert_eq!(digests.judge(MemberId(1), &[1, 2, 3]), None);

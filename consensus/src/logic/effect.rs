@@ -36,7 +36,7 @@ pub struct Config {
     pub pending_bytes_max: usize,
     /// The request timeout. After it, a command with an unknown outcome fails with
     /// [`Failure::Unknown`], and a read that found no leader fails with [`Failure::NoLeader`].
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The interval between digest checks. A check happens only if a command was applied since the
     /// last one.
     pub digest_every: Duration,
@@ -53,7 +53,7 @@ impl Default for Config {
             trailing_bytes: 8 << 20,
             pending_max: 65_536,
             pending_bytes_max: 64 << 20,
-            patience: Duration::from_secs(5),
+            timeout: Duration::from_secs(5),
             digest_every: Duration::from_secs(300),
         }
     }
@@ -89,7 +89,7 @@ pub enum Event {
     },
     /// Like [`Event::Read`], but a leader may delay it until its next heartbeat or another read. An
     /// idle cluster then sends no extra messages for it.
-    PatientRead {
+    LazyRead {
         /// The driver's number for the request.
         ticket: Ticket,
     },

@@ -22,7 +22,7 @@ pub(super) enum Kind {
     /// A command for the state machine.
     Command = 1,
     /// A digest check: every member computes the digest of its state at this entry.
-    DigestMark = 2,
+    DigestCheck = 2,
     /// The majority's digest at an earlier digest check. The body is a [`Verdict`].
     DigestVerdict = 3,
     /// A membership change. The body includes the addresses of new members.
@@ -85,7 +85,7 @@ impl<'a> Stamped<'a> {
         let head: Head = bytemuck::pod_read_unaligned(head);
         let kind = match head.kind {
             1 => Kind::Command,
-            2 => Kind::DigestMark,
+            2 => Kind::DigestCheck,
             3 => Kind::DigestVerdict,
             4 => Kind::Change,
             _ => return None,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::effect::Effect;
 use super::member::{EffectOf, Member};
 use crate::logic::ids::MemberId;
-use crate::logic::job::{Job, Room};
+use crate::logic::job::{Job, LogSpace};
 use crate::logic::state_machine::StateMachine;
 
 impl<S: StateMachine> Member<S> {
@@ -18,14 +18,14 @@ impl<S: StateMachine> Member<S> {
     }
 
     /// Transfers leadership if this leader's disk is full or slow.
-    pub(super) fn look_for_successor(&mut self) {
-        if self.room != Room::Enough {
+    pub(super) fn transfer_if_disk_unhealthy(&mut self) {
+        if self.room != LogSpace::Enough {
             // A full disk may also be stalled. Check for space first, so that every voter still
             // gets an offer in turn.
             if self.now >= self.hand_over_due {
                 self.hand_over();
             }
-        } else if self.waits_long_for_disk() {
+        } else if self.is_disk_stalled() {
             self.on_transfer(None);
         }
     }
@@ -48,7 +48,7 @@ impl<S: StateMachine> Member<S> {
     /// Offers are spaced out, because the leader accepts no requests during a transfer and all
     /// members may be out of space.
     fn hand_over(&mut self) {
-        self.hand_over_due = self.now + self.config.patience;
+        self.hand_over_due = self.now + self.config.timeout;
         let Some(successor) = self.successor() else { return };
         self.on_transfer(Some(successor));
         if !self.handed_to.insert(successor) {
@@ -59,34 +59,34 @@ impl<S: StateMachine> Member<S> {
 
     /// Returns true if this member is not the leader and cannot follow because its disk is full.
     /// Requests must then go to another member.
-    pub(super) fn stands_still(&self) -> bool {
-        self.room == Room::Gone && !self.is_leader()
+    pub(super) fn is_blocked_by_full_disk(&self) -> bool {
+        self.room == LogSpace::Gone && !self.is_leader()
     }
 
     /// Returns true for every second tick while disk space is low. The member then campaigns after
     /// all others, and leads only if no other member does.
     pub(super) fn skips_tick(&mut self) -> bool {
-        self.skipped_tick = self.room != Room::Enough && !self.skipped_tick;
+        self.skipped_tick = self.room != LogSpace::Enough && !self.skipped_tick;
         self.skipped_tick
     }
 
-    pub(super) fn on_room(&mut self, room: Room, text: &str, effects: &mut Vec<EffectOf<S>>) {
-        if room == Room::Enough {
+    pub(super) fn on_room(&mut self, room: LogSpace, text: &str, effects: &mut Vec<EffectOf<S>>) {
+        if room == LogSpace::Enough {
             tracing::info!(member = %self.me, "the disk has room for the log again");
         } else {
             tracing::warn!(member = %self.me, ?room, reason = text, "the disk is full");
         }
         let was = std::mem::replace(&mut self.room, room);
-        if room == Room::Enough {
+        if room == LogSpace::Enough {
             self.handed_to.clear();
-        } else if let Some(latest) = self.latest.filter(|_| was == Room::Enough) {
+        } else if let Some(latest) = self.latest.filter(|_| was == LogSpace::Enough) {
             // Free space by discarding the log between the previous snapshot and the latest one.
             effects.push(Effect::Disk(Job::Compact { through: latest.index }));
         }
     }
 
     /// Returns true if the disk is stalled or so slow that another leader would respond sooner.
-    fn waits_long_for_disk(&self) -> bool {
+    fn is_disk_stalled(&self) -> bool {
         let long = self.config.tick.times(2 * self.config.election_ticks as u64);
         self.outstanding.front().is_some_and(|oldest| self.now.since(oldest.since) >= long)
     }

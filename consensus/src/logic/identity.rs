@@ -12,12 +12,12 @@ pub struct Identity {
     /// The member.
     pub member: MemberId,
     /// The parameters of the log.
-    pub shape: LogShape,
+    pub shape: LogParams,
 }
 
 /// The fixed parameters of a log, stored in the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogShape {
+pub struct LogParams {
     /// A random checksum seed, which makes this log's records invalid in any other log.
     pub seed: u32,
     /// The size of each file in bytes. A larger record extends its file.

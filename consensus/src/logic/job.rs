@@ -96,7 +96,7 @@ pub enum Done {
     /// The disk space available for the log has changed.
     Room {
         /// The space that is available now.
-        room: Room,
+        room: LogSpace,
         /// The error text, if space is lacking.
         text: String,
     },
@@ -110,7 +110,7 @@ pub enum Done {
 
 /// The disk space available for the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Room {
+pub enum LogSpace {
     /// There is enough space.
     #[default]
     Enough,

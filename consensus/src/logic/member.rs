@@ -13,22 +13,22 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, EntryType, HardState, Message as RaftMessage, MessageType};
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-use super::digests::{Digests, Mark};
+use super::digests::{Digests, StateDigest};
 use super::effect::{Config, Effect, Event, Failure, HaltReason, Role, StartError};
 use super::entry::{Kind, Stamped};
 use super::identity::Identity;
 use super::ids::{LogTime, MemberId, Term, Ticket, TransferId};
 use super::image::{Configuration, SnapshotHead};
-use super::job::{Done, Recovered, Room};
+use super::job::{Done, LogSpace, Recovered};
 use super::log_clock::LogClock;
 use super::membership::MemberInfo;
-use super::message::{Answer, Message, Reception};
+use super::message::{Answer, Message, ReceiverState};
 use super::outstanding::Outstanding;
 use super::pending::Pending;
 use super::reads::Reads;
 use super::state_machine::{RestoreError, StateMachine};
 use super::storage::Storage;
-use super::transfer::{Receiving, Sending, SnapshotPlace};
+use super::transfer::{IncomingSnapshot, OutgoingSnapshot, SnapshotInfo};
 
 /// Raft sends at most this many bytes of entries in one message.
 pub(super) const APPEND_BYTES: u64 = 1 << 20;
@@ -93,7 +93,7 @@ pub struct Member<S: StateMachine> {
     pub(super) durable_term: u64,
 
     /// The disk space available for the log.
-    pub(super) room: Room,
+    pub(super) room: LogSpace,
     /// On a leader without disk space, the time of the next leadership offer. `handed_to` holds the
     /// members that had an offer in this round.
     pub(super) hand_over_due: Instant,
@@ -102,19 +102,19 @@ pub struct Member<S: StateMachine> {
     pub(super) skipped_tick: bool,
 
     /// The newest durable snapshot of this member.
-    pub(super) latest: Option<SnapshotPlace>,
+    pub(super) latest: Option<SnapshotInfo>,
     /// The snapshot of this member's state that is being written, if any.
     pub(super) writing: Option<SnapshotHead>,
-    pub(super) write_again: Instant,
+    pub(super) rewrite_and_sync: Instant,
     pub(super) bytes_since_snapshot: usize,
-    pub(super) sendings: BTreeMap<MemberId, Sending>,
+    pub(super) outgoing_snapshots: BTreeMap<MemberId, OutgoingSnapshot>,
     next_transfer: u64,
-    pub(super) receiving: Option<(MemberId, Receiving)>,
+    pub(super) receiving: Option<(MemberId, IncomingSnapshot)>,
 
     told: (Option<MemberId>, Term, Role),
     /// True once the initial membership has been reported to the driver.
     has_begun: bool,
-    pub(super) told_applied: u64,
+    pub(super) reported_applied: u64,
     pub(super) halted: bool,
 }
 
@@ -146,7 +146,7 @@ impl<S: StateMachine> Member<S> {
             machine = restore(&content, state)?;
             metadata = head.metadata();
             let (index, term, length) = (head.index, head.term, content.len() as u64);
-            latest = Some(SnapshotPlace { index, term, length });
+            latest = Some(SnapshotInfo { index, term, length });
             SnapshotHead { members, configuration, log_time, .. } = head;
         }
         let (term, vote, commit) = (hard.term, hard.vote, hard.commit);
@@ -184,20 +184,20 @@ impl<S: StateMachine> Member<S> {
             outstanding: VecDeque::new(),
             next_batch: 1,
             durable_term: term,
-            room: Room::Enough,
+            room: LogSpace::Enough,
             hand_over_due: now,
             handed_to: BTreeSet::new(),
             skipped_tick: false,
             latest,
             writing: None,
-            write_again: now,
+            rewrite_and_sync: now,
             bytes_since_snapshot: 0,
-            sendings: BTreeMap::new(),
+            outgoing_snapshots: BTreeMap::new(),
             next_transfer: 1,
             receiving: None,
             told: (None, Term(0), Role::Learner),
             has_begun: false,
-            told_applied: applied,
+            reported_applied: applied,
             halted: false,
             config,
         };
@@ -286,7 +286,7 @@ impl<S: StateMachine> Member<S> {
             effects.push(Effect::Failed { ticket, failure: Failure::NoLeader });
         }
         let now = self.now;
-        let stuck = self.sendings.iter().filter(|(_, sending)| sending.is_stuck(now));
+        let stuck = self.outgoing_snapshots.iter().filter(|(_, sending)| sending.is_stuck(now));
         for to in stuck.map(|(&to, _)| to).collect::<Vec<_>>() {
             self.stop_sending(to, SnapshotStatus::Failure);
         }
@@ -294,11 +294,11 @@ impl<S: StateMachine> Member<S> {
             self.receiving = None;
         }
         if self.is_leader() {
-            self.look_for_successor();
+            self.transfer_if_disk_unhealthy();
         }
-        if self.is_leader() && self.digests.is_mark_due(self.now) {
+        if self.is_leader() && self.digests.is_check_due(self.now) {
             // This fails during a leadership transfer. The next leader then proposes the check.
-            let _ = self.propose(Kind::DigestMark, self.internal_origin(), &[]);
+            let _ = self.propose(Kind::DigestCheck, self.internal_origin(), &[]);
         }
     }
 
@@ -311,16 +311,16 @@ impl<S: StateMachine> Member<S> {
             },
             Event::Unreachable(member) => {
                 self.node.report_unreachable(member.0);
-                if self.sendings.contains_key(&member) {
+                if self.outgoing_snapshots.contains_key(&member) {
                     self.stop_sending(member, SnapshotStatus::Failure);
                 }
             }
             Event::Invoke { ticket, command } => self.on_invoke(ticket, &command, effects),
             Event::Read { ticket } => {
                 self.on_read(ticket, effects);
-                self.reads.hurry();
+                self.reads.mark_urgent();
             }
-            Event::PatientRead { ticket } => self.on_read(ticket, effects),
+            Event::LazyRead { ticket } => self.on_read(ticket, effects),
             Event::ChangeMembers { ticket, change } => self.on_change(ticket, change, effects),
             Event::Transfer { to } => self.on_transfer(to),
             Event::Disk(done) => self.on_done(done, effects),
@@ -328,9 +328,9 @@ impl<S: StateMachine> Member<S> {
     }
 
     fn on_read(&mut self, ticket: Ticket, effects: &mut Vec<EffectOf<S>>) {
-        if self.stands_still() {
+        if self.is_blocked_by_full_disk() {
             effects.push(Effect::Failed { ticket, failure: Failure::NoLeader });
-        } else if !self.reads.insert(ticket, self.now + self.config.patience) {
+        } else if !self.reads.insert(ticket, self.now + self.config.timeout) {
             effects.push(Effect::Failed { ticket, failure: Failure::Busy });
         }
     }
@@ -360,7 +360,9 @@ impl<S: StateMachine> Member<S> {
             Message::Credit { transfer, received, reception } => {
                 self.on_credit(from, transfer, received, reception, effects);
             }
-            Message::Digest { index, digest } => self.digests.told(from, Mark { index, digest }),
+            Message::Digest { index, digest } => {
+                self.digests.told(from, StateDigest { index, digest })
+            }
         }
     }
 
@@ -389,11 +391,11 @@ impl<S: StateMachine> Member<S> {
             // A campaign would look for entries that the snapshot has replaced.
             return;
         }
-        if is_asked_to_lead && self.room != Room::Enough {
+        if is_asked_to_lead && self.room != LogSpace::Enough {
             // A member that is short of disk space would not be a better leader.
             return;
         }
-        if self.room == Room::Gone && !message.entries.is_empty() {
+        if self.room == LogSpace::Gone && !message.entries.is_empty() {
             // Earlier entries are already waiting for disk space, and these would pile up in
             // memory. The leader will resend them.
             return;
@@ -427,9 +429,9 @@ impl<S: StateMachine> Member<S> {
             Done::SnapshotFailed { index, error } => {
                 tracing::warn!(%index, error, "a snapshot could not be written");
                 if self.writing.take_if(|head| head.index == index).is_some() {
-                    self.write_again = self.now + self.config.patience;
+                    self.rewrite_and_sync = self.now + self.config.timeout;
                 } else if let Some((from, receiving)) = self.receiving.take() {
-                    self.credit(from, &receiving, Reception::Stopped, effects);
+                    self.credit(from, &receiving, ReceiverState::Stopped, effects);
                 }
             }
             Done::SnapshotRead { transfer, offset, bytes } => {
@@ -459,7 +461,7 @@ impl<S: StateMachine> Member<S> {
             effects.extend(ready.into_iter().map(|ticket| Effect::ReadReady { ticket, index }));
             let is_heartbeat_due = self.is_leader() && self.now >= self.heartbeat_due;
             if is_heartbeat_due || !self.is_leader() || self.members.len() == 1 {
-                self.reads.hurry();
+                self.reads.mark_urgent();
             }
             if let Some(context) = self.reads.begin(self.now) {
                 self.node.read_index(context);
@@ -475,8 +477,8 @@ impl<S: StateMachine> Member<S> {
             }
             break;
         }
-        if self.applied > self.told_applied {
-            self.told_applied = self.applied;
+        if self.applied > self.reported_applied {
+            self.reported_applied = self.applied;
             effects.push(Effect::Applied { through: LogIndex(self.applied) });
         }
         self.write_snapshot(effects);
@@ -499,7 +501,7 @@ impl<S: StateMachine> Member<S> {
         if role == Role::Leader {
             self.leader_clock();
         } else {
-            self.sendings.clear();
+            self.outgoing_snapshots.clear();
         }
         let ticks = self.config.election_ticks;
         self.election_timeout = self.rng.usize(ticks..2 * ticks);
@@ -659,7 +661,7 @@ impl<S: StateMachine> Member<S> {
 
     /// Returns the disk space available for the log.
     #[must_use]
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> LogSpace {
         self.room
     }
 
@@ -686,7 +688,7 @@ impl<S: StateMachine> Member<S> {
             self.outstanding.len(),
             self.room,
             self.pending.len(),
-            self.sendings.len(),
+            self.outgoing_snapshots.len(),
             usize::from(self.receiving.is_some()),
             self.halted
         )

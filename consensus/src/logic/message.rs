@@ -70,14 +70,14 @@ struct DigestHead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// The membership is already as requested.
-    AlreadySo,
+    Unchanged,
     /// The leader rejects the request.
     No(Failure),
 }
 
 /// The state of the receiver of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reception {
+pub(super) enum ReceiverState {
     /// The receiver wants more pieces.
     Going,
     /// The receiver has stored the whole snapshot durably, or no longer needs it.
@@ -103,14 +103,14 @@ pub(super) enum Message<'a> {
     /// A piece of a snapshot.
     Piece { transfer: TransferId, offset: u64, bytes: &'a [u8] },
     /// The receiver's progress, which allows the sender to send more pieces.
-    Credit { transfer: TransferId, received: u64, reception: Reception },
+    Credit { transfer: TransferId, received: u64, reception: ReceiverState },
     /// The digest of the sender's state at a digest check.
     Digest { index: u64, digest: [u8; 32] },
 }
 
 fn failure_number(answer: Answer) -> u8 {
     match answer {
-        Answer::AlreadySo => 0,
+        Answer::Unchanged => 0,
         Answer::No(Failure::NoLeader) => 1,
         Answer::No(Failure::Busy) => 2,
         Answer::No(Failure::Dropped) => 3,
@@ -124,7 +124,7 @@ fn failure_number(answer: Answer) -> u8 {
 
 fn answer_of(number: u8) -> Option<Answer> {
     Some(match number {
-        0 => Answer::AlreadySo,
+        0 => Answer::Unchanged,
         1 => Answer::No(Failure::NoLeader),
         2 => Answer::No(Failure::Busy),
         3 => Answer::No(Failure::Dropped),
@@ -217,9 +217,9 @@ impl<'a> Message<'a> {
             CREDIT => {
                 let head: CreditHead = whole(rest)?;
                 let reception = match head.state {
-                    0 => Reception::Going,
-                    1 => Reception::Done,
-                    2 => Reception::Stopped,
+                    0 => ReceiverState::Going,
+                    1 => ReceiverState::Done,
+                    2 => ReceiverState::Stopped,
                     _ => return None,
                 };
                 let (transfer, received) = (TransferId(head.transfer), head.received);
@@ -249,7 +249,7 @@ mod tests {
             removed: vec![MemberId(6)],
         };
         let transfer = TransferId(9);
-        let reception = Reception::Stopped;
+        let reception = ReceiverState::Stopped;
         for message in [
             Message::Raft(b"opaque"),
             Message::Forward(forwarded, b"command"),

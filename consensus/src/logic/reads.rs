@@ -37,7 +37,7 @@ pub(super) struct Reads {
     round_count: u64,
     waiting: Vec<Read>,
     /// True if the waiting reads need a round as soon as one can start.
-    is_hurried: bool,
+    is_urgent: bool,
     round: Option<Round>,
     /// Confirmed reads, by the index up to which the state must be applied.
     confirmed: BTreeMap<u64, Vec<Read>>,
@@ -55,7 +55,7 @@ impl Reads {
             identity,
             round_count: 0,
             waiting,
-            is_hurried: false,
+            is_urgent: false,
             round: None,
             confirmed,
             count: 0,
@@ -74,16 +74,16 @@ impl Reads {
     }
 
     /// Marks the waiting reads as urgent, so that the next round starts as soon as possible.
-    pub(super) fn hurry(&mut self) {
-        self.is_hurried = !self.waiting.is_empty();
+    pub(super) fn mark_urgent(&mut self) {
+        self.is_urgent = !self.waiting.is_empty();
     }
 
     /// Starts a round if one is due, and returns the context for Raft's `read_index`.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Vec<u8>> {
-        if self.round.is_some() || self.waiting.is_empty() || !self.is_hurried {
+        if self.round.is_some() || self.waiting.is_empty() || !self.is_urgent {
             return None;
         }
-        self.is_hurried = false;
+        self.is_urgent = false;
         self.round_count += 1;
         let mut context = self.identity.to_vec();
         context.extend(self.round_count.to_le_bytes());
@@ -97,7 +97,7 @@ impl Reads {
         if let Some(mut round) = self.round.take() {
             round.reads.append(&mut self.waiting);
             self.waiting = round.reads;
-            self.hurry();
+            self.mark_urgent();
         }
     }
 
@@ -161,10 +161,10 @@ mod tests {
         let mut reads = Reads::new(MemberId(1), 1, 3);
         assert!(reads.insert(Ticket(1), far));
         assert_eq!(reads.begin(Instant(0)), None, "nobody is in a hurry");
-        reads.hurry();
+        reads.mark_urgent();
         let first = reads.begin(Instant(0)).unwrap();
         assert!(reads.insert(Ticket(2), far));
-        reads.hurry();
+        reads.mark_urgent();
         // A read that came later must not use an index that was confirmed earlier.
         assert_eq!(reads.begin(Instant(0)), None);
         reads.confirm(&first, 10);

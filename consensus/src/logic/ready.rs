@@ -28,19 +28,19 @@ use super::effect::{Effect, HaltReason};
 use super::ids::{BatchId, MemberId, Term, Ticket, TransferId};
 use super::image;
 use super::image::SnapshotHead;
-use super::job::{Batch, HardState, Job, Room};
+use super::job::{Batch, HardState, Job, LogSpace};
 use super::member::{APPEND_BYTES, EffectOf, Member, restore};
-use super::message::{Message, Reception};
+use super::message::{Message, ReceiverState};
 use super::outstanding::Outstanding;
 use super::state_machine::StateMachine;
 use super::storage::size;
-use super::transfer::{Receiving, Sending, SnapshotPlace};
+use super::transfer::{IncomingSnapshot, OutgoingSnapshot, SnapshotInfo};
 
 /// The maximum number of batches that wait for the disk. Further output stays in Raft.
 const OUTSTANDING_MAX: usize = 1024;
 
 /// Bytes of applied entries after which a snapshot is taken if disk space is low.
-const TIGHT_BYTES: usize = 1 << 20;
+const LOW_SPACE_SNAPSHOT_BYTES: usize = 1 << 20;
 
 impl<S: StateMachine> Member<S> {
     pub(super) fn drain(&mut self, effects: &mut Vec<EffectOf<S>>) {
@@ -53,7 +53,7 @@ impl<S: StateMachine> Member<S> {
     fn drain_one(&mut self, mut ready: Ready, effects: &mut Vec<EffectOf<S>>) {
         let mut waiting = Vec::new();
         for mut message in ready.take_messages() {
-            self.put_in_order(&mut message);
+            self.fix_previous_index(&mut message);
             for portion in portions(message) {
                 // A single voter becomes leader before its term is durable. After a crash it would
                 // lead in the same term again, and could send a learner different entries with the
@@ -112,7 +112,7 @@ impl<S: StateMachine> Member<S> {
             }
             self.apply(entry, effects);
         }
-        self.tell_raft_applied();
+        self.report_applied_to_raft();
         if let Some(changes) = self.changed.take() {
             let batch = self.persist(None, Vec::new(), effects);
             self.wait_for_disk(number, batch, Vec::new(), changes);
@@ -161,12 +161,12 @@ impl<S: StateMachine> Member<S> {
             let changes = one.changes.into_iter();
             effects.extend(changes.map(|(ticket, index)| Effect::Changed { ticket, index }));
         }
-        self.tell_raft_applied();
+        self.report_applied_to_raft();
     }
 
     /// Reports the applied index to Raft once it is also durable here. A received snapshot is
     /// applied before that.
-    fn tell_raft_applied(&mut self) {
+    fn report_applied_to_raft(&mut self) {
         let log = &self.node.raft.raft_log;
         if self.applied > log.applied && self.applied <= log.committed.min(log.persisted) {
             self.node.advance_apply_to(self.applied);
@@ -178,7 +178,7 @@ impl<S: StateMachine> Member<S> {
     /// `try_batching` in raft 0.7 adds entries to a queued message that has none, even if the
     /// message's index does not precede them. This happens when a follower rejects an append while
     /// a commit index update for it is still queued.
-    fn put_in_order(&self, message: &mut RaftMessage) {
+    fn fix_previous_index(&self, message: &mut RaftMessage) {
         let first = message.entries.first().map(|entry| entry.index);
         if let Some(before) = first.and_then(|first| first.checked_sub(1))
             && message.index != before
@@ -214,13 +214,13 @@ impl<S: StateMachine> Member<S> {
         let raft = encode(message);
         let offer = Message::Offer { transfer, length: place.length, raft: &raft };
         effects.push(Effect::Send { to, bytes: offer.encode() });
-        self.sendings.insert(to, Sending::new(transfer, place, self.now));
+        self.outgoing_snapshots.insert(to, OutgoingSnapshot::new(transfer, place, self.now));
         self.continue_sending(to, 0, effects);
     }
 
     fn continue_sending(&mut self, to: MemberId, received: u64, effects: &mut Vec<EffectOf<S>>) {
-        let Some(sending) = self.sendings.get_mut(&to) else { return };
-        let SnapshotPlace { index, term, .. } = sending.place;
+        let Some(sending) = self.outgoing_snapshots.get_mut(&to) else { return };
+        let SnapshotInfo { index, term, .. } = sending.place;
         let transfer = sending.transfer;
         for (offset, length) in sending.credit(received, self.now) {
             let job = Job::ReadSnapshot { transfer, index, term, offset, length };
@@ -229,7 +229,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     pub(super) fn stop_sending(&mut self, to: MemberId, status: SnapshotStatus) {
-        if self.sendings.remove(&to).is_some() {
+        if self.outgoing_snapshots.remove(&to).is_some() {
             self.node.report_snapshot(to.0, status);
         }
     }
@@ -241,7 +241,9 @@ impl<S: StateMachine> Member<S> {
         bytes: Option<Vec<u8>>,
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        let Some((&to, _)) = self.sendings.iter().find(|(_, one)| one.transfer == transfer) else {
+        let Some((&to, _)) =
+            self.outgoing_snapshots.iter().find(|(_, one)| one.transfer == transfer)
+        else {
             return;
         };
         match bytes {
@@ -259,16 +261,16 @@ impl<S: StateMachine> Member<S> {
         from: MemberId,
         transfer: TransferId,
         received: u64,
-        reception: Reception,
+        reception: ReceiverState,
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        if self.sendings.get(&from).is_none_or(|sending| sending.transfer != transfer) {
+        if self.outgoing_snapshots.get(&from).is_none_or(|sending| sending.transfer != transfer) {
             return;
         }
         match reception {
-            Reception::Going => self.continue_sending(from, received, effects),
-            Reception::Done => self.stop_sending(from, SnapshotStatus::Finish),
-            Reception::Stopped => self.stop_sending(from, SnapshotStatus::Failure),
+            ReceiverState::Going => self.continue_sending(from, received, effects),
+            ReceiverState::Done => self.stop_sending(from, SnapshotStatus::Finish),
+            ReceiverState::Stopped => self.stop_sending(from, SnapshotStatus::Failure),
         }
     }
 
@@ -285,7 +287,7 @@ impl<S: StateMachine> Member<S> {
             Effect::Send { to: from, bytes }
         };
         let Some(message) = self.offered(from, raft) else {
-            effects.push(done(Reception::Stopped));
+            effects.push(done(ReceiverState::Stopped));
             return;
         };
         let metadata = message.get_snapshot().get_metadata();
@@ -296,12 +298,12 @@ impl<S: StateMachine> Member<S> {
             if let Err(error) = self.node.step(message) {
                 tracing::debug!(%from, %error, "Raft refused a snapshot");
             }
-            effects.push(done(Reception::Done));
+            effects.push(done(ReceiverState::Done));
             return;
         }
-        match Receiving::new(transfer, index, length, raft, self.now) {
+        match IncomingSnapshot::new(transfer, index, length, raft, self.now) {
             Some(receiving) => self.receiving = Some((from, receiving)),
-            None => effects.push(done(Reception::Stopped)),
+            None => effects.push(done(ReceiverState::Stopped)),
         }
     }
 
@@ -320,8 +322,8 @@ impl<S: StateMachine> Member<S> {
     pub(super) fn credit(
         &self,
         to: MemberId,
-        receiving: &Receiving,
-        reception: Reception,
+        receiving: &IncomingSnapshot,
+        reception: ReceiverState,
         effects: &mut Vec<EffectOf<S>>,
     ) {
         let (transfer, received) = (receiving.transfer, receiving.received());
@@ -337,23 +339,24 @@ impl<S: StateMachine> Member<S> {
         bytes: &[u8],
         effects: &mut Vec<EffectOf<S>>,
     ) {
-        let current = |one: &mut (MemberId, Receiving)| one.0 == from && one.1.transfer == transfer;
+        let current =
+            |one: &mut (MemberId, IncomingSnapshot)| one.0 == from && one.1.transfer == transfer;
         let Some((_, mut receiving)) = self.receiving.take_if(current) else {
             // This member has abandoned the transfer. Reply so that the sender stops waiting.
-            let (received, reception) = (0, Reception::Stopped);
+            let (received, reception) = (0, ReceiverState::Stopped);
             let bytes = Message::Credit { transfer, received, reception }.encode();
             effects.push(Effect::Send { to: from, bytes });
             return;
         };
         if !receiving.add(offset, bytes, self.now) {
-            self.credit(from, &receiving, Reception::Stopped, effects);
+            self.credit(from, &receiving, ReceiverState::Stopped, effects);
             return;
         }
-        self.credit(from, &receiving, Reception::Going, effects);
+        self.credit(from, &receiving, ReceiverState::Going, effects);
         if let Some(content) = receiving.finish() {
             let Some(head) = self.offered_head(from, &receiving, &content) else {
                 tracing::warn!(%from, "a snapshot arrived damaged");
-                self.credit(from, &receiving, Reception::Stopped, effects);
+                self.credit(from, &receiving, ReceiverState::Stopped, effects);
                 return;
             };
             let (index, term) = (head.index, head.term);
@@ -366,7 +369,7 @@ impl<S: StateMachine> Member<S> {
     fn offered_head(
         &self,
         from: MemberId,
-        receiving: &Receiving,
+        receiving: &IncomingSnapshot,
         content: &[u8],
     ) -> Option<SnapshotHead> {
         let (head, _) = image::decode(content).ok()?;
@@ -376,10 +379,11 @@ impl<S: StateMachine> Member<S> {
     }
 
     pub(super) fn on_snapshot_stored(&mut self, index: LogIndex, effects: &mut Vec<EffectOf<S>>) {
-        let complete =
-            |one: &mut (MemberId, Receiving)| one.1.index == index && one.1.complete.is_some();
+        let complete = |one: &mut (MemberId, IncomingSnapshot)| {
+            one.1.index == index && one.1.complete.is_some()
+        };
         let Some((from, receiving)) = self.receiving.take_if(complete) else { return };
-        self.credit(from, &receiving, Reception::Done, effects);
+        self.credit(from, &receiving, ReceiverState::Done, effects);
         let Some(message) = self.offered(from, &receiving.raft) else { return };
         // Raft decides whether it still needs the snapshot. If so, the next `Ready` contains it,
         // and `install` finds the content in `receiving`.
@@ -404,11 +408,11 @@ impl<S: StateMachine> Member<S> {
         tracing::info!(index, "the state is taken over from another member's snapshot");
         self.applied = index;
         self.applied_term = head.term.0;
-        self.told_applied = index;
+        self.reported_applied = index;
         self.log_time = self.log_time.max(head.log_time);
         self.bytes_since_snapshot = 0;
         let length = content.len() as u64;
-        self.latest = Some(SnapshotPlace { index: head.index, term: head.term, length });
+        self.latest = Some(SnapshotInfo { index: head.index, term: head.term, length });
         self.members = head.members;
         self.configuration = head.configuration;
         effects.push(Effect::Installed { index: LogIndex(index) });
@@ -421,10 +425,11 @@ impl<S: StateMachine> Member<S> {
     pub(super) fn write_snapshot(&mut self, effects: &mut Vec<EffectOf<S>>) {
         let grown = self.bytes_since_snapshot >= self.config.snapshot_after_bytes;
         // If disk space is low, snapshot as soon as compaction may free a file.
-        let is_tight = self.room != Room::Enough && self.bytes_since_snapshot >= TIGHT_BYTES;
+        let is_tight =
+            self.room != LogSpace::Enough && self.bytes_since_snapshot >= LOW_SPACE_SNAPSHOT_BYTES;
         let wanted = grown || is_tight || self.node.store().is_snapshot_wanted();
         let newer = self.latest.is_none_or(|place| place.index.0 < self.applied);
-        if !wanted || !newer || self.writing.is_some() || self.now < self.write_again {
+        if !wanted || !newer || self.writing.is_some() || self.now < self.rewrite_and_sync {
             return;
         }
         let head = SnapshotHead {
@@ -455,13 +460,13 @@ impl<S: StateMachine> Member<S> {
         // If space allows, keep the log back to the previous snapshot, so that recovery can fall
         // back to it if this one is damaged.
         let through = match self.room {
-            Room::Enough => self.latest.map(|before| before.index),
-            Room::Short | Room::Gone => Some(index),
+            LogSpace::Enough => self.latest.map(|before| before.index),
+            LogSpace::Short | LogSpace::Gone => Some(index),
         };
         if let Some(through) = through {
             effects.push(Effect::Disk(Job::Compact { through }));
         }
-        self.latest = Some(SnapshotPlace { index, term: head.term, length });
+        self.latest = Some(SnapshotInfo { index, term: head.term, length });
     }
 }
 

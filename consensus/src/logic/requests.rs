@@ -14,7 +14,7 @@ use super::member::{EffectOf, Member};
 use super::membership::MemberChange;
 use super::message::{Answer, Forwarded, Message};
 use crate::logic::ids::{MemberId, Ticket};
-use crate::logic::job::Room;
+use crate::logic::job::LogSpace;
 use crate::logic::state_machine::StateMachine;
 
 /// The number of entries by which a learner may lag and still be promoted: an estimate of a
@@ -30,13 +30,13 @@ impl<S: StateMachine> Member<S> {
     ) {
         let failure = if command.len() > Self::COMMAND_BYTES {
             Some(Failure::TooLarge)
-        } else if self.stands_still() {
+        } else if self.is_blocked_by_full_disk() {
             Some(Failure::NoLeader)
         } else if !self.pending.has_room(command.len()) {
             Some(Failure::Busy)
         } else if let Some(leader) = self.leader() {
             let term = self.node.raft.term;
-            let until = self.now + self.config.patience;
+            let until = self.now + self.config.timeout;
             if leader == self.me {
                 let proposed = self.propose_command(self.origin(ticket), command);
                 if proposed.is_ok() {
@@ -67,7 +67,7 @@ impl<S: StateMachine> Member<S> {
             Some(Answer::No(Failure::Busy))
         } else if let Some(leader) = self.leader() {
             let term = self.node.raft.term;
-            let until = self.now + self.config.patience;
+            let until = self.now + self.config.timeout;
             if leader == self.me {
                 let answer = self.propose_change(self.origin(ticket), &change);
                 if answer.is_none() {
@@ -104,9 +104,9 @@ impl<S: StateMachine> Member<S> {
     /// Proposes a command if the disk has space for it.
     fn propose_command(&mut self, origin: Origin, command: &[u8]) -> Result<(), Failure> {
         let has_room = match self.room {
-            Room::Enough => true,
-            Room::Short => S::is_needed_without_room(command),
-            Room::Gone => false,
+            LogSpace::Enough => true,
+            LogSpace::Short => S::is_allowed_on_full_disk(command),
+            LogSpace::Gone => false,
         };
         if !has_room {
             return Err(Failure::NoRoom);
@@ -142,7 +142,7 @@ impl<S: StateMachine> Member<S> {
 
     pub(super) fn outcome(&self, ticket: Ticket, answer: Answer) -> EffectOf<S> {
         match answer {
-            Answer::AlreadySo => Effect::Changed { ticket, index: LogIndex(self.applied) },
+            Answer::Unchanged => Effect::Changed { ticket, index: LogIndex(self.applied) },
             Answer::No(failure) => Effect::Failed { ticket, failure },
         }
     }
@@ -169,7 +169,7 @@ impl<S: StateMachine> Member<S> {
     fn propose_change(&mut self, origin: Origin, change: &MemberChange) -> Option<Answer> {
         let mut raft_change = match self.consider(change) {
             Ok(Some(raft_change)) => raft_change,
-            Ok(None) => return Some(Answer::AlreadySo),
+            Ok(None) => return Some(Answer::Unchanged),
             Err(failure) => return Some(Answer::No(failure)),
         };
         if change.removes(self.me) {

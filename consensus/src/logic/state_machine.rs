@@ -26,7 +26,7 @@ pub trait StateMachine: Sized {
     /// frees space or the state machine cannot work without it. Such commands must be short and
     /// rare.
     #[must_use]
-    fn is_needed_without_room(_command: &[u8]) -> bool {
+    fn is_allowed_on_full_disk(_command: &[u8]) -> bool {
         false
     }
 

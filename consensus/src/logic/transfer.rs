@@ -20,17 +20,17 @@ const PIECES_UNDER_WAY: u64 = 4;
 
 /// A transfer is abandoned after this time without progress. The timeout is long because the
 /// receiver writes and syncs the whole snapshot at the end.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The largest snapshot that a member accepts.
 const SNAPSHOT_BYTES_MAX: u64 = 64 << 30;
 
 /// The most memory that is preallocated based on the length that the sender claims.
-const TRUSTED_BYTES: u64 = 64 << 20;
+const MAX_PREALLOCATED_BYTES: u64 = 64 << 20;
 
 /// The index, term and size of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SnapshotPlace {
+pub(super) struct SnapshotInfo {
     pub(super) index: LogIndex,
     pub(super) term: Term,
     pub(super) length: u64,
@@ -38,17 +38,17 @@ pub(super) struct SnapshotPlace {
 
 /// An outgoing snapshot transfer.
 #[derive(Debug)]
-pub(super) struct Sending {
+pub(super) struct OutgoingSnapshot {
     pub(super) transfer: TransferId,
-    pub(super) place: SnapshotPlace,
+    pub(super) place: SnapshotInfo,
     /// The offset up to which pieces were requested from the disk.
     asked: u64,
     progress: Instant,
 }
 
-impl Sending {
-    pub(super) fn new(transfer: TransferId, place: SnapshotPlace, now: Instant) -> Sending {
-        Sending { transfer, place, asked: 0, progress: now }
+impl OutgoingSnapshot {
+    pub(super) fn new(transfer: TransferId, place: SnapshotInfo, now: Instant) -> OutgoingSnapshot {
+        OutgoingSnapshot { transfer, place, asked: 0, progress: now }
     }
 
     /// Records that the receiver has `received` bytes. Returns the offsets and lengths of the
@@ -67,13 +67,13 @@ impl Sending {
     }
 
     pub(super) fn is_stuck(&self, now: Instant) -> bool {
-        now.since(self.progress) >= PATIENCE
+        now.since(self.progress) >= TIMEOUT
     }
 }
 
 /// An incoming snapshot transfer.
 #[derive(Debug)]
-pub(super) struct Receiving {
+pub(super) struct IncomingSnapshot {
     pub(super) transfer: TransferId,
     /// The index of the snapshot's last entry, according to Raft's message.
     pub(super) index: LogIndex,
@@ -86,7 +86,7 @@ pub(super) struct Receiving {
     progress: Instant,
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     /// Starts receiving a snapshot. Returns `None` if it is too large.
     pub(super) fn new(
         transfer: TransferId,
@@ -94,9 +94,9 @@ impl Receiving {
         length: u64,
         raft: &[u8],
         now: Instant,
-    ) -> Option<Receiving> {
-        let trusted = usize::try_from(length.min(TRUSTED_BYTES)).ok()?;
-        (length <= SNAPSHOT_BYTES_MAX).then(|| Receiving {
+    ) -> Option<IncomingSnapshot> {
+        let trusted = usize::try_from(length.min(MAX_PREALLOCATED_BYTES)).ok()?;
+        (length <= SNAPSHOT_BYTES_MAX).then(|| IncomingSnapshot {
             transfer,
             index,
             raft: raft.to_vec(),
@@ -134,7 +134,7 @@ impl Receiving {
     }
 
     pub(super) fn is_stuck(&self, now: Instant) -> bool {
-        now.since(self.progress) >= PATIENCE
+        now.since(self.progress) >= TIMEOUT
     }
 }
 
@@ -145,8 +145,8 @@ mod tests {
     #[test]
     fn pieces_are_read_as_credit_allows() {
         let piece = PIECE_BYTES as u64;
-        let place = SnapshotPlace { index: LogIndex(1), term: Term(1), length: 6 * piece + 10 };
-        let mut sending = Sending::new(TransferId(1), place, Instant(0));
+        let place = SnapshotInfo { index: LogIndex(1), term: Term(1), length: 6 * piece + 10 };
+        let mut sending = OutgoingSnapshot::new(TransferId(1), place, Instant(0));
         assert_eq!(sending.credit(0, Instant(0)).len(), 4);
         assert_eq!(sending.credit(0, Instant(0)), vec![]);
         assert_eq!(sending.credit(piece, Instant(0)), vec![(4 * piece, PIECE_BYTES)]);
@@ -159,7 +159,8 @@ mod tests {
 
     #[test]
     fn an_out_of_order_piece_is_refused() {
-        let mut receiving = Receiving::new(TransferId(1), LogIndex(1), 6, b"", Instant(0)).unwrap();
+        let mut receiving =
+            IncomingSnapshot::new(TransferId(1), LogIndex(1), 6, b"", Instant(0)).unwrap();
         assert!(receiving.add(0, b"abc", Instant(0)));
         assert!(!receiving.add(4, b"ef", Instant(0)));
         assert!(!receiving.add(3, b"defg", Instant(0)));
@@ -167,6 +168,8 @@ mod tests {
         assert!(receiving.add(3, b"def", Instant(0)));
         assert_eq!(receiving.finish().unwrap().as_slice(), b"abcdef");
         assert_eq!(receiving.finish(), None);
-        assert!(Receiving::new(TransferId(1), LogIndex(1), u64::MAX, b"", Instant(0)).is_none());
+        assert!(
+            IncomingSnapshot::new(TransferId(1), LogIndex(1), u64::MAX, b"", Instant(0)).is_none()
+        );
     }
 }

@@ -29,9 +29,9 @@ fn a_folder_is_created_once_and_an_interrupted_attempt_can_be_repeated() {
     Disk::join(&files, folder(), &identity(id(1))).unwrap();
     memory.crash();
     let again = Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &first);
-    assert!(matches!(again, Err(DiskError::AlreadyMade(_))));
+    assert!(matches!(again, Err(DiskError::AlreadyInitialized(_))));
     files.remove(&folder().join("identity")).unwrap();
-    assert!(matches!(Disk::open(&files, folder()), Err(DiskError::NotMade(_))));
+    assert!(matches!(Disk::open(&files, folder()), Err(DiskError::NotInitialized(_))));
     Disk::bootstrap(&files, folder(), &identity(id(1)), "address", &first).unwrap();
     let (_, recovered) = Disk::open(&files, folder()).unwrap();
     assert_eq!(recovered.identity(), identity(id(1)));

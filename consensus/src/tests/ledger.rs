@@ -34,7 +34,7 @@ impl StateMachine for Ledger {
         lines.len()
     }
 
-    fn is_needed_without_room(command: &[u8]) -> bool {
+    fn is_allowed_on_full_disk(command: &[u8]) -> bool {
         command == b"make room"
     }
 

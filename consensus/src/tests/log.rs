@@ -8,9 +8,9 @@ use proto::ids::LogIndex;
 
 use super::memory_files::MemoryFiles;
 use crate::log::{Log, LogError};
-use crate::logic::identity::LogShape;
+use crate::logic::identity::LogParams;
 
-const SHAPE: LogShape = LogShape { seed: 77, file_bytes: 512 };
+const SHAPE: LogParams = LogParams { seed: 77, file_bytes: 512 };
 
 fn folder() -> &'static Path {
     Path::new("/log")
@@ -85,7 +85,7 @@ fn records_read_at_startup_are_durable() {
         log.prepare().unwrap();
         files.fail();
         log.append(&record(count), LogIndex(1)).unwrap_err();
-        files.mend();
+        files.stop_failing();
         records.push(record(count));
         let (mut log, found) = open(&files).unwrap();
         assert_eq!(found, records);
@@ -260,7 +260,7 @@ fn a_record_whose_sync_failed_is_durable_after_the_log_is_reopened() {
     let (mut log, _) = open(&files).unwrap();
     files.fail();
     log.append(b"in memory only", LogIndex(3)).unwrap_err();
-    files.mend();
+    files.stop_failing();
     let (_, read) = open(&files).unwrap();
     assert_eq!(read.len(), 3);
     files.crash();
@@ -281,7 +281,7 @@ fn a_crash_while_a_long_file_is_truncated_for_reuse_loses_nothing() {
     let (files, mut log) = with_a_long_record();
     files.fail();
     log.compact(LogIndex(1)).unwrap_err();
-    files.mend();
+    files.stop_failing();
     assert_eq!(open(&files).unwrap().1.last().unwrap(), b"next");
 }
 

@@ -61,7 +61,7 @@ impl MemoryFiles {
     }
 
     /// Makes syncs succeed again.
-    pub(super) fn mend(&self) {
+    pub(super) fn stop_failing(&self) {
         self.0.lock().unwrap().fails = false;
     }
 

@@ -150,8 +150,8 @@ fn a_request_with_an_unknown_outcome_fails_after_the_timeout() {
     let ticket = cluster.ask(id(2), b"lost on the way");
     cluster.run_until("it ends", |cluster| cluster.outcome(ticket).is_some());
     assert_eq!(cluster.outcome(ticket), Some(Outcome::Failed(Failure::Unknown)));
-    let patience = cluster.config.patience + cluster.config.tick.times(2);
-    assert!(cluster.now.since(begin) <= patience);
+    let timeout = cluster.config.timeout + cluster.config.tick.times(2);
+    assert!(cluster.now.since(begin) <= timeout);
     assert_eq!(cluster.invoke(id(2), b"no leader"), Outcome::Failed(Failure::NoLeader));
 }
 
@@ -236,7 +236,7 @@ fn an_entry_costs_three_messages_for_each_follower() {
 fn a_patient_read_shares_the_next_heartbeat_and_needs_a_majority_too() {
     let mut cluster = after_a_heartbeat();
     let ticket = cluster.ticket();
-    cluster.give(id(1), Event::PatientRead { ticket });
+    cluster.give(id(1), Event::LazyRead { ticket });
     cluster.run(Duration::from_millis(50));
     assert_eq!((cluster.outcome(ticket), cluster.message_count), (None, 0));
     cluster.run(Duration::from_millis(150));
@@ -245,7 +245,7 @@ fn a_patient_read_shares_the_next_heartbeat_and_needs_a_majority_too() {
 
     cluster.cut.insert(id(1));
     let ticket = cluster.ticket();
-    cluster.give(id(1), Event::PatientRead { ticket });
+    cluster.give(id(1), Event::LazyRead { ticket });
     cluster.run(Duration::from_secs(6));
     assert_eq!(cluster.outcome(ticket), Some(Outcome::Failed(Failure::NoLeader)));
 }

@@ -32,7 +32,7 @@ fn differ(heaviest: u64, lightest: u64) -> bool {
 
 /// The state of a group during planning.
 #[derive(Debug, Default)]
-struct Side {
+struct GroupPlan {
     slots: u64,
     /// The slot count and UUID of each worker that may be moved.
     workers: Vec<(u64, NodeId)>,
@@ -49,8 +49,8 @@ pub(super) fn moves(
     counts: impl Fn(&Node) -> bool,
     receivers: &BTreeSet<u64>,
 ) -> Vec<(NodeId, u64)> {
-    let mut sides: BTreeMap<u64, Side> =
-        nodes.groups.keys().map(|&number| (number, Side::default())).collect();
+    let mut sides: BTreeMap<u64, GroupPlan> =
+        nodes.groups.keys().map(|&number| (number, GroupPlan::default())).collect();
     for node in nodes.workers().filter(|node| node.slot_count() > 0 && counts(node)) {
         if let Some(side) = sides.get_mut(&node.group) {
             side.slots += node.slot_count();
@@ -59,7 +59,7 @@ pub(super) fn moves(
     }
     let mut moves: BTreeMap<NodeId, u64> = BTreeMap::new();
     while moves.len() < MOVES {
-        let slots = |(&number, side): (&u64, &Side)| (side.slots, number);
+        let slots = |(&number, side): (&u64, &GroupPlan)| (side.slots, number);
         let received = sides.iter().filter(|(number, _)| receivers.contains(number));
         let Some((lightest, to)) = received.map(slots).min() else { break };
         let Some((heaviest, from)) = sides.iter().map(slots).max() else { break };

@@ -145,14 +145,14 @@ impl Cluster {
 
     /// Removes a finished job from the list.
     pub(super) fn unlist(&mut self, id: JobId) {
-        self.forget_folds(id, self.applied);
+        self.forget_merges(id, self.applied);
         if let Some(job) = self.jobs.remove(&id) {
             self.jobs_by_index.remove(&job.index);
             self.retention.unlist(id, job.finished_us);
             self.expiry.remove(id, &job);
             self.remove_retry(id, &job);
             self.attempt_logs.remove(&id);
-            self.sweeps.let_go();
+            self.sweeps.note_released();
         }
     }
 }

@@ -22,11 +22,11 @@ use serde::{Deserialize, Serialize};
 
 use super::attempt_logs::AttemptLogs;
 use super::commands::{
-    Asker, ClientChange, Command, Compare, ReportedRun, ReportedSegment, RingChange, Write,
+    ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
 };
 use super::dependencies::{Dependencies, Retries};
 use super::expiry::Expiry;
-use super::folds::Folds;
+use super::folds::SegmentMerges;
 pub use super::grants::FeedEntry;
 use super::grants::Grants;
 use super::jobs::Job;
@@ -81,7 +81,7 @@ pub struct Cluster {
     /// The finished and the forgotten jobs, by age.
     pub retention: Retention,
     /// The pending segment merges and the internal jobs that perform them.
-    pub folds: Folds,
+    pub merges: SegmentMerges,
     /// The state of garbage collection.
     pub sweeps: Sweeps,
     /// The log index of the last applied command.
@@ -139,7 +139,7 @@ impl Cluster {
                 let (again, refused) = self.record_runs(&runs, index, log_time_us);
                 let mut changed = self.add_segments(segments);
                 changed.extend(runs.iter().filter(|it| !it.segment.is_nil()).map(|it| it.job));
-                self.begin_folds(&changed, index, log_time_us);
+                self.begin_merges(&changed, index, log_time_us);
                 let reply = Output::Runs { index, again, refused };
                 if let Some(mut node) = known
                     && node.registration.incarnation == incarnation
@@ -158,12 +158,12 @@ impl Cluster {
                 self.nodes.note_auxiliary(group, epoch, incarnation, is_in_step);
                 Output::Noted
             }
-            Command::SeatVacated { group, epoch, node, incarnation } => {
-                self.nodes.vacate_seat(group, epoch, (node, incarnation));
+            Command::AuxiliaryRemoved { group, epoch, node, incarnation } => {
+                self.nodes.remove_auxiliary(group, epoch, (node, incarnation));
                 Output::Noted
             }
             Command::GroupLost { group, epoch, heir } => {
-                self.lose_group(group, epoch, heir, index);
+                self.dissolve_group(group, epoch, heir, index);
                 Output::Noted
             }
             Command::WorkersSilent { group, epoch, workers } => {
@@ -189,7 +189,7 @@ impl Cluster {
                 Output::Noted
             }
             Command::RingReturned { nodes } => {
-                self.rings.take_back(&nodes);
+                self.rings.readmit(&nodes);
                 Output::Noted
             }
             Command::RegistersActivated { moves } => {
@@ -229,7 +229,7 @@ impl Cluster {
 
     fn apply_client(
         &mut self,
-        asker: Asker,
+        asker: RequestKey,
         change: ClientChange,
         index: LogIndex,
         log_time_us: u64,
@@ -260,17 +260,17 @@ impl Cluster {
                     Output::refused(ErrorCode::NotAllowed, text)
                 }
                 ClientChange::Fold { job, fold, file, segment_count, stored_round, .. } => {
-                    if let Some(refusal) = self.refuse_lapsed(stored_round) {
+                    if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
                         return refusal;
                     }
-                    let output = self.end_fold(job, fold, file, segment_count, index, log_time_us);
-                    self.begin_folds(&[job], index, log_time_us);
+                    let output = self.end_merge(job, fold, file, segment_count, index, log_time_us);
+                    self.begin_merges(&[job], index, log_time_us);
                     output
                 }
-                ClientChange::Mark { round, pages, .. } => self.end_mark(round, pages, index),
+                ClientChange::Mark { round, pages, .. } => self.store_live_set(round, pages, index),
                 ClientChange::ForgetNode { node, incarnation } => {
-                    let bond = self.rings.bond(node);
-                    let output = self.nodes.forget(node, incarnation, bond, index);
+                    let removal_blocker = self.rings.removal_blocker(node);
+                    let output = self.nodes.forget(node, incarnation, removal_blocker, index);
                     if matches!(output, Output::NodeForgotten { .. }) {
                         self.rings.forget(node);
                     }
@@ -311,7 +311,7 @@ impl Cluster {
         stored_round: u64,
         index: LogIndex,
     ) -> Output {
-        if let Some(refusal) = self.refuse_lapsed(stored_round) {
+        if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
             return refusal;
         }
         let is_name = |write: &Write| {
@@ -320,7 +320,7 @@ impl Cluster {
         let lets_go = writes.iter().any(is_name);
         let output = self.keyspace.transact(compares, writes, index);
         if lets_go && matches!(output, Output::Transaction { is_applied: true, .. }) {
-            self.sweeps.let_go();
+            self.sweeps.note_released();
         }
         output
     }
@@ -349,7 +349,7 @@ impl Cluster {
         if self.is_forgotten(id) {
             return self.no_job(id);
         }
-        if let Some(refusal) = self.refuse_lapsed(stored_round) {
+        if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
             return refusal;
         }
         let submission = match Submission::check(record) {
@@ -413,8 +413,8 @@ impl Cluster {
     ) -> (Vec<AnsweredRun>, Vec<AnsweredRun>) {
         let (mut again, mut refused) = (Vec::new(), Vec::new());
         for run in runs {
-            let in_vain = self.as_kept(run);
-            let run = in_vain.as_ref().unwrap_or(run);
+            let as_lost = self.lost_if_expired(run);
+            let run = as_lost.as_ref().unwrap_or(run);
             let answer = |tasks| AnsweredRun { job: run.job, tasks, attempt: run.attempt };
             let open = self.jobs.get(&run.job).filter(|job| !job.state.is_final());
             let Some(is_held) = open.map(|job| job.is_held) else {
@@ -434,8 +434,8 @@ impl Cluster {
             refused.extend(recorded.refused.into_iter().map(answer));
             if is_settled {
                 self.leave_feed(run.job, index);
-                if self.folds.is_task(run.job) {
-                    self.fold_task_ended(run.job, log_time_us);
+                if self.merges.is_task(run.job) {
+                    self.merge_task_ended(run.job, log_time_us);
                 } else if self.sweeps.is_task(run.job) {
                     self.mark_task_ended(run.job, log_time_us);
                 }
@@ -452,7 +452,7 @@ impl Cluster {
     fn add_segments(&mut self, segments: Vec<ReportedSegment>) -> Vec<JobId> {
         let mut changed = Vec::new();
         for segment in segments {
-            if self.sweeps.may_lack(segment.stored_round) {
+            if self.sweeps.is_stamp_expired(segment.stored_round) {
                 // The segment may have been collected. It holds only the accounting of a worker
                 // that was disconnected for a long time.
                 continue;
@@ -483,11 +483,11 @@ impl Cluster {
             assert_eq!(place == Some(id), has_place, "every job of a user has its place");
         }
         let marking = self.jobs.keys().filter(|id| self.sweeps.is_task(**id)).count();
-        let placed = self.jobs.len() - self.folds.task_count() - marking;
+        let placed = self.jobs.len() - self.merges.task_count() - marking;
         assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
         self.check_grants();
         self.check_dependencies();
-        self.check_folds();
+        self.check_merges();
         self.check_sweeps();
         assert_eq!(self.changed.len(), changed, "no change of a job without the job");
         self.retention.check_invariants(finished);

@@ -19,7 +19,7 @@ const VERSION: u8 = 1;
 
 /// The identity of a client request, under which the masters remember its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asker {
+pub struct RequestKey {
     /// The client.
     pub client: NodeId,
     /// The request number, unique for this client.
@@ -178,7 +178,7 @@ pub enum JobChange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// A client request.
-    Client(Asker, ClientChange),
+    Client(RequestKey, ClientChange),
     /// The registration of a node.
     Register(Registration),
     /// A worker's status frame.
@@ -224,7 +224,7 @@ pub enum Command {
     /// Forgets jobs by the rule of format 1. Only masters of version 0.1.0 propose it.
     Retain,
     /// Removes an unresponsive auxiliary from its group, so that another balancer can replace it.
-    SeatVacated {
+    AuxiliaryRemoved {
         /// The group.
         group: u64,
         /// The group's epoch.
@@ -276,7 +276,7 @@ pub enum Command {
     /// Records that storage nodes moved register shards to another ring version.
     RegistersActivated {
         /// The moved shards.
-        moves: Vec<PartMove>,
+        moves: Vec<ShardMove>,
     },
     /// Starts a garbage collection round, or retries building its live set.
     Sweep {
@@ -361,7 +361,7 @@ pub struct ReportedRun {
 impl ReportedRun {
     /// Returns the same run as a lost attempt, for use when its output cannot be kept.
     #[must_use]
-    pub fn in_vain(&self) -> ReportedRun {
+    pub fn as_lost(&self) -> ReportedRun {
         ReportedRun {
             tasks: self.tasks.clone(),
             state: TaskState::Lost,
@@ -376,7 +376,7 @@ impl ReportedRun {
 /// The move of a register shard whose contents are stored on a majority of the new version's
 /// replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartMove {
+pub struct ShardMove {
     /// The number of the shard.
     pub part: u32,
     /// The version that the shard leaves.
@@ -385,9 +385,9 @@ pub struct PartMove {
     pub to: RingVersion,
 }
 
-impl From<&RegisterMove> for PartMove {
-    fn from(item: &RegisterMove) -> PartMove {
-        PartMove {
+impl From<&RegisterMove> for ShardMove {
+    fn from(item: &RegisterMove) -> ShardMove {
+        ShardMove {
             part: item.part,
             from: RingVersion(item.from_version),
             to: RingVersion(item.to_version),

@@ -63,7 +63,7 @@ impl Nodes {
             let text = format!("node {id} was started again: incarnation {known} has registered");
             return Output::refused(ErrorCode::OldEpoch, text);
         }
-        if let Some(text) = bond(id, &node).or(ring_bond) {
+        if let Some(text) = removal_blocker(id, &node).or(ring_bond) {
             return Output::refused(ErrorCode::NotAllowed, text);
         }
         self.leave_group(&node);
@@ -80,7 +80,7 @@ impl Nodes {
 }
 
 /// Returns the reason why a node must stay in the roster, or `None` if it can be forgotten.
-fn bond(id: NodeId, node: &Node) -> Option<String> {
+fn removal_blocker(id: NodeId, node: &Node) -> Option<String> {
     match node.registration.role {
         Role::Balancer if node.group != 0 => Some(format!(
             "balancer {id} has a seat in group {}: it is free some seconds after the balancer fell \

@@ -9,7 +9,7 @@ use proto::record::encode;
 use proto::status::{Cause, ProgramKind, Role, TaskState};
 
 use super::cluster::Cluster;
-use super::commands::{Asker, ClientChange, Command, ReportedRun, ReportedSegment};
+use super::commands::{ClientChange, Command, ReportedRun, ReportedSegment, RequestKey};
 use super::output::Output;
 use super::registration::Registration;
 
@@ -18,7 +18,7 @@ pub(super) const WORKER: NodeId = NodeId(7);
 
 /// A cluster to which a test applies entries one at a time.
 #[derive(Default)]
-pub(super) struct Driven {
+pub(super) struct TestCluster {
     pub(super) cluster: Cluster,
     pub(super) log_time_us: u64,
     index: u64,
@@ -26,9 +26,9 @@ pub(super) struct Driven {
     request: u64,
 }
 
-impl Driven {
-    pub(super) fn with_worker() -> Driven {
-        let mut driven = Driven::default();
+impl TestCluster {
+    pub(super) fn with_worker() -> TestCluster {
+        let mut driven = TestCluster::default();
         driven.apply(&Command::Register(Registration {
             slot_count: 1,
             cpu_milli: 1_000,
@@ -50,7 +50,7 @@ impl Driven {
     pub(super) fn change(&mut self, change: ClientChange) -> Output {
         self.request += 1;
         let request = RequestId(self.request);
-        let asker = Asker { client: NodeId(9), request, session_index: LogIndex(0) };
+        let asker = RequestKey { client: NodeId(9), request, session_index: LogIndex(0) };
         self.apply(&Command::Client(asker, change))
     }
 

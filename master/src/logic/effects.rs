@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 
 /// The identity and parameters of a master.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct MasterParams {
     /// The node's UUID.
     pub node: NodeId,
     /// The number of times that the node was started with its data folder.

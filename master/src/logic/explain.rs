@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use node::logic::explanations::{Room, Why, explain_reply};
+use node::logic::explanations::{Capacity, TaskReason, explain_reply};
 use proto::description::{ALL_CPUS, DEFAULT_CPU_MILLI, JobDescription};
 use proto::ids::JobId;
 use proto::messages::job::JobSubmit;
@@ -16,7 +16,7 @@ use proto::status::Reason;
 use super::cluster::Cluster;
 use super::jobs::{Attempts, Job};
 use super::nodes::Node;
-use super::queries::Surroundings;
+use super::queries::QueryContext;
 
 /// The maximum number of awaited jobs in a reply.
 const AWAITED: usize = 16;
@@ -29,26 +29,26 @@ pub fn explain(
     cluster: &Cluster,
     (id, job): (JobId, &Job),
     task: Option<u64>,
-    around: &Surroundings<'_>,
+    around: &QueryContext<'_>,
 ) -> Vec<u8> {
     let asked = task.map_or(0..job.task_count, |task| task..task.saturating_add(1));
     let asked = asked.start.min(job.task_count)..asked.end.min(job.task_count);
     let mut whys = Vec::new();
     if around.leader.is_none() {
-        whys.push(Why::new(Reason::NoLeader, asked.start, length(&asked)));
+        whys.push(TaskReason::new(Reason::NoLeader, asked.start, length(&asked)));
     }
     let unfinished = job.unfinished(asked.clone());
     match job.state.is_final() {
         true => explain_final(job, &asked, &mut whys),
         false if unfinished.is_empty() => {
-            whys.push(Why::new(Reason::Finished, asked.start, length(&asked)));
+            whys.push(TaskReason::new(Reason::Finished, asked.start, length(&asked)));
         }
         false => explain_unfinished(cluster, job, around, &unfinished, &mut whys),
     }
     for awaited in cluster.awaited_by(id).take(AWAITED) {
         let number = cluster.jobs.get(&awaited).map_or(0, |job| job.state.to_wire().into());
         let after = why(Reason::After, &unfinished);
-        whys.extend(after.map(|it| Why { number, text: awaited.to_string(), ..it }));
+        whys.extend(after.map(|it| TaskReason { number, text: awaited.to_string(), ..it }));
     }
     let first = unfinished.first().map_or(asked.start, |piece| piece.start);
     let grant = job.grants.iter().find(|grant| grant.tasks.contains(&first));
@@ -61,12 +61,12 @@ fn length(range: &Range<u64>) -> u64 {
 }
 
 /// Returns one reason that covers the tasks of all `pieces`, or `None` if there are no tasks.
-fn why(reason: Reason, pieces: &[Range<u64>]) -> Option<Why> {
+fn why(reason: Reason, pieces: &[Range<u64>]) -> Option<TaskReason> {
     let first = pieces.iter().find(|piece| !piece.is_empty())?;
-    Some(Why::new(reason, first.start, pieces.iter().map(length).sum()))
+    Some(TaskReason::new(reason, first.start, pieces.iter().map(length).sum()))
 }
 
-fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<Why>) {
+fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<TaskReason>) {
     let mut finished: Vec<Range<u64>> = job.done.runs(asked.clone()).collect();
     finished.extend(job.failed.values().flat_map(|set| set.runs(asked.clone())));
     finished.sort_by_key(|run| run.start);
@@ -76,7 +76,7 @@ fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<Why>) {
     // failed.
     let left = length(asked) - finished_count;
     if left > 0 {
-        whys.push(Why::new(Reason::Cancelled, asked.start, left));
+        whys.push(TaskReason::new(Reason::Cancelled, asked.start, left));
     }
     whys.extend(finished);
 }
@@ -84,9 +84,9 @@ fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<Why>) {
 fn explain_unfinished(
     cluster: &Cluster,
     job: &Job,
-    around: &Surroundings<'_>,
+    around: &QueryContext<'_>,
     unfinished: &[Range<u64>],
-    whys: &mut Vec<Why>,
+    whys: &mut Vec<TaskReason>,
 ) {
     if job.is_held {
         whys.extend(why(Reason::Held, unfinished));
@@ -99,7 +99,7 @@ fn explain_unfinished(
     };
     let later = why(Reason::NotGranted, &clip(job.next_grant..job.task_count));
     let later = later.filter(|_| !job.is_waiting);
-    whys.extend(later.map(|later| Why { number: job.next_grant, ..later }));
+    whys.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
     whys.extend(explain_attempts(job, unfinished));
 }
 
@@ -107,10 +107,10 @@ fn explain_unfinished(
 fn explain_groups(
     cluster: &Cluster,
     job: &Job,
-    around: &Surroundings<'_>,
+    around: &QueryContext<'_>,
     unfinished: &[Range<u64>],
-) -> Vec<Why> {
-    let mut whys: Vec<Why> = Vec::new();
+) -> Vec<TaskReason> {
+    let mut whys: Vec<TaskReason> = Vec::new();
     for grant in &job.grants {
         let has_seats = cluster.nodes.groups.contains_key(&grant.group);
         if has_seats && (around.is_led)(grant.group) {
@@ -123,21 +123,22 @@ fn explain_groups(
         let Some(new) = why(Reason::NoBalancer, &pieces) else { continue };
         match whys.iter_mut().find(|known| known.number == grant.group) {
             Some(known) => known.task_count += new.task_count,
-            None => whys.push(Why { number: grant.group, ..new }),
+            None => whys.push(TaskReason { number: grant.group, ..new }),
         }
     }
     whys
 }
 
 /// Returns a reason if no responsive worker in the roster is large enough for a task of the job.
-fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Option<Why> {
+fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
     let needs = needs_of(job);
-    let room = |node: &Node| Room {
+    let room = |node: &Node| Capacity {
         cpu_milli: node.registration.cpu_milli,
         memory_bytes: node.registration.capacity_bytes,
     };
-    let holds =
-        |room: &Room| needs.cpu_milli <= room.cpu_milli && needs.memory_bytes <= room.memory_bytes;
+    let holds = |room: &Capacity| {
+        needs.cpu_milli <= room.cpu_milli && needs.memory_bytes <= room.memory_bytes
+    };
     let workers = || cluster.nodes.workers().filter(|node| !node.is_silent);
     if workers().any(|node| holds(&room(node))) {
         return None;
@@ -147,7 +148,7 @@ fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Opti
         return why(Reason::NoWorker, unfinished);
     };
     let too_large = why(Reason::TooLarge, unfinished)?;
-    Some(Why {
+    Some(TaskReason {
         subject: largest.registration.node,
         number: largest.registration.cpu_milli,
         text: room(largest).to_string(),
@@ -156,20 +157,23 @@ fn explain_size(cluster: &Cluster, job: &Job, unfinished: &[Range<u64>]) -> Opti
 }
 
 /// Returns the CPU and memory that one task of the job needs.
-fn needs_of(job: &Job) -> Room {
+fn needs_of(job: &Job) -> Capacity {
     let kept = Records::of(&job.record).next().and_then(Result::ok);
     let opened = kept.as_ref().and_then(|record| record.open::<JobSubmit, 3>().ok());
     // The record was validated on submission. An empty description means the defaults.
     let description = opened.and_then(|(_, [_, _, it])| JobDescription::decode(it).ok());
-    description.map_or(Room { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 }, |it| {
-        // Any worker can satisfy a request for all of its CPUs.
-        let cpu_milli = if it.cpu_milli == ALL_CPUS { 0 } else { it.cpu_milli.into() };
-        Room { cpu_milli, memory_bytes: it.memory_bytes }
-    })
+    description.map_or(
+        Capacity { cpu_milli: u64::from(DEFAULT_CPU_MILLI), memory_bytes: 0 },
+        |it| {
+            // Any worker can satisfy a request for all of its CPUs.
+            let cpu_milli = if it.cpu_milli == ALL_CPUS { 0 } else { it.cpu_milli.into() };
+            Capacity { cpu_milli, memory_bytes: it.memory_bytes }
+        },
+    )
 }
 
 /// Returns a reason for the tasks with earlier attempts, with details of the most attempted task.
-fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<Why> {
+fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<TaskReason> {
     let tried = unfinished.iter().flat_map(|piece| job.attempts.split(piece.clone()));
     let tried: Vec<(Range<u64>, Attempts)> =
         tried.filter_map(|(tasks, attempts)| Some((tasks, attempts?))).collect();
@@ -186,5 +190,5 @@ fn explain_attempts(job: &Job, unfinished: &[Range<u64>]) -> Option<Why> {
         .map(|(count, what)| format!("{count} {what}"))
         .collect();
     let retried = why(Reason::Retried, &pieces)?;
-    Some(Why { number: u64::from(most.ended()), text: text.join(", "), ..retried })
+    Some(TaskReason { number: u64::from(most.ended()), text: text.join(", "), ..retried })
 }

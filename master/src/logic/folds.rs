@@ -25,20 +25,20 @@ use super::submissions::Resolved;
 
 /// The backoff after the first failure of a merge, in microseconds of log time. Doubles with each
 /// failure.
-pub(super) const FIRST_REST_US: u64 = 10_000_000;
+pub(super) const FIRST_BACKOFF_US: u64 = 10_000_000;
 
 /// The maximum backoff.
-pub(super) const LONGEST_REST_US: u64 = 600_000_000;
+pub(super) const MAX_BACKOFF_US: u64 = 600_000_000;
 
-/// The key whose value overrides [`FOLD_AT`], as a decimal number.
-pub const FOLD_AT_KEY: &[u8] = b"setting/fold_segments";
+/// The key whose value overrides [`MERGE_AT`], as a decimal number.
+pub const MERGE_AT_KEY: &[u8] = b"setting/fold_segments";
 
 /// The key whose value overrides [`LISTED`], as a decimal number.
 pub const LISTED_KEY: &[u8] = b"setting/listed_segments";
 
 /// A pending merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fold {
+pub struct Merge {
     /// The level of the segments that it replaces.
     pub level: u8,
     /// The number of segments that it replaces.
@@ -48,14 +48,14 @@ pub struct Fold {
     /// The internal job, or `None` during a backoff.
     pub task: Option<JobId>,
     /// The log time at which the backoff ends.
-    pub rests_until_us: u64,
+    pub backoff_until_us: u64,
 }
 
 /// All pending merges. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Folds {
+pub struct SegmentMerges {
     /// The merges by job and merge number.
-    pub(super) folds: OrdMap<(JobId, u64), Fold>,
+    pub(super) merges: OrdMap<(JobId, u64), Merge>,
     /// The internal jobs, each with its merge. The merge may already have ended.
     pub(super) tasks: OrdMap<JobId, (JobId, u64)>,
     /// The merges that are backing off, ordered by the end of the backoff.
@@ -67,7 +67,7 @@ pub struct Folds {
     pub(super) last_number: u64,
 }
 
-impl Folds {
+impl SegmentMerges {
     /// Returns true if `job` is the internal job of a merge.
     #[must_use]
     pub fn is_task(&self, job: JobId) -> bool {
@@ -88,8 +88,8 @@ impl Folds {
 
     /// Returns a pending merge.
     #[must_use]
-    pub fn get(&self, job: JobId, number: u64) -> Option<&Fold> {
-        self.folds.get(&(job, number))
+    pub fn get(&self, job: JobId, number: u64) -> Option<&Merge> {
+        self.merges.get(&(job, number))
     }
 
     /// Removes a job's segments from the counts. The inverse of `add`.

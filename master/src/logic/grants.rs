@@ -120,14 +120,14 @@ impl Job {
 }
 
 /// The key of an active grant: group, log index, job and first task.
-pub(super) type Place = (u64, LogIndex, JobId, u64);
+pub(super) type GrantKey = (u64, LogIndex, JobId, u64);
 
 /// The grants of all unfinished jobs, with totals per group. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Grants {
     /// The grants of each group in log order. The values are the exclusive end of the range and the
     /// move number.
-    pub(super) active: OrdMap<Place, (u64, Epoch)>,
+    pub(super) active: OrdMap<GrantKey, (u64, Epoch)>,
     /// The number of granted tasks without an outcome, per group. Zero counts are omitted.
     pub(super) outstanding: OrdMap<u64, u64>,
     /// The part of `outstanding` that belongs to held jobs.

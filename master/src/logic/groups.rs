@@ -40,7 +40,7 @@ impl Nodes {
     /// The balancer keeps its current role if it has one. Otherwise it fills the first vacancy or
     /// starts a new group. A restarted balancer has lost its state, so a primary gets a new epoch
     /// and an auxiliary must be synced again.
-    pub(super) fn seat_balancer(&mut self, balancer: NodeId, index: LogIndex) -> u64 {
+    pub(super) fn assign_balancer(&mut self, balancer: NodeId, index: LogIndex) -> u64 {
         let seats = |group: &Group| [group.primary, group.auxiliary];
         let has =
             |seat: Option<NodeId>| move |(_, group): &(&u64, &Group)| seats(group).contains(&seat);
@@ -99,7 +99,12 @@ impl Nodes {
 
     /// Removes an unresponsive auxiliary from its group; the balancer must then register again.
     /// Does nothing if the epoch or the auxiliary has changed.
-    pub fn vacate_seat(&mut self, number: u64, epoch: Epoch, auxiliary: (NodeId, Incarnation)) {
+    pub fn remove_auxiliary(
+        &mut self,
+        number: u64,
+        epoch: Epoch,
+        auxiliary: (NodeId, Incarnation),
+    ) {
         let (node, incarnation) = auxiliary;
         let is_meant = self.incarnation_of(node) == Some(incarnation);
         let Some(group) = self.groups.get_mut(&number) else { return };
@@ -123,7 +128,7 @@ impl Nodes {
     ///
     /// Returns the number from which attempts of the moved tasks are counted. Returns `None` and
     /// changes nothing if `epoch` is outdated or `heir` does not exist.
-    pub(super) fn lose_group(
+    pub(super) fn dissolve_group(
         &mut self,
         number: u64,
         epoch: Epoch,

@@ -26,7 +26,7 @@ pub const LEASE: Duration = Duration::from_millis(900);
 
 /// An auxiliary is promoted only if it contacted the leader within this time, which spans four
 /// renewals.
-const LATELY: Duration = Duration::from_secs(1);
+const RECENT_CONTACT: Duration = Duration::from_secs(1);
 
 /// How long a primary may reach no worker while its auxiliary reaches some. Short, because the
 /// primary notices only after the worker timeout.
@@ -49,7 +49,7 @@ pub(super) struct Serial(u64);
 
 /// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum ProposalOutcome {
     /// The proposal was applied.
     Applied,
     /// The proposal had no effect and never will.
@@ -67,19 +67,19 @@ struct Proposed {
     /// proposal has either been applied or become void.
     under_way: Option<Serial>,
     /// True if an earlier proposal may still be applied.
-    is_doubtful: bool,
+    is_in_doubt: bool,
 }
 
 impl Proposed {
     fn new(command: Command, serial: Serial) -> Proposed {
-        Proposed { command, under_way: Some(serial), is_doubtful: false }
+        Proposed { command, under_way: Some(serial), is_in_doubt: false }
     }
 
     /// Handles the end of one proposal. Returns the command's state if it may still be applied.
-    fn after(mut self, fate: Fate) -> Option<Proposed> {
+    fn after(mut self, fate: ProposalOutcome) -> Option<Proposed> {
         self.under_way = None;
-        self.is_doubtful |= fate == Fate::Unknown;
-        (self.is_doubtful && fate != Fate::Applied).then_some(self)
+        self.is_in_doubt |= fate == ProposalOutcome::Unknown;
+        (self.is_in_doubt && fate != ProposalOutcome::Applied).then_some(self)
     }
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Renewal {
 
 /// The last contact with a balancer.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastContact {
     incarnation: Incarnation,
     at: Instant,
     reachable_count: u32,
@@ -160,7 +160,7 @@ pub(super) struct Leases {
     looked_at: Instant,
     leases: BTreeMap<u64, Lease>,
     /// The last contact with each balancer. Contains only balancers in the roster.
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, LastContact>,
     /// The serial number of the last proposal. This process never reuses one.
     last_serial: Serial,
     /// The pending proposal that moves workers between groups.
@@ -237,7 +237,7 @@ impl Leases {
     }
 
     /// Returns the last contact with this incarnation of a balancer.
-    fn heard_of(&self, node: NodeId, incarnation: Incarnation) -> Option<Heard> {
+    fn last_contact(&self, node: NodeId, incarnation: Incarnation) -> Option<LastContact> {
         let heard = self.heard.get(&node).copied();
         heard.filter(|heard| heard.incarnation == incarnation)
     }
@@ -251,7 +251,7 @@ impl Leases {
         nodes: &Nodes,
     ) -> Option<Proposal> {
         let auxiliary = nodes.auxiliary_of(group);
-        let heard = auxiliary.and_then(|(node, incarnation)| self.heard_of(node, incarnation));
+        let heard = auxiliary.and_then(|(node, incarnation)| self.last_contact(node, incarnation));
         let lease = self.leases.get_mut(&number)?;
         let Some((node, incarnation)) = auxiliary else {
             lease.auxiliary = None;
@@ -263,7 +263,8 @@ impl Leases {
         if now < last + GROUP_TIMEOUT || lease.vacating.is_some() || lease.ending.is_some() {
             return None;
         }
-        let command = Command::SeatVacated { group: number, epoch: group.epoch, node, incarnation };
+        let command =
+            Command::AuxiliaryRemoved { group: number, epoch: group.epoch, node, incarnation };
         let serial = self.last_serial.give_next();
         lease.vacating = Some(Proposed::new(command.clone(), serial));
         Some((number, serial, command))
@@ -278,20 +279,20 @@ impl Leases {
         nodes: &Nodes,
         grants: &Grants,
     ) -> Option<Proposal> {
-        let is_lately = |heard: &Heard| now < heard.at + LATELY;
+        let is_lately = |heard: &LastContact| now < heard.at + RECENT_CONTACT;
         let auxiliary = nodes.auxiliary_of(group).and_then(|(node, incarnation)| {
-            let heard = self.heard_of(node, incarnation).filter(is_lately)?;
+            let heard = self.last_contact(node, incarnation).filter(is_lately)?;
             Some((node, heard))
         });
         let primary = group.primary?;
         let reached = self.heard.get(&primary).map(|heard| heard.reachable_count);
-        let reached_beside = auxiliary.map_or(0, |(_, heard)| heard.reachable_count);
-        let is_alone = reached == Some(0) && reached_beside > 0;
+        let reached_by_auxiliary = auxiliary.map_or(0, |(_, heard)| heard.reachable_count);
+        let is_alone = reached == Some(0) && reached_by_auxiliary > 0;
         // The reachable count of an unresponsive primary is stale.
         let is_there = self.heard.get(&primary).is_some_and(is_lately);
         let is_stranded = reached == Some(0)
             && is_there
-            && reached_beside == 0
+            && reached_by_auxiliary == 0
             && grants.outstanding(number) > 0
             && self.is_other_reaching(now, number, nodes);
         let lease = self.leases.get_mut(&number)?;
@@ -309,7 +310,7 @@ impl Leases {
             if is_given_up {
                 self.suspect(number, nodes);
                 let balancers = [Some(primary), auxiliary.map(|(node, _)| node)];
-                self.leave_out(now, balancers.into_iter().flatten(), nodes);
+                self.start_backoff(now, balancers.into_iter().flatten(), nodes);
             }
             Command::GroupLost { group: number, epoch, heir }
         } else {
@@ -332,7 +333,7 @@ impl Leases {
     /// Records a balancer's renewal, and extends the lease if that balancer holds it.
     pub(super) fn renewed(&mut self, now: Instant, number: u64, renewal: &Renewal, nodes: &Nodes) {
         let Renewal { node, incarnation, reachable_count, .. } = *renewal;
-        self.heard.insert(node, Heard { incarnation, at: now, reachable_count });
+        self.heard.insert(node, LastContact { incarnation, at: now, reachable_count });
         if reachable_count > 0 {
             self.back_offs.remove(&node);
         }
@@ -373,7 +374,7 @@ impl Leases {
     }
 
     /// Handles the end of a proposal. A command that may still be applied remains pending.
-    pub(super) fn settled(&mut self, number: u64, serial: Serial, fate: Fate) {
+    pub(super) fn settled(&mut self, number: u64, serial: Serial, fate: ProposalOutcome) {
         let lease = self.leases.get_mut(&number);
         let of_group = lease.map(|it| [&mut it.ending, &mut it.vacating]);
         for proposed in of_group.into_iter().flatten().chain([&mut self.moving]) {

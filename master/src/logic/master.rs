@@ -12,17 +12,17 @@ use proto::time::{Duration, Instant};
 use super::assignments::{Assignments, Running};
 use super::cluster::{Cluster, FORMAT};
 use super::commands::Command;
-use super::effects::{Effect, Event, Setting, send};
+use super::effects::{Effect, Event, MasterParams, send};
 use super::feeds::Feeds;
-use super::folds::patience::Patience;
+use super::folds::patience::MergeBackpressure;
 use super::frames::Frames;
 use super::leases::Leases;
 use super::members::Members;
-use super::open_queries::Questions;
+use super::open_queries::OpenQueries;
 use super::registration::Registration;
-use super::reply_target::Waiting;
+use super::reply_target::ReplyTarget;
 use super::roots::Roots;
-use super::silence::Silences;
+use super::silence::UnresponsiveWorkers;
 use super::storage_watch::StorageWatch;
 use super::windows::Windows;
 
@@ -35,13 +35,13 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A master.
 pub struct Master {
-    pub(super) setting: Setting,
+    pub(super) setting: MasterParams,
     pub(super) cluster_uuid: ClusterId,
     pub(super) member: Member<Cluster>,
     pub(super) members: Members,
     last_ticket: u64,
-    pub(super) waiting: BTreeMap<Ticket, Waiting>,
-    pub(super) questions: Questions,
+    pub(super) waiting: BTreeMap<Ticket, ReplyTarget>,
+    pub(super) questions: OpenQueries,
     pub(super) windows: Windows,
     /// The earliest time at which the next data format may be proposed.
     upgrade_due: Instant,
@@ -52,7 +52,7 @@ pub struct Master {
     /// The reports of storage nodes. Used only by the leader.
     pub(super) storage: StorageWatch,
     /// How long frames with segments have been refused. Used only by the leader.
-    pub(super) segment_patience: Patience,
+    pub(super) segment_timeout: MergeBackpressure,
     /// The latest log time, and the local time at which this master learned it.
     log_clock: (LogTime, Instant),
     /// The time of the latest event.
@@ -70,7 +70,7 @@ pub struct Master {
     /// The workers to notify when they are moved to another group.
     pub(super) assignments: Assignments,
     /// The workers that were recently logged as unresponsive. Used only by the leader.
-    pub(super) silences: Silences,
+    pub(super) silences: UnresponsiveWorkers,
     pub(super) is_registered: bool,
     pub(super) register_due: Instant,
     /// The masters' addresses for the greeting, with the leader first.
@@ -81,7 +81,7 @@ impl Master {
     /// Creates a master from the Raft member that was recovered from disk.
     #[must_use]
     pub fn new(
-        setting: Setting,
+        setting: MasterParams,
         cluster_uuid: ClusterId,
         member: Member<Cluster>,
         random: fastrand::Rng,
@@ -95,14 +95,14 @@ impl Master {
             members,
             last_ticket: 0,
             waiting: BTreeMap::new(),
-            questions: Questions::default(),
+            questions: OpenQueries::default(),
             windows: Windows::default(),
             upgrade_due: Instant(0),
             feeds: Feeds::default(),
             frames: Frames::default(),
             leases: Leases::default(),
             storage,
-            segment_patience: Patience::default(),
+            segment_timeout: MergeBackpressure::default(),
             log_clock: (LogTime::default(), Instant(0)),
             now: Instant(0),
             is_retaining: false,
@@ -111,7 +111,7 @@ impl Master {
             roots: None,
             running: Running::default(),
             assignments: Assignments::default(),
-            silences: Silences::default(),
+            silences: UnresponsiveWorkers::default(),
             is_registered: false,
             register_due: Instant(0),
             addresses: String::new(),
@@ -185,7 +185,7 @@ impl Master {
             self.is_retaining = true;
             self.retention_due = now + RETENTION_INTERVAL;
             let jobs = self.cluster().due_jobs(self.log_time_us());
-            self.invoke(now, &Command::Expire { jobs }, Waiting::Retention, effects);
+            self.invoke(now, &Command::Expire { jobs }, ReplyTarget::Retention, effects);
         }
     }
 
@@ -195,7 +195,7 @@ impl Master {
         if is_due && self.member.members().keys().all(|id| self.members.format_of(*id) >= FORMAT) {
             self.upgrade_due = now + UPGRADE_INTERVAL;
             tracing::info!(format = FORMAT, "every master reads the new data format");
-            self.invoke(now, &Command::Upgrade { format: FORMAT }, Waiting::Nobody, effects);
+            self.invoke(now, &Command::Upgrade { format: FORMAT }, ReplyTarget::Nobody, effects);
         }
     }
 
@@ -225,7 +225,7 @@ impl Master {
         let due = self.next_sweep().filter(|(_, due)| now >= *due);
         if let Some((round, _)) = due.filter(|(round, _)| self.may_sweep(*round)) {
             self.is_sweeping = true;
-            self.invoke(now, &Command::Sweep { round }, Waiting::Sweep, effects);
+            self.invoke(now, &Command::Sweep { round }, ReplyTarget::Sweep, effects);
         }
         self.drop_roots();
     }
@@ -257,7 +257,7 @@ impl Master {
         &mut self,
         now: Instant,
         command: &Command,
-        who: Waiting,
+        who: ReplyTarget,
         effects: &mut Vec<Effect>,
     ) {
         let ticket = self.next_ticket();
@@ -266,24 +266,29 @@ impl Master {
         self.consensus(now, consensus::Event::Invoke { ticket, command }, effects);
     }
 
-    pub(super) fn read(&mut self, now: Instant, who: Waiting, effects: &mut Vec<Effect>) {
+    pub(super) fn read(&mut self, now: Instant, who: ReplyTarget, effects: &mut Vec<Effect>) {
         let ticket = self.next_ticket();
         self.wait(ticket, who);
         self.consensus(now, consensus::Event::Read { ticket }, effects);
     }
 
     /// Starts a read that may wait for the next heartbeat.
-    pub(super) fn read_patiently(&mut self, now: Instant, who: Waiting, effects: &mut Vec<Effect>) {
+    pub(super) fn read_at_next_heartbeat(
+        &mut self,
+        now: Instant,
+        who: ReplyTarget,
+        effects: &mut Vec<Effect>,
+    ) {
         let ticket = self.next_ticket();
         self.wait(ticket, who);
-        self.consensus(now, consensus::Event::PatientRead { ticket }, effects);
+        self.consensus(now, consensus::Event::LazyRead { ticket }, effects);
     }
 
     pub(super) fn change_members(
         &mut self,
         now: Instant,
         change: MemberChange,
-        who: Waiting,
+        who: ReplyTarget,
         effects: &mut Vec<Effect>,
     ) {
         let ticket = self.next_ticket();
@@ -405,7 +410,7 @@ impl Master {
     /// Answers the requests that were waiting for the state to advance.
     fn on_applied(&mut self, effects: &mut Vec<Effect>) {
         self.answer_waiting(effects);
-        self.tell_assignments(effects);
+        self.notify_moved_workers(effects);
         self.answer_feeds(effects);
         self.greet(effects);
     }
@@ -441,7 +446,7 @@ impl Master {
                 weight: 0,
             };
             let command = Command::Register(registration);
-            self.invoke(now, &command, Waiting::OwnRegistration, effects);
+            self.invoke(now, &command, ReplyTarget::OwnRegistration, effects);
         } else if !self.is_registered && now >= self.register_due {
             self.register_due = now + Duration::from_millis(200);
         }
@@ -456,23 +461,23 @@ impl Master {
         let of_storage = self.storage.tick(now, term, rings);
         for (group, serial, command) in self.leases.tick(now, term, nodes, grants) {
             tracing::info!(?command, "proposed");
-            self.invoke(now, &command, Waiting::Group(group, serial), effects);
+            self.invoke(now, &command, ReplyTarget::Group(group, serial), effects);
         }
         for (matter, command) in of_storage {
             tracing::info!(?command, "proposed");
-            self.invoke(now, &command, Waiting::Storage(matter), effects);
+            self.invoke(now, &command, ReplyTarget::Storage(matter), effects);
         }
         if self.leads()
             && let Some(change) = self.members.promotion(now, self.member.members())
         {
-            self.change_members(now, change, Waiting::Promotion, effects);
+            self.change_members(now, change, ReplyTarget::Promotion, effects);
         }
     }
 }
 
 impl Master {
     /// Pushes the new group to each worker that was moved.
-    pub(super) fn tell_assignments(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn notify_moved_workers(&mut self, effects: &mut Vec<Effect>) {
         for (peer, worker) in self.assignments.news(&self.member.state().nodes) {
             self.reply_registered(peer, RequestId(0), worker, effects);
         }

@@ -18,7 +18,7 @@ use proto::record::encode;
 use proto::time::{Duration, Instant};
 
 use super::cluster::FORMAT;
-use super::effects::{Effect, Setting};
+use super::effects::{Effect, MasterParams};
 use super::nodes::Nodes;
 
 /// The link on which a new master asks to join.
@@ -83,7 +83,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(setting: &Setting, random: Rng) -> Members {
+    pub(super) fn new(setting: &MasterParams, random: Rng) -> Members {
         Members {
             others: BTreeMap::new(),
             own: setting.member,
@@ -374,7 +374,7 @@ impl Members {
     pub(super) fn tick(
         &mut self,
         now: Instant,
-        setting: &Setting,
+        setting: &MasterParams,
         cluster: ClusterId,
         effects: &mut Vec<Effect>,
     ) {

@@ -55,6 +55,6 @@ pub mod sweeps;
 pub mod tasks;
 mod windows;
 
-pub use self::effects::{Effect, Event, Setting};
+pub use self::effects::{Effect, Event, MasterParams};
 pub use self::leases::LEASE;
 pub use self::master::Master;

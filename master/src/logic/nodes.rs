@@ -31,7 +31,7 @@ pub struct Node {
 impl Node {
     /// Returns true for a balancer that was removed from its group or whose group was dissolved.
     #[must_use]
-    pub fn has_lost_seat(&self) -> bool {
+    pub fn has_lost_group(&self) -> bool {
         self.registration.role == Role::Balancer && self.group == 0
     }
 
@@ -92,7 +92,7 @@ impl Nodes {
         }
         if let Some(node) = &known
             && registration.incarnation == node.registration.incarnation
-            && !node.has_lost_seat()
+            && !node.has_lost_group()
         {
             self.end_silence(registration.node);
             return Output::Registered { index: node.index };
@@ -100,7 +100,7 @@ impl Nodes {
         let role = registration.role;
         let id = registration.node;
         let group = match role {
-            Role::Balancer => self.seat_balancer(id, index),
+            Role::Balancer => self.assign_balancer(id, index),
             Role::Worker => {
                 let before = known.as_ref().map(|node| node.group);
                 let group = before.filter(|group| self.groups.contains_key(group));

@@ -14,7 +14,7 @@ const WAITING: usize = 200_000;
 
 /// A query and the client that sent it.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingQuery {
     pub(super) peer: Peer,
     pub(super) request: RequestId,
     pub(super) record: Vec<u8>,
@@ -25,16 +25,16 @@ pub(super) type Key = (Peer, u64);
 
 #[derive(Debug)]
 pub(super) struct Parked {
-    pub(super) asked: Asked,
+    pub(super) asked: PendingQuery,
     pub(super) jobs: Vec<JobId>,
     pub(super) until: Option<Instant>,
 }
 
 /// All waiting queries.
 #[derive(Debug, Default)]
-pub(super) struct Questions {
+pub(super) struct OpenQueries {
     /// The queries that need a newer state, each with the log index that it needs.
-    pub(super) late: Vec<(LogIndex, Asked)>,
+    pub(super) late: Vec<(LogIndex, PendingQuery)>,
     pub(super) parked: BTreeMap<Key, Parked>,
     pub(super) by_job: BTreeSet<(JobId, Option<Key>)>,
     /// The queries that wait for progress, ordered by their timeout.
@@ -47,7 +47,7 @@ pub(super) struct Questions {
     pub(super) next_look: Instant,
 }
 
-impl Questions {
+impl OpenQueries {
     /// Records that the task counts of jobs may have changed.
     pub(super) fn note_progress(&mut self) {
         self.has_progress = !self.watching.is_empty();
@@ -78,7 +78,7 @@ impl Questions {
 
     /// Stores a long poll. If the peer now has too many, removes and returns its oldest, because
     /// clients abandon long polls without notice.
-    pub(super) fn park(&mut self, parked: Parked) -> Option<Asked> {
+    pub(super) fn park(&mut self, parked: Parked) -> Option<PendingQuery> {
         self.last_number += 1;
         let key @ (peer, _) = (parked.asked.peer, self.last_number);
         self.by_job.extend(parked.jobs.iter().map(|job| (*job, Some(key))));
@@ -88,7 +88,7 @@ impl Questions {
         self.take(oldest)
     }
 
-    pub(super) fn take(&mut self, key: Key) -> Option<Asked> {
+    pub(super) fn take(&mut self, key: Key) -> Option<PendingQuery> {
         let Parked { asked, jobs, until } = self.parked.remove(&key)?;
         for job in jobs {
             self.by_job.remove(&(job, Some(key)));

@@ -20,7 +20,7 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 
 use self::context::{ANSWER_BYTES, job, ranges_of};
 pub(super) use self::context::{Answer, list_end};
-pub use self::context::{Surroundings, job_status};
+pub use self::context::{QueryContext, job_status};
 use super::cluster::Cluster;
 use super::explain;
 use super::jobs::Job;
@@ -37,7 +37,7 @@ const ANSWER_RANGES: usize = (8 << 20) / size_of::<SegmentRange>();
 pub(super) fn answer(
     record: &Record<'_>,
     cluster: &Cluster,
-    around: &Surroundings<'_>,
+    around: &QueryContext<'_>,
 ) -> Result<Answer, Output> {
     Ok(Answer::Now(match record.message_type() {
         JobQuery::TYPE => {
@@ -45,7 +45,7 @@ pub(super) fn answer(
             let id = meant(cluster, query.job_uuid, selector)?;
             let job = job(cluster, id)?;
             if query.until_final == 1 && !job.state.is_final() {
-                return Ok(Answer::Later { jobs: vec![id], patience: None });
+                return Ok(Answer::Later { jobs: vec![id], backpressure: None });
             }
             vec![job_status(cluster, id, job, (around.running)(id), around.log_time_us)]
         }
@@ -159,7 +159,7 @@ fn jobs(
     cluster: &Cluster,
     before: LogIndex,
     limit: usize,
-    around: &Surroundings<'_>,
+    around: &QueryContext<'_>,
 ) -> Vec<Vec<u8>> {
     let before = if before.0 == 0 { LogIndex(u64::MAX) } else { before };
     let mut next = 0;
@@ -257,7 +257,7 @@ fn keys(cluster: &Cluster, prefix: &[u8], after: &[u8], limit: usize) -> Vec<Vec
     records
 }
 
-fn nodes(cluster: &Cluster, around: &Surroundings<'_>) -> Vec<Vec<u8>> {
+fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
     let mut records = Vec::new();
     for (id, node) in &cluster.nodes.nodes {
         let known = &node.registration;

@@ -10,16 +10,16 @@ use proto::time::{Duration, Instant};
 
 use super::effects::{Effect, send};
 use super::master::Master;
-use super::open_queries::{Asked, Key, Parked};
+use super::open_queries::{Key, Parked, PendingQuery};
 use super::output::Output;
 use super::queries;
-use super::queries::{Answer, Surroundings};
+use super::queries::{Answer, QueryContext};
 
 const FULL: &str = "too many questions wait at this master";
 
 /// The minimum interval between progress checks of watched jobs. The end of a job is reported
 /// immediately.
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The additional interval per job, so that the checks take only a small part of a master's time
 /// (an estimate).
@@ -27,7 +27,7 @@ const LOOK_PAUSE_PER_JOB: Duration = Duration::from_micros(10);
 
 impl Master {
     /// Answers a query as soon as the state has reached log index `seen`.
-    pub(super) fn ask(&mut self, seen: LogIndex, asked: Asked, effects: &mut Vec<Effect>) {
+    pub(super) fn ask(&mut self, seen: LogIndex, asked: PendingQuery, effects: &mut Vec<Effect>) {
         if seen <= self.cluster().applied {
             let answer = self.answer(&asked);
             self.send_or_park(asked, answer, effects);
@@ -41,11 +41,11 @@ impl Master {
 
     fn send_or_park(
         &mut self,
-        asked: Asked,
+        asked: PendingQuery,
         answer: Result<Answer, Output>,
         effects: &mut Vec<Effect>,
     ) {
-        let Asked { peer, request, .. } = asked;
+        let PendingQuery { peer, request, .. } = asked;
         match answer {
             Ok(Answer::Now(records)) => {
                 records.into_iter().for_each(|record| send(peer, request, record, effects));
@@ -54,8 +54,8 @@ impl Master {
             Ok(Answer::Later { .. }) if self.questions.is_full() => {
                 self.send_busy(&asked, FULL, effects);
             }
-            Ok(Answer::Later { jobs, patience }) => {
-                let until = patience.map(|patience| self.now + patience);
+            Ok(Answer::Later { jobs, backpressure }) => {
+                let until = backpressure.map(|backpressure| self.now + backpressure);
                 if let Some(oldest) = self.questions.park(Parked { asked, jobs, until }) {
                     let text =
                         "this client waits for too many jobs at a time: wait for some of them";
@@ -65,7 +65,7 @@ impl Master {
         }
     }
 
-    fn send_busy(&mut self, asked: &Asked, text: &str, effects: &mut Vec<Effect>) {
+    fn send_busy(&mut self, asked: &PendingQuery, text: &str, effects: &mut Vec<Effect>) {
         let refusal = Output::refused(ErrorCode::Busy, text);
         self.send_refusal(asked.peer, asked.request, 0, &refusal, effects);
     }
@@ -99,8 +99,9 @@ impl Master {
         let questions = &mut self.questions;
         if questions.has_progress && now >= questions.next_look {
             questions.has_progress = false;
-            questions.next_look =
-                now + LOOK_PAUSE + LOOK_PAUSE_PER_JOB.times(questions.by_job.len() as u64);
+            questions.next_look = now
+                + PROGRESS_CHECK_INTERVAL
+                + LOOK_PAUSE_PER_JOB.times(questions.by_job.len() as u64);
             for key in questions.watching.iter().map(|(_, key)| *key).collect::<Vec<_>>() {
                 let answer = self.answer(&self.questions.parked[&key].asked);
                 // A watch without news stays in place and keeps its original timeout.
@@ -119,8 +120,8 @@ impl Master {
         }
     }
 
-    fn answer(&self, asked: &Asked) -> Result<Answer, Output> {
-        let around = Surroundings {
+    fn answer(&self, asked: &PendingQuery) -> Result<Answer, Output> {
+        let around = QueryContext {
             running: &|job| self.running_count(job),
             is_led: &|group| self.leases.is_led(group),
             log_time_us: self.log_time_us(),

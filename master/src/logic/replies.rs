@@ -20,12 +20,12 @@ use proto::wire::bytes_of;
 
 use super::effects::{Effect, send};
 use super::jobs::verdict_run;
-use super::leases::{Fate, LEASE};
+use super::leases::{LEASE, ProposalOutcome};
 use super::master::Master;
-use super::open_queries::Asked;
+use super::open_queries::PendingQuery;
 use super::output::{AnsweredRun, Output};
 use super::queries;
-use super::reply_target::{LeaseWanted, Waiter, Waiting, Wanted};
+use super::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget, WaitingPeer};
 
 /// How long a refused peer waits before it retries, in milliseconds.
 const RETRY_MS: u32 = 50;
@@ -42,27 +42,27 @@ impl Master {
     /// Delivers the output of an applied command.
     pub(super) fn on_completed(
         &mut self,
-        who: Waiting,
+        who: ReplyTarget,
         index: LogIndex,
         output: Output,
         effects: &mut Vec<Effect>,
     ) {
-        let Waiter { peer, request, wanted } = match who {
-            Waiting::Peer(waiter) => waiter,
-            Waiting::OwnRegistration => {
+        let WaitingPeer { peer, request, wanted } = match who {
+            ReplyTarget::Peer(waiter) => waiter,
+            ReplyTarget::OwnRegistration => {
                 self.is_registered = true;
                 return;
             }
-            Waiting::Promotion | Waiting::Nobody => return,
-            Waiting::Storage(matter) => return self.storage.settled(matter),
-            Waiting::Group(group, serial) => {
-                return self.leases.settled(group, serial, Fate::Applied);
+            ReplyTarget::Promotion | ReplyTarget::Nobody => return,
+            ReplyTarget::Storage(matter) => return self.storage.settled(matter),
+            ReplyTarget::Group(group, serial) => {
+                return self.leases.settled(group, serial, ProposalOutcome::Applied);
             }
-            Waiting::Sweep => {
+            ReplyTarget::Sweep => {
                 self.is_sweeping = false;
                 return;
             }
-            Waiting::Retention => {
+            ReplyTarget::Retention => {
                 self.is_retaining = false;
                 if matches!(output, Output::Retained { is_more: true }) {
                     self.retention_due = self.now;
@@ -124,10 +124,13 @@ impl Master {
             (_, Output::RegistersActivated { index }) => {
                 Master::reply_activated(peer, request, index, effects);
             }
-            (Wanted::Registration { node, .. }, Output::Registered { .. }) => {
+            (ExpectedReply::Registration { node, .. }, Output::Registered { .. }) => {
                 self.reply_registered(peer, request, node, effects);
             }
-            (Wanted::Frame { incarnation, frame }, Output::Runs { index, again, refused }) => {
+            (
+                ExpectedReply::Frame { incarnation, frame },
+                Output::Runs { index, again, refused },
+            ) => {
                 let reply = WorkerStatusReply {
                     worker_incarnation: incarnation.0,
                     frame,
@@ -138,7 +141,7 @@ impl Master {
                 runs.extend(answered_runs(&refused, Verdict::Final));
                 send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
             }
-            (Wanted::Unfinished, Output::Runs { again, .. }) => {
+            (ExpectedReply::Unfinished, Output::Runs { again, .. }) => {
                 let reply = RunsUnfinished { index: index.0, ..RunsUnfinished::default() };
                 let runs = answered_runs(&again, Verdict::Again);
                 send(peer, request, encode(&reply, &[bytes_of(&runs)]), effects);
@@ -148,9 +151,14 @@ impl Master {
     }
 
     /// Delivers the result of a Raft membership change.
-    pub(super) fn on_changed(&mut self, who: &Waiting, index: LogIndex, effects: &mut Vec<Effect>) {
+    pub(super) fn on_changed(
+        &mut self,
+        who: &ReplyTarget,
+        index: LogIndex,
+        effects: &mut Vec<Effect>,
+    ) {
         match who {
-            Waiting::Peer(Waiter { peer, request, .. }) => {
+            ReplyTarget::Peer(WaitingPeer { peer, request, .. }) => {
                 let joined = MemberJoined {
                     cluster_uuid: self.cluster_uuid.to_wire(),
                     index: index.0,
@@ -158,13 +166,13 @@ impl Master {
                 };
                 send(*peer, *request, encode(&joined, &[]), effects);
             }
-            Waiting::Promotion => self.members.promotion_ended(),
-            Waiting::OwnRegistration
-            | Waiting::Retention
-            | Waiting::Sweep
-            | Waiting::Nobody
-            | Waiting::Storage(_)
-            | Waiting::Group(..) => {}
+            ReplyTarget::Promotion => self.members.promotion_ended(),
+            ReplyTarget::OwnRegistration
+            | ReplyTarget::Retention
+            | ReplyTarget::Sweep
+            | ReplyTarget::Nobody
+            | ReplyTarget::Storage(_)
+            | ReplyTarget::Group(..) => {}
         }
     }
 
@@ -172,29 +180,30 @@ impl Master {
     pub(super) fn on_failed(
         &mut self,
         now: Instant,
-        who: &Waiting,
+        who: &ReplyTarget,
         failure: Failure,
         effects: &mut Vec<Effect>,
     ) {
-        let Waiter { peer, request, wanted } = match who {
-            Waiting::Peer(waiter) => waiter,
-            Waiting::OwnRegistration => {
+        let WaitingPeer { peer, request, wanted } = match who {
+            ReplyTarget::Peer(waiter) => waiter,
+            ReplyTarget::OwnRegistration => {
                 self.register_due = now + Duration::from_millis(500);
                 return;
             }
-            Waiting::Promotion => return self.members.promotion_ended(),
-            Waiting::Nobody => return,
-            Waiting::Storage(matter) => return self.storage.settled(*matter),
-            Waiting::Group(group, serial) => {
+            ReplyTarget::Promotion => return self.members.promotion_ended(),
+            ReplyTarget::Nobody => return,
+            ReplyTarget::Storage(matter) => return self.storage.settled(*matter),
+            ReplyTarget::Group(group, serial) => {
                 let is_over = failure.is_without_effect();
-                let fate = if is_over { Fate::Nothing } else { Fate::Unknown };
+                let fate =
+                    if is_over { ProposalOutcome::Nothing } else { ProposalOutcome::Unknown };
                 return self.leases.settled(*group, *serial, fate);
             }
-            Waiting::Retention => {
+            ReplyTarget::Retention => {
                 self.is_retaining = false;
                 return;
             }
-            Waiting::Sweep => {
+            ReplyTarget::Sweep => {
                 self.is_sweeping = false;
                 return;
             }
@@ -206,7 +215,7 @@ impl Master {
             Failure::TooLarge => ErrorCode::TooLarge,
             Failure::Refused => ErrorCode::Invalid,
             // On `Busy`, a worker keeps its outcomes and retries with the same master.
-            Failure::NoRoom if matches!(wanted, Wanted::Frame { .. }) => ErrorCode::Busy,
+            Failure::NoRoom if matches!(wanted, ExpectedReply::Frame { .. }) => ErrorCode::Busy,
             Failure::NoRoom => ErrorCode::DiskFull,
         };
         let text = match failure {
@@ -214,21 +223,21 @@ impl Master {
             _ => failure.to_string(),
         };
         let refusal = Output::refused(code, text);
-        let refused = if matches!(wanted, Wanted::Place) { MemberJoin::TYPE } else { 0 };
+        let refused = if matches!(wanted, ExpectedReply::Place) { MemberJoin::TYPE } else { 0 };
         self.send_refusal(*peer, *request, refused, &refusal, effects);
     }
 
     /// Completes a read. The state now includes all changes that were acknowledged before the read
     /// began.
-    pub(super) fn on_read_ready(&mut self, who: Waiting, effects: &mut Vec<Effect>) {
-        let Waiting::Peer(Waiter { peer, request, wanted }) = who else { return };
+    pub(super) fn on_read_ready(&mut self, who: ReplyTarget, effects: &mut Vec<Effect>) {
+        let ReplyTarget::Peer(WaitingPeer { peer, request, wanted }) = who else { return };
         let wanted = match wanted {
-            Wanted::Answer(record) => {
-                return self.ask(LogIndex(0), Asked { peer, request, record }, effects);
+            ExpectedReply::Answer(record) => {
+                return self.ask(LogIndex(0), PendingQuery { peer, request, record }, effects);
             }
-            Wanted::Registration { node, incarnation } => {
+            ExpectedReply::Registration { node, incarnation } => {
                 let known = self.cluster().nodes.nodes.get(&node);
-                if known.is_none_or(|known| known.has_lost_seat()) {
+                if known.is_none_or(|known| known.has_lost_group()) {
                     // This master was lagging when the request arrived. The node's next request
                     // creates a log entry.
                     let text = "its group was given up, or its seat, or it was forgotten: register \
@@ -243,11 +252,13 @@ impl Master {
                 let refusal = Output::refused(ErrorCode::OldEpoch, text);
                 return self.send_refusal(peer, request, 0, &refusal, effects);
             }
-            Wanted::Told(wanted) => return self.tell_storage(peer, request, &wanted, effects),
-            Wanted::Lease(wanted) => wanted,
+            ExpectedReply::Told(wanted) => {
+                return self.reply_to_storage_report(peer, request, &wanted, effects);
+            }
+            ExpectedReply::Lease(wanted) => wanted,
             _ => return,
         };
-        let LeaseWanted { node, incarnation, epoch, asked_at, term } = wanted;
+        let PendingRenewal { node, incarnation, epoch, asked_at, term } = wanted;
         let cluster = self.cluster();
         if !self.leads() {
             // The new leader may have promoted another balancer.
@@ -258,7 +269,7 @@ impl Master {
             let refusal = Output::refused(ErrorCode::OldEpoch, "it has not registered");
             return self.send_refusal(peer, request, LeaseRenew::TYPE, &refusal, effects);
         };
-        if known.has_lost_seat() {
+        if known.has_lost_group() {
             let text = "its group was given up, or its seat: it must register again";
             let refusal = Output::refused(ErrorCode::OldEpoch, text);
             return self.send_refusal(peer, request, LeaseRenew::TYPE, &refusal, effects);
@@ -358,7 +369,7 @@ impl Master {
         request: RequestId,
         effects: &mut Vec<Effect>,
     ) {
-        let listed = self.cluster().folds.listed();
+        let listed = self.cluster().merges.listed();
         let text = format!("{listed} segments are listed: wait until some are folded into one");
         let refusal = Output::refused(ErrorCode::Busy, text);
         self.send_refusal_for(SEGMENTS_RETRY_MS, peer, request, 0, &refusal, effects);

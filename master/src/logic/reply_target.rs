@@ -7,13 +7,13 @@ use proto::record::Record;
 use proto::time::Instant;
 
 use super::leases::Serial;
-use super::storage_watch::Matter;
+use super::storage_watch::StorageProposal;
 
 /// The party that waits for the result of a command or a read.
 #[derive(Clone, Debug)]
-pub(super) enum Waiting {
+pub(super) enum ReplyTarget {
     /// The peer that sent a request.
-    Peer(Waiter),
+    Peer(WaitingPeer),
     /// This master, for its own registration.
     OwnRegistration,
     /// This master, for a promotion of members.
@@ -27,20 +27,20 @@ pub(super) enum Waiting {
     /// The result is ignored. This master proposes the command again if it is lost.
     Nobody,
     /// This master, for a proposal about storage nodes.
-    Storage(Matter),
+    Storage(StorageProposal),
 }
 
 /// A peer that waits for a reply.
 #[derive(Clone, Debug)]
-pub(super) struct Waiter {
+pub(super) struct WaitingPeer {
     pub(super) peer: Peer,
     pub(super) request: RequestId,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: ExpectedReply,
 }
 
 /// The kind of reply that a peer waits for.
 #[derive(Clone, Debug)]
-pub(super) enum Wanted {
+pub(super) enum ExpectedReply {
     /// The result of a client's change.
     Change,
     /// The result of a node's registration.
@@ -50,9 +50,9 @@ pub(super) enum Wanted {
     /// The unfinished runs among those that a balancer reported as lost.
     Unfinished,
     /// The renewal of a balancer's lease.
-    Lease(LeaseWanted),
+    Lease(PendingRenewal),
     /// The instructions and the lease for a storage node.
-    Told(TellWanted),
+    Told(PendingStorageReport),
     /// The activation of register shards that a storage node moved.
     Activation,
     /// The answer to this query, from a state that includes all previously acknowledged changes.
@@ -63,7 +63,7 @@ pub(super) enum Wanted {
 
 /// A balancer's request for a lease.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeaseWanted {
+pub(super) struct PendingRenewal {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     /// The epoch that the balancer holds, or 0 for an auxiliary.
@@ -73,16 +73,16 @@ pub(super) struct LeaseWanted {
     pub(super) term: Term,
 }
 
-impl Waiting {
+impl ReplyTarget {
     /// Creates a waiter for the sender of `record`.
-    pub(super) fn peer(sender: &Sender, record: &Record<'_>, wanted: Wanted) -> Waiting {
-        Waiting::Peer(Waiter { peer: sender.peer, request: record.request_id(), wanted })
+    pub(super) fn peer(sender: &Sender, record: &Record<'_>, wanted: ExpectedReply) -> ReplyTarget {
+        ReplyTarget::Peer(WaitingPeer { peer: sender.peer, request: record.request_id(), wanted })
     }
 }
 
 /// A storage report that waits for its reply.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TellWanted {
+pub(super) struct PendingStorageReport {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) store: StoreId,

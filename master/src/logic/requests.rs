@@ -22,16 +22,16 @@ use proto::status::{ErrorCode, JobChangeKind, Role};
 use proto::time::Instant;
 use proto::wire::{WireUuid, items_of};
 
-use super::commands::{Asker, ClientChange, Command, Compare, ReportedRun, Write};
+use super::commands::{ClientChange, Command, Compare, ReportedRun, RequestKey, Write};
 use super::effects::Effect;
 use super::frames::StatusFrame;
 use super::leases::{Renewal, group_of};
 use super::master::Master;
 use super::nodes::{Group, Node};
-use super::open_queries::Asked;
+use super::open_queries::PendingQuery;
 use super::output::Output;
 use super::registration::Registration;
-use super::reply_target::{LeaseWanted, Waiting, Wanted};
+use super::reply_target::{ExpectedReply, PendingRenewal, ReplyTarget};
 use super::submissions::Submission;
 use super::windows::OPEN_REQUESTS;
 use super::{commands, frames, handlers};
@@ -187,8 +187,8 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         let session_index = LogIndex(record.number("session_index"));
-        let asker = Asker { client: sender.node, request: record.request_id(), session_index };
-        let who = Waiting::peer(sender, record, Wanted::Change);
+        let asker = RequestKey { client: sender.node, request: record.request_id(), session_index };
+        let who = ReplyTarget::peer(sender, record, ExpectedReply::Change);
         self.invoke(self.now, &Command::Client(asker, change), who, effects);
     }
 
@@ -200,11 +200,11 @@ impl Master {
         } else if seen == LogIndex(0) {
             // The client has seen no log index yet. Read first, so that it never gets an older
             // state than another client did.
-            let who = Waiting::peer(sender, record, Wanted::Answer(record.to_vec()));
+            let who = ReplyTarget::peer(sender, record, ExpectedReply::Answer(record.to_vec()));
             self.read(self.now, who, effects);
         } else {
             let (peer, request) = (sender.peer, record.request_id());
-            self.ask(seen, Asked { peer, request, record: record.to_vec() }, effects);
+            self.ask(seen, PendingQuery { peer, request, record: record.to_vec() }, effects);
         }
     }
 
@@ -328,11 +328,12 @@ impl Master {
             member: 0,
         };
         let (node, incarnation) = (sender.node, sender.incarnation);
-        let who = Waiting::peer(sender, record, Wanted::Registration { node, incarnation });
+        let who =
+            ReplyTarget::peer(sender, record, ExpectedReply::Registration { node, incarnation });
         let known = self.cluster().nodes.nodes.get(&node);
-        let is_away = self.cluster().rings.wants_back(node, registration.store);
+        let is_away = self.cluster().rings.should_readmit(node, registration.store);
         let is_same = |known: &Node| {
-            let is_there = !known.has_lost_seat() && !known.is_silent && !is_away;
+            let is_there = !known.has_lost_group() && !known.is_silent && !is_away;
             known.registration == registration && is_there
         };
         if known.is_some_and(is_same) {
@@ -362,14 +363,14 @@ impl Master {
         if let Some(number) = group_of(&self.cluster().nodes, sender.node, sender.incarnation) {
             self.count_renewal(now, sender, number, &renew, running, effects);
         }
-        let wanted = Wanted::Lease(LeaseWanted {
+        let wanted = ExpectedReply::Lease(PendingRenewal {
             node: sender.node,
             incarnation: sender.incarnation,
             epoch: Epoch(renew.epoch),
             asked_at: now,
             term: self.member.term(),
         });
-        self.read(now, Waiting::peer(sender, record, wanted), effects);
+        self.read(now, ReplyTarget::peer(sender, record, wanted), effects);
         Ok(())
     }
 
@@ -430,7 +431,7 @@ impl Master {
         let Some(runs) = runs else {
             return Err(RecordError::Value { message_type: RunsLost::TYPE, field: "runs" });
         };
-        let who = Waiting::peer(sender, record, Wanted::Unfinished);
+        let who = ReplyTarget::peer(sender, record, ExpectedReply::Unfinished);
         self.invoke(now, &Command::RunsLost { runs }, who, effects);
         Ok(())
     }
@@ -455,7 +456,7 @@ impl Master {
         let workers = self.silences.news(now, number, said, nodes);
         if !workers.is_empty() {
             let command = Command::WorkersSilent { group: number, epoch, workers };
-            self.invoke(now, &command, Waiting::Nobody, effects);
+            self.invoke(now, &command, ReplyTarget::Nobody, effects);
         }
         Ok(())
     }
@@ -472,13 +473,13 @@ impl Master {
             !frame.segments.is_empty() || frame.runs.iter().any(|run| !run.segment.is_nil());
         // Only the leader applies backpressure. A follower can only point to the leader.
         let must_wait =
-            is_listing && self.leads() && self.segment_patience.must_wait(now, self.member.state());
+            is_listing && self.leads() && self.segment_timeout.must_wait(now, self.member.state());
         if must_wait {
             self.refuse_segments(sender.peer, record.request_id(), effects);
             return;
         }
-        let wanted = Wanted::Frame { incarnation: sender.incarnation, frame: frame.number };
-        let who = Waiting::peer(sender, record, wanted);
+        let wanted = ExpectedReply::Frame { incarnation: sender.incarnation, frame: frame.number };
+        let who = ReplyTarget::peer(sender, record, wanted);
         let command = Command::Complete {
             worker: sender.node,
             incarnation: sender.incarnation,
@@ -519,7 +520,12 @@ impl Master {
             member: MemberId(join.member),
             address: String::from_utf8_lossy(address).into_owned(),
         };
-        self.change_members(now, change, Waiting::peer(sender, record, Wanted::Place), effects);
+        self.change_members(
+            now,
+            change,
+            ReplyTarget::peer(sender, record, ExpectedReply::Place),
+            effects,
+        );
         Ok(())
     }
 }
@@ -597,17 +603,17 @@ impl Master {
     }
 
     /// Stores the waiter for a command or a read.
-    pub(super) fn wait(&mut self, ticket: Ticket, who: Waiting) {
-        if let Waiting::Peer(waiter) = &who {
+    pub(super) fn wait(&mut self, ticket: Ticket, who: ReplyTarget) {
+        if let ReplyTarget::Peer(waiter) = &who {
             self.windows.opened(waiter.peer);
         }
         self.waiting.insert(ticket, who);
     }
 
     /// Removes and returns the waiter for a command or a read.
-    pub(super) fn waited(&mut self, ticket: Ticket) -> Option<Waiting> {
+    pub(super) fn waited(&mut self, ticket: Ticket) -> Option<ReplyTarget> {
         let who = self.waiting.remove(&ticket)?;
-        if let Waiting::Peer(waiter) = &who {
+        if let ReplyTarget::Peer(waiter) = &who {
             self.windows.closed(waiter.peer);
         }
         Some(who)

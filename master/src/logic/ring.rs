@@ -25,7 +25,7 @@ use proto::{limits, ring};
 use serde::{Deserialize, Serialize};
 
 pub use self::records::REPLICAS;
-pub use super::commands::PartMove;
+pub use super::commands::ShardMove;
 use super::registration::Registration;
 
 /// The number of undrained versions at which joining nodes are batched. A hundred nodes that start
@@ -46,7 +46,7 @@ const _: () = assert!(JOIN_VERSIONS < CHANGE_VERSIONS && CHANGE_VERSIONS < VERSI
 
 /// A member of one ring version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct VersionMember {
     /// The node.
     pub node: NodeId,
     /// The ID of the node's data folder.
@@ -76,21 +76,21 @@ pub enum Membership {
 
 /// The ring state of a storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct NodeRingState {
     /// The store, weight and zone that the node has, or would have, as a member.
-    pub place: Place,
+    pub place: VersionMember,
     /// The node's membership.
     pub membership: Membership,
     /// The newest version for which this store reported a complete replica check.
     pub passed: RingVersion,
 }
 
-impl Standing {
+impl NodeRingState {
     /// Returns the node's entry for the next version, or `None` if it should not be a member.
-    fn wanted(&self) -> Option<Place> {
+    fn wanted(&self) -> Option<VersionMember> {
         match self.membership {
             Membership::Member => Some(self.place.clone()),
-            Membership::Draining => Some(Place { weight: 0, ..self.place.clone() }),
+            Membership::Draining => Some(VersionMember { weight: 0, ..self.place.clone() }),
             _ => None,
         }
     }
@@ -110,14 +110,14 @@ pub struct Rings {
     oldest: RingVersion,
     /// The members of each version, sorted by UUID. Contains the versions from `oldest` to
     /// `newest`, the older ones that register shards use, and those in `absent`.
-    versions: OrdMap<RingVersion, Arc<Vec<Place>>>,
+    versions: OrdMap<RingVersion, Arc<Vec<VersionMember>>>,
     /// The versions before `oldest`, ascending, in which some blocks may have lost all owners, at
     /// least one of them only as unresponsive. Such blocks are unavailable, not lost.
     absent: Vec<RingVersion>,
     /// The state of every storage node in the roster.
-    standings: OrdMap<NodeId, Standing>,
+    standings: OrdMap<NodeId, NodeRingState>,
     /// The active version of each register shard. Empty until the first version exists.
-    parts: Vec<PartRun>,
+    parts: Vec<ShardRun>,
     /// The last requested round of replica checks.
     pass_round: u64,
     /// The last requested round of digest verification.
@@ -147,24 +147,24 @@ impl Rings {
     /// Returns the members of a version, sorted by UUID. The list is empty if the version is not in
     /// use.
     #[must_use]
-    pub fn members(&self, version: RingVersion) -> &[Place] {
+    pub fn members(&self, version: RingVersion) -> &[VersionMember] {
         self.versions.get(&version).map_or(&[], |members| members.as_slice())
     }
 
     /// Iterates over the state of every storage node in the roster, in UUID order.
-    pub fn standings(&self) -> impl Iterator<Item = &Standing> {
+    pub fn standings(&self) -> impl Iterator<Item = &NodeRingState> {
         self.standings.values()
     }
 
     /// Returns the ring state of a node, or `None` if it is not a storage node in the roster.
     #[must_use]
-    pub fn standing(&self, node: NodeId) -> Option<&Standing> {
+    pub fn standing(&self, node: NodeId) -> Option<&NodeRingState> {
         self.standings.get(&node)
     }
 
     /// Returns a node's entry in the newest version.
     #[must_use]
-    pub fn place(&self, node: NodeId) -> Option<&Place> {
+    pub fn place(&self, node: NodeId) -> Option<&VersionMember> {
         let members = self.members(self.newest);
         let at = members.binary_search_by_key(&node, |place| place.node).ok()?;
         members.get(at)
@@ -186,9 +186,9 @@ impl Rings {
     /// Returns true if this store's replica check of `version` brings the ring closer to dropping
     /// older versions.
     #[must_use]
-    pub fn wants_pass(&self, node: NodeId, store: StoreId, version: RingVersion) -> bool {
+    pub fn needs_replica_check(&self, node: NodeId, store: StoreId, version: RingVersion) -> bool {
         let is_news =
-            |it: &Standing| it.is_member() && it.place.store == store && it.passed < version;
+            |it: &NodeRingState| it.is_member() && it.place.store == store && it.passed < version;
         let is_moving = self.oldest < self.newest && version == self.newest;
         is_moving && self.standing(node).is_some_and(is_news)
     }
@@ -197,7 +197,7 @@ impl Rings {
     /// must be room for another version, and another node must have a weight.
     #[must_use]
     pub fn may_remove(&self, node: NodeId, store: StoreId) -> bool {
-        let is_it = |it: &Standing| it.is_member() && it.place.store == store;
+        let is_it = |it: &NodeRingState| it.is_member() && it.place.store == store;
         let is_member = self.standing(node).is_some_and(is_it);
         let has_room =
             self.undrained_count() < VERSIONS && self.absent.len() < limits::RING_VERSIONS;
@@ -206,14 +206,15 @@ impl Rings {
 
     /// Iterates over the nodes that must report: the members, and the nodes that wait for a
     /// version.
-    pub fn expected(&self) -> impl Iterator<Item = &Place> {
+    pub fn expected(&self) -> impl Iterator<Item = &VersionMember> {
         self.standings.values().filter(|standing| standing.is_member()).map(|it| &it.place)
     }
 
     /// Returns true if this store was removed as unresponsive and rejoins when it reports.
     #[must_use]
-    pub fn wants_back(&self, node: NodeId, store: StoreId) -> bool {
-        let is_it = |it: &Standing| it.membership == Membership::Silent && it.place.store == store;
+    pub fn should_readmit(&self, node: NodeId, store: StoreId) -> bool {
+        let is_it =
+            |it: &NodeRingState| it.membership == Membership::Silent && it.place.store == store;
         self.standing(node).is_some_and(is_it)
     }
 
@@ -223,15 +224,19 @@ impl Rings {
     /// rejoins. A node with a new store counts as a new member. A weight or zone that changed in
     /// the node's configuration takes effect.
     pub(super) fn register(&mut self, new: &Registration, before: Option<&Registration>) {
-        let place =
-            Place { node: new.node, store: new.store, weight: new.weight, zone: new.zone.clone() };
+        let place = VersionMember {
+            node: new.node,
+            store: new.store,
+            weight: new.weight,
+            zone: new.zone.clone(),
+        };
         let Some(known) = self.standings.get(&new.node).cloned() else {
             let has_room = self.wanted_members().len() < limits::RING_MEMBERS;
             let membership = match new.weight {
                 1.. if has_room => Membership::Member,
                 _ => Membership::Spare,
             };
-            let standing = Standing { place, membership, passed: RingVersion(0) };
+            let standing = NodeRingState { place, membership, passed: RingVersion(0) };
             self.standings.insert(new.node, standing);
             return self.settle();
         };
@@ -257,7 +262,7 @@ impl Rings {
     }
 
     /// Applies a weight that changed in a node's configuration.
-    fn reweigh(&self, standing: &mut Standing, weight: u32) {
+    fn reweigh(&self, standing: &mut NodeRingState, weight: u32) {
         match (standing.membership, weight) {
             (Membership::Member, 0) if self.is_last(standing.place.node) => {}
             (Membership::Member, 0) => standing.membership = Membership::Draining,
@@ -304,9 +309,9 @@ impl Rings {
     }
 
     /// Readmits nodes that were removed as unresponsive and are reporting again.
-    pub(super) fn take_back(&mut self, nodes: &[(NodeId, StoreId)]) {
+    pub(super) fn readmit(&mut self, nodes: &[(NodeId, StoreId)]) {
         for &(node, store) in nodes {
-            if self.wants_back(node, store)
+            if self.should_readmit(node, store)
                 && let Some(standing) = self.standings.get_mut(&node)
             {
                 standing.membership = Membership::Member;
@@ -316,7 +321,7 @@ impl Rings {
     }
 
     /// Returns the reason why a node must stay in the roster, or `None` if it can be forgotten.
-    pub(super) fn bond(&self, node: NodeId) -> Option<String> {
+    pub(super) fn removal_blocker(&self, node: NodeId) -> Option<String> {
         if self.place(node).is_some() {
             return Some(format!(
                 "storage node {node} has a place in the ring: what it alone keeps would be lost. \
@@ -355,8 +360,8 @@ impl Rings {
     }
 
     /// Returns the desired members of the next version.
-    fn wanted_members(&self) -> Vec<Place> {
-        self.standings.values().filter_map(Standing::wanted).collect()
+    fn wanted_members(&self) -> Vec<VersionMember> {
+        self.standings.values().filter_map(NodeRingState::wanted).collect()
     }
 
     /// Announces a new version if the desired members differ from the newest version and fewer than
@@ -417,8 +422,8 @@ impl Rings {
     /// Removes draining nodes that have handed over everything. A member without weight does not
     /// affect placement, so this needs no new version.
     fn end_draining(&mut self) {
-        let is_drained = |it: &&Standing| {
-            let owns = |place: &Place| place.node == it.place.node && place.weight > 0;
+        let is_drained = |it: &&NodeRingState| {
+            let owns = |place: &VersionMember| place.node == it.place.node && place.weight > 0;
             let mut places = self.versions.values().flat_map(|members| &**members);
             it.membership == Membership::Draining && !places.any(owns)
         };
@@ -471,8 +476,12 @@ impl Rings {
 }
 
 /// Builds the placement ring of a version. Each zone's number is its position in `zones`.
-fn placement(version: RingVersion, members: &[Place], zones: &[&str]) -> Option<ring::Ring> {
-    let member = |place: &Place| {
+fn placement(
+    version: RingVersion,
+    members: &[VersionMember],
+    zones: &[&str],
+) -> Option<ring::Ring> {
+    let member = |place: &VersionMember| {
         let zone = zones.binary_search(&place.zone.as_str()).unwrap_or(0);
         ring::Member {
             node: place.node,
@@ -486,7 +495,7 @@ fn placement(version: RingVersion, members: &[Place], zones: &[&str]) -> Option<
 
 /// Consecutive register shards with the same active version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct PartRun {
+struct ShardRun {
     /// The number of shards.
     count: u32,
     /// The active version.

@@ -22,8 +22,8 @@ use super::commands::{ClientChange, Command};
 use super::effects::{Effect, send};
 use super::master::Master;
 use super::output::Output;
-use super::reply_target::{TellWanted, Waiting, Wanted};
-use super::ring::PartMove;
+use super::reply_target::{ExpectedReply, PendingStorageReport, ReplyTarget};
+use super::ring::ShardMove;
 
 impl Master {
     /// Handles a storage node's progress report.
@@ -51,23 +51,27 @@ impl Master {
         }
         let store = report.store_uuid.into();
         self.storage.reported(now, (sender.node, store), *progress, &self.member.state().rings);
-        let wanted = TellWanted {
+        let wanted = PendingStorageReport {
             node: sender.node,
             incarnation: sender.incarnation,
             store,
             term: self.member.term(),
         };
-        self.read_patiently(now, Waiting::peer(sender, record, Wanted::Told(wanted)), effects);
+        self.read_at_next_heartbeat(
+            now,
+            ReplyTarget::peer(sender, record, ExpectedReply::Told(wanted)),
+            effects,
+        );
         Ok(())
     }
 
     /// Sends a storage node its instructions and its lease, after a read has confirmed that this
     /// master is still the leader.
-    pub(super) fn tell_storage(
+    pub(super) fn reply_to_storage_report(
         &self,
         peer: Peer,
         request: RequestId,
-        wanted: &TellWanted,
+        wanted: &PendingStorageReport,
         effects: &mut Vec<Effect>,
     ) {
         let refused = StorageReport::TYPE;
@@ -151,7 +155,7 @@ impl Master {
             );
             return Some(Output::refused(ErrorCode::NotAllowed, text));
         }
-        (!self.storage.has_listened()).then(|| {
+        (!self.storage.knows_all_leases()).then(|| {
             let text = "this master has just begun to lead, and does not know yet who answers";
             Output::refused(ErrorCode::Busy, text)
         })
@@ -184,8 +188,8 @@ impl Master {
             let text = format!("{} parts are moved, and there are {most}", moves.len());
             Output::refused(ErrorCode::TooLarge, text)
         } else {
-            let moves = moves.iter().map(PartMove::from).collect();
-            let who = Waiting::peer(sender, record, Wanted::Activation);
+            let moves = moves.iter().map(ShardMove::from).collect();
+            let who = ReplyTarget::peer(sender, record, ExpectedReply::Activation);
             self.invoke(now, &Command::RegistersActivated { moves }, who, effects);
             return Ok(());
         };

@@ -28,9 +28,9 @@ pub(super) struct Roots {
 
 /// The lengths of the roots, by UUID and kind.
 #[derive(Debug, Default)]
-struct Found(BTreeMap<(FileId, u8), u64>);
+struct RootFiles(BTreeMap<(FileId, u8), u64>);
 
-impl Found {
+impl RootFiles {
     fn add(&mut self, file: FileId, kind: RootKind, length: u64) {
         if !file.is_nil() {
             let known = self.0.entry((file, kind.to_wire())).or_default();
@@ -59,7 +59,7 @@ impl Found {
 
 impl Roots {
     pub(super) fn of(cluster: &Cluster) -> Roots {
-        let mut found = Found::default();
+        let mut found = RootFiles::default();
         for job in cluster.jobs.values() {
             found.add_job(&job.record);
             for segment in job.segments.iter() {

@@ -115,7 +115,7 @@ impl SegmentList {
     ///
     /// A file that appears several times among them is combined at its last position, so that a
     /// reader between those positions still sees all its ranges.
-    pub fn begin_fold(&mut self, fold: u64, level: u8, limit: u64) -> u64 {
+    pub fn begin_merge(&mut self, fold: u64, level: u8, limit: u64) -> u64 {
         // The last position and all ranges of each file.
         let mut files: BTreeMap<FileId, (u64, Vec<Range<u64>>)> = BTreeMap::new();
         let mut taken = 0;
@@ -145,7 +145,7 @@ impl SegmentList {
 
     /// Replaces the first `count` segments of a merge with `file`, and releases the others. `file`
     /// is nil if the segments held no accepted results.
-    pub fn end_fold(&mut self, fold: u64, count: u64, file: FileId, level: u8) {
+    pub fn end_merge(&mut self, fold: u64, count: u64, file: FileId, level: u8) {
         let mut left = count;
         let mut tasks = Vec::new();
         let free = &mut self.free;
@@ -236,10 +236,10 @@ mod tests {
     #[test]
     fn a_merge_replaces_its_segments_with_one_at_the_end() {
         let mut list = list(6);
-        assert_eq!(list.begin_fold(9, 0, 4), 4);
+        assert_eq!(list.begin_merge(9, 0, 4), 4);
         assert_eq!((list.free_count(0), list.count_of(9)), (2, 4));
         assert_eq!(list.behind(1, 9).map(|it| it.number).collect::<Vec<_>>(), [2, 3, 4]);
-        list.end_fold(9, 4, FileId(77), 1);
+        list.end_merge(9, 4, FileId(77), 1);
         list.check_invariants();
         assert_eq!(numbers(&list), [5, 6, 7]);
         let folded = list.behind(6, 0).next().unwrap();
@@ -250,8 +250,8 @@ mod tests {
     #[test]
     fn segments_that_did_not_fit_into_a_merge_are_released() {
         let mut list = list(5);
-        list.begin_fold(9, 0, 5);
-        list.end_fold(9, 2, FileId(77), FULL);
+        list.begin_merge(9, 0, 5);
+        list.end_merge(9, 2, FileId(77), FULL);
         list.check_invariants();
         assert_eq!(numbers(&list), [3, 4, 5, 6]);
         assert_eq!(list.free_levels().collect::<Vec<_>>(), [(0, 3), (FULL, 1)]);
@@ -260,10 +260,10 @@ mod tests {
     #[test]
     fn a_segment_that_is_being_merged_keeps_its_ranges() {
         let mut list = list(2);
-        list.begin_fold(9, 0, 2);
+        list.begin_merge(9, 0, 2);
         list.add(FileId(1), one(90, 95));
         assert_eq!(numbers(&list), [1, 2, 3]);
-        list.end_fold(9, 2, FileId(77), 1);
+        list.end_merge(9, 2, FileId(77), 1);
         let rest: Vec<_> = list.iter().map(|it| (it.file, it.tasks.clone())).collect();
         assert_eq!(rest, [(FileId(1), one(90, 95)), (FileId(77), one(0, 20))]);
         list.check_invariants();
@@ -274,14 +274,14 @@ mod tests {
         let mut list = list(20);
         // The first entry of this file is too far back to be extended.
         list.add(FileId(1), one(500, 501));
-        assert_eq!((list.len(), list.begin_fold(9, 0, 100)), (21, 20));
+        assert_eq!((list.len(), list.begin_merge(9, 0, 100)), (21, 20));
         list.check_invariants();
         // The file keeps its last position, so a reader that is past the first one still sees all
         // ranges.
         assert!(numbers(&list).into_iter().eq(2..=21));
         let last = list.behind(20, 9).next().unwrap();
         assert_eq!((last.file, &last.tasks), (FileId(1), &vec![0..10, 500..501]));
-        list.end_fold(9, 20, FileId(0), 1);
+        list.end_merge(9, 20, FileId(0), 1);
         assert!(list.is_empty(), "what nobody accepted is not listed");
         list.check_invariants();
     }
@@ -296,7 +296,7 @@ mod tests {
             let mut all: Vec<Range<u64>> = list.iter().flat_map(|it| it.tasks.clone()).collect();
             let first_page = list.iter().filter(|it| it.number <= page);
             let mut read: Vec<Range<u64>> = first_page.flat_map(|it| it.tasks.clone()).collect();
-            list.begin_fold(9, 0, 100);
+            list.begin_merge(9, 0, 100);
             list.check_invariants();
             read.extend(list.behind(page, 0).flat_map(|it| it.tasks.clone()));
             join(&mut all);

@@ -7,7 +7,7 @@ use proto::limits::CLIENT_WINDOW;
 use proto::status::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-use super::commands::Asker;
+use super::commands::RequestKey;
 use super::output::Output;
 
 /// The idle time after which a client is dropped, in microseconds of log time.
@@ -49,7 +49,7 @@ pub struct Sessions {
 impl Sessions {
     /// Checks whether a request was applied before.
     #[must_use]
-    pub fn admit(&self, asker: &Asker) -> Admission {
+    pub fn admit(&self, asker: &RequestKey) -> Admission {
         let too_old = || {
             Admission::TooOld(Output::refused(
                 ErrorCode::TooOld,
@@ -72,7 +72,13 @@ impl Sessions {
     }
 
     /// Remembers a reply, and drops clients that have been idle for an hour.
-    pub fn remember(&mut self, asker: &Asker, reply: Output, index: LogIndex, log_time_us: u64) {
+    pub fn remember(
+        &mut self,
+        asker: &RequestKey,
+        reply: Output,
+        index: LogIndex,
+        log_time_us: u64,
+    ) {
         let mut session = self.clients.get(&asker.client).cloned().unwrap_or_default();
         self.by_age.remove(&(session.last_us, asker.client));
         session.last_us = log_time_us;
@@ -109,8 +115,8 @@ impl Sessions {
 mod tests {
     use super::*;
 
-    fn asker(request: u64, session_index: u64) -> Asker {
-        Asker {
+    fn asker(request: u64, session_index: u64) -> RequestKey {
+        RequestKey {
             client: NodeId(7),
             request: RequestId(request),
             session_index: LogIndex(session_index),
@@ -145,7 +151,7 @@ mod tests {
     fn a_client_from_before_the_horizon_is_refused() {
         let mut sessions = Sessions::default();
         sessions.remember(&asker(1, 3), reply(10), LogIndex(10), 0);
-        let other = Asker { client: NodeId(8), ..asker(1, 11) };
+        let other = RequestKey { client: NodeId(8), ..asker(1, 11) };
         sessions.remember(&other, reply(20), LogIndex(20), IDLE_US);
         assert!(matches!(sessions.admit(&asker(1, 3)), Admission::TooOld(_)));
         assert_eq!(sessions.admit(&asker(2, 21)), Admission::New);

@@ -19,11 +19,11 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// The workers that were recently logged as unresponsive.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Silences {
+pub(super) struct UnresponsiveWorkers {
     logged: BTreeMap<NodeId, Instant>,
 }
 
-impl Silences {
+impl UnresponsiveWorkers {
     /// Returns the workers from a primary's report that should be logged as unresponsive now.
     pub(super) fn news(
         &mut self,
@@ -60,7 +60,7 @@ mod tests {
         }
         let silent =
             |worker, incarnation| SilentWorker { worker_uuid: WireUuid::new(worker), incarnation };
-        let mut silences = Silences::default();
+        let mut silences = UnresponsiveWorkers::default();
         let said = [silent(10, 1), silent(11, 2), silent(12, 1), silent(1, 1)];
         let worker = (NodeId(10), Incarnation(1));
         let start = Instant(0);

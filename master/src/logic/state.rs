@@ -27,7 +27,7 @@ impl StateMachine for Cluster {
         }
     }
 
-    fn is_needed_without_room(command: &[u8]) -> bool {
+    fn is_allowed_on_full_disk(command: &[u8]) -> bool {
         match Command::decode(command) {
             // These commands make the log grow with the workload. Workers keep their outcomes until
             // there is room.

@@ -33,7 +33,7 @@ const STALL: Duration = Duration::from_secs(5);
 ///
 /// The leader need not know the outcome, because each can safely be applied twice or late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Matter {
+pub(super) enum StorageProposal {
     /// Complete replica checks.
     Passes,
     /// The removal of unresponsive members.
@@ -44,7 +44,7 @@ pub(super) enum Matter {
 
 /// The last report of a node.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastReport {
     /// The time of the last report, or when the leader first saw the node among the members.
     at: Instant,
     /// The reporting store and its progress.
@@ -63,10 +63,10 @@ pub(super) struct StorageWatch {
     looked_at: Instant,
     look_due: Option<Instant>,
     /// The last report of each node. Contains only nodes in the roster.
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, LastReport>,
     passes: BTreeMap<NodeId, (StoreId, RingVersion)>,
     returns: BTreeMap<NodeId, StoreId>,
-    under_way: BTreeSet<Matter>,
+    under_way: BTreeSet<StorageProposal>,
     /// The members whose removal is in flight.
     removing: BTreeSet<NodeId>,
 }
@@ -114,12 +114,12 @@ impl StorageWatch {
         if rings.standing(node).is_none_or(|standing| standing.place.store != store) {
             return;
         }
-        self.heard.insert(node, Heard { at: now, report: Some((store, progress)) });
+        self.heard.insert(node, LastReport { at: now, report: Some((store, progress)) });
         let passed = RingVersion(progress.passed_version);
-        if rings.wants_pass(node, store, passed) {
+        if rings.needs_replica_check(node, store, passed) {
             self.passes.insert(node, (store, passed));
         }
-        if rings.wants_back(node, store) {
+        if rings.should_readmit(node, store) {
             self.returns.insert(node, store);
         }
     }
@@ -130,7 +130,7 @@ impl StorageWatch {
         now: Instant,
         term: Option<Term>,
         rings: &Rings,
-    ) -> Vec<(Matter, Command)> {
+    ) -> Vec<(StorageProposal, Command)> {
         self.now = now;
         if term != self.term {
             *self = StorageWatch { term, began: now, now, looked_at: now, ..Self::new(self.grace) };
@@ -140,18 +140,19 @@ impl StorageWatch {
             return Vec::new();
         }
         let mut proposals = Vec::new();
-        if !self.passes.is_empty() && self.under_way.insert(Matter::Passes) {
+        if !self.passes.is_empty() && self.under_way.insert(StorageProposal::Passes) {
             let passes = std::mem::take(&mut self.passes).into_iter();
             let passes = passes.map(|(node, (store, version))| (node, store, version)).collect();
-            proposals.push((Matter::Passes, Command::RingPassed { passes }));
+            proposals.push((StorageProposal::Passes, Command::RingPassed { passes }));
         }
-        if !self.returns.is_empty() && self.under_way.insert(Matter::Return) {
+        if !self.returns.is_empty() && self.under_way.insert(StorageProposal::Return) {
             let nodes = std::mem::take(&mut self.returns).into_iter().collect();
-            proposals.push((Matter::Return, Command::RingReturned { nodes }));
+            proposals.push((StorageProposal::Return, Command::RingReturned { nodes }));
         }
         if self.look_due.is_some_and(|due| now >= due) {
             self.look_due = Some(now + LOOK);
-            proposals.extend(self.look(now, rings).map(|command| (Matter::Removal, command)));
+            proposals
+                .extend(self.look(now, rings).map(|command| (StorageProposal::Removal, command)));
         }
         proposals
     }
@@ -168,7 +169,7 @@ impl StorageWatch {
         // Include the nodes that wait for a version, because draining an older version may depend
         // on them.
         for place in rings.expected() {
-            let fresh = Heard { at: now, report: None };
+            let fresh = LastReport { at: now, report: None };
             let silence = now.since(self.heard.entry(place.node).or_insert(fresh).at);
             count += 1;
             silent_count += usize::from(silence >= self.lease());
@@ -179,7 +180,7 @@ impl StorageWatch {
         // If most nodes are unresponsive, this master is probably partitioned or the power has
         // failed. The remaining nodes could not hold all data anyway.
         let is_most = silent_count * 2 > count;
-        if nodes.is_empty() || is_most || !self.under_way.insert(Matter::Removal) {
+        if nodes.is_empty() || is_most || !self.under_way.insert(StorageProposal::Removal) {
             return None;
         }
         self.removing = nodes.iter().map(|(node, _)| *node).collect();
@@ -187,9 +188,9 @@ impl StorageWatch {
     }
 
     /// Handles the end of a proposal. A failed proposal is repeated later if it is still needed.
-    pub(super) fn settled(&mut self, matter: Matter) {
+    pub(super) fn settled(&mut self, matter: StorageProposal) {
         self.under_way.remove(&matter);
-        if matter == Matter::Removal {
+        if matter == StorageProposal::Removal {
             self.removing.clear();
         }
     }
@@ -201,7 +202,7 @@ impl StorageWatch {
 
     /// Returns true if this master has been the leader long enough to have a report from every node
     /// with a lease.
-    pub(super) fn has_listened(&self) -> bool {
+    pub(super) fn knows_all_leases(&self) -> bool {
         self.term.is_some() && self.now.since(self.began) >= self.lease()
     }
 

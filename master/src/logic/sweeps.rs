@@ -24,7 +24,7 @@ pub const PERIOD_S: u64 = 3_600;
 const IDLE_PERIOD_US: u64 = 24 * 3_600 * SECOND_US;
 
 /// The backoff after the first failure to build a live set. Doubles with each failure.
-pub(super) const FIRST_REST_US: u64 = 5 * SECOND_US;
+pub(super) const FIRST_BACKOFF_US: u64 = 5 * SECOND_US;
 
 /// The number of rounds until released data can be deleted. Data stored just before its release
 /// carries the stamp of that round.
@@ -47,7 +47,7 @@ pub struct Sweeps {
     /// The last round that a user requested.
     pub(super) target: u64,
     /// The last round in which a reference was released, or 0 if none was.
-    pub(super) let_go: u64,
+    pub(super) released: u64,
     /// The pages of this round's live set. Empty until it is built.
     pub(super) mark: Arc<[FileId]>,
     /// The internal job that builds the live set, while it is unfinished.
@@ -55,7 +55,7 @@ pub struct Sweeps {
     /// The number of internal jobs that failed in this round.
     pub(super) failures: u32,
     /// The log time at which the backoff ends.
-    pub(super) rests_until_us: u64,
+    pub(super) backoff_until_us: u64,
 }
 
 impl Sweeps {
@@ -92,13 +92,13 @@ impl Sweeps {
     /// Returns true if unreferenced files with this stamp may already have been deleted. A stamp of
     /// 0 means unknown and gives false.
     #[must_use]
-    pub fn may_lack(&self, stored_round: u64) -> bool {
+    pub fn is_stamp_expired(&self, stored_round: u64) -> bool {
         stored_round != 0 && stored_round + ROUNDS_TO_DELETE <= self.round()
     }
 
     /// Records that a reference was released, so there may be garbage.
-    pub(super) fn let_go(&mut self) {
-        self.let_go = self.round();
+    pub(super) fn note_released(&mut self) {
+        self.released = self.round();
     }
 
     /// Requests enough rounds to delete all current garbage soon.
@@ -118,11 +118,12 @@ impl Sweeps {
             return None;
         }
         if self.begun > 0 && self.mark.is_empty() {
-            return Some((round, self.rests_until_us));
+            return Some((round, self.backoff_until_us));
         }
         let due_us = if self.target() > round {
             0
-        } else if self.let_go > 0 && self.let_go + ROUNDS_TO_DELETE + ROUNDS_TO_CONFIRM > round {
+        } else if self.released > 0 && self.released + ROUNDS_TO_DELETE + ROUNDS_TO_CONFIRM > round
+        {
             since.saturating_add(period_us)
         } else {
             since.saturating_add(IDLE_PERIOD_US)

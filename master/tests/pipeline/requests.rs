@@ -7,14 +7,14 @@ use proto::messages::sweep::SweepMark;
 
 use super::*;
 
-fn started() -> (tempfile::TempDir, Driven) {
+fn started() -> (tempfile::TempDir, TestMaster) {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    Driven::bootstrap(folder.path());
-    let driven = Driven::start(folder.path(), 1);
+    TestMaster::bootstrap(folder.path());
+    let driven = TestMaster::start(folder.path(), 1);
     (folder, driven)
 }
 
-fn refusal(driven: &mut Driven) -> Option<ErrorCode> {
+fn refusal(driven: &mut TestMaster) -> Option<ErrorCode> {
     driven.heard(CLIENT, |_, error: ErrorReply| ErrorCode::from_wire(error.code))
 }
 

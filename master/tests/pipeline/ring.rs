@@ -31,11 +31,11 @@ fn change(action: RingAction, link: Link, is_forced: bool) -> Vec<u8> {
     encode(&change, &[b""])
 }
 
-impl Driven {
+impl TestMaster {
     /// Starts a master with two registered storage nodes.
-    fn with_storage(folder: &Path) -> Driven {
-        Driven::bootstrap(folder);
-        let mut driven = Driven::start(folder, 1);
+    fn with_storage(folder: &Path) -> TestMaster {
+        TestMaster::bootstrap(folder);
+        let mut driven = TestMaster::start(folder, 1);
         for link in [STORAGE, OTHER_STORAGE] {
             let register = NodeRegister {
                 role: Role::Storage.to_wire(),
@@ -97,7 +97,7 @@ impl Driven {
 #[test]
 fn storage_reports_are_shown_and_only_replica_checks_are_logged() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut driven = Driven::with_storage(&folder.path().join("consensus"));
+    let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
     let told = driven.told(STORAGE, 0);
     assert_eq!(({ told.ring_version }, { told.lease_ms }), (2, 10_000));
     driven.say(STORAGE, encode(&RingQuery::default(), &[]));
@@ -129,7 +129,7 @@ fn storage_reports_are_shown_and_only_replica_checks_are_logged() {
 #[test]
 fn an_unresponsive_node_is_removed_and_rejoins_automatically() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut driven = Driven::with_storage(&folder.path().join("consensus"));
+    let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
     driven.told(OTHER_STORAGE, 0);
     driven.seconds(290, &[STORAGE]);
     let (versions, nodes) = driven.ring();
@@ -149,7 +149,7 @@ fn an_unresponsive_node_is_removed_and_rejoins_automatically() {
 #[test]
 fn users_change_the_ring_and_need_force_to_remove_a_responsive_node() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut driven = Driven::with_storage(&folder.path().join("consensus"));
+    let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
     let remove = |is_forced| change(RingAction::Remove, OTHER_STORAGE, is_forced);
     let (code, text) = driven.refusal(CLIENT, remove(false));
     assert_eq!(code, Some(ErrorCode::Busy), "{text}");
@@ -185,7 +185,7 @@ fn users_change_the_ring_and_need_force_to_remove_a_responsive_node() {
 #[test]
 fn storage_nodes_can_activate_register_shards() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut driven = Driven::with_storage(&folder.path().join("consensus"));
+    let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
     let parts = 0..256;
     let moves: Vec<RegisterMove> =
         parts.map(|part| RegisterMove { part, from_version: 1, to_version: 2 }).collect();
@@ -195,7 +195,7 @@ fn storage_nodes_can_activate_register_shards() {
         driven.say(link, activate(&moves));
         driven.heard(link, |_, activated: RegisterActivated| assert!({ activated.index } > 0));
     }
-    assert_eq!(driven.master.cluster().rings.part_count_elsewhere(), 0);
+    assert_eq!(driven.master.cluster().rings.unmoved_shard_count(), 0);
     assert_eq!(driven.refusal(WORKER, activate(&moves)).0, Some(ErrorCode::NotAllowed));
     let twice = [moves.clone(), moves].concat();
     assert_eq!(driven.refusal(STORAGE, activate(&twice)).0, Some(ErrorCode::TooLarge));
@@ -204,7 +204,7 @@ fn storage_nodes_can_activate_register_shards() {
 #[test]
 fn malformed_requests_and_reports_from_wrong_nodes_are_refused() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut driven = Driven::with_storage(&folder.path().join("consensus"));
+    let mut driven = TestMaster::with_storage(&folder.path().join("consensus"));
     assert_eq!(driven.refusal(WORKER, report(WORKER, 0)).0, Some(ErrorCode::NotAllowed));
     let empty = encode(&StorageReport { incarnation: 1, ..Default::default() }, &[b""]);
     assert_eq!(driven.refusal(STORAGE, empty).0, Some(ErrorCode::Malformed));

@@ -10,11 +10,11 @@ use proto::ids::{FileId, JobId};
 use proto::status::BlockKind;
 
 use super::*;
-use crate::logic::inputs::InputShown;
-use crate::origin::Give;
+use crate::logic::inputs::ResolvedInput;
+use crate::origin::BlockCallback;
 
 /// A fake origin that serves blocks from a map and counts requests.
-struct Shelf {
+struct FakeStore {
     blocks: BTreeMap<BlockName, Bytes>,
     asked: AtomicU64,
     /// If set, each fetch waits for one message.
@@ -22,12 +22,15 @@ struct Shelf {
     is_closed: AtomicBool,
 }
 
-impl Shelf {
-    fn new(contents: &[&[u8]]) -> (Arc<Shelf>, Vec<BlockName>) {
-        Shelf::with_gate(contents, None)
+impl FakeStore {
+    fn new(contents: &[&[u8]]) -> (Arc<FakeStore>, Vec<BlockName>) {
+        FakeStore::with_gate(contents, None)
     }
 
-    fn with_gate(contents: &[&[u8]], gate: Option<Receiver<()>>) -> (Arc<Shelf>, Vec<BlockName>) {
+    fn with_gate(
+        contents: &[&[u8]],
+        gate: Option<Receiver<()>>,
+    ) -> (Arc<FakeStore>, Vec<BlockName>) {
         let name = |content: &&[u8]| {
             BlockName::content(Digest::of(BlockKind::Content, content).block_id())
         };
@@ -36,7 +39,7 @@ impl Shelf {
         let blocks = names.iter().copied().zip(bytes).collect();
         let gate = gate.map(Mutex::new);
         let (asked, is_closed) = (AtomicU64::new(0), AtomicBool::new(false));
-        (Arc::new(Shelf { blocks, asked, gate, is_closed }), names)
+        (Arc::new(FakeStore { blocks, asked, gate, is_closed }), names)
     }
 
     fn asked(&self) -> u64 {
@@ -44,42 +47,42 @@ impl Shelf {
     }
 }
 
-impl Origin for Shelf {
-    fn blocks(&self, names: &[BlockName], give: Give<'_>) {
+impl RemoteStore for FakeStore {
+    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
         for name in names {
             self.asked.fetch_add(1, Ordering::SeqCst);
             if let Some(gate) = &self.gate {
                 gate.lock().unwrap().recv().unwrap();
             }
             if self.is_closed.load(Ordering::SeqCst) {
-                give(*name, Err(OriginError::Failed("closed".to_owned())));
+                give(*name, Err(RemoteError::Failed("closed".to_owned())));
             } else {
-                give(*name, self.blocks.get(name).cloned().ok_or(OriginError::Absent));
+                give(*name, self.blocks.get(name).cloned().ok_or(RemoteError::Absent));
             }
         }
     }
 
-    fn length(&self, _: FileId) -> Result<u64, OriginError> {
-        Err(OriginError::Absent)
+    fn length(&self, _: FileId) -> Result<u64, RemoteError> {
+        Err(RemoteError::Absent)
     }
 
-    fn name(&self, _: &str) -> Result<Named, OriginError> {
-        Err(OriginError::Absent)
+    fn name(&self, _: &str) -> Result<Named, RemoteError> {
+        Err(RemoteError::Absent)
     }
 
-    fn names(&self, _: &str) -> Result<(Vec<Named>, bool), OriginError> {
+    fn names(&self, _: &str) -> Result<(Vec<Named>, bool), RemoteError> {
         Ok((Vec::new(), false))
     }
 
-    fn inputs(&self, _: JobId) -> Result<Vec<(String, InputShown)>, OriginError> {
-        Err(OriginError::Absent)
+    fn inputs(&self, _: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
+        Err(RemoteError::Absent)
     }
 }
 
-fn open(folder: &Path, limit: u64, shelf: &Arc<Shelf>) -> Arc<Blocks> {
+fn open(folder: &Path, limit: u64, shelf: &Arc<FakeStore>) -> Arc<Blocks> {
     let (cache, _, found) = Cache::open(folder).unwrap();
-    let origin: Arc<dyn Origin> = Arc::<Shelf>::clone(shelf);
-    let workers = Workers::start("test-fetch", 2, 100).unwrap();
+    let origin: Arc<dyn RemoteStore> = Arc::<FakeStore>::clone(shelf);
+    let workers = ThreadPool::start("test-fetch", 2, 100).unwrap();
     Arc::new(Blocks::new(cache, found, limit, origin, workers))
 }
 
@@ -99,8 +102,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 #[test]
 fn many_readers_share_one_fetch() {
     let place = tempfile::tempdir().unwrap();
-    let (go_on, gate): (Sender<()>, _) = channel();
-    let (shelf, names) = Shelf::with_gate(&[b"content"], Some(gate));
+    let (advance, gate): (Sender<()>, _) = channel();
+    let (shelf, names) = FakeStore::with_gate(&[b"content"], Some(gate));
     let blocks = open(place.path(), 1 << 20, &shelf);
     let (sender, answers) = channel();
     blocks.fetch_ahead([names[0]]);
@@ -108,7 +111,7 @@ fn many_readers_share_one_fetch() {
         let sender = sender.clone();
         blocks.fetch(names[0], move |fetched| sender.send(fetched.unwrap()).unwrap());
     }
-    go_on.send(()).unwrap();
+    advance.send(()).unwrap();
     for _ in 0..50 {
         assert_eq!(*answers.recv().unwrap(), *b"content");
     }
@@ -121,7 +124,7 @@ fn many_readers_share_one_fetch() {
 #[test]
 fn a_failure_is_reported_and_not_cached() {
     let place = tempfile::tempdir().unwrap();
-    let (shelf, names) = Shelf::new(&[b"content"]);
+    let (shelf, names) = FakeStore::new(&[b"content"]);
     let blocks = open(place.path(), 1 << 20, &shelf);
     shelf.is_closed.store(true, Ordering::SeqCst);
     assert_eq!(blocks.fetch_and_wait(names[0]), Err(Refusal::Unavailable));
@@ -134,7 +137,7 @@ fn a_failure_is_reported_and_not_cached() {
 #[test]
 fn after_a_restart_only_verified_blocks_are_used() {
     let place = tempfile::tempdir().unwrap();
-    let (shelf, names) = Shelf::new(&[b"good content", b"bad content"]);
+    let (shelf, names) = FakeStore::new(&[b"good content", b"bad content"]);
     let blocks = open(place.path(), 1 << 20, &shelf);
     for name in &names {
         blocks.fetch_and_wait(*name).unwrap();
@@ -161,7 +164,7 @@ fn after_a_restart_only_verified_blocks_are_used() {
 #[test]
 fn a_block_of_another_length_is_not_read_in_parts() {
     let place = tempfile::tempdir().unwrap();
-    let (shelf, names) = Shelf::new(&[b"content"]);
+    let (shelf, names) = FakeStore::new(&[b"content"]);
     let blocks = open(place.path(), 1 << 20, &shelf);
     blocks.fetch_and_wait(names[0]).unwrap();
     settle(&blocks, &names[..1]);
@@ -179,7 +182,7 @@ fn blocks_requested_together_are_fetched_once() {
     let place = tempfile::tempdir().unwrap();
     let contents: Vec<Vec<u8>> = (0..100u8).map(|number| vec![number; 10]).collect();
     let contents: Vec<&[u8]> = contents.iter().map(Vec::as_slice).collect();
-    let (shelf, names) = Shelf::new(&contents);
+    let (shelf, names) = FakeStore::new(&contents);
     let blocks = open(place.path(), 1 << 20, &shelf);
     blocks.fetch_ahead(names.iter().copied().take(40));
     blocks.fetch_together(names.iter().copied());
@@ -203,7 +206,7 @@ fn the_disk_cache_stays_within_its_limit() {
     let place = tempfile::tempdir().unwrap();
     let contents: Vec<Vec<u8>> = (0..8u8).map(|n| vec![n; 4_000]).collect();
     let contents: Vec<&[u8]> = contents.iter().map(Vec::as_slice).collect();
-    let (shelf, names) = Shelf::new(&contents);
+    let (shelf, names) = FakeStore::new(&contents);
     let blocks = open(place.path(), 4 * 4_096, &shelf);
     for name in &names {
         blocks.fetch_and_wait(*name).unwrap();
@@ -229,11 +232,11 @@ fn the_disk_cache_stays_within_its_limit() {
 #[test]
 fn leave_disk_stops_all_changes_to_the_cache_folder() {
     let place = tempfile::tempdir().unwrap();
-    let (shelf, names) = Shelf::new(&[b"kept", b"not kept"]);
+    let (shelf, names) = FakeStore::new(&[b"kept", b"not kept"]);
     let blocks = open(place.path(), 1 << 20, &shelf);
     blocks.fetch_and_wait(names[0]).unwrap();
     settle(&blocks, &names[..1]);
-    blocks.leave_disk();
+    blocks.detach_disk_cache();
     assert_eq!(*blocks.fetch_and_wait(names[1]).unwrap(), *b"not kept");
     assert_eq!(blocks.counters().disk_bytes, 0);
     let next = open(place.path(), 1 << 20, &shelf);

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proto::ids::FileId;
 
-use super::error::NotShown;
+use super::error::ImageMountError;
 use crate::files::Files;
-use crate::logic::image::{Gathering, Image, build};
+use crate::logic::image::{Image, NodeCollector, build};
 use crate::logic::tree::Tree;
 use crate::refusal::Refusal;
 
@@ -46,10 +46,10 @@ impl Builder {
     /// Reads the missing tree files and builds the image.
     pub(super) fn build(
         &self,
-        mut gathering: Gathering,
+        mut gathering: NodeCollector,
         owner: (u32, u32),
         uuid: [u8; 16],
-    ) -> Result<Image, NotShown> {
+    ) -> Result<Image, ImageMountError> {
         let mut turn = None;
         loop {
             let missing = next(&gathering);
@@ -60,7 +60,7 @@ impl Builder {
                 turn.get_or_insert_with(|| self.turn());
             }
             for (tree, read) in read_trees(&self.files, &missing) {
-                let read = read.map_err(|_| NotShown::Tree { tree })?;
+                let read = read.map_err(|_| ImageMountError::Tree { tree })?;
                 if gathering.count_with(tree, &read) > SMALL_ENTRIES {
                     turn.get_or_insert_with(|| self.turn());
                 }
@@ -80,7 +80,7 @@ fn bytes((_, length): &Wanted) -> u64 {
 }
 
 /// Returns the next batch of tree files to read.
-fn next(gathering: &Gathering) -> Vec<Wanted> {
+fn next(gathering: &NodeCollector) -> Vec<Wanted> {
     let mut sum = 0;
     let has_room = |wanted: &Wanted| {
         let is_first = sum == 0;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use proto::ids::FileId;
 
 use crate::error::MountError;
-use crate::logic::image::{GatheringError, ImageError};
+use crate::logic::image::{CollectError, ImageError};
 
 /// The reason why images cannot be mounted on this system.
 #[derive(Debug, thiserror::Error)]
@@ -26,12 +26,12 @@ pub enum ImagesError {
     Connection(#[from] MountError),
     /// Mounting a test image failed.
     #[error(transparent)]
-    Probe(NotShown),
+    Probe(ImageMountError),
 }
 
 /// The reason why a set of inputs cannot be mounted as an image.
 #[derive(Debug, thiserror::Error)]
-pub enum NotShown {
+pub enum ImageMountError {
     /// [`TREES`] trees are mounted, or the images have reached their memory limit.
     #[error("as many trees are mounted as may be")]
     Full,
@@ -40,7 +40,7 @@ pub enum NotShown {
     Ended,
     /// The inputs or their trees are invalid or too large.
     #[error(transparent)]
-    Gathering(#[from] GatheringError),
+    Gathering(#[from] CollectError),
     /// A tree file cannot be read at the moment.
     #[error("the tree {tree} cannot be read; the log says why")]
     Tree {

@@ -20,15 +20,15 @@ use crate::cache::Cache;
 use crate::files::Files;
 use crate::logic::disk::BlockName;
 use crate::logic::image::{BLOCK_BYTES, Image, build};
-use crate::origin::{Give, Origin, OriginError};
+use crate::origin::{BlockCallback, RemoteError, RemoteStore};
 use crate::refusal::Refusal;
-use crate::workers::Workers;
+use crate::workers::ThreadPool;
 
 /// A fake origin that serves blocks from a map.
 #[derive(Default)]
-struct Shelf(BTreeMap<BlockName, Bytes>);
+struct FakeStore(BTreeMap<BlockName, Bytes>);
 
-impl Shelf {
+impl FakeStore {
     /// Stores a one-block file whose content is unique to `number`.
     fn put(&mut self, number: u8, length: usize) -> (FileId, Bytes) {
         let content: Vec<u8> = (0..length).map(|at| (at % 250) as u8 ^ number).collect();
@@ -53,7 +53,7 @@ impl Shelf {
     }
 
     /// Stores a folder of `count` empty files.
-    fn put_folder(&mut self, count: usize) -> InputShown {
+    fn put_folder(&mut self, count: usize) -> ResolvedInput {
         let entry = |number| {
             let node = Stored::File { file: FileId(number), length: 0 };
             Entry { name: format!("{number}").into(), mode: 0o644, modified: None, node }
@@ -61,7 +61,7 @@ impl Shelf {
         let folder = Folder::new((0..count as u128).map(entry).collect()).unwrap();
         let tree = folder.encode().unwrap();
         let length = tree.root.bytes.len() as u64;
-        InputShown::Tree { tree: self.put_block(tree.root.bytes.into()).file_id(), length }
+        ResolvedInput::Tree { tree: self.put_block(tree.root.bytes.into()).file_id(), length }
     }
 
     fn files(self, folder: &Path) -> Arc<Files> {
@@ -72,43 +72,43 @@ impl Shelf {
 /// The number of fetch threads.
 const FETCHERS: usize = 4;
 
-fn files(origin: Arc<dyn Origin>, folder: &Path) -> Arc<Files> {
+fn files(origin: Arc<dyn RemoteStore>, folder: &Path) -> Arc<Files> {
     let (cache, _, found) = Cache::open(folder).unwrap();
-    let workers = |name| Workers::start(name, FETCHERS, 1_000).unwrap();
+    let workers = |name| ThreadPool::start(name, FETCHERS, 1_000).unwrap();
     let fetch = workers("test-fetch");
     let blocks = Blocks::new(cache, found, 1 << 30, Arc::clone(&origin), fetch);
     Arc::new(Files::new(Arc::new(blocks), origin, workers("test-lookup")))
 }
 
-impl Origin for Shelf {
-    fn blocks(&self, names: &[BlockName], give: Give<'_>) {
-        let gone = || OriginError::Failed("no answer".to_owned());
+impl RemoteStore for FakeStore {
+    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
+        let gone = || RemoteError::Failed("no answer".to_owned());
         names.iter().for_each(|name| give(*name, self.0.get(name).cloned().ok_or_else(gone)));
     }
 
-    fn length(&self, _: FileId) -> Result<u64, OriginError> {
-        Err(OriginError::Absent)
+    fn length(&self, _: FileId) -> Result<u64, RemoteError> {
+        Err(RemoteError::Absent)
     }
 
-    fn name(&self, _: &str) -> Result<Named, OriginError> {
-        Err(OriginError::Absent)
+    fn name(&self, _: &str) -> Result<Named, RemoteError> {
+        Err(RemoteError::Absent)
     }
 
-    fn names(&self, _: &str) -> Result<(Vec<Named>, bool), OriginError> {
+    fn names(&self, _: &str) -> Result<(Vec<Named>, bool), RemoteError> {
         Ok((Vec::new(), false))
     }
 
-    fn inputs(&self, _: JobId) -> Result<Vec<(String, InputShown)>, OriginError> {
-        Err(OriginError::Absent)
+    fn inputs(&self, _: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
+        Err(RemoteError::Absent)
     }
 }
 
-fn file(file: FileId, length: usize) -> InputShown {
-    InputShown::File { file, length: length as u64, is_executable: false }
+fn file(file: FileId, length: usize) -> ResolvedInput {
+    ResolvedInput::File { file, length: length as u64, is_executable: false }
 }
 
-fn image(inputs: &[(String, InputShown)]) -> Image {
-    let nodes = Gathering::of_inputs(inputs).unwrap().finish().unwrap();
+fn image(inputs: &[(String, ResolvedInput)]) -> Image {
+    let nodes = NodeCollector::of_inputs(inputs).unwrap().finish().unwrap();
     build(&nodes, (0, 0), [7; 16]).unwrap()
 }
 
@@ -126,11 +126,11 @@ fn read(
 #[test]
 fn every_range_of_an_image_is_metadata_content_or_zero() {
     let place = tempfile::tempdir().unwrap();
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeStore::default();
     let lengths = [1, 4_095, 4_096, 4_097, 50_000, 2 << 20, (2 << 20) + 5, 0];
     let stored: Vec<(FileId, Bytes)> =
         (0..).zip(lengths).map(|(number, length)| shelf.put(number, length)).collect();
-    let inputs: Vec<(String, InputShown)> = stored
+    let inputs: Vec<(String, ResolvedInput)> = stored
         .iter()
         .enumerate()
         .map(|(number, (id, content))| (format!("{number}"), file(*id, content.len())))
@@ -167,9 +167,9 @@ fn every_range_of_an_image_is_metadata_content_or_zero() {
 #[test]
 fn a_missing_block_fails_only_reads_that_cover_its_file() {
     let place = tempfile::tempdir().unwrap();
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeStore::default();
     let (here, content) = shelf.put(1, 5_000);
-    let gone = Shelf::default().put(2, 5_000).0;
+    let gone = FakeStore::default().put(2, 5_000).0;
     let inputs = [("a".to_owned(), file(here, 5_000)), ("b".to_owned(), file(gone, 5_000))];
     let (image, files) = (image(&inputs), shelf.files(place.path()));
     let placed: Vec<_> = image.pieces(Device::Primary, 0..u64::MAX).collect();
@@ -191,9 +191,9 @@ fn a_missing_block_fails_only_reads_that_cover_its_file() {
 #[test]
 fn a_failure_counts_only_if_it_reaches_a_reader() {
     let place = tempfile::tempdir().unwrap();
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeStore::default();
     let here = shelf.put(1, 5_000).0;
-    let gone = Shelf::default().put(2, 5_000).0;
+    let gone = FakeStore::default().put(2, 5_000).0;
     let inputs = [("a".to_owned(), file(here, 5_000)), ("b".to_owned(), file(gone, 5_000))];
     let image = image(&inputs);
     let places: BTreeMap<_, _> =
@@ -215,7 +215,7 @@ fn a_failure_counts_only_if_it_reaches_a_reader() {
 #[test]
 fn a_wrong_length_is_an_error_even_for_a_cached_file() {
     let place = tempfile::tempdir().unwrap();
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeStore::default();
     let (short, _) = shelf.put(1, 5_000);
     let (long, whole) = shelf.put_long(9_000);
     let files = shelf.files(place.path());
@@ -235,13 +235,13 @@ fn a_wrong_length_is_an_error_even_for_a_cached_file() {
 
 /// An origin that delays each block until it sees concurrent requests or a timeout passes.
 struct Slow {
-    shelf: Shelf,
+    shelf: FakeStore,
     asked: Mutex<(usize, usize)>,
     changed: Condvar,
 }
 
-impl Origin for Slow {
-    fn blocks(&self, names: &[BlockName], give: Give<'_>) {
+impl RemoteStore for Slow {
+    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
         let mut asked = self.asked.lock().unwrap();
         asked.0 += names.len();
         asked.1 = asked.1.max(asked.0);
@@ -254,19 +254,19 @@ impl Origin for Slow {
         self.shelf.blocks(names, give);
     }
 
-    fn length(&self, file: FileId) -> Result<u64, OriginError> {
+    fn length(&self, file: FileId) -> Result<u64, RemoteError> {
         self.shelf.length(file)
     }
 
-    fn name(&self, name: &str) -> Result<Named, OriginError> {
+    fn name(&self, name: &str) -> Result<Named, RemoteError> {
         self.shelf.name(name)
     }
 
-    fn names(&self, after: &str) -> Result<(Vec<Named>, bool), OriginError> {
+    fn names(&self, after: &str) -> Result<(Vec<Named>, bool), RemoteError> {
         self.shelf.names(after)
     }
 
-    fn inputs(&self, job: JobId) -> Result<Vec<(String, InputShown)>, OriginError> {
+    fn inputs(&self, job: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
         self.shelf.inputs(job)
     }
 }
@@ -274,7 +274,7 @@ impl Origin for Slow {
 /// A sequential reader of small files must not wait for each file in turn.
 #[test]
 fn small_files_are_fetched_many_at_a_time() {
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeStore::default();
     let stored: Vec<_> = (0..40).map(|number| shelf.put(number, 300).0).collect();
     let inputs: Vec<_> =
         stored.iter().enumerate().map(|(at, id)| (format!("{at:02}"), file(*id, 300))).collect();
@@ -297,11 +297,11 @@ fn small_files_are_fetched_many_at_a_time() {
 #[test]
 fn large_images_are_built_one_at_a_time() {
     let place = tempfile::tempdir().unwrap();
-    let mut shelf = Shelf::default();
+    let mut shelf = FakeStore::default();
     let (small, large) = (shelf.put_folder(3), shelf.put_folder(20_000));
     let builder = Builder::new(shelf.files(place.path()));
     let build = |tree| {
-        let gathering = Gathering::of_inputs(&[("a".to_owned(), tree)]).unwrap();
+        let gathering = NodeCollector::of_inputs(&[("a".to_owned(), tree)]).unwrap();
         builder.build(gathering, (0, 0), [7; 16]).unwrap()
     };
     let turn = builder.turn();
@@ -318,7 +318,7 @@ fn large_images_are_built_one_at_a_time() {
 #[test]
 fn an_unlisted_image_stays_until_it_is_closed() {
     let place = tempfile::tempdir().unwrap();
-    let table = Table::new(Shelf::default().files(place.path()));
+    let table = Table::new(FakeStore::default().files(place.path()));
     let (number, _) = table.list(image(&[])).unwrap();
     let name = server::name(number, Device::Primary);
     let inode = table.look_up(OsStr::new(&name)).unwrap();
@@ -340,8 +340,8 @@ fn only_equal_inputs_have_equal_digests() {
     let inputs = |name: &str, id, length| vec![(name.to_owned(), file(FileId(id), length))];
     let one = digest(&inputs("a", 1, 5));
     assert_eq!(one, digest(&inputs("a", 1, 5)));
-    let program = InputShown::File { file: FileId(1), length: 5, is_executable: true };
-    let tree = InputShown::Tree { tree: FileId(1), length: 5 };
+    let program = ResolvedInput::File { file: FileId(1), length: 5, is_executable: true };
+    let tree = ResolvedInput::Tree { tree: FileId(1), length: 5 };
     let others = [
         inputs("b", 1, 5),
         inputs("a", 2, 5),

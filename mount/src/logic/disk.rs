@@ -60,7 +60,7 @@ impl BlockFile {
 
 /// The location of a cached block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct CacheLocation {
     /// The number of the file.
     pub file: u64,
     /// The block's offset in the file.
@@ -75,7 +75,7 @@ pub struct Place {
 #[derive(Debug)]
 pub struct DiskIndex {
     files: Lru<u64, Vec<BlockName>>,
-    places: BTreeMap<BlockName, Place>,
+    places: BTreeMap<BlockName, CacheLocation>,
 }
 
 impl DiskIndex {
@@ -99,19 +99,19 @@ impl DiskIndex {
 
     /// Returns a block's location without marking its file as used.
     #[must_use]
-    pub fn peek(&self, name: BlockName) -> Option<Place> {
+    pub fn peek(&self, name: BlockName) -> Option<CacheLocation> {
         self.places.get(&name).copied()
     }
 
     /// Returns a block's location and marks its file as used.
-    pub fn get(&mut self, name: BlockName) -> Option<Place> {
+    pub fn get(&mut self, name: BlockName) -> Option<CacheLocation> {
         let place = self.peek(name)?;
         self.files.get(&place.file);
         Some(place)
     }
 
     /// Marks a block as verified if it is still at `place`.
-    pub fn verified(&mut self, name: BlockName, place: Place) {
+    pub fn verified(&mut self, name: BlockName, place: CacheLocation) {
         if let Some(kept) = self.places.get_mut(&name).filter(|kept| **kept == place) {
             kept.is_verified = true;
         }
@@ -121,23 +121,24 @@ impl DiskIndex {
     pub fn insert(&mut self, file: &BlockFile, is_verified: bool) -> Vec<u64> {
         let mut offset = 0;
         for &(name, length) in &file.blocks {
-            self.places.insert(name, Place { file: file.number, offset, length, is_verified });
+            self.places
+                .insert(name, CacheLocation { file: file.number, offset, length, is_verified });
             offset += length;
         }
         let names = file.blocks.iter().map(|(name, _)| *name).collect();
         let gone = self.files.insert(file.number, names, file.disk_bytes());
-        self.let_go(gone)
+        self.remove_locations(gone)
     }
 
     /// Evicts files until they use at most `bytes`, and returns their numbers.
     pub fn shrink_to(&mut self, bytes: u64) -> Vec<u64> {
         let gone = self.files.shrink_to(bytes);
-        self.let_go(gone)
+        self.remove_locations(gone)
     }
 
     /// Removes a block that is unreadable at `place`. Returns its file's number if no block remains
     /// in the file.
-    pub fn forget(&mut self, name: BlockName, place: Place) -> Option<u64> {
+    pub fn forget(&mut self, name: BlockName, place: CacheLocation) -> Option<u64> {
         if self.peek(name)?.file == place.file {
             self.places.remove(&name);
         }
@@ -148,7 +149,7 @@ impl DiskIndex {
         self.files.remove(&place.file).map(|_| place.file)
     }
 
-    fn let_go(&mut self, files: Vec<(u64, Vec<BlockName>)>) -> Vec<u64> {
+    fn remove_locations(&mut self, files: Vec<(u64, Vec<BlockName>)>) -> Vec<u64> {
         for (file, names) in &files {
             for name in names {
                 // A later file may hold the block too.
@@ -179,9 +180,9 @@ mod tests {
         let mut index = DiskIndex::new(2 * DISK_UNIT);
         assert!(index.insert(&file(1, &[1, 2]), true).is_empty());
         assert!(index.insert(&file(2, &[2, 3]), false).is_empty());
-        let second = Place { file: 2, offset: 0, length: 1_000, is_verified: false };
+        let second = CacheLocation { file: 2, offset: 0, length: 1_000, is_verified: false };
         assert_eq!(index.get(name(2)), Some(second));
-        assert_eq!(index.get(name(3)), Some(Place { offset: 1_000, ..second }));
+        assert_eq!(index.get(name(3)), Some(CacheLocation { offset: 1_000, ..second }));
         assert_eq!(index.insert(&file(3, &[4]), true), [1], "2 was read since");
         assert_eq!((index.peek(name(1)), index.peek(name(2))), (None, Some(second)));
         assert_eq!((index.shrink_to(DISK_UNIT), index.bytes()), (vec![2], DISK_UNIT));

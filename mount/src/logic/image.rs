@@ -1,7 +1,7 @@
 //! Represents a tree as a virtual EROFS image: metadata in memory, plus a map of each file's
 //! location.
 //!
-//! - [`Gathering`] collects the nodes from a job's inputs, one tree file at a time.
+//! - [`NodeCollector`] collects the nodes from a job's inputs, one tree file at a time.
 //! - [`build`] writes their metadata. It uses `outline` to validate and order the nodes, `content`
 //!   to place files, and `folder` and `format` to encode.
 //! - [`Image`] maps offsets to files, whose content the server reads from elsewhere.
@@ -28,7 +28,7 @@ pub use build::build;
 pub use content::{Content, Device, Piece};
 pub use failures::Failures;
 pub use format::BLOCK_BYTES;
-pub use gathering::{Gathering, GatheringError};
+pub use gathering::{CollectError, NodeCollector};
 
 /// The maximum number of nodes in an image, which take an estimated 300 MB to build. Larger trees
 /// are served without an image.

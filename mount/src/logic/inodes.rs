@@ -84,7 +84,7 @@ impl Inode {
 
 /// The path that a part represents. Each origin maps to at most one part at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
+pub enum PartKey {
     /// `files/<uuid>`.
     File(FileId),
     /// `names/<name>` as set by this log entry. Each version is a separate folder.
@@ -127,7 +127,7 @@ pub struct Part {
 #[derive(Debug)]
 struct Known {
     part: Part,
-    origin: Origin,
+    origin: PartKey,
     /// Lookups that the kernel has not forgotten.
     lookups: u64,
     /// True if the part stays even when the kernel holds none of its inodes.
@@ -138,14 +138,14 @@ struct Known {
 #[derive(Debug, Default)]
 pub struct Inodes {
     parts: BTreeMap<PartId, Known>,
-    by_origin: BTreeMap<Origin, PartId>,
+    by_origin: BTreeMap<PartKey, PartId>,
     last: u64,
 }
 
 impl Inodes {
     /// Returns the part of an origin, if any.
     #[must_use]
-    pub fn find(&self, origin: &Origin) -> Option<PartId> {
+    pub fn find(&self, origin: &PartKey) -> Option<PartId> {
         self.by_origin.get(origin).copied()
     }
 
@@ -153,7 +153,7 @@ impl Inodes {
     ///
     /// A caller that reports the part to the kernel must call [`Inodes::looked_up`] before any
     /// other change to the table.
-    pub fn enter(&mut self, origin: Origin, make: impl FnOnce() -> Part) -> PartId {
+    pub fn enter(&mut self, origin: PartKey, make: impl FnOnce() -> Part) -> PartId {
         if let Some(part) = self.find(&origin) {
             return part;
         }
@@ -176,10 +176,10 @@ impl Inodes {
         let mut at = part;
         loop {
             match self.parts.get(&at)?.origin {
-                Origin::Job(job) => return Some(job),
+                PartKey::Job(job) => return Some(job),
                 // The enclosing part is older, so the loop terminates.
-                Origin::Inside(inode) => at = inode.place()?.0,
-                Origin::File(_) | Origin::Name(..) | Origin::Link(_) => return None,
+                PartKey::Inside(inode) => at = inode.place()?.0,
+                PartKey::File(_) | PartKey::Name(..) | PartKey::Link(_) => return None,
             }
         }
     }
@@ -211,7 +211,7 @@ impl Inodes {
 
     /// Undoes [`Inodes::keep`] and detaches the part from its origin. Inodes that the kernel holds
     /// stay valid until it forgets them.
-    pub fn release(&mut self, origin: &Origin) -> Option<PartId> {
+    pub fn release(&mut self, origin: &PartKey) -> Option<PartId> {
         let part = self.by_origin.remove(origin)?;
         if let Some(known) = self.parts.get_mut(&part) {
             known.is_kept = false;
@@ -231,7 +231,7 @@ impl Inodes {
     }
 
     /// Returns the kept parts and their origins, sorted by origin.
-    pub fn kept(&self) -> impl Iterator<Item = (&Origin, PartId)> {
+    pub fn kept(&self) -> impl Iterator<Item = (&PartKey, PartId)> {
         let all = self.by_origin.iter().map(|(origin, part)| (origin, *part));
         all.filter(|(_, part)| self.parts.get(part).is_some_and(|known| known.is_kept))
     }
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn a_part_lives_as_long_as_the_kernel_holds_any_of_it() {
         let mut inodes = Inodes::default();
-        let origin = Origin::Name("data".to_owned(), LogIndex(3));
+        let origin = PartKey::Name("data".to_owned(), LogIndex(3));
         let first = inodes.enter(origin.clone(), part);
         inodes.looked_up(Inode::of(first, 0));
         inodes.looked_up(Inode::of(first, 7));
@@ -306,9 +306,9 @@ mod tests {
     #[test]
     fn a_part_belongs_to_the_job_whose_inputs_contain_it() {
         let mut inodes = Inodes::default();
-        let job = inodes.enter(Origin::Job(JobId(5)), part);
-        let name = inodes.enter(Origin::Name("data".to_owned(), LogIndex(3)), part);
-        let mut inside = |part_of| inodes.enter(Origin::Inside(Inode::of(part_of, 7)), part);
+        let job = inodes.enter(PartKey::Job(JobId(5)), part);
+        let name = inodes.enter(PartKey::Name("data".to_owned(), LogIndex(3)), part);
+        let mut inside = |part_of| inodes.enter(PartKey::Inside(Inode::of(part_of, 7)), part);
         let (first, other) = (inside(job), inside(name));
         let second = inside(first);
         assert_eq!([job, first, second].map(|it| inodes.job_of(it)), [Some(JobId(5)); 3]);
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn a_released_part_is_hidden_but_its_inodes_stay_valid() {
         let mut inodes = Inodes::default();
-        let origin = Origin::Job(JobId(5));
+        let origin = PartKey::Job(JobId(5));
         let first = inodes.enter(origin.clone(), part);
         inodes.keep(first);
         assert_eq!(inodes.kept().count(), 1);
@@ -343,7 +343,7 @@ mod tests {
             let mut inodes = Inodes::default();
             let mut last = PartId(1);
             for (step, id, times) in steps {
-                let origin = Origin::File(FileId(id));
+                let origin = PartKey::File(FileId(id));
                 match step {
                     0 | 1 => {
                         last = inodes.enter(origin, part);

@@ -6,7 +6,7 @@ use std::fmt;
 use proto::ids::FileId;
 use proto::limits::NAME_BYTES;
 
-use super::tree::{Entry, FILE_MODE, FOLDER_MODE, Part, Tree, What};
+use super::tree::{Entry, EntryKind, FILE_MODE, FOLDER_MODE, Part, Tree};
 
 /// The name of the inputs folder within a job's folder.
 pub const INPUTS: &str = "inputs";
@@ -16,7 +16,7 @@ const PROGRAM_MODE: u16 = 0o755;
 
 /// An input, after any name in the masters' keyspace has been resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InputShown {
+pub enum ResolvedInput {
     /// A file.
     File {
         /// The file's UUID.
@@ -37,45 +37,45 @@ pub enum InputShown {
 
 /// The error for an input whose name is invalid or conflicts with another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotShowable {
+pub struct InvalidInput {
     /// The input's name.
     pub name: String,
     /// A description of the problem.
     pub problem: &'static str,
 }
 
-impl fmt::Display for NotShowable {
+impl fmt::Display for InvalidInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the input {:?} {}", self.name, self.problem)
     }
 }
 
-impl std::error::Error for NotShowable {}
+impl std::error::Error for InvalidInput {}
 
 /// A folder implied by the names of inputs.
-type Given = BTreeMap<Box<[u8]>, Place>;
+type InputFolder = BTreeMap<Box<[u8]>, InputNode>;
 
-enum Place {
-    Folder(Given),
-    Input(InputShown),
+enum InputNode {
+    Folder(InputFolder),
+    Input(ResolvedInput),
 }
 
 /// Builds the tree of a job's folder.
 ///
 /// # Errors
-/// [`NotShowable`] if a name is invalid (such as `a/../b`), is a duplicate, or is inside another
+/// [`InvalidInput`] if a name is invalid (such as `a/../b`), is a duplicate, or is inside another
 /// input.
-pub fn tree_of(inputs: &[(String, InputShown)]) -> Result<Tree, NotShowable> {
-    let mut folder = Given::new();
+pub fn tree_of(inputs: &[(String, ResolvedInput)]) -> Result<Tree, InvalidInput> {
+    let mut folder = InputFolder::new();
     for (name, input) in inputs {
-        let refuse = |problem| NotShowable { name: name.clone(), problem };
+        let refuse = |problem| InvalidInput { name: name.clone(), problem };
         insert(&mut folder, name, *input).map_err(refuse)?;
     }
-    let job = Given::from([(INPUTS.as_bytes().into(), Place::Folder(folder))]);
+    let job = InputFolder::from([(INPUTS.as_bytes().into(), InputNode::Folder(folder))]);
     Ok(Tree::flatten(job, |folder| folder.into_iter().map(entry).collect()))
 }
 
-fn insert(inputs: &mut Given, name: &str, input: InputShown) -> Result<(), &'static str> {
+fn insert(inputs: &mut InputFolder, name: &str, input: ResolvedInput) -> Result<(), &'static str> {
     let mut folder = inputs;
     let mut parts = name.split('/').peekable();
     while let Some(part) = parts.next() {
@@ -90,11 +90,11 @@ fn insert(inputs: &mut Given, name: &str, input: InputShown) -> Result<(), &'sta
             if folder.contains_key(&key) {
                 return Err("is there twice, or others stand inside it");
             }
-            folder.insert(key, Place::Input(input));
+            folder.insert(key, InputNode::Input(input));
             return Ok(());
         }
-        let place = folder.entry(key).or_insert_with(|| Place::Folder(Given::new()));
-        let Place::Folder(inner) = place else {
+        let place = folder.entry(key).or_insert_with(|| InputNode::Folder(InputFolder::new()));
+        let InputNode::Folder(inner) = place else {
             return Err("stands inside another input");
         };
         folder = inner;
@@ -102,15 +102,15 @@ fn insert(inputs: &mut Given, name: &str, input: InputShown) -> Result<(), &'sta
     Ok(())
 }
 
-fn entry((name, place): (Box<[u8]>, Place)) -> Entry<Given> {
+fn entry((name, place): (Box<[u8]>, InputNode)) -> Entry<InputFolder> {
     let (mode, part) = match place {
-        Place::Folder(inner) => (FOLDER_MODE, Part::Folder(inner)),
-        Place::Input(InputShown::File { file, length, is_executable }) => {
+        InputNode::Folder(inner) => (FOLDER_MODE, Part::Folder(inner)),
+        InputNode::Input(ResolvedInput::File { file, length, is_executable }) => {
             let mode = if is_executable { PROGRAM_MODE } else { FILE_MODE };
-            (mode, Part::Leaf(What::File { file, length }))
+            (mode, Part::Leaf(EntryKind::File { file, length }))
         }
-        Place::Input(InputShown::Tree { tree, length }) => {
-            (FOLDER_MODE, Part::Leaf(What::Tree { tree, length }))
+        InputNode::Input(ResolvedInput::Tree { tree, length }) => {
+            (FOLDER_MODE, Part::Leaf(EntryKind::Tree { tree, length }))
         }
     };
     Entry { name, mode, modified: None, part }
@@ -120,17 +120,18 @@ fn entry((name, place): (Box<[u8]>, Place)) -> Entry<Given> {
 mod tests {
     use super::*;
 
-    const FILE: InputShown = InputShown::File { file: FileId(1), length: 5, is_executable: false };
+    const FILE: ResolvedInput =
+        ResolvedInput::File { file: FileId(1), length: 5, is_executable: false };
 
-    fn tree(names: &[&str]) -> Result<Tree, NotShowable> {
+    fn tree(names: &[&str]) -> Result<Tree, InvalidInput> {
         let inputs: Vec<_> = names.iter().map(|name| ((*name).to_owned(), FILE)).collect();
         tree_of(&inputs)
     }
 
     #[test]
     fn names_with_slashes_make_folders() {
-        let program = InputShown::File { file: FileId(2), length: 6, is_executable: true };
-        let data = InputShown::Tree { tree: FileId(3), length: 70 };
+        let program = ResolvedInput::File { file: FileId(2), length: 6, is_executable: true };
+        let data = ResolvedInput::Tree { tree: FileId(3), length: 70 };
         let inputs =
             [("z/run".to_owned(), program), ("a".to_owned(), FILE), ("z/b/data".to_owned(), data)];
         let tree = tree_of(&inputs).unwrap();
@@ -139,11 +140,11 @@ mod tests {
         };
         assert_eq!(tree.children(0).unwrap().len(), 1);
         let run = tree.item(at(&["inputs", "z", "run"]).unwrap()).unwrap();
-        assert_eq!((run.mode, &run.what), (0o755, &What::File { file: FileId(2), length: 6 }));
+        assert_eq!((run.mode, &run.what), (0o755, &EntryKind::File { file: FileId(2), length: 6 }));
         let a = tree.item(at(&["inputs", "a"]).unwrap()).unwrap();
         assert_eq!(a.mode, 0o644);
         let data = tree.item(at(&["inputs", "z", "b", "data"]).unwrap()).unwrap();
-        assert_eq!(data.what, What::Tree { tree: FileId(3), length: 70 });
+        assert_eq!(data.what, EntryKind::Tree { tree: FileId(3), length: 70 });
         assert_eq!(at(&["inputs", "b"]), None);
     }
 

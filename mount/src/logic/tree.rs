@@ -25,7 +25,7 @@ pub const NO_TIME: ModificationTime = ModificationTime { seconds: 1_000_000_000,
 
 /// The type and content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum EntryKind {
     /// A file.
     File {
         /// The file's UUID.
@@ -64,7 +64,7 @@ pub struct Item {
     /// The number of the parent folder. The root is its own parent.
     pub parent: u32,
     /// The entry's type and content.
-    pub what: What,
+    pub what: EntryKind,
 }
 
 /// Numbered entries; 0 is the root.
@@ -83,7 +83,7 @@ pub(super) struct Entry<F> {
 
 /// The content of an entry that is not numbered yet.
 pub(super) enum Part<F> {
-    Leaf(What),
+    Leaf(EntryKind),
     Folder(F),
 }
 
@@ -99,13 +99,13 @@ impl Tree {
                 part: match &entry.node {
                     Node::Folder(inner) => Part::Folder(inner),
                     Node::File { file, length } => {
-                        Part::Leaf(What::File { file: *file, length: *length })
+                        Part::Leaf(EntryKind::File { file: *file, length: *length })
                     }
                     Node::Tree { tree, length } => {
-                        Part::Leaf(What::Tree { tree: *tree, length: *length })
+                        Part::Leaf(EntryKind::Tree { tree: *tree, length: *length })
                     }
                     Node::Link { target } => {
-                        Part::Leaf(What::Link { target: target.clone().into() })
+                        Part::Leaf(EntryKind::Link { target: target.clone().into() })
                     }
                 },
             });
@@ -116,16 +116,16 @@ impl Tree {
     /// Builds a tree whose root is a single file.
     #[must_use]
     pub fn of_file(file: FileId, length: u64, mode: u16) -> Tree {
-        Tree::of_one(What::File { file, length }, mode)
+        Tree::of_one(EntryKind::File { file, length }, mode)
     }
 
     /// Builds a tree whose root is a single link.
     #[must_use]
     pub fn of_link(target: &[u8]) -> Tree {
-        Tree::of_one(What::Link { target: target.into() }, LINK_MODE)
+        Tree::of_one(EntryKind::Link { target: target.into() }, LINK_MODE)
     }
 
-    fn of_one(what: What, mode: u16) -> Tree {
+    fn of_one(what: EntryKind, mode: u16) -> Tree {
         let item = Item { name: Box::default(), mode, modified: None, parent: 0, what };
         Tree { items: vec![item] }
     }
@@ -137,7 +137,7 @@ impl Tree {
             mode: FOLDER_MODE,
             modified: None,
             parent: 0,
-            what: What::Folder { children: 0..0 },
+            what: EntryKind::Folder { children: 0..0 },
         };
         let mut items = vec![root_item];
         let mut open = VecDeque::from([(0, root)]);
@@ -148,7 +148,7 @@ impl Tree {
                     Part::Leaf(what) => what,
                     Part::Folder(inner) => {
                         open.push_back((number(items.len()), inner));
-                        What::Folder { children: 0..0 }
+                        EntryKind::Folder { children: 0..0 }
                     }
                 };
                 let Entry { name, mode, modified, .. } = entry;
@@ -156,7 +156,7 @@ impl Tree {
             }
             let end = number(items.len());
             if let Some(item) = items.get_mut(parent as usize) {
-                item.what = What::Folder { children: first..end };
+                item.what = EntryKind::Folder { children: first..end };
             }
         }
         Tree { items }
@@ -185,8 +185,8 @@ impl Tree {
     #[must_use]
     pub fn children(&self, folder: u32) -> Option<Range<u32>> {
         match &self.item(folder)?.what {
-            What::Folder { children } => Some(children.clone()),
-            What::File { .. } | What::Link { .. } | What::Tree { .. } => None,
+            EntryKind::Folder { children } => Some(children.clone()),
+            EntryKind::File { .. } | EntryKind::Link { .. } | EntryKind::Tree { .. } => None,
         }
     }
 
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(tree.item(b).unwrap().mode, 0o700);
         let x = tree.child(b, b"x").unwrap();
         let item = tree.item(x).unwrap();
-        assert_eq!((item.parent, &item.what), (b, &What::File { file: FileId(1), length: 3 }));
+        assert_eq!((item.parent, &item.what), (b, &EntryKind::File { file: FileId(1), length: 3 }));
         let empty = tree.child(b, b"empty").unwrap();
         assert_eq!(tree.children(empty).unwrap().len(), 0);
         assert!(tree.child(0, b"\xff").is_some());
@@ -250,7 +250,10 @@ mod tests {
     fn a_file_is_its_own_root() {
         let tree = Tree::of_file(FileId(4), 9, 0o755);
         let item = tree.item(0).unwrap();
-        assert_eq!((item.mode, &item.what), (0o755, &What::File { file: FileId(4), length: 9 }));
+        assert_eq!(
+            (item.mode, &item.what),
+            (0o755, &EntryKind::File { file: FileId(4), length: 9 })
+        );
         assert_eq!((tree.children(0), tree.is_empty()), (None, false));
     }
 

@@ -9,7 +9,7 @@ use proto::ids::FileId;
 
 use super::View;
 use crate::logic::inodes::{Inode, Source};
-use crate::logic::tree::What;
+use crate::logic::tree::EntryKind;
 use crate::refusal::Refusal;
 
 /// The attribute with the UUID of a file or tree.
@@ -60,9 +60,11 @@ impl View {
         }
         self.with_tree(part, move |tree| {
             then(tree.and_then(|tree| match tree.item(number).map(|item| &item.what) {
-                Some(What::File { file, length }) => Ok((*file, Some(*length))),
-                Some(What::Tree { tree, length }) => Ok((*tree, Some(*length))),
-                Some(What::Folder { .. } | What::Link { .. }) => Err(Refusal::NoAttribute),
+                Some(EntryKind::File { file, length }) => Ok((*file, Some(*length))),
+                Some(EntryKind::Tree { tree, length }) => Ok((*tree, Some(*length))),
+                Some(EntryKind::Folder { .. } | EntryKind::Link { .. }) => {
+                    Err(Refusal::NoAttribute)
+                }
                 None => Err(Refusal::Unknown),
             }));
         });

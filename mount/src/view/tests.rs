@@ -9,44 +9,44 @@ use super::*;
 use crate::blocks::Blocks;
 use crate::cache::Cache;
 use crate::logic::inputs::INPUTS;
-use crate::origin::Give;
-use crate::workers::Workers;
+use crate::origin::BlockCallback;
+use crate::workers::ThreadPool;
 
 /// A fake origin that serves one block, fails for a second and reports all others as absent.
-struct Shelf {
+struct FakeStore {
     here: (BlockName, Bytes),
     out: BlockName,
 }
 
-impl Shelf {
-    fn block(&self, name: BlockName) -> Result<Bytes, OriginError> {
+impl FakeStore {
+    fn block(&self, name: BlockName) -> Result<Bytes, RemoteError> {
         match name {
             name if name == self.here.0 => Ok(self.here.1.clone()),
-            name if name == self.out => Err(OriginError::Failed("no answer".to_owned())),
-            _ => Err(OriginError::Absent),
+            name if name == self.out => Err(RemoteError::Failed("no answer".to_owned())),
+            _ => Err(RemoteError::Absent),
         }
     }
 }
 
-impl crate::origin::Origin for Shelf {
-    fn blocks(&self, names: &[BlockName], give: Give<'_>) {
+impl crate::origin::RemoteStore for FakeStore {
+    fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
         names.iter().for_each(|name| give(*name, self.block(*name)));
     }
 
-    fn length(&self, _: FileId) -> Result<u64, OriginError> {
-        Err(OriginError::Absent)
+    fn length(&self, _: FileId) -> Result<u64, RemoteError> {
+        Err(RemoteError::Absent)
     }
 
-    fn name(&self, _: &str) -> Result<Named, OriginError> {
-        Err(OriginError::Absent)
+    fn name(&self, _: &str) -> Result<Named, RemoteError> {
+        Err(RemoteError::Absent)
     }
 
-    fn names(&self, _: &str) -> Result<(Vec<Named>, bool), OriginError> {
+    fn names(&self, _: &str) -> Result<(Vec<Named>, bool), RemoteError> {
         Ok((Vec::new(), false))
     }
 
-    fn inputs(&self, _: JobId) -> Result<Vec<(String, InputShown)>, OriginError> {
-        Err(OriginError::Absent)
+    fn inputs(&self, _: JobId) -> Result<Vec<(String, ResolvedInput)>, RemoteError> {
+        Err(RemoteError::Absent)
     }
 }
 
@@ -62,10 +62,10 @@ fn view_with_room(folder: &std::path::Path, room: usize) -> (Arc<View>, FileId) 
     let here = Digest::of(BlockKind::Content, CONTENT).block_id();
     let name = |file: FileId| BlockName::content(BlockId(file.0));
     let file = FileId(here.0);
-    let shelf = Shelf { here: (name(file), Bytes::from_static(CONTENT)), out: name(OUT) };
-    let origin: Arc<dyn crate::origin::Origin> = Arc::new(shelf);
+    let shelf = FakeStore { here: (name(file), Bytes::from_static(CONTENT)), out: name(OUT) };
+    let origin: Arc<dyn crate::origin::RemoteStore> = Arc::new(shelf);
     let (cache, _, found) = Cache::open(folder).unwrap();
-    let workers = |name, room| Workers::start(name, 2, room).unwrap();
+    let workers = |name, room| ThreadPool::start(name, 2, room).unwrap();
     let fetch = workers("test-fetch", 100);
     let blocks = Blocks::new(cache, found, 1 << 20, Arc::clone(&origin), fetch);
     let files = Files::new(Arc::new(blocks), origin, workers("test-lookup", room));
@@ -76,13 +76,13 @@ fn look(view: &Arc<View>, folder: Inode, name: &str) -> Result<Inode, Refusal> {
     let (sender, found) = channel();
     view.lookup(folder, name.as_bytes(), move |it| sender.send(it).unwrap());
     match found.recv().unwrap()? {
-        Found::Entry(entry) => Ok(Inode(entry.attributes.ino.0)),
-        Found::Nothing => Err(Refusal::NoEntry),
+        LookupResult::Entry(entry) => Ok(Inode(entry.attributes.ino.0)),
+        LookupResult::Nothing => Err(Refusal::NoEntry),
     }
 }
 
 /// Adds a job with one input and looks up that input.
-fn input(view: &Arc<View>, job: u128, input: InputShown) -> Inode {
+fn input(view: &Arc<View>, job: u128, input: ResolvedInput) -> Inode {
     let job = JobId(job);
     view.add_job(job, &[("a".to_owned(), input)]).unwrap();
     let path = [job.to_string(), INPUTS.to_owned(), "a".to_owned()];
@@ -99,8 +99,8 @@ fn read(view: &Arc<View>, inode: Inode) -> Result<Bytes, Refusal> {
 fn an_unavailable_input_counts_as_a_failure_of_its_job() {
     let place = tempfile::tempdir().unwrap();
     let (view, here) = view(place.path());
-    let file = |file| InputShown::File { file, length: 7, is_executable: false };
-    let tree = InputShown::Tree { tree: OUT, length: 7 };
+    let file = |file| ResolvedInput::File { file, length: 7, is_executable: false };
+    let tree = ResolvedInput::Tree { tree: OUT, length: 7 };
     let [good, out, absent] =
         [(1, here), (2, OUT), (3, FileId(2))].map(|(job, it)| input(&view, job, file(it)));
     let folder = input(&view, 4, tree);
@@ -120,7 +120,7 @@ fn a_read_refused_by_a_full_queue_fails_and_is_counted() {
     let (view, _) = view_with_room(place.path(), 0);
     // The file has two blocks, so its manifest must be fetched first.
     let length = proto::limits::BLOCK_BYTES as u64 + 1;
-    let large = input(&view, 1, InputShown::File { file: OUT, length, is_executable: false });
+    let large = input(&view, 1, ResolvedInput::File { file: OUT, length, is_executable: false });
     assert_eq!(read(&view, large), Err(Refusal::Unavailable));
     assert_eq!(view.failure_count(JobId(1)), 1);
 }

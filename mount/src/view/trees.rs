@@ -12,15 +12,15 @@ use std::sync::Arc;
 
 use proto::ids::{FileId, JobId};
 
-use super::{Found, Lending, View, canonical, refused};
+use super::{LookupResult, TreeMounter, View, canonical, refused};
 use crate::cache_times::CHANGING;
-use crate::files::Recognised;
-use crate::images::{Images, NotShown};
-use crate::logic::inodes::{Inode, Origin, Part, Source};
+use crate::files::FileKind;
+use crate::images::{ImageMountError, Images};
+use crate::logic::inodes::{Inode, Part, PartKey, Source};
 use crate::logic::inputs::INPUTS;
 use crate::logic::tree::{LINK_MODE, Tree};
 use crate::refusal::Refusal;
-use crate::workers::Workers;
+use crate::workers::ThreadPool;
 
 /// The number of threads that mount trees. They wait for the lookup threads and so must be separate
 /// from them.
@@ -32,9 +32,9 @@ const QUEUED: usize = 1_024;
 impl View {
     /// Enables mounting trees on lookup.
     pub(crate) fn mount_trees(&self, images: Arc<Images>) -> io::Result<()> {
-        let workers = Workers::start("mount-trees", THREADS, QUEUED)?;
+        let workers = ThreadPool::start("mount-trees", THREADS, QUEUED)?;
         // Ignore a second call, which would give the same paths.
-        let _ = self.lending.set(Lending { images, workers });
+        let _ = self.lending.set(TreeMounter { images, workers });
         Ok(())
     }
 
@@ -43,10 +43,10 @@ impl View {
         self: &Arc<View>,
         folder: Inode,
         name: &[u8],
-        then: impl FnOnce(Result<Found, Refusal>) + Send + 'static,
+        then: impl FnOnce(Result<LookupResult, Refusal>) + Send + 'static,
     ) {
         let Ok(name) = str::from_utf8(name).map(str::to_owned) else {
-            return then(Ok(Found::Nothing));
+            return then(Ok(LookupResult::Nothing));
         };
         let view = Arc::clone(self);
         let work = move || {
@@ -66,11 +66,11 @@ impl View {
     fn tree_of_file(self: &Arc<View>, name: &str) -> Result<Vec<u8>, Refusal> {
         let file: FileId = canonical(name.as_bytes()).ok_or(Refusal::NoEntry)?;
         match self.files.recognise(file)? {
-            Recognised::Tree(length) => {
+            FileKind::Tree(length) => {
                 let plain = format!("../../files/{file}");
-                Ok(self.target(|images| images.lend_tree(file, length), plain))
+                Ok(self.target(|images| images.mount_shared_tree(file, length), plain))
             }
-            Recognised::File(_) => Err(Refusal::NoEntry),
+            FileKind::File(_) => Err(Refusal::NoEntry),
         }
     }
 
@@ -81,7 +81,7 @@ impl View {
             return Err(Refusal::NoEntry);
         }
         let plain = format!("../../names/{name}");
-        Ok(self.target(|images| images.lend_tree(pointer.file, pointer.length), plain))
+        Ok(self.target(|images| images.mount_shared_tree(pointer.file, pointer.length), plain))
     }
 
     fn tree_of_job(&self, name: &str) -> Result<Vec<u8>, Refusal> {
@@ -89,17 +89,17 @@ impl View {
         let inputs = self.files.origin().inputs(job);
         let inputs = inputs.map_err(|it| refused(&it, "the inputs of a job", name))?;
         let plain = format!("../../jobs/{job}/{INPUTS}");
-        Ok(self.target(|images| images.lend(&inputs), plain))
+        Ok(self.target(|images| images.mount_shared(&inputs), plain))
     }
 
     /// Mounts a tree and returns its mount point, or `plain` if that fails.
     fn target(
         &self,
-        lend: impl FnOnce(&Images) -> Result<PathBuf, NotShown>,
+        mount_shared: impl FnOnce(&Images) -> Result<PathBuf, ImageMountError>,
         plain: String,
     ) -> Vec<u8> {
         let images = self.lending.get().map(|lending| &lending.images);
-        match images.filter(|images| images.is_alive()).map(|images| lend(images)) {
+        match images.filter(|images| images.is_alive()).map(|images| mount_shared(images)) {
             Some(Ok(mounted)) => mounted.into_os_string().into_vec(),
             Some(Err(error)) => {
                 let error = node::log::chain(&error);
@@ -112,8 +112,8 @@ impl View {
 
     /// Returns a link entry. Each target gets its own inode, because the kernel caches link
     /// targets.
-    fn link(&self, target: &[u8]) -> Result<Found, Refusal> {
-        self.found(Origin::Link(target.to_owned()), CHANGING, || Part {
+    fn link(&self, target: &[u8]) -> Result<LookupResult, Refusal> {
+        self.found(PartKey::Link(target.to_owned()), CHANGING, || Part {
             source: Source::Given(Arc::new(Tree::of_link(target))),
             parent: Inode::TREES,
             mode: LINK_MODE,

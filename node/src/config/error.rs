@@ -64,20 +64,20 @@ fn file_or_any(file: Option<&Path>) -> String {
 
 /// A deserialization error. Its key and origin are added as it propagates.
 #[derive(Debug)]
-pub(super) struct Wrong {
-    what: What,
+pub(super) struct SettingError {
+    what: Problem,
     place: Option<(String, Origin)>,
 }
 
 #[derive(Debug)]
-enum What {
+enum Problem {
     Text(String),
     Missing(&'static str),
 }
 
-impl Wrong {
+impl SettingError {
     /// Adds the key and origin, unless a more deeply nested key is already set.
-    pub(super) fn at(mut self, key: &str, origin: &Origin) -> Wrong {
+    pub(super) fn at(mut self, key: &str, origin: &Origin) -> SettingError {
         if self.place.is_none() {
             self.place = Some((key.to_owned(), origin.clone()));
         }
@@ -87,8 +87,8 @@ impl Wrong {
     pub(super) fn finish(self, file: Option<&Path>) -> ConfigError {
         let (key, origin) = self.place.unwrap_or_else(|| (String::new(), Origin::Default));
         match self.what {
-            What::Text(text) => ConfigError::Value { origin, key, text },
-            What::Missing(field) => {
+            Problem::Text(text) => ConfigError::Value { origin, key, text },
+            Problem::Missing(field) => {
                 let key = join(&key, field);
                 let variable = format!("{}{}", PREFIX, key.replace('.', "_").to_ascii_uppercase());
                 ConfigError::Missing { file: file.map(Path::to_owned), key, variable }
@@ -97,47 +97,47 @@ impl Wrong {
     }
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for SettingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.what {
-            What::Text(text) => f.write_str(text),
-            What::Missing(field) => write!(f, "{field} is not set"),
+            Problem::Text(text) => f.write_str(text),
+            Problem::Missing(field) => write!(f, "{field} is not set"),
         }
     }
 }
 
-impl std::error::Error for Wrong {}
+impl std::error::Error for SettingError {}
 
-impl de::Error for Wrong {
-    fn custom<T: fmt::Display>(text: T) -> Wrong {
-        Wrong { what: What::Text(text.to_string()), place: None }
+impl de::Error for SettingError {
+    fn custom<T: fmt::Display>(text: T) -> SettingError {
+        SettingError { what: Problem::Text(text.to_string()), place: None }
     }
 
-    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Wrong {
-        Wrong::custom(format_args!("is {found}, but must be {expected}"))
+    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> SettingError {
+        SettingError::custom(format_args!("is {found}, but must be {expected}"))
     }
 
-    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Wrong {
-        Wrong::custom(format_args!("is {found}, but must be {expected}"))
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> SettingError {
+        SettingError::custom(format_args!("is {found}, but must be {expected}"))
     }
 
-    fn unknown_variant(found: &str, expected: &'static [&'static str]) -> Wrong {
-        Wrong::custom(format_args!("is {found:?}; allowed are {}", expected.join(", ")))
+    fn unknown_variant(found: &str, expected: &'static [&'static str]) -> SettingError {
+        SettingError::custom(format_args!("is {found:?}; allowed are {}", expected.join(", ")))
     }
 
-    fn unknown_field(field: &str, expected: &'static [&'static str]) -> Wrong {
+    fn unknown_field(field: &str, expected: &'static [&'static str]) -> SettingError {
         if expected.is_empty() {
-            return Wrong::custom("unknown key; none is allowed here");
+            return SettingError::custom("unknown key; none is allowed here");
         }
         let meant = nearest(field, expected).map(|it| format!(" (is {it} meant?)"));
-        Wrong::custom(format_args!(
+        SettingError::custom(format_args!(
             "unknown key{}; allowed are {}",
             meant.unwrap_or_default(),
             expected.join(", ")
         ))
     }
 
-    fn missing_field(field: &'static str) -> Wrong {
-        Wrong { what: What::Missing(field), place: None }
+    fn missing_field(field: &'static str) -> SettingError {
+        SettingError { what: Problem::Missing(field), place: None }
     }
 }

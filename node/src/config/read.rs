@@ -16,7 +16,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use super::ConfigError;
-use super::error::Wrong;
+use super::error::SettingError;
 use super::origin::{Origin, join};
 
 pub(super) type Table = BTreeMap<String, Entry>;
@@ -154,12 +154,12 @@ pub(super) fn origins(table: &Table, path: &str, into: &mut BTreeMap<String, Ori
 
 /// Returns the serde field names of `T`, or an empty slice if `T` is not a struct.
 pub(super) fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
-    struct Asking<'a>(&'a mut &'static [&'static str]);
+    struct FieldNameProbe<'a>(&'a mut &'static [&'static str]);
 
-    impl<'de> Deserializer<'de> for Asking<'_> {
-        type Error = Wrong;
+    impl<'de> Deserializer<'de> for FieldNameProbe<'_> {
+        type Error = SettingError;
 
-        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Wrong> {
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, SettingError> {
             Err(de::Error::custom("only asked for its fields"))
         }
 
@@ -168,7 +168,7 @@ pub(super) fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
             _: &'static str,
             fields: &'static [&'static str],
             visitor: V,
-        ) -> Result<V::Value, Wrong> {
+        ) -> Result<V::Value, SettingError> {
             *self.0 = fields;
             self.deserialize_any(visitor)
         }
@@ -182,7 +182,7 @@ pub(super) fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
 
     let mut fields: &[&str] = &[];
     // This always fails; it only captures the field names.
-    let _ = T::deserialize(Asking(&mut fields));
+    let _ = T::deserialize(FieldNameProbe(&mut fields));
     fields
 }
 
@@ -198,12 +198,12 @@ impl<'a> Reader<'a> {
         Reader { entry, path: String::new() }
     }
 
-    fn wrong_at_this(&self) -> impl Fn(Wrong) -> Wrong + use<'a> {
+    fn error_context(&self) -> impl Fn(SettingError) -> SettingError + use<'a> {
         let (path, origin) = (self.path.clone(), &self.entry.origin);
         move |wrong| wrong.at(&path, origin)
     }
 
-    fn visit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn visit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
         match &self.entry.setting {
             Setting::Table(table) => {
                 visitor.visit_map(Entries { rest: table.iter(), value: None, path: self.path })
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn visit_integer<'de, V: Visitor<'de>>(number: i128, visitor: V) -> Result<V::Value, Wrong> {
+fn visit_integer<'de, V: Visitor<'de>>(number: i128, visitor: V) -> Result<V::Value, SettingError> {
     match (i64::try_from(number), u64::try_from(number)) {
         (Ok(number), _) => visitor.visit_i64(number),
         (_, Ok(number)) => visitor.visit_u64(number),
@@ -238,8 +238,8 @@ fn visit_integer<'de, V: Visitor<'de>>(number: i128, visitor: V) -> Result<V::Va
 
 macro_rules! deserialize_integers {
     ($($method:ident)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-            let here = self.wrong_at_this();
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
+            let here = self.error_context();
             match self.text().and_then(|text| text.parse().ok()) {
                 Some(number) => visit_integer(number, visitor).map_err(here),
                 None => self.deserialize_any(visitor),
@@ -249,10 +249,10 @@ macro_rules! deserialize_integers {
 }
 
 impl<'de> Deserializer<'de> for Reader<'_> {
-    type Error = Wrong;
+    type Error = SettingError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        let here = self.wrong_at_this();
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
+        let here = self.error_context();
         self.visit(visitor).map_err(here)
     }
 
@@ -261,19 +261,19 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
     }
 
-    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        let here = self.wrong_at_this();
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
+        let here = self.error_context();
         match self.text().and_then(|text| text.parse().ok()) {
             Some(number) => visitor.visit_f64(number).map_err(here),
             None => self.deserialize_any(visitor),
         }
     }
 
-    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
         self.deserialize_f64(visitor)
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
         match self.text() {
             Some("true" | "1") => visitor.visit_bool(true),
             Some("false" | "0") => visitor.visit_bool(false),
@@ -281,8 +281,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         }
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        let here = self.wrong_at_this();
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
+        let here = self.error_context();
         let Some(text) = self.text() else {
             return self.deserialize_any(visitor);
         };
@@ -299,7 +299,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         visitor.visit_seq(Elements { rest: list.iter(), path: self.path }).map_err(here)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SettingError> {
         // An empty variable or flag unsets what the file sets.
         if self.text() == Some("") { visitor.visit_none() } else { visitor.visit_some(self) }
     }
@@ -308,7 +308,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
+    ) -> Result<V::Value, SettingError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -317,11 +317,11 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
-        let here = self.wrong_at_this();
+    ) -> Result<V::Value, SettingError> {
+        let here = self.error_context();
         match &self.entry.setting {
             Setting::Text(text) | Setting::String(text) => {
-                let name: StrDeserializer<'_, Wrong> = text.as_str().into_deserializer();
+                let name: StrDeserializer<'_, SettingError> = text.as_str().into_deserializer();
                 visitor.visit_enum(name).map_err(here)
             }
             _ => self.deserialize_any(visitor),
@@ -341,25 +341,28 @@ struct Entries<'a> {
 }
 
 impl<'de> MapAccess<'de> for Entries<'_> {
-    type Error = Wrong;
+    type Error = SettingError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Wrong> {
+    ) -> Result<Option<K::Value>, SettingError> {
         let Some((key, entry)) = self.rest.next() else {
             return Ok(None);
         };
         let reader = Reader { entry, path: join(&self.path, key) };
-        let here = reader.wrong_at_this();
+        let here = reader.error_context();
         self.value = Some(reader);
-        let name: StrDeserializer<'_, Wrong> = key.as_str().into_deserializer();
+        let name: StrDeserializer<'_, SettingError> = key.as_str().into_deserializer();
         seed.deserialize(name).map(Some).map_err(here)
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Wrong> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(
+        &mut self,
+        seed: V,
+    ) -> Result<V::Value, SettingError> {
         let value = self.value.take().ok_or_else(|| de::Error::custom("a value without key"))?;
-        let here = value.wrong_at_this();
+        let here = value.error_context();
         seed.deserialize(value).map_err(here)
     }
 }
@@ -370,17 +373,17 @@ struct Elements<'a> {
 }
 
 impl<'de> SeqAccess<'de> for Elements<'_> {
-    type Error = Wrong;
+    type Error = SettingError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
-    ) -> Result<Option<T::Value>, Wrong> {
+    ) -> Result<Option<T::Value>, SettingError> {
         let Some(entry) = self.rest.next() else {
             return Ok(None);
         };
         let reader = Reader { entry, path: self.path.clone() };
-        let here = reader.wrong_at_this();
+        let here = reader.error_context();
         seed.deserialize(reader).map(Some).map_err(here)
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn start(
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let names = files.list(folder).map_err(failed)?;
-            if let Some(found) = names.into_iter().find(|name| !may_precede(name)) {
+            if let Some(found) = names.into_iter().find(|name| !is_allowed_without_identity(name)) {
                 return Err(DataFolderError::Foreign { path: folder.to_owned(), found });
             }
             Identity {
@@ -124,7 +124,7 @@ fn bind(folder: &Path, identity: &mut Identity, wanted: ClusterId) -> Result<(),
 
 /// Returns true for files allowed in a folder that has no identity yet: the lock, a first identity
 /// left unfinished by a crash, and configuration or log files.
-fn may_precede(name: &Path) -> bool {
+fn is_allowed_without_identity(name: &Path) -> bool {
     let unfinished = PathBuf::from(NAME).with_extension("new");
     let by_others = name.extension().is_some_and(|kind| kind == "toml" || kind == "log");
     name == Path::new(LOCK) || name == unfinished || by_others

@@ -28,7 +28,7 @@ pub struct CallPolicy {
     /// The maximum number of attempts.
     pub attempts: u32,
     /// The overall timeout, measured from the call.
-    pub patience: Duration,
+    pub total_timeout: Duration,
 }
 
 /// Limits on the requests in flight.
@@ -112,9 +112,9 @@ pub struct CallCounters {
 
 /// A link and the addresses that it can connect to.
 #[derive(Debug)]
-struct Line {
+struct Endpoint {
     addresses: Addresses,
-    state: LineState,
+    state: EndpointState,
     /// The number of consecutive failures.
     failures: u32,
     /// The number of requests in flight on this link.
@@ -122,7 +122,7 @@ struct Line {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LineState {
+enum EndpointState {
     Closed,
     Open,
     /// Closed after a failure. It reopens at `until` if requests are waiting.
@@ -131,7 +131,7 @@ enum LineState {
     },
 }
 
-impl Line {
+impl Endpoint {
     fn address(&self) -> Option<String> {
         self.addresses.current().cloned()
     }
@@ -165,7 +165,7 @@ enum CallState {
 impl Call {
     /// Returns the request's next deadline.
     fn due(&self) -> Instant {
-        let end = self.began + self.policy.patience;
+        let end = self.began + self.policy.total_timeout;
         match self.state {
             CallState::Held => end,
             CallState::Sent { until } | CallState::Waiting { until } => until.min(end),
@@ -187,7 +187,7 @@ pub struct Calls {
     backoff: Backoff,
     limits: CallLimits,
     random: fastrand::Rng,
-    lines: BTreeMap<Link, Line>,
+    lines: BTreeMap<Link, Endpoint>,
     calls: BTreeMap<RequestId, Call>,
     due: BTreeSet<(Instant, RequestId)>,
     bytes: usize,
@@ -236,10 +236,10 @@ impl Calls {
 
     /// Sets the addresses that a link tries in turn. An open connection to one of them, or to a
     /// redirect target, stays open.
-    pub fn set_line(&mut self, link: Link, addresses: Vec<String>) {
-        let line = self.lines.entry(link).or_insert_with(|| Line {
+    pub fn set_endpoint(&mut self, link: Link, addresses: Vec<String>) {
+        let line = self.lines.entry(link).or_insert_with(|| Endpoint {
             addresses: Addresses::default(),
-            state: LineState::Closed,
+            state: EndpointState::Closed,
             failures: 0,
             calls: 0,
         });
@@ -249,11 +249,11 @@ impl Calls {
     /// Returns the address that a link is connected to or will try next.
     #[must_use]
     pub fn address(&self, link: Link) -> Option<String> {
-        self.lines.get(&link).and_then(Line::address)
+        self.lines.get(&link).and_then(Endpoint::address)
     }
 
     /// Closes and removes a link, and fails its requests in flight.
-    pub fn remove_line(
+    pub fn remove_endpoint(
         &mut self,
         link: Link,
         effects: &mut Vec<NetworkEffect>,
@@ -261,7 +261,7 @@ impl Calls {
     ) {
         if self.lines.remove(&link).is_some() {
             effects.push(NetworkEffect::Close { link });
-            self.fail_line(link, &CallError::Removed, failed);
+            self.fail_endpoint(link, &CallError::Removed, failed);
         }
     }
 
@@ -306,9 +306,9 @@ impl Calls {
         self.due.insert((call.due(), request));
         self.calls.insert(request, call);
         match state {
-            LineState::Closed => self.open_line(now, link, effects),
-            LineState::Open => self.send(now, request, effects),
-            LineState::Waiting { .. } => {}
+            EndpointState::Closed => self.open_endpoint(now, link, effects),
+            EndpointState::Open => self.send(now, request, effects),
+            EndpointState::Waiting { .. } => {}
         }
         Ok(())
     }
@@ -336,7 +336,7 @@ impl Calls {
             // The peer restarted and lost all unanswered requests.
             NetworkEvent::Connected { link, again: true, .. } => {
                 let sent = |call: &Call| matches!(call.state, CallState::Sent { .. });
-                for request in self.on_line(*link, sent) {
+                for request in self.on_endpoint(*link, sent) {
                     self.send(now, request, effects);
                 }
                 Handled::NotOurs
@@ -346,15 +346,15 @@ impl Calls {
                 let refusal = Refusal::new(*code, 0, text.clone());
                 if !code.is_retryable() && line.addresses.all().len() < 2 {
                     effects.push(NetworkEffect::Close { link: *link });
-                    self.set_line_state(*link, LineState::Closed);
-                    self.fail_line(*link, &CallError::Refused(refusal), failed);
+                    self.set_endpoint_state(*link, EndpointState::Closed);
+                    self.fail_endpoint(*link, &CallError::Refused(refusal), failed);
                 } else {
-                    for request in self.on_line(*link, |_| true) {
+                    for request in self.on_endpoint(*link, |_| true) {
                         if let Some(call) = self.calls.get_mut(&request) {
                             call.last = Some(refusal.clone());
                         }
                     }
-                    self.reset_line(now, *link, effects);
+                    self.reset_endpoint(now, *link, effects);
                     self.give_up_exhausted(now, *link, failed);
                 }
                 Handled::NotOurs
@@ -391,14 +391,14 @@ impl Calls {
         // Treat a malformed refusal as no reply and let the request time out.
         let Ok(refusal) = Refusal::from_record(record) else { return Handled::Done };
         if refusal.code.is_retryable() {
-            self.refused_for_now(now, link, request, refusal, effects, failed);
+            self.retry_after_refusal(now, link, request, refusal, effects, failed);
         } else {
             self.fail(request, CallError::Refused(refusal), failed);
         }
         Handled::Done
     }
 
-    fn refused_for_now(
+    fn retry_after_refusal(
         &mut self,
         now: Instant,
         link: Link,
@@ -424,11 +424,11 @@ impl Calls {
             // Follow the first redirect at once. Back off on later ones, in case two nodes redirect
             // to each other.
             let until = if refusals == 1 { now } else { now + wait };
-            self.close_line(link, until, effects);
-            self.open_due_lines(now, effects);
+            self.close_endpoint(link, until, effects);
+            self.open_due_endpoints(now, effects);
         } else if elsewhere && instead.is_empty() && line.addresses.all().len() > 1 {
             line.addresses.advance();
-            self.close_line(link, now + wait, effects);
+            self.close_endpoint(link, now + wait, effects);
         } else {
             self.set_state(request, CallState::Waiting { until: now + wait });
         }
@@ -448,7 +448,7 @@ impl Calls {
             let Some(call) = self.calls.get(&request) else { break };
             let (link, state) = (call.link, call.state);
             let is_last = call.attempts >= call.policy.attempts;
-            let is_over = now >= call.began + call.policy.patience;
+            let is_over = now >= call.began + call.policy.total_timeout;
             if is_over || (is_last && !matches!(state, CallState::Waiting { .. })) {
                 let error = call.gave_up(now);
                 self.fail(request, error, failed);
@@ -456,16 +456,16 @@ impl Calls {
                 if let CallState::Sent { until } = state
                     && until <= now
                 {
-                    self.reset_line(now, link, effects);
+                    self.reset_endpoint(now, link, effects);
                 }
             } else if let CallState::Waiting { .. } = state {
                 self.resend_after_wait(now, link, request, effects);
             } else {
-                self.reset_line(now, link, effects);
+                self.reset_endpoint(now, link, effects);
             }
             self.give_up_exhausted(now, link, failed);
         }
-        self.open_due_lines(now, effects);
+        self.open_due_endpoints(now, effects);
     }
 
     fn resend_after_wait(
@@ -475,7 +475,7 @@ impl Calls {
         request: RequestId,
         effects: &mut Vec<NetworkEffect>,
     ) {
-        if self.lines.get(&link).is_some_and(|line| line.state == LineState::Open) {
+        if self.lines.get(&link).is_some_and(|line| line.state == EndpointState::Open) {
             self.send(now, request, effects);
         } else {
             self.set_state(request, CallState::Held);
@@ -487,26 +487,26 @@ impl Calls {
     pub fn next_deadline(&self) -> Option<Instant> {
         let calls = self.due.first().map(|(due, _)| *due);
         let lines = self.lines.values().filter_map(|line| match line.state {
-            LineState::Waiting { until } if line.calls > 0 => Some(until),
-            LineState::Waiting { .. } | LineState::Open | LineState::Closed => None,
+            EndpointState::Waiting { until } if line.calls > 0 => Some(until),
+            EndpointState::Waiting { .. } | EndpointState::Open | EndpointState::Closed => None,
         });
         lines.chain(calls).min()
     }
 
     /// Closes a link's socket and schedules its next address after a backoff.
-    fn reset_line(&mut self, now: Instant, link: Link, effects: &mut Vec<NetworkEffect>) {
+    fn reset_endpoint(&mut self, now: Instant, link: Link, effects: &mut Vec<NetworkEffect>) {
         let Some(line) = self.lines.get_mut(&link) else { return };
         line.failures = line.failures.saturating_add(1);
         line.addresses.fail();
         let wait = self.backoff.wait(line.failures, &mut self.random);
-        self.close_line(link, now + wait, effects);
+        self.close_endpoint(link, now + wait, effects);
     }
 
-    fn close_line(&mut self, link: Link, until: Instant, effects: &mut Vec<NetworkEffect>) {
+    fn close_endpoint(&mut self, link: Link, until: Instant, effects: &mut Vec<NetworkEffect>) {
         self.counters.reset += 1;
-        self.set_line_state(link, LineState::Waiting { until });
+        self.set_endpoint_state(link, EndpointState::Waiting { until });
         effects.push(NetworkEffect::Close { link });
-        for request in self.on_line(link, |call| matches!(call.state, CallState::Sent { .. })) {
+        for request in self.on_endpoint(link, |call| matches!(call.state, CallState::Sent { .. })) {
             self.set_state(request, CallState::Held);
         }
     }
@@ -515,7 +515,7 @@ impl Calls {
     fn give_up_exhausted(&mut self, now: Instant, link: Link, failed: &mut Vec<FailedCall>) {
         let is_exhausted =
             |call: &Call| call.state == CallState::Held && call.attempts >= call.policy.attempts;
-        for request in self.on_line(link, is_exhausted) {
+        for request in self.on_endpoint(link, is_exhausted) {
             if let Some(call) = self.calls.get(&request) {
                 let error = call.gave_up(now);
                 self.fail(request, error, failed);
@@ -523,24 +523,24 @@ impl Calls {
         }
     }
 
-    fn open_due_lines(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
-        let due = |line: &Line| matches!(line.state, LineState::Waiting { until } if until <= now);
+    fn open_due_endpoints(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
+        let due = |line: &Endpoint| matches!(line.state, EndpointState::Waiting { until } if until <= now);
         let due: Vec<Link> =
             self.lines.iter().filter(|(_, line)| due(line)).map(|(link, _)| *link).collect();
         for link in due {
             if self.lines.get(&link).is_some_and(|line| line.calls > 0) {
-                self.open_line(now, link, effects);
+                self.open_endpoint(now, link, effects);
             } else {
-                self.set_line_state(link, LineState::Closed);
+                self.set_endpoint_state(link, EndpointState::Closed);
             }
         }
     }
 
-    fn open_line(&mut self, now: Instant, link: Link, effects: &mut Vec<NetworkEffect>) {
-        let Some(address) = self.lines.get(&link).and_then(Line::address) else { return };
-        self.set_line_state(link, LineState::Open);
+    fn open_endpoint(&mut self, now: Instant, link: Link, effects: &mut Vec<NetworkEffect>) {
+        let Some(address) = self.lines.get(&link).and_then(Endpoint::address) else { return };
+        self.set_endpoint_state(link, EndpointState::Open);
         effects.push(NetworkEffect::Open { link, address });
-        for request in self.on_line(link, |call| call.state == CallState::Held) {
+        for request in self.on_endpoint(link, |call| call.state == CallState::Held) {
             self.send(now, request, effects);
         }
     }
@@ -555,12 +555,12 @@ impl Calls {
         self.set_state(request, CallState::Sent { until });
     }
 
-    fn on_line(&self, link: Link, wanted: impl Fn(&Call) -> bool) -> Vec<RequestId> {
-        let on_line = self.calls.iter().filter(|(_, call)| call.link == link && wanted(call));
-        on_line.map(|(request, _)| *request).collect()
+    fn on_endpoint(&self, link: Link, wanted: impl Fn(&Call) -> bool) -> Vec<RequestId> {
+        let on_endpoint = self.calls.iter().filter(|(_, call)| call.link == link && wanted(call));
+        on_endpoint.map(|(request, _)| *request).collect()
     }
 
-    fn set_line_state(&mut self, link: Link, state: LineState) {
+    fn set_endpoint_state(&mut self, link: Link, state: EndpointState) {
         if let Some(line) = self.lines.get_mut(&link) {
             line.state = state;
         }
@@ -590,8 +590,8 @@ impl Calls {
         }
     }
 
-    fn fail_line(&mut self, link: Link, error: &CallError, failed: &mut Vec<FailedCall>) {
-        for request in self.on_line(link, |_| true) {
+    fn fail_endpoint(&mut self, link: Link, error: &CallError, failed: &mut Vec<FailedCall>) {
+        for request in self.on_endpoint(link, |_| true) {
             self.fail(request, error.clone(), failed);
         }
     }
@@ -603,15 +603,17 @@ impl Calls {
         assert_eq!(self.bytes, bytes, "bytes in flight");
         assert!(self.calls.len() <= self.limits.calls, "too many calls");
         for (link, line) in &self.lines {
-            assert_eq!(self.on_line(*link, |_| true).len(), line.calls, "calls on {link:?}");
+            assert_eq!(self.on_endpoint(*link, |_| true).len(), line.calls, "calls on {link:?}");
         }
         for (request, call) in &self.calls {
             assert!(self.due.contains(&(call.due(), *request)), "due time of {request}");
             let line = self.lines.get(&call.link).map(|line| line.state);
             match (call.state, line) {
-                (_, None | Some(LineState::Closed)) => panic!("{request} waits on a closed line"),
-                (CallState::Held, Some(LineState::Open)) => panic!("{request} was not sent"),
-                (CallState::Sent { .. }, Some(LineState::Waiting { .. })) => {
+                (_, None | Some(EndpointState::Closed)) => {
+                    panic!("{request} waits on a closed line")
+                }
+                (CallState::Held, Some(EndpointState::Open)) => panic!("{request} was not sent"),
+                (CallState::Sent { .. }, Some(EndpointState::Waiting { .. })) => {
                     panic!("{request} waits for an answer on no socket")
                 }
                 _ => {}

@@ -17,7 +17,7 @@ const EXPLANATIONS: usize = 64;
 
 /// An explanation for the state of some tasks of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Why {
+pub struct TaskReason {
     /// The reason.
     pub reason: Reason,
     /// The index of the first task.
@@ -32,19 +32,19 @@ pub struct Why {
     pub text: String,
 }
 
-impl Why {
+impl TaskReason {
     /// Creates an explanation without details for `task_count` tasks starting at `first_task`.
     #[must_use]
-    pub fn new(reason: Reason, first_task: u64, task_count: u64) -> Why {
+    pub fn new(reason: Reason, first_task: u64, task_count: u64) -> TaskReason {
         let (subject, number, text) = (NodeId(0), 0, String::new());
-        Why { reason, first_task, task_count, subject, number, text }
+        TaskReason { reason, first_task, task_count, subject, number, text }
     }
 }
 
 /// Encodes an `explain_reply` without a request ID. Explanations and text beyond the limits are
 /// dropped.
 #[must_use]
-pub fn explain_reply(index: LogIndex, group: u64, whys: &[Why]) -> Vec<u8> {
+pub fn explain_reply(index: LogIndex, group: u64, whys: &[TaskReason]) -> Vec<u8> {
     let mut texts = String::new();
     let mut explanations = Vec::with_capacity(whys.len().min(EXPLANATIONS));
     for why in whys.iter().take(EXPLANATIONS) {
@@ -66,14 +66,14 @@ pub fn explain_reply(index: LogIndex, group: u64, whys: &[Why]) -> Vec<u8> {
 
 /// The resources that a machine offers to tasks, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct Capacity {
     /// Thousandths of a CPU.
     pub cpu_milli: u64,
     /// Bytes of memory.
     pub memory_bytes: u64,
 }
 
-impl fmt::Display for Room {
+impl fmt::Display for Capacity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cpus = self.cpu_milli as f64 / 1_000.0;
         let unit = if self.cpu_milli == 1_000 { "CPU" } else { "CPUs" };
@@ -91,8 +91,10 @@ mod tests {
 
     #[test]
     fn a_reply_stays_within_its_bounds() {
-        let long =
-            Why { text: "ä".repeat(limits::ERROR_TEXT_BYTES), ..Why::new(Reason::Next, 3, 1) };
+        let long = TaskReason {
+            text: "ä".repeat(limits::ERROR_TEXT_BYTES),
+            ..TaskReason::new(Reason::Next, 3, 1)
+        };
         let bytes = explain_reply(LogIndex(9), 1, &vec![long; 100]);
         let record = Records::of(&bytes).next().unwrap().unwrap();
         let (reply, [items, texts]) = record.open::<ExplainReply, 2>().unwrap();
@@ -105,9 +107,9 @@ mod tests {
 
     #[test]
     fn capacity_is_displayed_with_units() {
-        let room = Room { cpu_milli: 2_500, memory_bytes: 8 << 30 };
+        let room = Capacity { cpu_milli: 2_500, memory_bytes: 8 << 30 };
         assert_eq!(room.to_string(), "2.5 CPUs and 8.0 GiB of memory");
-        let small = Room { cpu_milli: 1_000, memory_bytes: 1 << 29 };
+        let small = Capacity { cpu_milli: 1_000, memory_bytes: 1 << 29 };
         assert_eq!(small.to_string(), "1 CPU and 0.5 GiB of memory");
     }
 }

@@ -15,7 +15,7 @@ use proto::time::Instant;
 use super::network::{Link, NetworkEffect, NetworkEvent, Peer};
 use super::updates::{Update, UpdateEffect, Updates};
 
-/// An effect of [`Following`].
+/// An effect of [`FollowedNodes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowingEffect {
     /// An effect for the network.
@@ -26,18 +26,18 @@ pub enum FollowingEffect {
 
 /// The followed nodes.
 #[derive(Debug, Default)]
-pub struct Following {
+pub struct FollowedNodes {
     updates: Updates,
     /// Our links, each with the node that it is connected to.
     links: BTreeMap<Link, Option<NodeId>>,
     nodes: BTreeMap<NodeId, Link>,
 }
 
-impl Following {
+impl FollowedNodes {
     /// Creates an instance that follows no nodes.
     #[must_use]
-    pub fn new() -> Following {
-        Following::default()
+    pub fn new() -> FollowedNodes {
+        FollowedNodes::default()
     }
 
     /// Follows the node whose regular port is at `address`. The caller must not use `link` for
@@ -139,7 +139,7 @@ impl Following {
         self.perform(wanted, effects);
     }
 
-    /// Returns the time at which [`Following::tick`] is next due.
+    /// Returns the time at which [`FollowedNodes::tick`] is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.updates.next_deadline()
@@ -219,7 +219,7 @@ mod tests {
 
     /// Handles an event and returns the result and the effects.
     fn heard(
-        following: &mut Following,
+        following: &mut FollowedNodes,
         event: &NetworkEvent<'_>,
     ) -> (Result<bool, RecordError>, Vec<FollowingEffect>) {
         let mut effects = Vec::new();
@@ -233,8 +233,8 @@ mod tests {
             if *to == Peer::Link(link))
     }
 
-    fn following() -> Following {
-        let mut following = Following::new();
+    fn following() -> FollowedNodes {
+        let mut following = FollowedNodes::new();
         following.follow(LINK, "tcp://a:1".into(), &mut Vec::new());
         following
     }

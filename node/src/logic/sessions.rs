@@ -32,7 +32,7 @@ use super::network::{
 use super::outgoing::{Outgoing, Queued};
 
 /// The time to wait for the reply to a sent `hello` before resending it.
-const HELLO_AGAIN: Duration = Duration::from_secs(2);
+const HELLO_RETRY: Duration = Duration::from_secs(2);
 
 /// The number of malformed records after which the rest of a frame is skipped.
 const ANSWERED_ERRORS_PER_FRAME: u32 = 8;
@@ -88,7 +88,7 @@ pub enum SocketChange {
 }
 
 /// Returns true if the list `now` has an address that `before` lacks.
-fn names_more(before: &str, now: &str) -> bool {
+fn has_new_address(before: &str, now: &str) -> bool {
     let is_new = |address: &str| !before.split(',').any(|known| known == address);
     before != now && now.split(',').any(|address| !address.is_empty() && is_new(address))
 }
@@ -171,7 +171,7 @@ impl Sessions {
     /// If the greeting lists a new master, connected peers receive it too, because they may outlive
     /// all the masters that they know.
     pub fn set_greeting(&mut self, greeting: Greeting) {
-        let is_more = names_more(&self.greeting.masters, &greeting.masters);
+        let is_more = has_new_address(&self.greeting.masters, &greeting.masters);
         self.greeting = greeting;
         if is_more {
             let told: Vec<Inbound> = self.nodes.values().copied().collect();

@@ -36,7 +36,7 @@ const HELD_BYTES: usize = 32 << 20;
 
 /// The timeout of the first snapshot request. It doubles with each retry, but only up to 8 times
 /// this value, so that a subscriber catches up within seconds after a long outage.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of times that the timeout doubles.
 const DOUBLINGS: u32 = 3;
@@ -169,12 +169,12 @@ pub struct Update {
     /// The sequence number within that incarnation, starting at 1.
     pub sequence: u64,
     /// The content.
-    pub news: News,
+    pub news: UpdateContent,
 }
 
 /// The content of a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum UpdateContent {
     /// The node's status: a JSON object, as unvalidated bytes.
     Status(Vec<u8>),
     /// A message for an operator.
@@ -230,14 +230,14 @@ struct Publisher {
     /// All publications up to this number are delivered or superseded.
     contained: u64,
     /// The publications buffered after a gap, by sequence number.
-    held: BTreeMap<u64, Held>,
+    held: BTreeMap<u64, BufferedUpdate>,
     /// The number of requests since the last reply.
     asked: u32,
     ask_again: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct BufferedUpdate {
     update: Update,
     bytes: usize,
 }
@@ -293,7 +293,7 @@ impl Updates {
         let bytes = record.body().len();
         if publisher.held.len() < HELD && self.held_bytes + bytes <= HELD_BYTES {
             self.held_bytes += bytes;
-            publisher.held.insert(sequence, Held { update, bytes });
+            publisher.held.insert(sequence, BufferedUpdate { update, bytes });
         } else {
             self.counters.not_held += 1;
         }
@@ -482,7 +482,7 @@ impl Updates {
             publisher.held.clear();
             return;
         }
-        let due = now + PATIENCE.times(1 << publisher.asked.min(DOUBLINGS));
+        let due = now + TIMEOUT.times(1 << publisher.asked.min(DOUBLINGS));
         publisher.asked += 1;
         publisher.ask_again = Some(due);
         self.deadlines.insert((due, node));
@@ -499,10 +499,10 @@ fn read(record: &Record<'_>) -> Result<Update, RecordError> {
         let (alert, [text]) = record.open::<TelemetryAlert, 1>()?;
         let level = AlertLevel::from_wire(alert.level).ok_or(wrong("level"))?;
         let text = str::from_utf8(text).map_err(|_| wrong("text"))?.to_owned();
-        (alert.role, alert.incarnation, News::Alert { level, text })
+        (alert.role, alert.incarnation, UpdateContent::Alert { level, text })
     } else {
         let (status, [json]) = record.open::<TelemetryStatus, 1>()?;
-        (status.role, status.incarnation, News::Status(json.to_vec()))
+        (status.role, status.incarnation, UpdateContent::Status(json.to_vec()))
     };
     let sequence = record.envelope().sequence;
     if sequence == 0 {

@@ -30,10 +30,12 @@ fn said(effects: &[UpdateEffect]) -> Vec<String> {
     let one = |effect: &UpdateEffect| match effect {
         UpdateEffect::Ask(_) => "ask".into(),
         UpdateEffect::Deliver(Update { incarnation, sequence, news, .. }) => match news {
-            News::Status(json) => {
+            UpdateContent::Status(json) => {
                 format!("{incarnation}.{sequence} {}", String::from_utf8_lossy(json))
             }
-            News::Alert { level, text } => format!("{incarnation}.{sequence} {level:?}: {text}"),
+            UpdateContent::Alert { level, text } => {
+                format!("{incarnation}.{sequence} {level:?}: {text}")
+            }
         },
     };
     effects.iter().map(one).collect()

@@ -67,7 +67,7 @@ impl RpcClient {
         let random = random::generator().map_err(RpcClientError::Random)?;
         let limits = CallLimits { calls: 1, bytes: usize::MAX };
         let mut calls = Calls::new(backoff, limits, random);
-        calls.set_line(LINK, addresses);
+        calls.set_endpoint(LINK, addresses);
         Ok(RpcClient { network, clock, calls, policy, last_request: RequestId(0) })
     }
 

@@ -32,7 +32,7 @@ pub struct StorageLimits {
     /// The limits for assembling whole files. Each file counts as 32 MiB.
     pub files: Bounds,
     /// The pace of background work.
-    pub upkeep: Upkeep,
+    pub upkeep: MaintenanceRates,
 }
 
 impl Default for StorageLimits {
@@ -54,14 +54,14 @@ impl Default for StorageLimits {
                 count: 8,
                 bytes: 8 * limits::WHOLE_FILE_BYTES,
             },
-            upkeep: Upkeep::default(),
+            upkeep: MaintenanceRates::default(),
         }
     }
 }
 
 /// The pace of a node's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Upkeep {
+pub struct MaintenanceRates {
     /// The rate limit for sending blocks to other nodes, in bytes per second; 0 means unlimited.
     pub move_bytes_per_s: u64,
     /// The time from the end of one replica check to the next, unless an event starts one earlier.
@@ -72,9 +72,9 @@ pub struct Upkeep {
     pub pass_blocks: usize,
 }
 
-impl Default for Upkeep {
-    fn default() -> Upkeep {
-        Upkeep {
+impl Default for MaintenanceRates {
+    fn default() -> MaintenanceRates {
+        MaintenanceRates {
             move_bytes_per_s: 200 << 20,
             pass_period: Duration::from_secs(600),
             scrub_period: Duration::from_secs(7 * 24 * 3600),

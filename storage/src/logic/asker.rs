@@ -6,7 +6,7 @@ use proto::record::Envelope;
 
 /// The sender of a request, and the details needed to reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Asker {
+pub(super) struct Requester {
     pub(super) peer: Peer,
     pub(super) node: NodeId,
     pub(super) request_id: RequestId,
@@ -16,7 +16,7 @@ pub(super) struct Asker {
     pub(super) is_storage: bool,
 }
 
-impl Asker {
+impl Requester {
     /// Returns true if the sender expects a reply. Request ID 0 means no reply, except in the given
     /// form, which has no request ID.
     pub(super) fn wants_answer(&self) -> bool {
@@ -24,6 +24,6 @@ impl Asker {
     }
 }
 
-pub(super) fn envelope(asker: Asker) -> Envelope {
-    Envelope { request_id: asker.request_id.0, ..Envelope::default() }
+pub(super) fn envelope(requester: Requester) -> Envelope {
+    Envelope { request_id: requester.request_id.0, ..Envelope::default() }
 }

@@ -9,7 +9,7 @@ use proto::ids::{BlockId, FileId};
 use proto::manifest::Manifest;
 
 use super::Ticket;
-use super::asker::Asker;
+use super::asker::Requester;
 use super::fetches::Sources;
 
 /// One block of the requested file.
@@ -29,7 +29,7 @@ pub(super) struct Piece {
 /// A `file_request` in progress.
 #[derive(Debug)]
 pub(super) struct Assembly {
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
     pub(super) file: FileId,
     /// The file's manifest, or `None` if none has been read yet.
     pub(super) manifest: Option<Manifest>,

@@ -11,74 +11,74 @@ use proto::status::{BlockKind, ErrorCode};
 use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
-use super::asker::{Asker, envelope};
+use super::asker::{Requester, envelope};
 use super::storage::Storage;
 use super::works::Pending;
 use super::writes::{Put, PutDone, PutError, Touch};
-use super::{Effect, Form, Found, Space, Ticket};
-use crate::disk::{Held, Proof, ReadError};
+use super::{BlockInfo, DiskUsage, Effect, Form, Ticket};
+use crate::disk::{BlockMetadata, ReadError, Verifier};
 
 impl Storage {
     pub(super) fn block_put(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
         let (put, [content]) = match record.open::<BlockPut, 1>() {
             Ok(opened) => opened,
-            Err(error) => return self.malformed(asker, &error, effects),
+            Err(error) => return self.malformed(requester, &error, effects),
         };
-        if !self.takes_blocks(now, asker, RingVersion(put.ring_version), effects) {
+        if !self.takes_blocks(now, requester, RingVersion(put.ring_version), effects) {
             return;
         }
         let Some(kind) = BlockKind::from_wire(put.kind) else {
             let text = format!("there is no kind {} of blocks", put.kind);
             let refusal = Refusal::new(ErrorCode::Invalid, BlockPut::TYPE, text);
-            return self.refuse(asker, refusal, effects);
+            return self.refuse(requester, refusal, effects);
         };
         let bytes = content.len();
-        if !self.puts.admit(asker.peer, bytes) {
-            return self.busy(asker, "as many blocks as the disk is given at once", effects);
+        if !self.puts.admit(requester.peer, bytes) {
+            return self.busy(requester, "as many blocks as the disk is given at once", effects);
         }
-        let held = Held {
+        let held = BlockMetadata {
             block: BlockId::from(put.block_uuid),
             kind,
             length: u32::try_from(bytes).unwrap_or(u32::MAX),
-            stamp: if asker.is_storage { put.stamp } else { put.stamp.max(self.sweep.round()) },
+            stamp: if requester.is_storage { put.stamp } else { put.stamp.max(self.sweep.round()) },
             replica_count: self.wanted_replicas(put.replica_count),
         };
-        let Held { block, stamp, replica_count, .. } = held;
+        let BlockMetadata { block, stamp, replica_count, .. } = held;
         self.raised(now, Touch { block, stamp, replica_count }, effects);
-        let ticket = self.works.begin(Pending::Put { asker, held, bytes });
+        let ticket = self.works.begin(Pending::Put { requester, held, bytes });
         let content = content.to_vec();
         effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
     }
 
     pub(super) fn put_done(&mut self, now: Instant, done: PutDone, effects: &mut Vec<Effect>) {
         self.reconcile.put_done(done.ticket);
-        let (asker, held, bytes) = match self.works.end(done.ticket) {
-            Some(Pending::Put { asker, held, bytes }) => (asker, held, bytes),
-            Some(Pending::MendPut { block, rest }) => {
-                return self.mend_stored(now, block, rest, done.result, effects);
+        let (requester, held, bytes) = match self.works.end(done.ticket) {
+            Some(Pending::Put { requester, held, bytes }) => (requester, held, bytes),
+            Some(Pending::RepairPut { block, rest }) => {
+                return self.replacement_stored(now, block, rest, done.result, effects);
             }
             _ => panic!("the disk stored a block under a ticket that no put has"),
         };
-        self.puts.release(asker.peer, bytes);
+        self.puts.release(requester.peer, bytes);
         self.expectations.settle(held.block);
         let code = match done.result {
             Ok(stored) => {
-                self.with_reconcile(now, effects, |it, scene| it.stored(scene, held));
+                self.with_reconcile(now, effects, |it, context| it.stored(context, held));
                 let stored = BlockStored {
-                    envelope: envelope(asker),
+                    envelope: envelope(requester),
                     block_uuid: held.block.to_wire(),
                     ring_version: self.membership.version().0,
                     was_present: u8::from(stored.was_present),
                     stamp: held.stamp,
                     ..BlockStored::default()
                 };
-                return self.send(asker, record::encode(&stored, &[]), effects);
+                return self.send(requester, record::encode(&stored, &[]), effects);
             }
             Err(PutError::WrongDigest) => ErrorCode::WrongDigest,
             Err(PutError::TooLarge) => ErrorCode::TooLarge,
@@ -89,7 +89,7 @@ impl Storage {
             Err(PutError::Failed) => ErrorCode::Unavailable,
         };
         let text = done.result.err().map(|error| error.to_string()).unwrap_or_default();
-        self.refuse(asker, Refusal::new(code, BlockPut::TYPE, text), effects);
+        self.refuse(requester, Refusal::new(code, BlockPut::TYPE, text), effects);
     }
 
     /// Returns the replica count to store with a block. A `told` of 0 means the cluster's default.
@@ -102,31 +102,35 @@ impl Storage {
     /// Notifies the replica check that a block's stamp or replica count may have risen.
     pub(super) fn raised(&mut self, now: Instant, touch: Touch, effects: &mut Vec<Effect>) {
         let Touch { block, stamp, replica_count } = touch;
-        self.with_reconcile(now, effects, |it, scene| {
-            it.raised(scene, block, stamp, replica_count);
+        self.with_reconcile(now, effects, |it, context| {
+            it.raised(context, block, stamp, replica_count);
         });
     }
 
     pub(super) fn block_get(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
         let get: BlockGet = match record.read() {
             Ok(get) => get,
-            Err(error) => return self.malformed(asker, &error, effects),
+            Err(error) => return self.malformed(requester, &error, effects),
         };
         let version = RingVersion(get.ring_version);
         self.membership.saw(now, version);
-        if !self.reads.admit(asker.peer, 0) {
-            return self.busy(asker, "as many blocks as the disk is asked for at once", effects);
+        if !self.reads.admit(requester.peer, 0) {
+            return self.busy(
+                requester,
+                "as many blocks as the disk is asked for at once",
+                effects,
+            );
         }
         let block = BlockId::from(get.block_uuid);
-        let ticket = self.works.begin(Pending::Get { asker, version, block });
+        let ticket = self.works.begin(Pending::Get { requester, version, block });
         // A storage node assembles several blocks before any digest check, so verify here.
-        let proof = if asker.is_storage { Proof::Here } else { Proof::Receiver };
+        let proof = if requester.is_storage { Verifier::Here } else { Verifier::Receiver };
         let form = match get.is_beside == 1 && (get.offset, get.length) == (0, 0) {
             true => Form::Place,
             false => Form::Record { offset: get.offset, length: get.length, proof },
@@ -138,39 +142,39 @@ impl Storage {
         &mut self,
         now: Instant,
         ticket: Ticket,
-        result: Result<Found, ReadError>,
+        result: Result<BlockInfo, ReadError>,
         effects: &mut Vec<Effect>,
     ) {
-        let (asker, version, block) = match self.works.get(ticket) {
+        let (requester, version, block) = match self.works.get(ticket) {
             Some(&Pending::Piece { assembly }) => {
                 return self.piece_done(now, ticket, assembly, result, effects);
             }
             Some(&Pending::Hand { node, block }) => {
-                return self.hand_read(now, ticket, (node, block), &result, effects);
+                return self.transfer_read_done(now, ticket, (node, block), &result, effects);
             }
             Some(&Pending::MarkPage { block }) => {
                 return self.page_read(now, (ticket, block), result.is_ok(), effects);
             }
-            Some(&Pending::Get { asker, version, block }) => (asker, version, block),
+            Some(&Pending::Get { requester, version, block }) => (requester, version, block),
             _ => panic!("the disk read a block under a ticket that no read has"),
         };
         self.works.end(ticket);
         if let Err(error) = result {
             self.not_read(now, block, error);
         }
-        self.reads.release(asker.peer, 0);
+        self.reads.release(requester.peer, 0);
         match result {
-            Ok(found) if asker.wants_answer() => {
+            Ok(found) if requester.wants_answer() => {
                 self.get_count += 1;
                 self.get_bytes += found.answer_length;
-                let (to, request_id) = (asker.peer, asker.request_id);
+                let (to, request_id) = (requester.peer, requester.request_id);
                 effects.push(Effect::Answer { to, request_id, ticket });
             }
             Ok(_) => effects.push(Effect::Discard { ticket }),
             // With an older ring, the requester may be asking the wrong nodes: do not reply "not
             // found".
             Err(ReadError::NotFound) if version.0 != 0 && version < self.ring_version() => {
-                self.stale_ring(asker, version, effects);
+                self.stale_ring(requester, version, effects);
             }
             Err(error) => {
                 let code = match error {
@@ -180,8 +184,8 @@ impl Storage {
                     ReadError::Range => ErrorCode::Invalid,
                     ReadError::Damaged | ReadError::Failed => ErrorCode::Unavailable,
                 };
-                let refusal = Refusal::new(code, asker.message_type, error.to_string());
-                self.refuse(asker, refusal, effects);
+                let refusal = Refusal::new(code, requester.message_type, error.to_string());
+                self.refuse(requester, refusal, effects);
             }
         }
     }
@@ -189,23 +193,27 @@ impl Storage {
     pub(super) fn block_query(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
         let (query, [blocks]) = match record.open::<BlockQuery, 1>() {
             Ok(opened) => opened,
-            Err(error) => return self.malformed(asker, &error, effects),
+            Err(error) => return self.malformed(requester, &error, effects),
         };
-        if !self.takes_blocks(now, asker, RingVersion(query.ring_version), effects) {
+        if !self.takes_blocks(now, requester, RingVersion(query.ring_version), effects) {
             return;
         }
         let blocks = items_of::<WireUuid>(blocks).unwrap_or_default();
         if blocks.len() > limits::BLOCKS_PER_QUERY {
-            return self.too_many_blocks(asker, effects);
+            return self.too_many_blocks(requester, effects);
         }
-        if !self.reads.admit(asker.peer, 0) {
-            return self.busy(asker, "as many blocks as the disk is asked for at once", effects);
+        if !self.reads.admit(requester.peer, 0) {
+            return self.busy(
+                requester,
+                "as many blocks as the disk is asked for at once",
+                effects,
+            );
         }
         // A "present" reply gives the same guarantees as a put.
         let stamp = query.stamp.max(self.sweep.round());
@@ -216,14 +224,14 @@ impl Storage {
             self.raised(now, *item, effects);
         }
         let version = RingVersion(query.ring_version);
-        let ticket = self.works.begin(Pending::Query { asker, version, stamp });
+        let ticket = self.works.begin(Pending::Query { requester, version, stamp });
         effects.push(Effect::Touch { ticket, items });
     }
 
-    pub(super) fn too_many_blocks(&self, asker: Asker, effects: &mut Vec<Effect>) {
+    pub(super) fn too_many_blocks(&self, requester: Requester, effects: &mut Vec<Effect>) {
         let text = format!("one request names {} blocks at most", limits::BLOCKS_PER_QUERY);
-        let refusal = Refusal::new(ErrorCode::TooLarge, asker.message_type, text);
-        self.refuse(asker, refusal, effects);
+        let refusal = Refusal::new(ErrorCode::TooLarge, requester.message_type, text);
+        self.refuse(requester, refusal, effects);
     }
 
     pub(super) fn touched(
@@ -233,70 +241,75 @@ impl Storage {
         present: &[bool],
         effects: &mut Vec<Effect>,
     ) {
-        let (asker, version, stamp) = match self.works.end(ticket) {
-            Some(Pending::Query { asker, version, stamp }) => (asker, version, stamp),
-            Some(Pending::Offer { asker, version, blocks }) => {
-                return self.offer_touched(now, (asker, version), &blocks, present, effects);
+        let (requester, version, stamp) = match self.works.end(ticket) {
+            Some(Pending::Query { requester, version, stamp }) => (requester, version, stamp),
+            Some(Pending::Offer { requester, version, blocks }) => {
+                return self.offer_touched(now, (requester, version), &blocks, present, effects);
             }
             _ => panic!("the disk touched blocks that nobody asked for"),
         };
-        self.reads.release(asker.peer, 0);
+        self.reads.release(requester.peer, 0);
         // Check the ring version again: the block may have been moved away in the meantime.
-        if !self.takes_blocks(now, asker, version, effects) {
+        if !self.takes_blocks(now, requester, version, effects) {
             return;
         }
         let presence = BlockPresence {
-            envelope: envelope(asker),
+            envelope: envelope(requester),
             ring_version: version.0,
             stamp,
             ..BlockPresence::default()
         };
         let present: Vec<u8> = present.iter().map(|&is_here| u8::from(is_here)).collect();
-        self.send(asker, record::encode(&presence, &[&present]), effects);
+        self.send(requester, record::encode(&presence, &[&present]), effects);
     }
 
-    pub(super) fn storage_query(&mut self, asker: Asker, effects: &mut Vec<Effect>) {
-        if !self.reads.admit(asker.peer, 0) {
-            return self.busy(asker, "as much as the disk is asked for at once", effects);
+    pub(super) fn storage_query(&mut self, requester: Requester, effects: &mut Vec<Effect>) {
+        if !self.reads.admit(requester.peer, 0) {
+            return self.busy(requester, "as much as the disk is asked for at once", effects);
         }
-        let ticket = self.works.begin(Pending::Measure { asker });
+        let ticket = self.works.begin(Pending::Measure { requester });
         effects.push(Effect::Measure { ticket });
     }
 
     /// Replies with a list of under-replicated blocks.
-    pub(super) fn lacking_query(&mut self, now: Instant, asker: Asker, effects: &mut Vec<Effect>) {
-        let replicas = self.with_reconcile(now, effects, |it, scene| it.lacking(scene));
+    pub(super) fn lacking_query(
+        &mut self,
+        now: Instant,
+        requester: Requester,
+        effects: &mut Vec<Effect>,
+    ) {
+        let replicas = self.with_reconcile(now, effects, |it, context| it.lacking(context));
         let answer = LackingList {
-            envelope: envelope(asker),
+            envelope: envelope(requester),
             block_total: self.reconcile.progress().lacking_count,
             ..LackingList::default()
         };
         let replicas = replicas.unwrap_or_default();
-        self.send(asker, record::encode(&answer, &[bytes_of(&replicas)]), effects);
+        self.send(requester, record::encode(&answer, &[bytes_of(&replicas)]), effects);
     }
 
     pub(super) fn measured(
         &mut self,
         now: Instant,
         ticket: Ticket,
-        space: Space,
+        space: DiskUsage,
         effects: &mut Vec<Effect>,
     ) {
-        let asker = match self.works.end(ticket) {
-            Some(Pending::Measure { asker }) => asker,
+        let requester = match self.works.end(ticket) {
+            Some(Pending::Measure { requester }) => requester,
             Some(Pending::MeasureForReport) => return self.measured_for_report(now, space),
             _ => panic!("the edge measured what nobody asked for"),
         };
-        self.reads.release(asker.peer, 0);
+        self.reads.release(requester.peer, 0);
         let mut counters = space.counters;
         counters.get_count = self.get_count;
         counters.get_bytes = self.get_bytes;
         let answer = StorageSpace {
-            envelope: envelope(asker),
+            envelope: envelope(requester),
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes,
             ..StorageSpace::default()
         };
-        self.send(asker, record::encode(&answer, &[bytes_of(&[counters])]), effects);
+        self.send(requester, record::encode(&answer, &[bytes_of(&[counters])]), effects);
     }
 }

@@ -11,7 +11,7 @@ use proto::status::BlockKind;
 use super::register_changes::{Job, JobDone};
 use super::ticket::Ticket;
 use super::writes::{Put, PutDone, PutError, Touch};
-use crate::disk::{Held, Proof, ReadError};
+use crate::disk::{BlockMetadata, ReadError, Verifier};
 
 /// An input to a storage node's logic.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub enum Event<'a> {
         /// The ticket of the effect.
         ticket: Ticket,
         /// A summary of the block.
-        result: Result<Found, ReadError>,
+        result: Result<BlockInfo, ReadError>,
     },
     /// [`Effect::Touch`] is done.
     Touched {
@@ -46,7 +46,7 @@ pub enum Event<'a> {
         /// The ticket of the effect.
         ticket: Ticket,
         /// The listed blocks, in ascending order of UUID.
-        held: Vec<Held>,
+        held: Vec<BlockMetadata>,
         /// The total number of blocks on this node.
         total: u64,
     },
@@ -57,19 +57,19 @@ pub enum Event<'a> {
         /// `Ok` if the block matches its digest.
         result: Result<(), ReadError>,
     },
-    /// [`Effect::Sift`] is done.
-    Sifted {
+    /// [`Effect::FindUnused`] is done.
+    UnusedFound {
         /// The ticket of the effect.
         ticket: Ticket,
         /// The unused blocks, or `None` if the page cannot be parsed.
-        found: Option<Sifted>,
+        found: Option<UnusedBlocks>,
     },
     /// [`Effect::Measure`] is done.
     Measured {
         /// The ticket of the effect.
         ticket: Ticket,
         /// The disk space and counters.
-        space: Space,
+        space: DiskUsage,
     },
     /// [`Effect::Registers`] is done.
     RegistersDone(JobDone),
@@ -79,9 +79,9 @@ pub enum Event<'a> {
 
 /// A summary of a block whose data the edge keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct BlockInfo {
     /// The type of the block's content. Relevant only when a whole file is requested.
-    pub holds: Holds,
+    pub holds: ContentType,
     /// The length of the whole block.
     pub block_length: u64,
     /// The number of content bytes in the reply.
@@ -90,7 +90,7 @@ pub struct Found {
 
 /// The type of a block's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Holds {
+pub enum ContentType {
     /// A file of one block, or a piece of a larger one.
     Content,
     /// The manifest of a file that is small enough to be sent whole.
@@ -106,7 +106,7 @@ pub enum Holds {
 
 /// The disk space and counters, as measured by the edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskUsage {
     /// The size of the file system.
     pub total_bytes: u64,
     /// The free bytes of the file system.
@@ -125,7 +125,7 @@ pub enum Form {
         /// The number of bytes; 0 means all from `offset` on.
         length: u64,
         /// The side that verifies a whole block. For a partial read, this node always verifies.
-        proof: Proof,
+        proof: Verifier,
     },
     /// A `block_place` record with the path of the block's own file; the content is not read. A
     /// block without its own file is read whole, as a `block_content` record.
@@ -204,8 +204,8 @@ pub enum Effect {
         /// A block is deleted only if its stamp is below this when the delete runs.
         below: u64,
     },
-    /// Finds stored blocks that a live set page does not list. Completed by [`Event::Sifted`].
-    Sift {
+    /// Finds stored blocks that a live set page does not list. Completed by [`Event::UnusedFound`].
+    FindUnused {
         /// The ticket that identifies the result.
         ticket: Ticket,
         /// The ticket under which the page is kept. The page stays kept afterwards.
@@ -273,7 +273,7 @@ impl From<NetworkEffect> for Effect {
 
 /// The result of comparing the local blocks with a live set page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sifted {
+pub struct UnusedBlocks {
     /// The blocks that the page does not list and whose stamp is older than the given round.
     pub blocks: Vec<BlockId>,
     /// The total number of blocks on this node.

@@ -35,13 +35,13 @@ pub(super) struct Sources {
     /// one of `nodes` was unresponsive.
     pub(super) further: VecDeque<(NodeId, String)>,
     /// True if a node that should have the block did not reply; the block may still exist there.
-    pub(super) has_silent: bool,
+    pub(super) has_unresponsive: bool,
 }
 
 impl Sources {
     fn next(&mut self) -> Option<(NodeId, String)> {
         let next = self.nodes.pop_front();
-        next.or_else(|| if self.has_silent { self.further.pop_front() } else { None })
+        next.or_else(|| if self.has_unresponsive { self.further.pop_front() } else { None })
     }
 }
 
@@ -93,7 +93,7 @@ impl Fetches {
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
         let Some((_, address)) = fetch.rest.next() else {
-            let error = match fetch.rest.has_silent {
+            let error = match fetch.rest.has_unresponsive {
                 true => FetchError::Unavailable,
                 false => FetchError::NotFound,
             };
@@ -127,7 +127,7 @@ impl Fetches {
     pub(super) fn arrived(&mut self, request_id: RequestId) -> Sources {
         let fetch = self.in_flight.remove(&request_id);
         // Wrong content counts as no reply.
-        fetch.map(|fetch| Sources { has_silent: true, ..fetch.rest }).unwrap_or_default()
+        fetch.map(|fetch| Sources { has_unresponsive: true, ..fetch.rest }).unwrap_or_default()
     }
 
     /// Handles a node's refusal by trying the next node.
@@ -140,7 +140,7 @@ impl Fetches {
         effects: &mut Vec<Effect>,
     ) -> Option<FetchFailed> {
         let mut fetch = self.in_flight.remove(&request_id)?;
-        fetch.rest.has_silent |= !is_absent;
+        fetch.rest.has_unresponsive |= !is_absent;
         self.ask_next(now, fetch, (peers, version), effects)
     }
 

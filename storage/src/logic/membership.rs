@@ -82,7 +82,7 @@ pub struct Registration {
 
 /// The kinds of request to a master. At most one of each kind is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Question {
+enum MasterRequest {
     Register,
     Report,
     Ring,
@@ -90,8 +90,8 @@ enum Question {
 
 /// A pending request.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
-    question: Question,
+struct PendingRequest {
+    question: MasterRequest,
     sent: Instant,
     /// The deadline for the reply.
     until: Instant,
@@ -120,7 +120,7 @@ pub(super) struct Membership {
     /// The end of the lease. The node accepts blocks only before this time.
     lease_until: Instant,
     next_request: u64,
-    asked: BTreeMap<RequestId, Asked>,
+    asked: BTreeMap<RequestId, PendingRequest>,
     register_due: Instant,
     report_due: Instant,
     last_report: Instant,
@@ -185,7 +185,7 @@ impl Membership {
         match &self.rings {
             Some(rings) => rings.holders(block, self.registration.node),
             // Without a ring there is no node to ask, but the block may still exist.
-            None => Sources { has_silent: true, ..Sources::default() },
+            None => Sources { has_unresponsive: true, ..Sources::default() },
         }
     }
 
@@ -202,7 +202,7 @@ impl Membership {
     }
 
     /// Schedules an early ring query, because an unresponsive node may have a new address.
-    pub(super) fn doubts(&mut self, now: Instant) {
+    pub(super) fn refresh_ring_soon(&mut self, now: Instant) {
         self.query_due = self.query_due.min(now.max(self.last_query + MOVING_PERIOD));
     }
 
@@ -257,13 +257,13 @@ impl Membership {
         let Some(asked) = self.asked.remove(&record.request_id()) else { return };
         self.masters.answered(now);
         match (asked.question, record.message_type()) {
-            (Question::Register, NodeRegistered::TYPE) => {
+            (MasterRequest::Register, NodeRegistered::TYPE) => {
                 self.is_registered = true;
                 self.report_due = now;
                 self.query_due = now;
             }
-            (Question::Report, StorageTold::TYPE) => self.told(now, asked.sent, record),
-            (Question::Ring, RingReply::TYPE) => self.learn(now, record),
+            (MasterRequest::Report, StorageTold::TYPE) => self.told(now, asked.sent, record),
+            (MasterRequest::Ring, RingReply::TYPE) => self.learn(now, record),
             _ => {
                 tracing::warn!(question = ?asked.question, "a master answers something else");
             }
@@ -323,13 +323,14 @@ impl Membership {
         match self.masters.refused(now, refusal, effects) {
             Advice::Elsewhere => self.asked.clear(),
             Advice::Again(due) => match asked.question {
-                Question::Register => self.register_due = due,
-                Question::Report => self.report_due = due,
-                Question::Ring => self.query_due = due,
+                MasterRequest::Register => self.register_due = due,
+                MasterRequest::Report => self.report_due = due,
+                MasterRequest::Ring => self.query_due = due,
             },
             // The masters have forgotten this node, so it registers again.
             Advice::Rejected
-                if refusal.code == ErrorCode::OldEpoch && asked.question == Question::Report =>
+                if refusal.code == ErrorCode::OldEpoch
+                    && asked.question == MasterRequest::Report =>
             {
                 self.is_registered = false;
                 self.register_due = now + REPORT_PAUSE;
@@ -348,13 +349,13 @@ impl Membership {
             return;
         }
         if !self.is_registered {
-            if self.register_due <= now && !self.is_asked(Question::Register) {
-                self.ask(now, Question::Register, self.register(), effects);
+            if self.register_due <= now && !self.is_asked(MasterRequest::Register) {
+                self.ask(now, MasterRequest::Register, self.register(), effects);
             }
-        } else if self.query_due <= now && !self.is_asked(Question::Ring) {
+        } else if self.query_due <= now && !self.is_asked(MasterRequest::Ring) {
             let query = RingQuery { ring_version: self.version().0, ..RingQuery::default() };
             self.last_query = now;
-            self.ask(now, Question::Ring, record::encode(&query, &[]), effects);
+            self.ask(now, MasterRequest::Ring, record::encode(&query, &[]), effects);
         }
     }
 
@@ -364,7 +365,7 @@ impl Membership {
     }
 
     fn can_report(&self) -> bool {
-        self.masters.is_connected() && self.is_registered && !self.is_asked(Question::Report)
+        self.masters.is_connected() && self.is_registered && !self.is_asked(MasterRequest::Report)
     }
 
     /// Reports this node's progress to the leader.
@@ -382,7 +383,7 @@ impl Membership {
         self.last_report = now;
         self.report_due = now + REPORT_PERIOD;
         let report = record::encode(&report, &[bytes_of(&[progress])]);
-        self.ask(now, Question::Report, report, effects);
+        self.ask(now, MasterRequest::Report, report, effects);
     }
 
     /// Sends a request to the leader without tracking it. The caller retries if no reply arrives.
@@ -392,21 +393,21 @@ impl Membership {
         self.masters.send(record, effects);
     }
 
-    fn is_asked(&self, question: Question) -> bool {
+    fn is_asked(&self, question: MasterRequest) -> bool {
         self.asked.values().any(|asked| asked.question == question)
     }
 
     fn ask(
         &mut self,
         now: Instant,
-        question: Question,
+        question: MasterRequest,
         mut record: Vec<u8>,
         effects: &mut Vec<Effect>,
     ) {
         self.next_request += 1;
         let request_id = RequestId(self.next_request);
         record::set_request_id(&mut record, request_id);
-        let asked = Asked { question, sent: now, until: now + ANSWER_TIMEOUT };
+        let asked = PendingRequest { question, sent: now, until: now + ANSWER_TIMEOUT };
         self.asked.insert(request_id, asked);
         self.masters.send(record, effects);
     }
@@ -435,8 +436,8 @@ impl Membership {
         if self.masters.is_connected() {
             due.push(self.can_report().then_some(self.report_due));
             if !self.is_registered {
-                due.push((!self.is_asked(Question::Register)).then_some(self.register_due));
-            } else if !self.is_asked(Question::Ring) {
+                due.push((!self.is_asked(MasterRequest::Register)).then_some(self.register_due));
+            } else if !self.is_asked(MasterRequest::Ring) {
                 due.push(Some(self.query_due));
             }
         }

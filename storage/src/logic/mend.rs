@@ -13,7 +13,7 @@ use proto::time::{Duration, Instant};
 pub(super) const DAMAGED: usize = 4096;
 
 /// The maximum number of concurrent repairs.
-const MENDS: usize = 4;
+const CONCURRENT_REPAIRS: usize = 4;
 
 /// A damaged block.
 #[derive(Clone, Copy, Debug)]
@@ -27,28 +27,31 @@ pub(super) struct Damage {
 
 /// The blocks that need repair.
 #[derive(Debug, Default)]
-pub(super) struct Mends {
+pub(super) struct BlockRepairs {
     pub(super) damaged: BTreeMap<BlockId, Damage>,
     /// The number of blocks repaired since startup.
     pub(super) mended_count: u64,
 }
 
-impl Mends {
+impl BlockRepairs {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
         let waiting = self.damaged.values().filter(|damage| !damage.is_fetched);
-        waiting.map(|damage| damage.due).min().filter(|_| fetched < MENDS)
+        waiting.map(|damage| damage.due).min().filter(|_| fetched < CONCURRENT_REPAIRS)
     }
 
     pub(super) fn due(&self, now: Instant) -> Option<BlockId> {
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
         let mut due = self.damaged.iter().filter(|(_, it)| !it.is_fetched && it.due <= now);
-        due.next().map(|(&block, _)| block).filter(|_| fetched < MENDS)
+        due.next().map(|(&block, _)| block).filter(|_| fetched < CONCURRENT_REPAIRS)
     }
 
     pub(super) fn check_invariants(&self) {
         assert!(self.damaged.len() <= DAMAGED, "more damaged blocks than the bound");
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
-        assert!(fetched <= MENDS, "more blocks mended at the same time than the bound");
+        assert!(
+            fetched <= CONCURRENT_REPAIRS,
+            "more blocks mended at the same time than the bound"
+        );
     }
 }

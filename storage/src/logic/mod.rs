@@ -2,7 +2,7 @@
 //!
 //! [`Storage`] does no I/O: it takes the time and events, and returns effects. `blocks`, `assembly`
 //! and `registers` serve requests within the limits of `admission`. `membership` keeps the ring and
-//! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `mend` find
+//! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `repair` find
 //! and repair damage, and `sweep` collects garbage.
 //!
 //! Block content passes through only on its way to the disk. Data that was read stays at the edge
@@ -31,8 +31,10 @@ mod ticket;
 mod works;
 pub mod writes;
 
-pub use self::admission::{Bounds, StorageLimits, Upkeep};
-pub use self::effects::{Effect, Event, FileAnswer, Form, Found, Holds, Sifted, Space};
+pub use self::admission::{Bounds, MaintenanceRates, StorageLimits};
+pub use self::effects::{
+    BlockInfo, ContentType, DiskUsage, Effect, Event, FileAnswer, Form, UnusedBlocks,
+};
 pub use self::membership::Registration;
 pub use self::storage::Storage;
 pub use self::ticket::Ticket;

@@ -5,7 +5,7 @@ use proto::status::BlockKind;
 
 /// The metadata of a durable block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct BlockMetadata {
     /// The block's UUID.
     pub block: BlockId,
     /// The block's kind, which is the context of its digest.
@@ -37,7 +37,7 @@ pub enum ReadError {
 
 /// The side that verifies a block's digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proof {
+pub enum Verifier {
     /// This node verifies the block.
     Here,
     /// The receiver verifies the block. If it is wrong, the receiver requests a part of it, which

@@ -21,13 +21,13 @@ use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::ring::Partition;
 use proto::time::{Duration, Instant};
 
-pub(super) use self::context::Scene;
-use self::peers::{LONGEST_PAUSE, Offer, Peers};
+pub(super) use self::context::ReconcileContext;
+use self::peers::{LONGEST_PAUSE, Offer, Recipients};
 use self::throttle::Throttle;
 use super::works::Pending;
 use super::writes::PutError;
-use super::{Effect, Ticket, Upkeep};
-use crate::disk::Held;
+use super::{Effect, MaintenanceRates, Ticket};
+use crate::disk::BlockMetadata;
 
 /// The number of blocks listed at once.
 const LIST_COUNT: usize = 1024;
@@ -41,16 +41,16 @@ const FRESH: Duration = Duration::from_millis(10_000);
 
 /// The delay before a newly stored misplaced block is offered to its owners. Usually an owner was
 /// just considered dead.
-const STRAY_PAUSE: Duration = Duration::from_millis(2_000);
+const MISPLACED_DELAY: Duration = Duration::from_millis(2_000);
 
 /// The interval between searches for blocks whose owners are stuck. A search over the maximum
 /// number of blocks takes an estimated millisecond.
-const LET_GO_PAUSE: Duration = Duration::from_millis(50);
+const DROP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A block whose replicas are being checked.
 #[derive(Debug)]
 struct Item {
-    held: Held,
+    held: BlockMetadata,
     /// The owners that have not confirmed the block, in ring order.
     missing: Vec<NodeId>,
     /// The number of nodes at the start of `missing` that precede this node among the owners.
@@ -59,7 +59,7 @@ struct Item {
     /// under-replicated.
     is_counted_elsewhere: bool,
     /// True if this node does not own the block.
-    is_foreign: bool,
+    is_misplaced: bool,
     /// True if the current check waits for the block.
     is_in_pass: bool,
     /// True if an owner reported that it lacks the block.
@@ -70,7 +70,7 @@ struct Item {
 }
 
 impl Item {
-    fn new(held: Held, owners: &[NodeId], own: NodeId, since: Instant) -> Item {
+    fn new(held: BlockMetadata, owners: &[NodeId], own: NodeId, since: Instant) -> Item {
         let place = owners.iter().position(|&node| node == own);
         Item {
             held,
@@ -79,7 +79,7 @@ impl Item {
             // after its own check does not track it.
             ahead: place.unwrap_or(0),
             is_counted_elsewhere: false,
-            is_foreign: place.is_none(),
+            is_misplaced: place.is_none(),
             is_in_pass: false,
             is_lacking: false,
             since,
@@ -136,8 +136,8 @@ pub(super) struct Reconcile {
     round_done: u64,
     next_pass: Option<Instant>,
     items: BTreeMap<BlockId, Item>,
-    stray_count: usize,
-    peers: Peers,
+    misplaced_count: usize,
+    peers: Recipients,
     throttle: Throttle,
     listing: Option<Ticket>,
     /// The earliest time for the next search for blocks with stuck owners.
@@ -153,7 +153,7 @@ pub(super) struct Reconcile {
 }
 
 impl Reconcile {
-    pub(super) fn new(upkeep: Upkeep) -> Reconcile {
+    pub(super) fn new(upkeep: MaintenanceRates) -> Reconcile {
         Reconcile {
             pass_period: upkeep.pass_period,
             item_limit: upkeep.pass_blocks.max(2 * LIST_COUNT),
@@ -164,8 +164,8 @@ impl Reconcile {
             round_done: 0,
             next_pass: None,
             items: BTreeMap::new(),
-            stray_count: 0,
-            peers: Peers::default(),
+            misplaced_count: 0,
+            peers: Recipients::default(),
             throttle: Throttle::new(upkeep.move_bytes_per_s),
             listing: None,
             next_let_go: Instant(0),
@@ -186,7 +186,7 @@ impl Reconcile {
         self.pass = None;
         self.next_pass = Some(now);
         self.items.clear();
-        self.stray_count = 0;
+        self.misplaced_count = 0;
         self.peers.restart();
         self.listing = None;
         self.to_delete.clear();
@@ -201,24 +201,24 @@ impl Reconcile {
     }
 
     /// Handles a stored block. If it is misplaced, schedules offers to its owners.
-    pub(super) fn stored(&mut self, scene: &mut Scene<'_>, held: Held) {
-        let owners = scene.rings.owners(held.block, held.replica_count);
-        if owners.contains(&scene.own) || owners.is_empty() {
+    pub(super) fn stored(&mut self, context: &mut ReconcileContext<'_>, held: BlockMetadata) {
+        let owners = context.rings.owners(held.block, held.replica_count);
+        if owners.contains(&context.own) || owners.is_empty() {
             return;
         }
         if self.items.contains_key(&held.block) {
             return;
         }
-        if self.stray_count >= self.item_limit / 2 || self.items.len() >= self.item_limit {
+        if self.misplaced_count >= self.item_limit / 2 || self.items.len() >= self.item_limit {
             // There are too many to track, so let a full check find them.
-            self.next_pass = Some(scene.now);
+            self.next_pass = Some(context.now);
             return;
         }
-        self.stray_count += 1;
+        self.misplaced_count += 1;
         for &node in &owners {
-            self.peers.offer_later(node, held.block, scene.now + STRAY_PAUSE);
+            self.peers.offer_later(node, held.block, context.now + MISPLACED_DELAY);
         }
-        let mut item = Item::new(held, &owners, scene.own, scene.now + STRAY_PAUSE);
+        let mut item = Item::new(held, &owners, context.own, context.now + MISPLACED_DELAY);
         item.is_lacking = true;
         self.items.insert(held.block, item);
     }
@@ -227,7 +227,7 @@ impl Reconcile {
     /// were for a lower stamp or replica count, or if the block is misplaced.
     pub(super) fn raised(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         block: BlockId,
         stamp: u64,
         replica_count: u8,
@@ -236,31 +236,32 @@ impl Reconcile {
         let held = &mut item.held;
         // The requester may count this replica, so confirmations from before must not allow
         // deleting a misplaced block.
-        if stamp <= held.stamp && replica_count <= held.replica_count && !item.is_foreign {
+        if stamp <= held.stamp && replica_count <= held.replica_count && !item.is_misplaced {
             return;
         }
         held.stamp = held.stamp.max(stamp);
         held.replica_count = held.replica_count.max(replica_count);
-        self.ask_anew(scene, block, Duration::ZERO);
+        self.offer_again(context, block, Duration::ZERO);
     }
 
     /// Discards a block's confirmations and offers it to all owners again after `pause`.
-    fn ask_anew(&mut self, scene: &mut Scene<'_>, block: BlockId, pause: Duration) {
+    fn offer_again(&mut self, context: &mut ReconcileContext<'_>, block: BlockId, pause: Duration) {
         let Some(item) = self.items.get_mut(&block) else { return };
-        let owners = scene.rings.owners(block, item.held.replica_count);
+        let owners = context.rings.owners(block, item.held.replica_count);
         let is_in_pass = item.is_in_pass;
-        *item = Item::new(item.held, &owners, scene.own, scene.now + pause);
+        *item = Item::new(item.held, &owners, context.own, context.now + pause);
         item.is_in_pass = is_in_pass;
         self.to_delete.remove(&block);
         for &node in &item.missing {
-            self.peers.offer_later(node, block, scene.now + pause);
+            self.peers.offer_later(node, block, context.now + pause);
         }
     }
 
     /// Starts a check if one is due and nothing blocks it.
-    fn begin_pass(&mut self, scene: &mut Scene<'_>, round: u64) {
-        let is_due = self.next_pass.is_some_and(|due| due <= scene.now) || round > self.round_done;
-        let has_owners = scene.rings.newest().members().iter().any(|member| member.weight > 0);
+    fn begin_pass(&mut self, context: &mut ReconcileContext<'_>, round: u64) {
+        let is_due =
+            self.next_pass.is_some_and(|due| due <= context.now) || round > self.round_done;
+        let has_owners = context.rings.newest().members().iter().any(|member| member.weight > 0);
         if self.pass.is_some() || !is_due || !self.barrier.is_empty() {
             return;
         }
@@ -282,21 +283,21 @@ impl Reconcile {
     }
 
     /// Lists the next blocks if there is room to track them.
-    fn list(&mut self, scene: &mut Scene<'_>) {
+    fn list(&mut self, context: &mut ReconcileContext<'_>) {
         let Some(pass) = &self.pass else { return };
         if pass.is_listed || self.listing.is_some() {
             return;
         }
-        if self.lets_go_at().is_some_and(|due| due <= scene.now) {
-            self.next_let_go = scene.now + LET_GO_PAUSE;
-            self.let_go();
+        if self.next_drop_at().is_some_and(|due| due <= context.now) {
+            self.next_let_go = context.now + DROP_INTERVAL;
+            self.drop_stuck_blocks();
         }
         let Some(pass) = &self.pass else { return };
         if !self.is_full() {
-            let ticket = scene.works.begin(Pending::ListPass);
+            let ticket = context.works.begin(Pending::ListPass);
             self.listing = Some(ticket);
             let after = pass.cursor;
-            scene.effects.push(Effect::List { ticket, after, limit: LIST_COUNT });
+            context.effects.push(Effect::List { ticket, after, limit: LIST_COUNT });
         }
     }
 
@@ -307,7 +308,7 @@ impl Reconcile {
 
     /// Returns when to drop blocks with stuck owners, if they are stalling the check. The search
     /// visits every tracked block, so it does not run on every event.
-    fn lets_go_at(&self) -> Option<Instant> {
+    fn next_drop_at(&self) -> Option<Instant> {
         let is_to_list = self.pass.as_ref().is_some_and(|pass| !pass.is_listed);
         let is_held_up = is_to_list && self.listing.is_none() && self.is_full();
         (is_held_up && self.peers.has_stuck()).then_some(self.next_let_go)
@@ -315,10 +316,10 @@ impl Reconcile {
 
     /// Drops blocks whose owners are unresponsive or cannot store them, last block first, so that
     /// the check can continue.
-    fn let_go(&mut self) {
+    fn drop_stuck_blocks(&mut self) {
         let Some(pass) = &mut self.pass else { return };
         let peers = &mut self.peers;
-        let waits = |item: &Item, peers: &Peers| {
+        let waits = |item: &Item, peers: &Recipients| {
             item.is_in_pass
                 && !item.missing.is_empty()
                 && item.missing.iter().all(|&node| peers.is_stuck(node))
@@ -340,9 +341,9 @@ impl Reconcile {
     /// Handles the next listed blocks of the check.
     pub(super) fn listed(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         ticket: Ticket,
-        held: &[Held],
+        held: &[BlockMetadata],
         total: u64,
     ) {
         if self.listing != Some(ticket) {
@@ -354,18 +355,18 @@ impl Reconcile {
         pass.is_listed = held.len() < LIST_COUNT;
         pass.cursor = held.last().map(|held| held.block).or(pass.cursor);
         for &held in held {
-            self.look_after(scene, held);
+            self.track_block(context, held);
         }
     }
 
-    fn look_after(&mut self, scene: &mut Scene<'_>, held: Held) {
-        let partition = scene.rings.newest().partition_of(held.block);
+    fn track_block(&mut self, context: &mut ReconcileContext<'_>, held: BlockMetadata) {
+        let partition = context.rings.newest().partition_of(held.block);
         if self.owners.as_ref().is_none_or(|(known, _)| *known != partition) {
-            self.owners = Some((partition, scene.rings.owners_of_most(partition)));
+            self.owners = Some((partition, context.rings.owners_at_max_replicas(partition)));
         }
         let Some((_, nodes)) = &self.owners else { return };
-        let owners = &nodes[..nodes.len().min(scene.rings.replicas(held.replica_count))];
-        let mut item = Item::new(held, owners, scene.own, scene.now);
+        let owners = &nodes[..nodes.len().min(context.rings.replicas(held.replica_count))];
+        let mut item = Item::new(held, owners, context.own, context.now);
         item.is_in_pass = true;
         let Some(pass) = &mut self.pass else { return };
         if item.missing.is_empty() {
@@ -379,14 +380,14 @@ impl Reconcile {
         let before = self.items.insert(held.block, item);
         match before {
             Some(before) if before.is_in_pass => pass.item_count -= 1,
-            Some(_) => self.stray_count -= 1,
+            Some(_) => self.misplaced_count -= 1,
             None => {}
         }
         self.to_delete.remove(&held.block);
     }
 
     /// Records that an owner has the block durably, with the offered stamp and replica count.
-    fn confirm(&mut self, scene: &mut Scene<'_>, node: NodeId, offer: Offer) {
+    fn confirm(&mut self, context: &mut ReconcileContext<'_>, node: NodeId, offer: Offer) {
         let Some(item) = self.items.get_mut(&offer.block) else { return };
         let held = item.held;
         if (held.stamp, held.replica_count) != (offer.stamp, offer.replica_count) {
@@ -402,10 +403,10 @@ impl Reconcile {
         if !item.missing.is_empty() || item.is_deleted {
             return;
         }
-        if !item.is_foreign {
+        if !item.is_misplaced {
             self.finish(offer.block);
-        } else if item.since + FRESH < scene.now {
-            self.ask_anew(scene, offer.block, Duration::ZERO);
+        } else if item.since + FRESH < context.now {
+            self.offer_again(context, offer.block, Duration::ZERO);
         } else {
             item.is_deleted = true;
             self.to_delete.insert(offer.block);
@@ -421,11 +422,14 @@ impl Reconcile {
                 pass.item_count -= 1;
                 pass.done += 1;
             }
-            _ => self.stray_count = self.stray_count.saturating_sub(usize::from(!item.is_in_pass)),
+            _ => {
+                self.misplaced_count =
+                    self.misplaced_count.saturating_sub(usize::from(!item.is_in_pass))
+            }
         }
     }
 
-    fn delete(&mut self, scene: &mut Scene<'_>) {
+    fn delete(&mut self, context: &mut ReconcileContext<'_>) {
         if self.deleting.is_some() || self.to_delete.is_empty() {
             return;
         }
@@ -435,15 +439,15 @@ impl Reconcile {
         {
             blocks.push(block);
         }
-        let ticket = scene.works.begin(Pending::Delete);
+        let ticket = context.works.begin(Pending::Delete);
         self.deleting = Some((ticket, blocks.clone()));
-        scene.effects.push(Effect::Delete { ticket, blocks, below: u64::MAX });
+        context.effects.push(Effect::Delete { ticket, blocks, below: u64::MAX });
     }
 
     /// Handles the result of deleting misplaced blocks.
     pub(super) fn deleted(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         ticket: Ticket,
         result: Result<u64, PutError>,
     ) {
@@ -457,12 +461,12 @@ impl Reconcile {
             }
             match result {
                 Ok(_) => self.finish(block),
-                Err(_) => self.ask_anew(scene, block, LONGEST_PAUSE),
+                Err(_) => self.offer_again(context, block, LONGEST_PAUSE),
             }
         }
     }
 
-    fn end_pass(&mut self, scene: &Scene<'_>) {
+    fn end_pass(&mut self, context: &ReconcileContext<'_>) {
         let Some(pass) = &mut self.pass else { return };
         if !pass.is_listed || pass.item_count > 0 || self.listing.is_some() {
             return;
@@ -477,14 +481,14 @@ impl Reconcile {
         tracing::debug!(version = %self.version, blocks = pass.done, "a full pass has ended");
         self.passed_version = self.version;
         self.round_done = self.round_done.max(pass.round);
-        let periodic = scene.now + self.pass_period;
+        let periodic = context.now + self.pass_period;
         self.next_pass = Some(self.next_pass.map_or(periodic, |due| due.min(periodic)));
         self.pass = None;
         self.has_news = true;
     }
 
     /// Returns true if the leader should get a report soon, and clears the flag.
-    pub(super) fn take_news(&mut self) -> bool {
+    pub(super) fn take_report_request(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
@@ -502,7 +506,7 @@ impl Reconcile {
             moved_bytes: self.moved_bytes,
         };
         for item in self.items.values() {
-            progress.foreign_count += u64::from(item.is_foreign);
+            progress.foreign_count += u64::from(item.is_misplaced);
             progress.lacking_count += u64::from(self.counts_as_lacking(item));
         }
         progress
@@ -516,12 +520,13 @@ impl Reconcile {
     pub(super) fn check_invariants(&self) {
         let in_pass = self.items.values().filter(|item| item.is_in_pass).count();
         assert_eq!(in_pass, self.pass.as_ref().map_or(0, |pass| pass.item_count), "of the pass");
-        assert_eq!(self.items.len() - in_pass, self.stray_count, "strays");
+        assert_eq!(self.items.len() - in_pass, self.misplaced_count, "strays");
         assert!(self.items.len() <= self.item_limit, "more blocks looked after than the bound");
         for block in &self.to_delete {
             let item = self.items.get(block);
-            let is_confirmed = item
-                .is_some_and(|item| item.is_foreign && item.is_deleted && item.missing.is_empty());
+            let is_confirmed = item.is_some_and(|item| {
+                item.is_misplaced && item.is_deleted && item.missing.is_empty()
+            });
             assert!(is_confirmed, "a block is deleted that its owners have not confirmed");
         }
         self.peers.check_invariants();

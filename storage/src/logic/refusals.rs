@@ -8,7 +8,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::Effect;
-use super::asker::Asker;
+use super::asker::Requester;
 use super::storage::Storage;
 
 /// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
@@ -21,7 +21,7 @@ impl Storage {
     pub(super) fn takes_blocks(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         version: RingVersion,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -30,7 +30,7 @@ impl Storage {
         let text = if own.0 == 0 {
             "this node does not know the ring yet".to_owned()
         } else if version < own {
-            self.stale_ring(asker, version, effects);
+            self.stale_ring(requester, version, effects);
             return false;
         } else if version > own {
             format!("this node knows version {own} of the ring and asks for {version}")
@@ -39,39 +39,54 @@ impl Storage {
         } else {
             return true;
         };
-        let mut refusal = Refusal::new(ErrorCode::Unavailable, asker.message_type, text);
+        let mut refusal = Refusal::new(ErrorCode::Unavailable, requester.message_type, text);
         refusal.retry_after = Duration::from_millis(1 + self.rng.u64(0..BUSY_DELAY_MS));
-        self.refuse(asker, refusal, effects);
+        self.refuse(requester, refusal, effects);
         false
     }
 
-    pub(super) fn stale_ring(&self, asker: Asker, version: RingVersion, effects: &mut Vec<Effect>) {
+    pub(super) fn stale_ring(
+        &self,
+        requester: Requester,
+        version: RingVersion,
+        effects: &mut Vec<Effect>,
+    ) {
         let own = self.membership.version();
         let text = format!("the ring has version {own}, the request goes by {version}");
-        let refusal = Refusal::new(ErrorCode::StaleRing, asker.message_type, text);
-        self.refuse(asker, refusal, effects);
+        let refusal = Refusal::new(ErrorCode::StaleRing, requester.message_type, text);
+        self.refuse(requester, refusal, effects);
     }
 
-    pub(super) fn busy(&mut self, asker: Asker, what: &str, effects: &mut Vec<Effect>) {
+    pub(super) fn busy(&mut self, requester: Requester, what: &str, effects: &mut Vec<Effect>) {
         let text = format!("{what} are in flight");
-        let mut refusal = Refusal::new(ErrorCode::Busy, asker.message_type, text);
+        let mut refusal = Refusal::new(ErrorCode::Busy, requester.message_type, text);
         refusal.retry_after = Duration::from_millis(1 + self.rng.u64(0..BUSY_DELAY_MS));
-        self.refuse(asker, refusal, effects);
+        self.refuse(requester, refusal, effects);
     }
 
-    pub(super) fn malformed(&self, asker: Asker, error: &RecordError, effects: &mut Vec<Effect>) {
-        let refusal = Refusal::new(ErrorCode::Malformed, asker.message_type, error.to_string());
-        self.refuse(asker, refusal, effects);
+    pub(super) fn malformed(
+        &self,
+        requester: Requester,
+        error: &RecordError,
+        effects: &mut Vec<Effect>,
+    ) {
+        let refusal = Refusal::new(ErrorCode::Malformed, requester.message_type, error.to_string());
+        self.refuse(requester, refusal, effects);
     }
 
-    pub(super) fn refuse(&self, asker: Asker, mut refusal: Refusal, effects: &mut Vec<Effect>) {
-        refusal.refused_type = asker.message_type;
-        self.send(asker, refusal.to_record(asker.request_id), effects);
+    pub(super) fn refuse(
+        &self,
+        requester: Requester,
+        mut refusal: Refusal,
+        effects: &mut Vec<Effect>,
+    ) {
+        refusal.refused_type = requester.message_type;
+        self.send(requester, refusal.to_record(requester.request_id), effects);
     }
 
-    pub(super) fn send(&self, asker: Asker, record: Vec<u8>, effects: &mut Vec<Effect>) {
-        if asker.wants_answer() {
-            effects.push(Effect::Network(NetworkEffect::Send { to: asker.peer, record }));
+    pub(super) fn send(&self, requester: Requester, record: Vec<u8>, effects: &mut Vec<Effect>) {
+        if requester.wants_answer() {
+            effects.push(Effect::Network(NetworkEffect::Send { to: requester.peer, record }));
         }
     }
 }

@@ -32,11 +32,11 @@ use proto::time::Instant;
 use proto::wire::bytes_of;
 
 use self::copies::{Copies, Page};
-use self::mover::{Ask, Mover, What};
-use self::parts::Parts;
+use self::mover::{Mover, ReplicaCommand, ReplicaRequest};
+use self::parts::Shards;
 use super::Ticket;
 use super::admission::{Admission, Bounds};
-use super::asker::Asker;
+use super::asker::Requester;
 use super::register_changes::{Change, ChangeError, Job, JobDone, Recovered};
 
 /// The limits for changes that are waiting for the disk.
@@ -48,13 +48,13 @@ const FORGET_COUNT: usize = 4096;
 
 /// An effect that the registers request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum RegisterEffect {
     /// Makes a change durable. Completed by [`Registers::done`].
     Change(Job),
     /// Sends a reply.
-    Answer(Asker, Vec<u8>),
+    Answer(Requester, Vec<u8>),
     /// Refuses a request.
-    Refuse(Asker, Refusal),
+    Refuse(Requester, Refusal),
     /// Sends a request to another storage node.
     Ask(NodeId, Vec<u8>),
     /// Sends a request to the leader.
@@ -67,7 +67,7 @@ pub(super) enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     /// A client or another node.
-    Asker(Asker),
+    Asker(Requester),
     /// This node's mover.
     Mover(RequestId),
 }
@@ -75,7 +75,7 @@ enum Origin {
 /// The reason for a change, which determines the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    Write { asker: Asker, address: u64 },
+    Write { requester: Requester, address: u64 },
     Seal { origin: Origin, part: Part, version: RingVersion, first_address: u64 },
     Copy { origin: Origin, part: Part, version: RingVersion },
     Forget,
@@ -93,7 +93,7 @@ struct Pending {
 /// The registers of a storage node.
 #[derive(Debug)]
 pub(super) struct Registers {
-    parts: Parts,
+    parts: Shards,
     copies: Copies,
     /// The highest version that each shard refuses: it is sealed, or its seal is being written.
     refused: BTreeMap<Part, RingVersion>,
@@ -111,7 +111,7 @@ pub(super) struct Registers {
 impl Registers {
     pub(super) fn new(node: NodeId, store: StoreId, mut rng: Rng) -> Registers {
         Registers {
-            parts: Parts::new(node, store),
+            parts: Shards::new(node, store),
             copies: Copies::default(),
             refused: BTreeMap::new(),
             mover: Mover::new(rng.fork()),
@@ -137,7 +137,7 @@ impl Registers {
         now: Instant,
         rings: &[&Ring],
         active: &[RingVersion],
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         self.parts.learn(rings, active);
         self.copies.divide(self.parts.count());
@@ -147,7 +147,7 @@ impl Registers {
     }
 
     /// Starts the work that is due.
-    pub(super) fn tick(&mut self, now: Instant, acts: &mut Vec<Act>) {
+    pub(super) fn tick(&mut self, now: Instant, acts: &mut Vec<RegisterEffect>) {
         self.mover.tick(now, &self.parts);
         self.pump(now, acts);
     }
@@ -157,7 +157,7 @@ impl Registers {
     }
 
     /// Sends the mover's requests. Requests to this node are handled directly.
-    fn pump(&mut self, now: Instant, acts: &mut Vec<Act>) {
+    fn pump(&mut self, now: Instant, acts: &mut Vec<RegisterEffect>) {
         loop {
             let asks = self.mover.take_asks();
             if asks.is_empty() {
@@ -168,31 +168,33 @@ impl Registers {
         let moves = self.mover.take_finished(now);
         if !moves.is_empty() {
             let activate = RegisterActivate::default();
-            acts.push(Act::AskLeader(record::encode(&activate, &[bytes_of(&moves)])));
+            acts.push(RegisterEffect::AskLeader(record::encode(&activate, &[bytes_of(&moves)])));
         }
     }
 
-    fn ask(&mut self, now: Instant, ask: Ask, acts: &mut Vec<Act>) {
-        let Ask { node, request_id, part, what } = ask;
+    fn ask(&mut self, now: Instant, ask: ReplicaRequest, acts: &mut Vec<RegisterEffect>) {
+        let ReplicaRequest { node, request_id, part, what } = ask;
         if node == self.parts.node() {
             let origin = Origin::Mover(request_id);
             return match what {
-                What::Seal { version, first_address } => {
+                ReplicaCommand::Seal { version, first_address } => {
                     self.seal(now, origin, part, version, first_address, acts);
                 }
-                What::Copy { version, registers } => {
+                ReplicaCommand::Copy { version, registers } => {
                     self.copy(now, origin, part, version, registers, acts);
                 }
             };
         }
         let mut record = match what {
-            What::Seal { version, first_address } => {
+            ReplicaCommand::Seal { version, first_address } => {
                 frames::encode_seal(part, version, first_address)
             }
-            What::Copy { version, registers } => frames::encode_copy(part, version, &registers),
+            ReplicaCommand::Copy { version, registers } => {
+                frames::encode_copy(part, version, &registers)
+            }
         };
         record::set_request_id(&mut record, request_id);
-        acts.push(Act::Ask(node, record));
+        acts.push(RegisterEffect::Ask(node, record));
     }
 
     /// Returns true if this request went to this node. Another node may have its address by now.
@@ -201,7 +203,12 @@ impl Registers {
     }
 
     /// Handles a reply from another replica.
-    pub(super) fn answered(&mut self, now: Instant, record: &Record<'_>, acts: &mut Vec<Act>) {
+    pub(super) fn answered(
+        &mut self,
+        now: Instant,
+        record: &Record<'_>,
+        acts: &mut Vec<RegisterEffect>,
+    ) {
         let request_id = record.request_id();
         match record.message_type() {
             RegisterSealed::TYPE => {
@@ -226,9 +233,9 @@ impl Registers {
 
     /// Handles the leader's reply to an activation. The leader has applied it, or another change
     /// came first.
-    pub(super) fn activated(&mut self, now: Instant, acts: &mut Vec<Act>) {
+    pub(super) fn activated(&mut self, now: Instant, acts: &mut Vec<RegisterEffect>) {
         self.mover.told();
-        acts.push(Act::AskRing);
+        acts.push(RegisterEffect::AskRing);
         self.pump(now, acts);
     }
 
@@ -238,10 +245,10 @@ impl Registers {
         now: Instant,
         request_id: RequestId,
         refusal: &Refusal,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         if self.mover.refused(now, request_id, refusal) {
-            acts.push(Act::AskRing);
+            acts.push(RegisterEffect::AskRing);
         }
         self.tick(now, acts);
     }
@@ -250,7 +257,7 @@ impl Registers {
     ///
     /// # Panics
     /// Panics if the ticket is unknown, which is a bug.
-    pub(super) fn done(&mut self, now: Instant, done: JobDone, acts: &mut Vec<Act>) {
+    pub(super) fn done(&mut self, now: Instant, done: JobDone, acts: &mut Vec<RegisterEffect>) {
         let Some(pending) = self.pending.remove(&done.ticket) else {
             panic!("the disk changed registers under a ticket that no change has");
         };
@@ -272,7 +279,7 @@ impl Registers {
     }
 
     /// Deletes the next batch of registers of shards that have moved away.
-    fn forget(&mut self, acts: &mut Vec<Act>) {
+    fn forget(&mut self, acts: &mut Vec<RegisterEffect>) {
         if self.forgetting.is_some() || self.is_damaged {
             return;
         }
@@ -296,12 +303,12 @@ impl Registers {
         purpose: Purpose,
         change: Change,
         admitted: Option<(Peer, usize)>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.pending.insert(ticket, Pending { purpose, change: change.clone(), admitted });
-        acts.push(Act::Change(Job { ticket, change }));
+        acts.push(RegisterEffect::Change(Job { ticket, change }));
     }
 
     /// Describes damage or pending moves. Returns `None` if there are none.

@@ -105,7 +105,7 @@ impl Rings {
 
     /// Returns a partition's owners in the newest version, for the maximum replica count. A block
     /// with fewer replicas uses a prefix of the list.
-    pub(super) fn owners_of_most(&self, partition: Partition) -> Vec<NodeId> {
+    pub(super) fn owners_at_max_replicas(&self, partition: Partition) -> Vec<NodeId> {
         self.newest.nodes(partition, limits::REPLICAS)
     }
 
@@ -136,11 +136,11 @@ impl Rings {
             nodes.extend(lay.filter(is_asked));
         }
         let mut seen = BTreeSet::from([except]);
-        let mut sources = Sources { has_silent: is_away, ..Sources::default() };
+        let mut sources = Sources { has_unresponsive: is_away, ..Sources::default() };
         for node in nodes.into_iter().filter(|&node| seen.insert(node)) {
             match self.address(node) {
                 Some(address) => sources.nodes.push_back((node, address.to_owned())),
-                None => sources.has_silent = true,
+                None => sources.has_unresponsive = true,
             }
         }
         let further = further.into_iter().filter(|&node| seen.insert(node));

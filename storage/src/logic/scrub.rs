@@ -10,9 +10,9 @@ use fastrand::Rng;
 use proto::ids::BlockId;
 use proto::time::{Duration, Instant};
 
-use super::works::{Pending, Works};
+use super::works::{Pending, PendingEffects};
 use super::{Effect, Ticket};
-use crate::disk::{Held, ReadError};
+use crate::disk::{BlockMetadata, ReadError};
 
 /// The number of blocks listed at once.
 const LIST_COUNT: usize = 256;
@@ -36,9 +36,9 @@ pub(super) struct Scrub {
     cursor: Option<BlockId>,
     /// True if the listing has reached the last block and will wrap around.
     is_at_end: bool,
-    listed: VecDeque<Held>,
+    listed: VecDeque<BlockMetadata>,
     listing: Option<Ticket>,
-    verifying: Option<(Ticket, Held)>,
+    verifying: Option<(Ticket, BlockMetadata)>,
     due: Instant,
     /// The requested round in progress, which runs at full speed.
     urgent: Option<u64>,
@@ -65,7 +65,7 @@ impl Scrub {
         &mut self,
         now: Instant,
         round: u64,
-        works: &mut Works,
+        works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) -> bool {
         if self.urgent.is_none() && round > self.progress.round {
@@ -99,7 +99,13 @@ impl Scrub {
     }
 
     /// Handles the next listed blocks.
-    pub(super) fn listed(&mut self, now: Instant, ticket: Ticket, held: Vec<Held>, total: u64) {
+    pub(super) fn listed(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        held: Vec<BlockMetadata>,
+        total: u64,
+    ) {
         if self.listing != Some(ticket) {
             return;
         }
@@ -123,7 +129,7 @@ impl Scrub {
         ticket: Ticket,
         result: Result<(), ReadError>,
         total: u64,
-    ) -> Option<(Held, ReadError)> {
+    ) -> Option<(BlockMetadata, ReadError)> {
         let (_, held) = self.verifying.take_if(|(verifying, _)| *verifying == ticket)?;
         if self.urgent.is_some() {
             self.progress.done = (self.progress.done + 1).min(self.progress.total);

@@ -26,19 +26,19 @@ use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
 
 use super::admission::{Admission, StorageLimits};
-use super::asker::Asker;
+use super::asker::Requester;
 use super::assembly::Assembly;
-use super::effects::{Effect, Event, Found, Space};
+use super::effects::{BlockInfo, DiskUsage, Effect, Event};
 use super::fetches::Fetches;
 use super::membership::{Membership, Registration};
-use super::mend::Mends;
+use super::mend::BlockRepairs;
 use super::offers::Expectations;
-use super::reconcile::{Reconcile, Scene};
+use super::reconcile::{Reconcile, ReconcileContext};
 use super::registers::Registers;
 use super::scrub::Scrub;
 use super::sweep::Sweep;
 use super::ticket::Ticket;
-use super::works::{Pending, Works};
+use super::works::{Pending, PendingEffects};
 use crate::disk::ReadError;
 
 /// The state machine of a storage node.
@@ -48,7 +48,7 @@ pub struct Storage {
     pub(super) puts: Admission,
     pub(super) reads: Admission,
     pub(super) files: Admission,
-    pub(super) works: Works,
+    pub(super) works: PendingEffects,
     pub(super) assemblies: BTreeMap<u64, Assembly>,
     pub(super) next_assembly: u64,
     pub(super) fetches: Fetches,
@@ -56,11 +56,11 @@ pub struct Storage {
     pub(super) expectations: Expectations,
     pub(super) scrub: Scrub,
     pub(super) sweep: Sweep,
-    pub(super) mends: Mends,
+    pub(super) repairs: BlockRepairs,
     pub(super) registers: Registers,
     pub(super) peers: Peers,
     /// The latest measurement of the disk, or `None` before the first.
-    pub(super) space: Option<Space>,
+    pub(super) space: Option<DiskUsage>,
     pub(super) get_count: u64,
     pub(super) get_bytes: u64,
     pub(super) rng: Rng,
@@ -78,7 +78,7 @@ impl Storage {
             puts: Admission::new(limits.puts),
             reads: Admission::new(reads),
             files: Admission::new(limits.files),
-            works: Works::default(),
+            works: PendingEffects::default(),
             assemblies: BTreeMap::new(),
             next_assembly: 0,
             fetches: Fetches::default(),
@@ -86,7 +86,7 @@ impl Storage {
             expectations: Expectations::default(),
             scrub: Scrub::new(limits.upkeep.scrub_period, &mut rng),
             sweep: Sweep::default(),
-            mends: Mends::default(),
+            repairs: BlockRepairs::default(),
             registers: Registers::new(node, store, rng.fork()),
             peers: Peers::default(),
             space: None,
@@ -107,16 +107,16 @@ impl Storage {
             Event::Deleted { ticket, result } => match self.works.end(ticket) {
                 Some(Pending::Sweep) => self.sweep.deleted(now, ticket, result),
                 _ => {
-                    self.with_reconcile(now, effects, |it, scene| {
-                        it.deleted(scene, ticket, result);
+                    self.with_reconcile(now, effects, |it, context| {
+                        it.deleted(context, ticket, result);
                     });
                 }
             },
             Event::Listed { ticket, held, total } => match self.works.end(ticket) {
                 Some(Pending::ListScrub) => self.scrub.listed(now, ticket, held, total),
                 _ => {
-                    self.with_reconcile(now, effects, |it, scene| {
-                        it.listed(scene, ticket, &held, total);
+                    self.with_reconcile(now, effects, |it, context| {
+                        it.listed(context, ticket, &held, total);
                     });
                 }
             },
@@ -124,10 +124,10 @@ impl Storage {
                 self.works.end(ticket);
                 let total = self.space.map_or(0, |space| space.counters.block_count);
                 if let Some((held, error)) = self.scrub.verified(now, ticket, result, total) {
-                    self.spoiled(now, held.block, Some(held), error);
+                    self.schedule_repair(now, held.block, Some(held), error);
                 }
             }
-            Event::Sifted { ticket, found } => self.sifted(now, ticket, found, effects),
+            Event::UnusedFound { ticket, found } => self.unused_found(now, ticket, found, effects),
             Event::Measured { ticket, space } => self.measured(now, ticket, space, effects),
             Event::RegistersDone(done) => {
                 self.with_registers(now, effects, |it, acts| it.done(now, done, acts));
@@ -144,17 +144,18 @@ impl Storage {
         self.fetched(now, failed, effects);
         self.membership.tick(now, effects);
         let rounds = self.membership.rounds();
-        let has_silent = self.with_reconcile(now, effects, |it, scene| it.tick(scene, rounds.pass));
-        if has_silent == Some(true) {
-            self.membership.doubts(now);
+        let has_unresponsive =
+            self.with_reconcile(now, effects, |it, context| it.tick(context, rounds.pass));
+        if has_unresponsive == Some(true) {
+            self.membership.refresh_ring_soon(now);
         }
         let has_ended = self.scrub.tick(now, rounds.scrub, &mut self.works, effects);
         self.sweep.told(rounds.sweep, self.membership.mark());
         let has_swept = self.sweep.tick(now, &mut self.works, effects);
-        if self.reconcile.take_news() || has_ended || has_swept {
+        if self.reconcile.take_report_request() || has_ended || has_swept {
             self.membership.report_soon(now);
         }
-        self.mend(now, effects);
+        self.repair(now, effects);
         self.with_registers(now, effects, |it, acts| it.tick(now, acts));
         if self.membership.is_report_due(now) {
             let progress = self.progress();
@@ -170,12 +171,12 @@ impl Storage {
         &mut self,
         now: Instant,
         effects: &mut Vec<Effect>,
-        act: impl FnOnce(&mut Reconcile, &mut Scene<'_>) -> T,
+        act: impl FnOnce(&mut Reconcile, &mut ReconcileContext<'_>) -> T,
     ) -> Option<T> {
         let rings = self.membership.rings()?;
         let own = self.membership.node();
         let (swept_round, _) = self.sweep.progress();
-        let mut scene = Scene {
+        let mut context = ReconcileContext {
             now,
             own,
             rings,
@@ -184,7 +185,7 @@ impl Storage {
             peers: &mut self.peers,
             effects,
         };
-        Some(act(&mut self.reconcile, &mut scene))
+        Some(act(&mut self.reconcile, &mut context))
     }
 
     /// Returns when to call [`Storage::handle`] with [`Event::Tick`] if no other event arrives.
@@ -197,7 +198,7 @@ impl Storage {
             self.scrub.next_deadline(),
             self.sweep.next_deadline(),
             self.registers.next_deadline(),
-            self.mends.next_deadline().filter(|_| self.membership.rings().is_some()),
+            self.repairs.next_deadline().filter(|_| self.membership.rings().is_some()),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -209,7 +210,7 @@ impl Storage {
         self.files.check_invariants();
         self.reconcile.check_invariants();
         self.expectations.check_invariants();
-        self.mends.check_invariants();
+        self.repairs.check_invariants();
         self.sweep.check_invariants();
         self.registers.check_invariants();
         assert_eq!(self.works.put_count(), self.puts.count(), "puts that are admitted and pending");
@@ -252,7 +253,7 @@ impl Storage {
             scrub_done: scrub.done,
             scrub_total: scrub.total,
             damaged_count: space.counters.damaged_count,
-            mended_count: self.mends.mended_count,
+            mended_count: self.repairs.mended_count,
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes,
             swept_round,
@@ -260,7 +261,7 @@ impl Storage {
         }
     }
 
-    pub(super) fn measured_for_report(&mut self, now: Instant, space: Space) {
+    pub(super) fn measured_for_report(&mut self, now: Instant, space: DiskUsage) {
         if self.space.replace(space).is_none() {
             self.membership.report_soon(now);
         }
@@ -319,7 +320,7 @@ impl Storage {
             let version = self.membership.version();
             let failed = self.fetches.lost(now, link, (&mut self.peers, version), effects);
             self.fetched(now, failed, effects);
-            self.with_reconcile(now, effects, |it, scene| it.link_lost(scene, link));
+            self.with_reconcile(now, effects, |it, context| it.link_lost(context, link));
         }
     }
 
@@ -333,7 +334,7 @@ impl Storage {
         if let Peer::Link(link) = sender.peer {
             self.peers.received(link);
         }
-        let asker = Asker {
+        let requester = Requester {
             peer: sender.peer,
             node: sender.node,
             request_id: record.request_id(),
@@ -342,19 +343,19 @@ impl Storage {
             is_storage: sender.role == Role::Storage,
         };
         match (record.message_type(), sender.peer) {
-            (BlockPut::TYPE, _) => self.block_put(now, asker, record, effects),
-            (BlockGet::TYPE, _) => self.block_get(now, asker, record, effects),
-            (BlockQuery::TYPE, _) => self.block_query(now, asker, record, effects),
-            (BlockOffer::TYPE, _) => self.block_offer(now, asker, record, effects),
-            (FileRequest::TYPE, _) => self.file_request(asker, record, effects),
-            (StorageQuery::TYPE, _) => self.storage_query(asker, effects),
-            (LackingQuery::TYPE, _) => self.lacking_query(now, asker, effects),
+            (BlockPut::TYPE, _) => self.block_put(now, requester, record, effects),
+            (BlockGet::TYPE, _) => self.block_get(now, requester, record, effects),
+            (BlockQuery::TYPE, _) => self.block_query(now, requester, record, effects),
+            (BlockOffer::TYPE, _) => self.block_offer(now, requester, record, effects),
+            (FileRequest::TYPE, _) => self.file_request(requester, record, effects),
+            (StorageQuery::TYPE, _) => self.storage_query(requester, effects),
+            (LackingQuery::TYPE, _) => self.lacking_query(now, requester, effects),
             (BlockContent::TYPE, Peer::Link(link)) => {
-                self.content_came(now, link, record, effects);
+                self.block_fetched(now, link, record, effects);
             }
             (BlockOffered::TYPE | BlockStored::TYPE, Peer::Link(_)) => {
-                self.with_reconcile(now, effects, |it, scene| {
-                    it.answered(scene, asker.node, record)
+                self.with_reconcile(now, effects, |it, context| {
+                    it.answered(context, requester.node, record)
                 });
             }
             (NodeRegistered::TYPE | RingReply::TYPE | StorageTold::TYPE, Peer::Link(link))
@@ -364,7 +365,7 @@ impl Storage {
                 self.registers_learn(now, record, effects);
             }
             (RegisterSealed::TYPE | RegisterCopied::TYPE, Peer::Link(_)) => {
-                if !self.registers.was_sent_to(asker.request_id, asker.node) {
+                if !self.registers.was_sent_to(requester.request_id, requester.node) {
                     return;
                 }
                 self.with_registers(now, effects, |it, acts| it.answered(now, record, acts));
@@ -373,7 +374,9 @@ impl Storage {
                 self.with_registers(now, effects, |it, acts| it.activated(now, acts));
             }
             (request, _) if Registers::is_request(request) => {
-                self.with_registers(now, effects, |it, acts| it.asked(now, asker, record, acts));
+                self.with_registers(now, effects, |it, acts| {
+                    it.asked(now, requester, record, acts)
+                });
             }
             (ErrorReply::TYPE, Peer::Link(link)) => {
                 if let Ok(refusal) = Refusal::from_record(record) {
@@ -386,7 +389,7 @@ impl Storage {
                 let name = record.layout().name;
                 let text = format!("a storage node does not answer {name}");
                 let code = ErrorCode::UnknownType;
-                self.refuse(asker, Refusal::new(code, asker.message_type, text), effects);
+                self.refuse(requester, Refusal::new(code, requester.message_type, text), effects);
             }
         }
     }
@@ -416,7 +419,7 @@ impl Storage {
                 self.membership.refused(now, link, request_id, refusal, effects)
             }
             BlockGet::TYPE if self.fetches.wanted(link, request_id).is_some() => {
-                self.refused_elsewhere(now, request_id, refusal.code, effects);
+                self.fetch_refused(now, request_id, refusal.code, effects);
             }
             RegisterSeal::TYPE | RegisterCopy::TYPE => {
                 self.with_registers(now, effects, |it, acts| {
@@ -424,8 +427,8 @@ impl Storage {
                 });
             }
             BlockOffer::TYPE | BlockPut::TYPE => {
-                let is_stale = self.with_reconcile(now, effects, |it, scene| {
-                    it.refused(scene, request_id, refusal)
+                let is_stale = self.with_reconcile(now, effects, |it, context| {
+                    it.refused(context, request_id, refusal)
                 });
                 if is_stale == Some(true) {
                     self.membership.saw(now, self.membership.version().next());
@@ -436,17 +439,17 @@ impl Storage {
     }
 
     /// Handles the result of reading a block that is to be sent to another node.
-    pub(super) fn hand_read(
+    pub(super) fn transfer_read_done(
         &mut self,
         now: Instant,
         ticket: Ticket,
         (node, block): (NodeId, BlockId),
-        result: &Result<Found, ReadError>,
+        result: &Result<BlockInfo, ReadError>,
         effects: &mut Vec<Effect>,
     ) {
         self.works.end(ticket);
-        self.with_reconcile(now, effects, |it, scene| {
-            it.read(scene, ticket, (node, block), result.is_ok());
+        self.with_reconcile(now, effects, |it, context| {
+            it.read(context, ticket, (node, block), result.is_ok());
         });
         match *result {
             // The block was deleted in the meantime, so there is nothing to send.

@@ -16,8 +16,8 @@ use proto::ids::BlockId;
 use proto::time::{Duration, Instant};
 
 use self::brake::Brake;
-use super::effects::Sifted;
-use super::works::{Pending, Works};
+use super::effects::UnusedBlocks;
+use super::works::{Pending, PendingEffects};
 use super::writes::PutError;
 use super::{Effect, Form, Ticket};
 
@@ -99,7 +99,7 @@ impl Sweep {
 
     /// Returns true if an offered block may be garbage that this node has deleted and the offering
     /// node has not yet. Such a block is accepted only after that node has finished the same round.
-    pub(super) fn is_doubtful(&self, stamp: u64, swept_round: u64) -> bool {
+    pub(super) fn may_be_garbage(&self, stamp: u64, swept_round: u64) -> bool {
         swept_round < self.swept_round && stamp + KEPT_ROUNDS <= self.swept_round
     }
 
@@ -131,7 +131,7 @@ impl Sweep {
     pub(super) fn tick(
         &mut self,
         now: Instant,
-        works: &mut Works,
+        works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) -> bool {
         let Step::Rests(until) = self.step else { return false };
@@ -159,24 +159,35 @@ impl Sweep {
     }
 
     /// Starts searching a page that has been read.
-    pub(super) fn page_came(&mut self, page: Ticket, works: &mut Works, effects: &mut Vec<Effect>) {
+    pub(super) fn page_came(
+        &mut self,
+        page: Ticket,
+        works: &mut PendingEffects,
+        effects: &mut Vec<Effect>,
+    ) {
         if self.step == Step::Reads(page) {
-            self.sift(page, None, works, effects);
+            self.find_unused(page, None, works, effects);
         } else {
             effects.push(Effect::Discard { ticket: page });
         }
     }
 
-    fn sift(
+    fn find_unused(
         &mut self,
         page: Ticket,
         after: Option<BlockId>,
-        works: &mut Works,
+        works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) {
-        let ticket = works.begin(Pending::Sift { page });
+        let ticket = works.begin(Pending::FindUnused { page });
         self.step = Step::Sifts { page, ticket };
-        effects.push(Effect::Sift { ticket, page, after, below: self.below(), limit: BLOCKS });
+        effects.push(Effect::FindUnused {
+            ticket,
+            page,
+            after,
+            below: self.below(),
+            limit: BLOCKS,
+        });
     }
 
     /// Returns the lowest stamp that protects a block.
@@ -185,25 +196,25 @@ impl Sweep {
     }
 
     /// Handles the result of searching a page.
-    pub(super) fn sifted(
+    pub(super) fn unused_found(
         &mut self,
         now: Instant,
         (page, ticket): (Ticket, Ticket),
-        found: Option<Sifted>,
-        works: &mut Works,
+        found: Option<UnusedBlocks>,
+        works: &mut PendingEffects,
         effects: &mut Vec<Effect>,
     ) {
         if self.step != (Step::Sifts { page, ticket }) {
             return effects.push(Effect::Discard { ticket: page });
         }
-        let Some(Sifted { blocks, held_count, after }) = found else {
+        let Some(UnusedBlocks { blocks, held_count, after }) = found else {
             tracing::error!(round = self.round, "a mark is none that this version reads");
             self.step = Step::Rests(now + REST);
             return effects.push(Effect::Discard { ticket: page });
         };
         self.unmarked.extend(blocks);
         if after.is_some() {
-            return self.sift(page, after, works, effects);
+            return self.find_unused(page, after, works, effects);
         }
         self.done += 1;
         if self.done == self.mark.len() {

@@ -5,23 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::ids::{BlockId, NodeId, RingVersion};
 
 use super::Ticket;
-use super::asker::Asker;
+use super::asker::Requester;
 use super::fetches::Sources;
-use crate::disk::Held;
+use crate::disk::BlockMetadata;
 
 /// An effect in progress, with the context needed to handle its result.
 #[derive(Debug)]
 pub(super) enum Pending {
     /// Storing a block for a `block_put`.
-    Put { asker: Asker, held: Held, bytes: usize },
+    Put { requester: Requester, held: BlockMetadata, bytes: usize },
     /// Reading a block for a `block_get`.
-    Get { asker: Asker, version: RingVersion, block: BlockId },
+    Get { requester: Requester, version: RingVersion, block: BlockId },
     /// Touching blocks for a `block_query`.
-    Query { asker: Asker, version: RingVersion, stamp: u64 },
+    Query { requester: Requester, version: RingVersion, stamp: u64 },
     /// Touching blocks that another node offers.
-    Offer { asker: Asker, version: RingVersion, blocks: Vec<Offered> },
+    Offer { requester: Requester, version: RingVersion, blocks: Vec<Offered> },
     /// Measuring the disk for a `storage_query`.
-    Measure { asker: Asker },
+    Measure { requester: Requester },
     /// Measuring the disk for the next report to the leader.
     MeasureForReport,
     /// Gathering a block of a whole file.
@@ -29,9 +29,9 @@ pub(super) enum Pending {
     /// Reading a block to send to another node.
     Hand { node: NodeId, block: BlockId },
     /// Fetching the replacement for a damaged block.
-    Mend { block: BlockId },
+    Repair { block: BlockId },
     /// Storing that replacement. `rest` lists the nodes to try if it is damaged too.
-    MendPut { block: BlockId, rest: Sources },
+    RepairPut { block: BlockId, rest: Sources },
     /// Listing blocks for the replica check.
     ListPass,
     /// Listing blocks for the scrub.
@@ -43,7 +43,7 @@ pub(super) enum Pending {
     /// Reading a live set page, locally or from another node.
     MarkPage { block: BlockId },
     /// Searching for blocks that a live set page does not list.
-    Sift { page: Ticket },
+    FindUnused { page: Ticket },
     /// Deleting unreferenced blocks.
     Sweep,
 }
@@ -54,17 +54,17 @@ pub(super) struct Offered {
     pub(super) block: BlockId,
     pub(super) replica_count: u8,
     /// True if the block may be garbage that this node has deleted and the other node has not yet.
-    pub(super) is_doubtful: bool,
+    pub(super) may_be_garbage: bool,
 }
 
 /// All effects in progress.
 #[derive(Debug, Default)]
-pub(super) struct Works {
+pub(super) struct PendingEffects {
     pending: BTreeMap<Ticket, Pending>,
     next: u64,
 }
 
-impl Works {
+impl PendingEffects {
     /// Registers an effect and returns its ticket.
     pub(super) fn begin(&mut self, pending: Pending) -> Ticket {
         let ticket = Ticket(self.next);
@@ -84,7 +84,7 @@ impl Works {
 
     /// Returns the tickets of all puts in progress, including repairs.
     pub(super) fn puts(&self) -> BTreeSet<Ticket> {
-        let is_put = |it: &Pending| matches!(it, Pending::Put { .. } | Pending::MendPut { .. });
+        let is_put = |it: &Pending| matches!(it, Pending::Put { .. } | Pending::RepairPut { .. });
         self.pending.iter().filter(|(_, it)| is_put(it)).map(|(&ticket, _)| ticket).collect()
     }
 

@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use node::files::{Files, Open, is_full, write_again};
+use node::files::{Files, Open, is_full, rewrite_and_sync};
 use proto::ids::RingVersion;
 use proto::limits;
 use proto::register::{Part, Tag};
@@ -122,7 +122,7 @@ impl Store {
         } else {
             // A killed process may have left records written but unsynced.
             let cut = file.set_len(found.end);
-            let cut = cut.and_then(|()| write_again(&*file, found.last_write..found.end));
+            let cut = cut.and_then(|()| rewrite_and_sync(&*file, found.last_write..found.end));
             cut.map_err(failed("cut the log of registers"))?;
             for older in numbers.iter().filter(|&&older| older != number) {
                 let removed = files.remove(&folder.join(name_of(*older)));

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proto::digest::Digest;
 use proto::ids::BlockId;
 use proto::status::BlockKind;
-use storage::disk::{Disk, DiskLimits, Held, ReadError};
+use storage::disk::{BlockMetadata, Disk, DiskLimits, ReadError};
 use storage::logic::Ticket;
 use storage::logic::writes::{Put, PutError, Stored, Touch};
 
@@ -392,7 +392,7 @@ impl Model {
             }
             // A state that was observed once must hold from now on.
             let known = match reader.held(put.block) {
-                Some(Held { stamp, replica_count, .. }) => Known {
+                Some(BlockMetadata { stamp, replica_count, .. }) => Known {
                     may_be_there: true,
                     may_be_gone: false,
                     stamp: (stamp, stamp),

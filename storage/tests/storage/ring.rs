@@ -13,7 +13,7 @@ use proto::record::{Message, encode, set_request_id};
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
-use storage::logic::{StorageLimits, Upkeep};
+use storage::logic::{MaintenanceRates, StorageLimits};
 
 use crate::files::Fails;
 use crate::world::{CLIENT, Node, World, bytes, put_record};
@@ -186,7 +186,7 @@ fn a_handed_off_replica_is_deleted_only_after_it_reaches_its_owner() {
 
 #[test]
 fn an_unresponsive_owner_does_not_delay_moves_to_other_owners() {
-    let upkeep = Upkeep { pass_blocks: 2048, ..Upkeep::default() };
+    let upkeep = MaintenanceRates { pass_blocks: 2048, ..MaintenanceRates::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(4, members(0..2), limits);
     let blocks = fill(&mut world, 4000, 10);
@@ -229,7 +229,7 @@ fn an_unresponsive_owner_does_not_delay_moves_to_other_owners() {
 
 #[test]
 fn an_owner_with_a_full_disk_does_not_delay_moves_to_other_owners() {
-    let upkeep = Upkeep { pass_blocks: 2048, ..Upkeep::default() };
+    let upkeep = MaintenanceRates { pass_blocks: 2048, ..MaintenanceRates::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(4, members(0..2), limits);
     let blocks = fill(&mut world, 4000, 10);
@@ -365,7 +365,7 @@ fn a_query_voids_earlier_confirmations_of_a_misplaced_block() {
 
 #[test]
 fn moving_is_no_faster_than_the_throttle() {
-    let upkeep = Upkeep { move_bytes_per_s: 1 << 20, ..Upkeep::default() };
+    let upkeep = MaintenanceRates { move_bytes_per_s: 1 << 20, ..MaintenanceRates::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(2, members(0..1), limits);
     let blocks: Vec<_> =
@@ -427,7 +427,8 @@ fn a_scrub_finds_and_repairs_a_damaged_block() {
 
 #[test]
 fn the_background_scrub_reaches_every_block_within_its_period() {
-    let upkeep = Upkeep { scrub_period: Duration::from_secs(3600), ..Upkeep::default() };
+    let upkeep =
+        MaintenanceRates { scrub_period: Duration::from_secs(3600), ..MaintenanceRates::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_limits(2, limits);
     let blocks: Vec<BlockId> =
@@ -481,7 +482,7 @@ fn a_block_gets_the_highest_replica_count_ever_requested() {
 
 #[test]
 fn a_file_is_found_while_it_is_still_placed_by_two_older_versions() {
-    let upkeep = Upkeep { move_bytes_per_s: 1, ..Upkeep::default() };
+    let upkeep = MaintenanceRates { move_bytes_per_s: 1, ..MaintenanceRates::default() };
     let limits = StorageLimits { upkeep, ..StorageLimits::default() };
     let mut world = World::with_members(6, members(0..2), limits);
     let content = bytes(SMALL, 3);

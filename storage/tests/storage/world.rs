@@ -28,7 +28,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, bytes_of, items_of};
 use storage::disk::{Disk, DiskLimits};
 use storage::disk_thread::{DiskDone, Job};
-use storage::edge::{Begun, Finished, Kept, Performer, disk_event};
+use storage::edge::{EffectRoute, Finished, Performer, ReadBuffers, disk_event};
 use storage::logic::writes::Put;
 use storage::logic::{Event, Registration, Storage, StorageLimits};
 
@@ -50,7 +50,7 @@ pub(crate) struct Node {
     pub(crate) files: FakeFiles,
     pub(crate) logic: Storage,
     pub(crate) disk: Disk,
-    pub(crate) kept: Kept,
+    pub(crate) kept: ReadBuffers,
     performer: Performer,
     links: BTreeMap<Link, String>,
     /// The node and its link for each inbound connection, indexed by link number minus [`INBOUND`].
@@ -95,7 +95,7 @@ impl Node {
             logic: Storage::new(registration, limits, Rng::with_seed(number as u64)),
             performer: Performer::new(disk.reader(), Arc::new(|| (1000, 400))),
             disk,
-            kept: Kept::default(),
+            kept: ReadBuffers::default(),
             links: BTreeMap::new(),
             inbound: Vec::new(),
             held: None,
@@ -401,12 +401,12 @@ impl World {
         for effect in effects {
             let node = &mut self.nodes[at];
             match node.kept.begin(effect) {
-                Begun::Network(effect) => self.network(at, effect),
-                Begun::Disk(Job::Put(put)) if node.held.is_some() => {
+                EffectRoute::Network(effect) => self.network(at, effect),
+                EffectRoute::Disk(Job::Put(put)) if node.held.is_some() => {
                     node.held.as_mut().unwrap().push(put);
                 }
-                Begun::Disk(job) => self.disk(at, job),
-                Begun::Work(work) => {
+                EffectRoute::Disk(job) => self.disk(at, job),
+                EffectRoute::Work(work) => {
                     let done = node.performer.perform(work);
                     match node.kept.finish(done) {
                         Finished::Event(event) => {
@@ -415,9 +415,9 @@ impl World {
                         Finished::Network(effect) => self.network(at, effect),
                     }
                 }
-                Begun::Registers(job) => panic!("nobody writes registers here: {job:?}"),
-                Begun::Join(cluster) => assert_eq!(cluster, CLUSTER),
-                Begun::Nothing => {}
+                EffectRoute::Registers(job) => panic!("nobody writes registers here: {job:?}"),
+                EffectRoute::Join(cluster) => assert_eq!(cluster, CLUSTER),
+                EffectRoute::Nothing => {}
             }
         }
     }

@@ -6,7 +6,7 @@
 use std::process::ExitCode;
 
 use cluster_tests::kind::World;
-use cluster_tests::planted::Planted;
+use cluster_tests::planted::InjectedBug;
 use cluster_tests::report::{Outcome, Summary};
 use cluster_tests::runs::{Failure, run_while, run_with};
 use cluster_tests::trace::Print;
@@ -15,7 +15,7 @@ const USAGE: &str = "usage: simulate [--bank | --pipeline | --planted MISTAKE] \
                      (--seeds N [--first S] | --seed N [--trace] | --minutes M)";
 
 /// A kind of cluster and the bug injected into it, if any.
-type Cluster = (World, Option<Planted>);
+type Cluster = (World, Option<InjectedBug>);
 
 enum Wanted {
     Seeds { first: u64, count: u64 },
@@ -39,8 +39,8 @@ fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, 
             "--pipeline" => clusters.push((World::Pipeline, None)),
             "--planted" => {
                 let name = arguments.next()?;
-                let Some(mistake) = Planted::named(&name) else {
-                    let names: Vec<&str> = Planted::ALL.iter().map(|it| it.name()).collect();
+                let Some(mistake) = InjectedBug::named(&name) else {
+                    let names: Vec<&str> = InjectedBug::ALL.iter().map(|it| it.name()).collect();
                     eprintln!("{name} is none of the mistakes {}", names.join(", "));
                     return None;
                 };

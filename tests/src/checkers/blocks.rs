@@ -32,7 +32,7 @@ pub(crate) struct Blocks {
     /// The replica count of each ring version that a master has shown.
     replicas: BTreeMap<RingVersion, usize>,
     /// Deletions that began but are not known to have finished. The block may still be on the disk.
-    doubtful: BTreeSet<(DiskId, BlockId)>,
+    in_doubt: BTreeSet<(DiskId, BlockId)>,
     /// Disks that were lost or have bit rot.
     bad: BTreeSet<DiskId>,
     /// Files acknowledged to a client, with their blocks.
@@ -53,13 +53,13 @@ impl Blocks {
     /// Records that a disk holds a block durably, accepted under ring `version`.
     pub(crate) fn durable(&mut self, disk: DiskId, block: BlockId, version: RingVersion) {
         self.holders.entry(block).or_default().entry(disk).or_insert(version);
-        self.doubtful.remove(&(disk, block));
+        self.in_doubt.remove(&(disk, block));
     }
 
     /// Records the start of a deletion. If the process dies now, the block may or may not survive.
-    pub(crate) fn let_go(&mut self, disk: DiskId, block: BlockId) {
+    pub(crate) fn begin_deletion(&mut self, disk: DiskId, block: BlockId) {
         if self.holders.get(&block).is_some_and(|holders| holders.contains_key(&disk)) {
-            self.doubtful.insert((disk, block));
+            self.in_doubt.insert((disk, block));
         }
     }
 
@@ -74,11 +74,11 @@ impl Blocks {
         block: BlockId,
         version: RingVersion,
     ) -> Result<bool, Violation> {
-        self.doubtful.remove(&(disk, block));
+        self.in_doubt.remove(&(disk, block));
         let wanted = self.replicas.range(..=version).next_back().map_or(1, |(_, &count)| count);
         let Some(holders) = self.holders.get_mut(&block) else { return Ok(false) };
         let was_there = holders.remove(&disk).is_some();
-        let sure = holders.keys().filter(|&&holder| !self.doubtful.contains(&(holder, block)));
+        let sure = holders.keys().filter(|&&holder| !self.in_doubt.contains(&(holder, block)));
         let (bad, good): (Vec<DiskId>, Vec<DiskId>) =
             sure.partition(|holder| self.bad.contains(holder));
         let promise = "a block is deleted only after all of its owners have it durably";
@@ -94,13 +94,13 @@ impl Blocks {
 
     /// Returns the blocks whose deletion from `disk` may or may not have happened.
     pub(crate) fn doubts(&self, disk: DiskId) -> Vec<BlockId> {
-        let its = self.doubtful.range((disk, BlockId(0))..=(disk, BlockId(u128::MAX)));
+        let its = self.in_doubt.range((disk, BlockId(0))..=(disk, BlockId(u128::MAX)));
         its.map(|&(_, block)| block).collect()
     }
 
     /// Resolves an interrupted deletion once the process has restarted.
     pub(crate) fn resolved(&mut self, disk: DiskId, block: BlockId, is_there: bool) {
-        self.doubtful.remove(&(disk, block));
+        self.in_doubt.remove(&(disk, block));
         if !is_there && let Some(holders) = self.holders.get_mut(&block) {
             holders.remove(&disk);
         }
@@ -136,7 +136,7 @@ impl Blocks {
         }
         let held = self.holders.iter().filter(|(_, holders)| holders.contains_key(&disk));
         let blocks = held.map(|(&block, _)| block);
-        blocks.filter(|&block| !self.doubtful.contains(&(disk, block))).collect()
+        blocks.filter(|&block| !self.in_doubt.contains(&(disk, block))).collect()
     }
 
     /// Returns a lower bound on the number of replicas that the block's writer had to wait for.
@@ -262,7 +262,7 @@ mod tests {
     fn an_interrupted_deletion_may_or_may_not_have_happened() {
         for is_there in [true, false] {
             let mut blocks = blocks(&[1, 2, 3]);
-            blocks.let_go(disk(1), BLOCK);
+            blocks.begin_deletion(disk(1), BLOCK);
             assert_eq!((blocks.expected(disk(1)), blocks.doubts(disk(1))), (vec![], vec![BLOCK]));
             blocks.resolved(disk(1), BLOCK, is_there);
             let expected = if is_there { vec![BLOCK] } else { vec![] };

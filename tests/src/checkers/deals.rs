@@ -12,7 +12,7 @@ use super::{Violation, check};
 
 /// A dispatch of tasks to a worker.
 #[derive(Clone, Debug)]
-pub(crate) struct Deal {
+pub(crate) struct Dispatch {
     /// The group and epoch of the dispatch.
     pub(crate) under: (u64, Epoch),
     /// The balancer and its incarnation.
@@ -27,14 +27,14 @@ pub(crate) struct Deal {
 
 /// The dispatches of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Deals {
+pub(crate) struct DispatchChecker {
     /// The balancer and incarnation that dispatched in each group and epoch.
-    dealers: BTreeMap<(u64, Epoch), (NodeId, Incarnation)>,
+    dispatchers: BTreeMap<(u64, Epoch), (NodeId, Incarnation)>,
     /// The highest attempt of each task, and the group that dispatched it.
     attempts: BTreeMap<JobId, Vec<(u64, u64)>>,
 }
 
-impl Deals {
+impl DispatchChecker {
     /// Returns true if no later attempt of the task was dispatched.
     pub(crate) fn is_newest(&self, job: JobId, task: u64, attempt: u64) -> bool {
         let newest = self.attempts.get(&job).and_then(|it| it.get(task as usize));
@@ -42,9 +42,9 @@ impl Deals {
     }
 
     /// Records and checks a dispatch. Returns how many of its tasks another group dispatched last.
-    pub(crate) fn dealt(&mut self, deal: &Deal) -> Result<u64, Violation> {
-        let Deal { under, by, job, ref tasks, attempt } = *deal;
-        let known = *self.dealers.entry(under).or_insert(by);
+    pub(crate) fn dispatched(&mut self, dispatch: &Dispatch) -> Result<u64, Violation> {
+        let Dispatch { under, by, job, ref tasks, attempt } = *dispatch;
+        let known = *self.dispatchers.entry(under).or_insert(by);
         let promise = "invariant 6: at most one balancer of a group acts in an epoch";
         check(known == by, promise, || {
             format!("{known:?} and {by:?} deal under group and epoch {under:?}")
@@ -58,7 +58,9 @@ impl Deals {
             moved_count += u64::from(before.0 != 0 && before.1 != under.0);
             check(before.0 < attempt, "a later attempt is always the higher one", || {
                 let (number, group) = before;
-                format!("task {task} of job {job}: group {group} dealt {number:x}, then {deal:x?}")
+                format!(
+                    "task {task} of job {job}: group {group} dealt {number:x}, then {dispatch:x?}"
+                )
             })?;
         }
         Ok(moved_count)
@@ -69,8 +71,8 @@ impl Deals {
 mod tests {
     use super::*;
 
-    fn deal(group: u64, epoch: u64, node: u128, attempt: u64) -> Deal {
-        Deal {
+    fn dispatch(group: u64, epoch: u64, node: u128, attempt: u64) -> Dispatch {
+        Dispatch {
             under: (group, Epoch(epoch)),
             by: (NodeId(node), Incarnation(1)),
             job: JobId(1),
@@ -81,10 +83,10 @@ mod tests {
 
     #[test]
     fn detects_two_dispatchers_in_an_epoch_and_a_lower_attempt() {
-        let mut deals = Deals::default();
-        assert_eq!(deals.dealt(&deal(2, 5, 1, 5 << 32)), Ok(0));
-        assert_eq!(deals.dealt(&deal(1, 4, 2, 6 << 32)), Ok(2));
-        assert!(deals.dealt(&deal(1, 4, 3, 7 << 32)).is_err());
-        assert!(deals.dealt(&deal(3, 8, 3, 6 << 32)).is_err());
+        let mut dispatches = DispatchChecker::default();
+        assert_eq!(dispatches.dispatched(&dispatch(2, 5, 1, 5 << 32)), Ok(0));
+        assert_eq!(dispatches.dispatched(&dispatch(1, 4, 2, 6 << 32)), Ok(2));
+        assert!(dispatches.dispatched(&dispatch(1, 4, 3, 7 << 32)).is_err());
+        assert!(dispatches.dispatched(&dispatch(3, 8, 3, 6 << 32)).is_err());
     }
 }

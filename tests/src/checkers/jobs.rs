@@ -71,7 +71,7 @@ impl Known {
 
 /// A job status that a client received.
 #[derive(Clone, Copy, Debug)]
-struct Telling {
+struct ReceivedStatus {
     /// The log index of the status.
     index: u64,
     state: JobState,
@@ -91,7 +91,7 @@ pub(crate) struct Jobs {
     /// The finished count, state and segment count of a job on a master at the last comparison.
     looked: BTreeMap<(usize, JobId), (u64, JobState, usize)>,
     /// The last status of each job that each client received.
-    told: BTreeMap<(NodeId, JobId), Telling>,
+    told: BTreeMap<(NodeId, JobId), ReceivedStatus>,
 }
 
 fn rank(state: JobState) -> u8 {
@@ -142,7 +142,7 @@ impl Jobs {
         check(known == digest, "invariant 10: equal applied index, equal state", || {
             format!("the state of master {master} at {applied} differs from that of others")
         })?;
-        let is_asked = |job: &JobId| self.jobs.contains_key(job) || cluster.folds.is_task(*job);
+        let is_asked = |job: &JobId| self.jobs.contains_key(job) || cluster.merges.is_task(*job);
         check(
             cluster.jobs.keys().all(is_asked),
             "the masters have only jobs that were submitted",
@@ -215,7 +215,8 @@ impl Jobs {
     pub(crate) fn told(&mut self, client: NodeId, summary: &JobSummary) -> Result<(), Violation> {
         let JobSummary { job, state, index, .. } = *summary;
         let counts = (summary.done_count, summary.failed_count);
-        let before = self.told.insert((client, job), Telling { index: index.0, state, counts });
+        let before =
+            self.told.insert((client, job), ReceivedStatus { index: index.0, state, counts });
         check(
             before.is_none_or(|before| {
                 let is_same = rank(before.state) < 2 || before.counts == counts;

@@ -2,7 +2,7 @@
 //!
 //! The world passes its observations to each checker, which returns a `Violation` with the broken
 //! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
-//! `jobs`, `deals` and `order` the execution of jobs, `blocks` storage, and `linear` the registers.
+//! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, and `linear` the registers.
 
 pub(crate) mod blocks;
 pub(crate) mod deals;

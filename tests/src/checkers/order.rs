@@ -7,7 +7,7 @@ use master::logic::cluster::Cluster;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
-use super::deals::Deals;
+use super::deals::DispatchChecker;
 use super::{Violation, check};
 use crate::plans::JobPlan;
 
@@ -48,7 +48,7 @@ impl Order {
         &mut self,
         now: Instant,
         (job, tasks, attempt): (JobId, &Range<u64>, u64),
-        deals: &Deals,
+        dispatches: &DispatchChecker,
     ) -> Result<(), Violation> {
         let Some(plan) = self.plans.get(&job) else { return Ok(()) };
         let may_begin = plan.awaits.is_none_or(|awaited| self.has_ended[&awaited]);
@@ -61,7 +61,7 @@ impl Order {
         let running = self.running.entry(job).or_default();
         running.push(Running { task: tasks.start, attempt, until });
         // An abandoned attempt does not count, because its worker may be partitioned.
-        running.retain(|it| now < it.until && deals.is_newest(job, it.task, it.attempt));
+        running.retain(|it| now < it.until && dispatches.is_newest(job, it.task, it.attempt));
         check(running.len() as u64 <= limit, "no more tasks run than a limit allows", || {
             format!("job {job} may run {limit}: {running:?}")
         })

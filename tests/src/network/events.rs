@@ -57,14 +57,14 @@ pub(crate) struct Arrival {
 
 /// A notification that a full socket accepts frames again.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct SocketWritable {
     pub(crate) to: ProcessId,
     pub(crate) socket: Source,
 }
 
 /// The network conditions of a run, drawn from the seed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Weather {
+pub(crate) struct NetworkConditions {
     /// The minimum latency between two processes.
     pub(crate) latency: Duration,
     /// The maximum random latency added to each frame.

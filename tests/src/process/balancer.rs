@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use balancer::logic::{Balancer, Event as LogicEvent, MASTER_LINK, Setting};
+use balancer::logic::{Balancer, BalancerParams, Event as LogicEvent, MASTER_LINK};
 use fastrand::Rng;
 use node::logic::network::{Greeting, Identity, NetworkEffect, NetworkEvent};
 use proto::ids::{ClusterId, Epoch, Incarnation, JobId, NodeId, TaskIndex};
@@ -13,13 +13,13 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::mistakes::Mistakes;
-use super::recipe::{Recipe, Start, cluster_of, masters};
+use super::mistakes::BugInjector;
+use super::recipe::{ProcessSpec, Start, cluster_of, masters};
 use super::tier::Tier;
-use crate::checkers::deals::Deal;
-use crate::report::{Happening, Report};
+use crate::checkers::deals::Dispatch;
+use crate::report::{Counter, Report};
 
 /// The interval between full invariant checks. Checking at every step would take a sixth of a run.
 const CHECK: Duration = Duration::from_millis(20);
@@ -28,7 +28,7 @@ const CHECK: Duration = Duration::from_millis(20);
 pub(crate) struct BalancerProcess {
     edge: Edge,
     logic: Balancer,
-    mistakes: Mistakes,
+    mistakes: BugInjector,
     own: (NodeId, Incarnation),
     now: Instant,
     /// The time of the last full invariant check.
@@ -42,7 +42,7 @@ impl BalancerProcess {
         requests: &mut Vec<Request>,
     ) -> BalancerProcess {
         let (node, incarnation) = (node_id(b'b', place, 0), Incarnation(start.life));
-        let address = Recipe::Balancer { place }.address();
+        let address = ProcessSpec::Balancer { place }.address();
         let identity = Identity {
             node,
             role: Role::Balancer,
@@ -51,7 +51,7 @@ impl BalancerProcess {
             version: "simulated".to_owned(),
             address: address.clone(),
         };
-        let setting = Setting {
+        let setting = BalancerParams {
             node,
             incarnation,
             masters: masters(start.member_count),
@@ -62,7 +62,7 @@ impl BalancerProcess {
         let mut process = BalancerProcess {
             edge: Edge::new(identity, start.limits),
             logic: Balancer::new(setting, Rng::with_seed(start.seed)),
-            mistakes: Mistakes::new(start.planted),
+            mistakes: BugInjector::new(start.planted),
             own: (node, incarnation),
             now: start.now,
             checked_at: Cell::new(start.now),
@@ -72,13 +72,13 @@ impl BalancerProcess {
     }
 
     /// Returns the dispatch that a record contains, if any.
-    fn deal(&self, record: &[u8]) -> Option<Deal> {
+    fn dispatch(&self, record: &[u8]) -> Option<Dispatch> {
         if record.first() != Some(&WorkerRequest::TYPE) {
             return None;
         }
         let (request, _) = Records::of(record).next()?.ok()?.open::<WorkerRequest, 3>().ok()?;
         let first = request.first_task;
-        Some(Deal {
+        Some(Dispatch {
             under: (request.group, Epoch(request.epoch)),
             by: self.own,
             job: request.job_uuid.into(),
@@ -134,7 +134,10 @@ impl Tier for BalancerProcess {
         }
         for effect in effects {
             if let NetworkEffect::Send { record, .. } = &effect {
-                requests.extend(self.deal(record).map(|deal| Request::Note(Note::Dealt(deal))));
+                requests.extend(
+                    self.dispatch(record)
+                        .map(|dispatch| Request::Note(Observation::Dispatched(dispatch))),
+                );
             }
             self.edge.perform(now, effect, requests);
         }
@@ -158,7 +161,7 @@ impl Tier for BalancerProcess {
 
     fn report(&self, report: &mut Report) {
         self.logic.check_invariants();
-        report.add(Happening::Requeues, self.logic.counters().requeued);
+        report.add(Counter::Requeues, self.logic.counters().requeued);
     }
 
     fn describe(&self) -> String {

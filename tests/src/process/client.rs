@@ -16,13 +16,13 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::edge::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::recipe::{Recipe, Start};
+use super::recipe::{ProcessSpec, Start};
 use crate::bank::{Answer, Audit, Transfer};
 use crate::plans::Plan;
 use crate::random::{chance, interval};
-use crate::report::Happening;
+use crate::report::Counter;
 use crate::workload;
 
 /// The client's only link.
@@ -96,7 +96,7 @@ impl ClientProcess {
     }
 
     fn connect(&mut self, now: Instant, requests: &mut Vec<Request>) {
-        let address = Recipe::Member { place: self.target }.address();
+        let address = ProcessSpec::Member { place: self.target }.address();
         self.edge.perform(now, NetworkEffect::Open { link: LINK, address }, requests);
     }
 
@@ -133,13 +133,13 @@ impl ClientProcess {
         match reply {
             Reply::Answer(number, answer) => {
                 let Some(transfer) = self.open.remove(&number) else { return };
-                requests.push(Request::Note(Note::Acknowledged { transfer, answer }));
+                requests.push(Request::Note(Observation::Acknowledged { transfer, answer }));
             }
             Reply::Audit(Audit { index, sum }) => {
                 if !std::mem::take(&mut self.is_auditing) {
                     return;
                 }
-                requests.push(Request::Note(Note::Audited { client, index, sum }));
+                requests.push(Request::Note(Observation::Audited { client, index, sum }));
             }
             Reply::Refused => return,
         }
@@ -153,7 +153,7 @@ impl ClientProcess {
             self.wish_at = Some(now + interval(&mut self.rng, self.plan.pause));
             if !self.is_auditing && chance(&mut self.rng, AUDITS) {
                 self.is_auditing = true;
-                requests.push(Request::Note(Note::AuditSent { client: self.client }));
+                requests.push(Request::Note(Observation::AuditSent { client: self.client }));
                 self.audit(now, requests);
             }
             let oldest = self.open.keys().next().copied().unwrap_or(self.next_number);
@@ -163,7 +163,7 @@ impl ClientProcess {
                 let transfer = workload::transfer(&mut self.rng, self.client, number, largest);
                 self.next_number += 1;
                 self.open.insert(number, transfer);
-                requests.push(Request::Note(Note::Sent(transfer)));
+                requests.push(Request::Note(Observation::Sent(transfer)));
                 self.ask(now, &transfer, requests);
             }
             if self.retry_at.is_none() && !self.is_idle() {
@@ -175,7 +175,7 @@ impl ClientProcess {
             self.target = (self.target + 1) % self.member_count;
             self.connect(now, requests);
             let open: Vec<Transfer> = self.open.values().copied().collect();
-            requests.push(Request::Note(Note::Count(Happening::Retries, open.len() as u64)));
+            requests.push(Request::Note(Observation::Count(Counter::Retries, open.len() as u64)));
             for transfer in &open {
                 self.ask(now, transfer, requests);
             }

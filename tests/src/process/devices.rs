@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ::worker::logic::capacity::{DeviceVariables, GPU, Offer, Resource};
 
 use crate::checkers::{Violation, check};
-use crate::planted::Planted;
+use crate::planted::InjectedBug;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
@@ -23,11 +23,11 @@ pub(super) fn offer(place: usize) -> Offer {
 #[derive(Debug)]
 pub(super) struct Devices {
     by_slot: BTreeMap<u32, String>,
-    planted: Option<Planted>,
+    planted: Option<InjectedBug>,
 }
 
 impl Devices {
-    pub(super) fn new(planted: Option<Planted>) -> Devices {
+    pub(super) fn new(planted: Option<InjectedBug>) -> Devices {
         Devices { by_slot: BTreeMap::new(), planted }
     }
 
@@ -43,7 +43,8 @@ impl Devices {
         let Some((_, given)) = variables.into_iter().find(|(name, _)| name == VARIABLE) else {
             return Ok(());
         };
-        let device = if self.planted == Some(Planted::SharedDevice) { "0".into() } else { given };
+        let device =
+            if self.planted == Some(InjectedBug::SharedDevice) { "0".into() } else { given };
         let other = self.by_slot.iter().find(|(_, it)| **it == device).map(|(other, _)| *other);
         self.by_slot.insert(slot, device);
         check(other.is_none(), "no device has two tasks", || format!("slots {slot} and {other:?}"))

@@ -14,7 +14,7 @@ use proto::time::Instant;
 
 use super::events::{Event, Queue, Request};
 use crate::network::Source;
-use crate::report::{Happening, Report};
+use crate::report::{Counter, Report};
 
 /// The connections of one process.
 pub(crate) struct Edge {
@@ -162,10 +162,10 @@ impl Edge {
     /// Adds the sessions' counters since the process started to the report.
     pub(crate) fn report(&self, report: &mut Report) {
         let counters = self.sessions.counters();
-        report.add(Happening::StaleRecords, counters.old_generation);
-        report.add(Happening::Gaps, counters.missing);
-        report.add(Happening::Overflows, counters.overflowed);
-        report.add(Happening::SecondHellos, self.repeated_hellos);
+        report.add(Counter::StaleRecords, counters.old_generation);
+        report.add(Counter::Gaps, counters.missing);
+        report.add(Counter::Overflows, counters.overflowed);
+        report.add(Counter::SecondHellos, self.repeated_hellos);
         assert_eq!(counters.malformed.total(), 0, "the simulated network damages nothing");
     }
 }

@@ -9,10 +9,10 @@ use proto::ids::{BlockId, FileId, JobId, NodeId};
 use super::storage_jobs;
 use crate::bank::{Answer, Transfer};
 use crate::checkers::Violation;
-use crate::checkers::deals::Deal;
+use crate::checkers::deals::Dispatch;
 use crate::checkers::history::Applied;
 use crate::network::Source;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The length of one of a process's queues and its stated bound.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ pub(crate) enum Request {
     /// Hand a job to the disk thread.
     Work(Job),
     /// Pass an observation to the checkers.
-    Note(Note),
+    Note(Observation),
     /// The process exits with an error.
     GiveUp {
         /// The error message.
@@ -64,7 +64,7 @@ pub(crate) enum Request {
 
 /// An observation for the checkers.
 #[derive(Debug)]
-pub(crate) enum Note {
+pub(crate) enum Observation {
     /// A member applied an entry.
     Applied(Applied),
     /// A member restored its state from a snapshot.
@@ -149,7 +149,7 @@ pub(crate) enum Note {
     /// A master's state names new segments.
     Segments(Vec<FileId>),
     /// A balancer dispatches tasks.
-    Dealt(Deal),
+    Dispatched(Dispatch),
     /// A worker starts tasks.
     Begins {
         /// Their job.
@@ -160,7 +160,7 @@ pub(crate) enum Note {
         attempt: u64,
     },
     /// An increment of a counter in the report.
-    Count(Happening, u64),
+    Count(Counter, u64),
 }
 
 /// A job of a disk thread.

@@ -16,18 +16,18 @@ use proto::ids::{FileId, JobId, NodeId, TaskIndex};
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::jobs::{LINKS, edge_of, hear_client};
+use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::recipe::{Start, masters};
 use super::tier::Tier;
 use crate::checkers::Violation;
-use crate::plans::FileWish;
+use crate::plans::FileSpec;
 use crate::random::interval;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The timeout of a transfer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay before a retry.
 const REST: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ const REST: Duration = Duration::from_millis(500);
 const READ: Duration = Duration::from_millis(1_500);
 
 /// How long a file may stay unreadable after all faults have ended.
-const LAST_PATIENCE: Duration = Duration::from_secs(60);
+const LAST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum length of a read while faults are active. Shorter files are read in full.
 const WHOLE: u64 = 64 << 10;
@@ -52,7 +52,7 @@ enum Stage {
 }
 
 /// A file with its content and progress.
-struct Kept {
+struct TrackedFile {
     content: Vec<u8>,
     plan: FilePlan,
     stage: Stage,
@@ -75,7 +75,7 @@ pub(crate) struct FileClient {
     limits: NetworkLimits,
     /// The number of node identities that this process has used.
     nodes: u64,
-    files: Vec<Kept>,
+    files: Vec<TrackedFile>,
     readings: BTreeMap<GetId, Reading>,
     read_at: Instant,
     /// The time at which the client received `Event::Finish`.
@@ -86,20 +86,20 @@ pub(crate) struct FileClient {
 impl FileClient {
     pub(crate) fn start(
         place: usize,
-        wishes: &[FileWish],
+        wishes: &[FileSpec],
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> FileClient {
         let mut rng = Rng::with_seed(start.seed);
         let node = node_id(b'f', place, start.life << 16);
         let mut logic = Client::new(LINKS, masters(start.member_count), rng.fork());
-        logic.transfer_mut().set_give_up_after(PATIENCE);
-        let kept = |wish: &FileWish| {
+        logic.transfer_mut().set_give_up_after(TIMEOUT);
+        let kept = |wish: &FileSpec| {
             let content = wish.content();
             let plan = FilePlanner::plan(&content).expect("the files of a run are short");
             let is_stored = start.stored_files.contains(&plan.file);
             let stage = if is_stored { Stage::Stored } else { Stage::Due(start.now + wish.after) };
-            Kept { content, plan, stage }
+            TrackedFile { content, plan, stage }
         };
         let mut process = FileClient {
             edge: edge_of(node, 1, start.limits),
@@ -233,19 +233,19 @@ impl FileClient {
             None => {
                 kept.stage = Stage::Stored;
                 let blocks = kept.plan.blocks.iter().map(|source| source.block).collect();
-                requests.push(Request::Note(Note::Stored { file: kept.plan.file, blocks }));
+                requests.push(Request::Note(Observation::Stored { file: kept.plan.file, blocks }));
             }
             Some(error) => {
                 kept.stage = Stage::Due(now + REST);
                 let happening = match error {
-                    TransferError::DiskFull { .. } => Happening::FilesRefused,
-                    TransferError::Unavailable { .. } => Happening::Retries,
+                    TransferError::DiskFull { .. } => Counter::FilesRefused,
+                    TransferError::Unavailable { .. } => Counter::Retries,
                     other => {
                         let reason = format!("file {}: {other}", kept.plan.file);
                         return requests.push(Request::GiveUp { reason, is_disk: false });
                     }
                 };
-                requests.push(Request::Note(Note::Count(happening, 1)));
+                requests.push(Request::Note(Observation::Count(happening, 1)));
             }
         }
     }
@@ -265,18 +265,18 @@ impl FileClient {
                 if count != wanted.end - wanted.start || read != count {
                     requests.push(other_bytes(id, wanted.start + read));
                 }
-                requests.push(Request::Note(Note::Count(Happening::FilesRead, 1)));
+                requests.push(Request::Note(Observation::Count(Counter::FilesRead, 1)));
                 if self.finishing.is_some() && count == kept.plan.length {
                     kept.stage = Stage::Settled;
                 }
             }
             Err(error) => {
-                requests.push(Request::Note(Note::Count(Happening::ReadsFailed, 1)));
+                requests.push(Request::Note(Observation::Count(Counter::ReadsFailed, 1)));
                 let since = self.finishing.map_or(Duration::ZERO, |at| now.since(at));
                 let is_absent = matches!(error, TransferError::NotFound { .. });
-                if is_absent || since > LAST_PATIENCE {
+                if is_absent || since > LAST_TIMEOUT {
                     let why = error.to_string();
-                    requests.push(Request::Note(Note::Unreadable { file: id, why }));
+                    requests.push(Request::Note(Observation::Unreadable { file: id, why }));
                     if self.finishing.is_some() {
                         kept.stage = Stage::Settled;
                     }
@@ -288,7 +288,7 @@ impl FileClient {
 
 /// Reports that a read returned wrong bytes at `offset`, or a wrong length.
 pub(super) fn other_bytes(file: FileId, offset: u64) -> Request {
-    Request::Note(Note::Broken(Violation {
+    Request::Note(Observation::Broken(Violation {
         promise: "invariant 4: a file UUID always yields the same bytes or an error",
         seen: format!("file {file} was read with other bytes at {offset}"),
     }))
@@ -302,7 +302,7 @@ impl Tier for FileClient {
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>) {
         self.now = now;
         let mut effects: Vec<NetworkEffect> = Vec::new();
-        hear_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
+        deliver_to_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
         match event {
             Event::Tick | Event::Arrived { .. } => {}
             Event::Worked(_) => unreachable!("a client has no disk thread"),
@@ -336,7 +336,7 @@ impl Tier for FileClient {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let due = |kept: &Kept| match kept.stage {
+        let due = |kept: &TrackedFile| match kept.stage {
             Stage::Due(due) => Some(due),
             _ => None,
         };

@@ -22,21 +22,21 @@ use proto::ids::{FileId, Incarnation, JobId, NodeId};
 use proto::segment::{AccountingEntry, Segment, TaskOutputs};
 use proto::status::{Cause, ErrorCode, TaskState};
 use proto::time::{Duration, Instant};
-use worker::logic::merger::Gathered;
+use worker::logic::merger::SegmentMerger;
 use worker::logic::{CrashedTask, TaskEnd};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::jobs::{edge_of, hear_client};
+use super::jobs::{deliver_to_client, edge_of};
 use super::recipe::{Start, masters};
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The client's links. The worker's own logic uses none of them.
 const LINKS: Range<u32> = 0x1_0000..0x1_0010;
 
 /// The timeout of one call or transfer, after which the merge fails.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns true if the link belongs to the client.
 pub(super) fn is_own(link: u32) -> bool {
@@ -72,14 +72,14 @@ struct Fold {
     /// The segments to merge, with the accepted tasks of each.
     listed: Vec<(FileId, Vec<Range<u64>>)>,
     read_count: usize,
-    found: Option<Gathered<Cursor<Vec<u8>>>>,
+    found: Option<SegmentMerger<Cursor<Vec<u8>>>>,
     step: Step,
     /// True if the masters replaced the old segments with the merged one.
     is_listed: bool,
 }
 
 /// The client and its queue of merges, which it runs one at a time.
-pub(super) struct Folder {
+pub(super) struct SimulatedMerger {
     edge: Edge,
     logic: Client,
     rng: Rng,
@@ -93,13 +93,13 @@ pub(super) struct Folder {
     now: Instant,
 }
 
-impl Folder {
-    pub(super) fn new(place: usize, start: &Start<'_>) -> Folder {
+impl SimulatedMerger {
+    pub(super) fn new(place: usize, start: &Start<'_>) -> SimulatedMerger {
         let mut rng = Rng::with_seed(start.seed ^ 0xf01d);
         let node = node_id(b'd', place, start.life << 16);
         let mut logic = Client::new(LINKS, masters(start.member_count), rng.fork());
-        logic.transfer_mut().set_give_up_after(PATIENCE);
-        Folder {
+        logic.transfer_mut().set_give_up_after(TIMEOUT);
+        SimulatedMerger {
             edge: edge_of(node, 1, start.limits),
             logic,
             rng,
@@ -130,7 +130,7 @@ impl Folder {
             after: 0,
             listed: Vec::new(),
             read_count: 0,
-            found: Gathered::new(Cursor::default(), job).ok(),
+            found: SegmentMerger::new(Cursor::default(), job).ok(),
             step: Step::List(None),
             is_listed: false,
         });
@@ -159,7 +159,7 @@ impl Folder {
             return Vec::new();
         }
         let mut effects: Vec<NetworkEffect> = Vec::new();
-        hear_client(&mut self.edge, &mut self.logic, now, event, &mut effects);
+        deliver_to_client(&mut self.edge, &mut self.logic, now, event, &mut effects);
         let mut ends = Vec::new();
         while let Some(done) = self.next_done(now, &mut effects, &mut ends, requests) {
             if let Done::Transfer(Transferred::Piece { get, content, .. }) = &done {
@@ -202,10 +202,10 @@ impl Folder {
             return done;
         }
         while let Some(fold) = self.folds.front_mut() {
-            fold.go_on(now, &mut self.logic, effects);
+            fold.advance(now, &mut self.logic, effects);
             let Some(end) = fold.end(now) else { break };
             let count = u64::from(fold.is_listed);
-            requests.push(Request::Note(Note::Count(Happening::Folds, count)));
+            requests.push(Request::Note(Observation::Count(Counter::Folds, count)));
             ends.push(end);
             self.folds.pop_front();
         }
@@ -369,7 +369,7 @@ impl Fold {
     }
 
     /// Starts the request of the current step, unless it is pending.
-    fn go_on(&mut self, now: Instant, logic: &mut Client, effects: &mut Vec<NetworkEffect>) {
+    fn advance(&mut self, now: Instant, logic: &mut Client, effects: &mut Vec<NetworkEffect>) {
         if self.is_waiting() {
             return;
         }
@@ -377,7 +377,7 @@ impl Fold {
         let is_asked = match &mut self.step {
             Step::List(asked) => {
                 let question = Question::Segments { job, after: self.after, fold };
-                *asked = logic.call(now, question, PATIENCE, effects).ok();
+                *asked = logic.call(now, question, TIMEOUT, effects).ok();
                 asked.is_some()
             }
             Step::Tell(asked, segment, segment_count, _) => {
@@ -392,7 +392,7 @@ impl Fold {
                     incarnation,
                     stored_round: 0,
                 };
-                *asked = logic.call(now, question, PATIENCE, effects).ok();
+                *asked = logic.call(now, question, TIMEOUT, effects).ok();
                 asked.is_some()
             }
             Step::Read(reading, _) => {

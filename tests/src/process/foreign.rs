@@ -13,14 +13,14 @@ use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::files::other_bytes;
 use super::id::node_id;
 use super::recipe::{Start, storage_address};
 use super::tier::Tier;
-use crate::plans::FileWish;
+use crate::plans::FileSpec;
 use crate::random::interval;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The client's only link.
 const LINK: Link = Link(0);
@@ -29,7 +29,7 @@ const LINK: Link = Link(0);
 const ASK: Duration = Duration::from_millis(4_000);
 
 /// A running third-party client.
-pub(crate) struct ForeignClient {
+pub(crate) struct ThirdPartyClient {
     edge: Edge,
     rng: Rng,
     questions: Questions,
@@ -46,12 +46,12 @@ struct Questions {
     asked: Option<usize>,
 }
 
-impl ForeignClient {
+impl ThirdPartyClient {
     pub(crate) fn start(
         (place, node_count): (usize, usize),
-        wishes: &[FileWish],
+        wishes: &[FileSpec],
         start: &Start<'_>,
-    ) -> ForeignClient {
+    ) -> ThirdPartyClient {
         let identity = Identity {
             node: node_id(b'x', place, start.life),
             role: Role::Client,
@@ -60,11 +60,11 @@ impl ForeignClient {
             version: "simulated".to_owned(),
             address: String::new(),
         };
-        ForeignClient {
+        ThirdPartyClient {
             edge: Edge::new(identity, start.limits),
             rng: Rng::with_seed(start.seed),
             questions: Questions {
-                files: wishes.iter().map(FileWish::named).collect(),
+                files: wishes.iter().map(FileSpec::named).collect(),
                 last_request: RequestId(0),
                 asked: None,
             },
@@ -84,7 +84,7 @@ impl ForeignClient {
         questions.last_request = questions.last_request.next();
         self.edge.perform(now, NetworkEffect::Open { link: LINK, address }, requests);
         let file = questions.files[file].0;
-        requests.push(Request::Note(Note::Asked { file }));
+        requests.push(Request::Note(Observation::Asked { file }));
         let file_uuid = file.to_wire();
         let question = FileRequest { file_uuid, ..FileRequest::default() };
         for mut record in [encode(&StorageQuery::default(), &[]), encode(&question, &[])] {
@@ -107,12 +107,12 @@ impl Questions {
                 if content != expected {
                     requests.push(other_bytes(*file, 0));
                 }
-                requests.push(Request::Note(Note::Count(Happening::WholeFiles, 1)));
+                requests.push(Request::Note(Observation::Count(Counter::WholeFiles, 1)));
             }
             ErrorReply::TYPE => {
                 let code = record.read::<ErrorReply>().map(|refusal| refusal.code);
                 if code.is_ok_and(|code| ErrorCode::from_wire(code) == Some(ErrorCode::NotFound)) {
-                    requests.push(Request::Note(Note::NotFound { file: *file }));
+                    requests.push(Request::Note(Observation::NotFound { file: *file }));
                 }
             }
             _ => return,
@@ -121,7 +121,7 @@ impl Questions {
     }
 }
 
-impl Tier for ForeignClient {
+impl Tier for ThirdPartyClient {
     fn edge(&mut self) -> &mut Edge {
         &mut self.edge
     }

@@ -11,10 +11,10 @@ use proto::segment::Segment;
 use proto::status::OutputKind;
 use proto::time::{Duration, Instant};
 
-use super::events::{Note, Request};
+use super::events::{Observation, Request};
 use crate::checkers::{Violation, check};
 use crate::plans::JobPlan;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The delay before a retry.
 const REST: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ const REST: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 4;
 
 /// How long a segment may stay unreadable after all faults have ended.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The guarantee that this module checks.
 const PROMISE: &str = "invariant 7: what tasks wrote is there once they are finished";
@@ -122,20 +122,20 @@ impl Gather {
                 match result {
                     Ok(_) => {
                         if let Err(broken) = self.compare(file, &bytes, &tasks) {
-                            requests.push(Request::Note(Note::Broken(broken)));
+                            requests.push(Request::Note(Observation::Broken(broken)));
                         }
                         let count: u64 = tasks.iter().map(|tasks| tasks.end - tasks.start).sum();
-                        requests.push(Request::Note(Note::Count(Happening::Results, count)));
+                        requests.push(Request::Note(Observation::Count(Counter::Results, count)));
                     }
                     Err(error) => {
                         let since = mended.map_or(Duration::ZERO, |at| now.since(at));
-                        if !matches!(error, TransferError::NotFound { .. }) && since <= PATIENCE {
+                        if !matches!(error, TransferError::NotFound { .. }) && since <= TIMEOUT {
                             self.wanted.insert(file, tasks);
                             self.rest_until = now + REST;
                             return;
                         }
                         let why = error.to_string();
-                        requests.push(Request::Note(Note::Unreadable { file, why }));
+                        requests.push(Request::Note(Observation::Unreadable { file, why }));
                         for task in tasks.into_iter().flatten() {
                             self.seen[task as usize] = true;
                         }
@@ -144,7 +144,7 @@ impl Gather {
                 if self.is_done()
                     && let Err(broken) = self.complete()
                 {
-                    requests.push(Request::Note(Note::Broken(broken)));
+                    requests.push(Request::Note(Observation::Broken(broken)));
                 }
             }
             _ => {}
@@ -186,8 +186,8 @@ impl Gather {
     /// Checks that every task with output has a segment. A crash may lose only accounting.
     fn complete(&self) -> Result<(), Violation> {
         let missing = self.seen.iter().position(|seen| !seen);
-        let may_lack = !self.is_whole || self.plan.noop.output_bytes == 0;
-        let is_complete = missing.is_none() || may_lack;
+        let is_stamp_expired = !self.is_whole || self.plan.noop.output_bytes == 0;
+        let is_complete = missing.is_none() || is_stamp_expired;
         check(is_complete, PROMISE, || {
             format!("job {}: nothing is left of task {missing:?}", self.plan.job)
         })

@@ -18,7 +18,7 @@ use proto::status::{ErrorCode, JobState, Role};
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::gather::Gather;
 use super::id::node_id;
 use super::recipe::{Start, masters};
@@ -26,10 +26,10 @@ use super::tier::Tier;
 use super::watcher::Watcher;
 use crate::checkers::Violation;
 use crate::plans::JobPlan;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The timeout of one call, after which the client repeats it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval at which the client polls an unfinished job, in addition to waiting for its end.
 const LOOK: Duration = Duration::from_millis(700);
@@ -51,7 +51,7 @@ enum Stage {
 }
 
 /// A job and its progress.
-struct Wish {
+struct TrackedJob {
     plan: JobPlan,
     /// The time of the submission.
     due: Instant,
@@ -86,7 +86,7 @@ pub(crate) struct JobClient {
     limits: NetworkLimits,
     /// The number of node identities that this process has used.
     nodes: u64,
-    jobs: Vec<Wish>,
+    jobs: Vec<TrackedJob>,
     calls: BTreeMap<CallId, (usize, Purpose)>,
     /// The progress of reading the results of each final job.
     gathers: BTreeMap<usize, Gather>,
@@ -132,20 +132,20 @@ impl JobClient {
     pub(crate) fn start(
         place: usize,
         jobs: &[JobPlan],
-        is_curious: bool,
+        sends_extra_requests: bool,
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> JobClient {
         let mut rng = Rng::with_seed(start.seed);
         let node = node_id(b'c', place, start.life << 16);
         let mut logic = Client::new(LINKS, masters(start.member_count), rng.fork());
-        logic.transfer_mut().set_give_up_after(PATIENCE);
-        let questions = if is_curious { questions(jobs[0].job) } else { Vec::new() };
+        logic.transfer_mut().set_give_up_after(TIMEOUT);
+        let questions = if sends_extra_requests { questions(jobs[0].job) } else { Vec::new() };
         let watched = jobs.iter().position(|plan| plan.noop.output_bytes > 0);
         let watcher = watched.map(|place| (place, Watcher::new(&jobs[place])));
         let jobs = jobs
             .iter()
-            .map(|plan| Wish {
+            .map(|plan| TrackedJob {
                 plan: plan.mistaken(start.planted),
                 due: start.now + plan.after,
                 stage: Stage::Planned,
@@ -195,12 +195,12 @@ impl JobClient {
             && self.jobs[0].stage == Stage::Gathered
             && let Some(question) = self.questions.last()
             && !self.is_calling(0, Purpose::Ask)
-            && let Ok(call) = self.logic.call(now, question.clone(), PATIENCE, effects)
+            && let Ok(call) = self.logic.call(now, question.clone(), TIMEOUT, effects)
         {
             self.calls.insert(call, (0, Purpose::Ask));
         }
         for index in 0..self.jobs.len() {
-            let Wish { plan, due, stage, cancel_at, changes } = &self.jobs[index];
+            let TrackedJob { plan, due, stage, cancel_at, changes } = &self.jobs[index];
             let selector = JobSelector::Id(plan.job);
             let mut wanted = Vec::new();
             match stage {
@@ -248,7 +248,7 @@ impl JobClient {
                 if self.is_calling(index, purpose) {
                     continue;
                 }
-                if let Ok(call) = self.logic.call(now, question, PATIENCE, effects) {
+                if let Ok(call) = self.logic.call(now, question, TIMEOUT, effects) {
                     self.calls.insert(call, (index, purpose));
                 }
             }
@@ -279,12 +279,12 @@ impl JobClient {
         requests: &mut Vec<Request>,
     ) {
         let Some((place, purpose)) = self.calls.remove(&call) else { return };
-        let Wish { plan, stage, cancel_at, changes, .. } = &mut self.jobs[place];
+        let TrackedJob { plan, stage, cancel_at, changes, .. } = &mut self.jobs[place];
         match result {
             Ok(Answer::Accepted { .. }) if *stage == Stage::Forgotten => {
                 let promise = "invariant 11: a retried request has the effect of one request";
                 let seen = format!("job {} was accepted after it was forgotten", plan.job);
-                requests.push(Request::Note(Note::Broken(Violation { promise, seen })));
+                requests.push(Request::Note(Observation::Broken(Violation { promise, seen })));
             }
             Ok(_) if purpose == Purpose::Ask => {
                 self.questions.pop();
@@ -293,7 +293,7 @@ impl JobClient {
                 let Some(gather) = self.gathers.get_mut(&place) else { return };
                 let ranges = ranges.into_iter().map(|range| (range.segment, range.tasks));
                 if let Err(broken) = gather.listed(ranges, next) {
-                    requests.push(Request::Note(Note::Broken(broken)));
+                    requests.push(Request::Note(Observation::Broken(broken)));
                 }
             }
             Ok(Answer::Accepted { job, index }) => {
@@ -302,11 +302,11 @@ impl JobClient {
                 if changes.is_empty() {
                     *changes = plan.changes.iter().map(|it| (self.now + it.0, it.1)).collect();
                 }
-                requests.push(Request::Note(Note::Accepted { job, index: index.0 }));
+                requests.push(Request::Note(Observation::Accepted { job, index: index.0 }));
             }
             Ok(Answer::Job(summary)) => self.told(place, purpose, summary, requests),
             Err(CallFailure::Unreachable { .. } | CallFailure::OutcomeUnknown) => {
-                requests.push(Request::Note(Note::Count(Happening::Retries, 1)));
+                requests.push(Request::Note(Observation::Count(Counter::Retries, 1)));
             }
             Err(CallFailure::Refused { code: ErrorCode::Forgotten, .. }) if plan.is_forgotten => {
                 // This client asked to forget the job, just now or before a restart.
@@ -325,7 +325,7 @@ impl JobClient {
             {
                 let promise = "invariant 3: a client never sees a job's state go back";
                 let seen = format!("job {} was accepted, then: {text}", plan.job);
-                requests.push(Request::Note(Note::Broken(Violation { promise, seen })));
+                requests.push(Request::Note(Observation::Broken(Violation { promise, seen })));
             }
             other => {
                 let reason = format!("job {}: {other:?}", plan.job);
@@ -344,16 +344,16 @@ impl JobClient {
         summary: JobSummary,
         requests: &mut Vec<Request>,
     ) {
-        let Wish { plan, stage, cancel_at, changes, .. } = &mut self.jobs[place];
+        let TrackedJob { plan, stage, cancel_at, changes, .. } = &mut self.jobs[place];
         match purpose {
             Purpose::Cancel => *cancel_at = None,
             Purpose::Forget => {
                 *stage = Stage::Forgotten;
-                requests.push(Request::Note(Note::Count(Happening::Forgotten, 1)));
+                requests.push(Request::Note(Observation::Count(Counter::Forgotten, 1)));
             }
             Purpose::Change => {
                 changes.pop_front();
-                requests.push(Request::Note(Note::Count(Happening::Changes, 1)));
+                requests.push(Request::Note(Observation::Count(Counter::Changes, 1)));
             }
             // A hold from before a restart may be applied after this process's release.
             _ if summary.is_held && changes.is_empty() => {
@@ -367,12 +367,12 @@ impl JobClient {
             self.gathers.insert(place, Gather::new(plan.clone(), is_whole));
         }
         let (client, summary) = (self.node, Box::new(summary));
-        requests.push(Request::Note(Note::Told { client, summary }));
+        requests.push(Request::Note(Observation::Told { client, summary }));
     }
 }
 
 /// Passes an event to a client's sockets and logic, as the real client's loop does.
-pub(super) fn hear_client(
+pub(super) fn deliver_to_client(
     edge: &mut Edge,
     logic: &mut Client,
     now: Instant,
@@ -395,7 +395,7 @@ impl Tier for JobClient {
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>) {
         self.now = now;
         let mut effects: Vec<NetworkEffect> = Vec::new();
-        hear_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
+        deliver_to_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
         match event {
             Event::Tick | Event::Arrived { .. } => {}
             Event::Worked(_) => unreachable!("a client has no disk thread"),
@@ -435,7 +435,7 @@ impl Tier for JobClient {
         if let Some((place, watcher)) = &mut self.watcher
             && self.jobs[*place].stage > Stage::Planned
         {
-            watcher.go_on(now, self.logic.session_mut(), &mut effects, requests);
+            watcher.advance(now, self.logic.session_mut(), &mut effects, requests);
         }
         for effect in effects {
             self.edge.perform(now, effect, requests);
@@ -443,7 +443,7 @@ impl Tier for JobClient {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let due = |wish: &Wish| match wish.stage {
+        let due = |wish: &TrackedJob| match wish.stage {
             // A job that is already due is being submitted.
             Stage::Planned => (wish.due > self.now).then_some(wish.due),
             Stage::Accepted => {
@@ -473,7 +473,7 @@ impl Tier for JobClient {
     }
 
     fn is_settled(&self) -> bool {
-        let last = |wish: &Wish| match wish.plan.is_forgotten {
+        let last = |wish: &TrackedJob| match wish.plan.is_forgotten {
             true => Stage::Over,
             false => Stage::Gathered,
         };

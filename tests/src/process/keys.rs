@@ -7,22 +7,22 @@ use client::logic::client::{Client, Done};
 use client::logic::jobs::{Request as Question, Write};
 use client::logic::session::CallFailure;
 use fastrand::Rng;
-use master::logic::folds::FOLD_AT_KEY;
+use master::logic::folds::MERGE_AT_KEY;
 use node::logic::network::NetworkEffect;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::jobs::{LINKS, edge_of, hear_client};
+use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::recipe::{Start, masters};
 use super::tier::Tier;
 use crate::plans::KEYS;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The timeout of one write. The production client retries until then.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running client.
 pub(crate) struct KeyClient {
@@ -39,14 +39,14 @@ pub(crate) struct KeyClient {
     unknown: u64,
     is_writing: bool,
     /// The merge threshold to write before anything else, or 0 for none.
-    fold_at: u64,
+    merge_at: u64,
     now: Instant,
 }
 
 impl KeyClient {
     /// Starts a client that writes the numbers from 1 to `last`.
     pub(crate) fn start(
-        (place, after, pause, last, fold_at): (usize, Duration, Duration, u64, u64),
+        (place, after, pause, last, merge_at): (usize, Duration, Duration, u64, u64),
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> KeyClient {
@@ -61,7 +61,7 @@ impl KeyClient {
             life: start.life,
             unknown: 0,
             is_writing: false,
-            fold_at,
+            merge_at,
             now: start.now,
         };
         process.handle(start.now, Event::Tick, requests);
@@ -72,16 +72,16 @@ impl KeyClient {
         if self.is_writing || now < self.begin_at || self.next > self.last {
             return;
         }
-        let (key, number) = match self.fold_at {
+        let (key, number) = match self.merge_at {
             0 => {
                 let key = format!("{}.{}", self.life, self.unknown);
                 ([KEYS, key.as_bytes()].concat(), self.next)
             }
-            fold_at => (FOLD_AT_KEY.to_vec(), fold_at),
+            merge_at => (MERGE_AT_KEY.to_vec(), merge_at),
         };
         let writes = vec![Write { key, value: Some(number.to_string().into_bytes()) }];
         let question = Question::Transaction { compares: Vec::new(), writes, stored_round: 0 };
-        self.is_writing = self.logic.call(now, question, PATIENCE, effects).is_ok();
+        self.is_writing = self.logic.call(now, question, TIMEOUT, effects).is_ok();
     }
 }
 
@@ -93,7 +93,7 @@ impl Tier for KeyClient {
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>) {
         self.now = now;
         let mut effects: Vec<NetworkEffect> = Vec::new();
-        hear_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
+        deliver_to_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
         if matches!(event, Event::Finish) {
             self.last = self.last.min(self.next);
         }
@@ -101,14 +101,14 @@ impl Tier for KeyClient {
             let Done::Call(ended) = done else { continue };
             self.is_writing = false;
             match ended.result {
-                Ok(_) if self.fold_at > 0 => self.fold_at = 0,
+                Ok(_) if self.merge_at > 0 => self.merge_at = 0,
                 Ok(_) => {
                     self.next += 1;
                     self.begin_at = now + self.pause;
                 }
                 Err(CallFailure::Unreachable { .. } | CallFailure::OutcomeUnknown) => {
                     self.unknown += 1;
-                    requests.push(Request::Note(Note::Count(Happening::Retries, 1)));
+                    requests.push(Request::Note(Observation::Count(Counter::Retries, 1)));
                 }
                 Err(failure) => {
                     let reason = format!("write {}: {failure}", self.next);

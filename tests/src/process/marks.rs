@@ -16,7 +16,7 @@ const FOLDER: &str = "/data";
 const LENGTH: usize = 32;
 
 /// The marks of one worker.
-pub(super) struct Marks {
+pub(super) struct PidFiles {
     file: Box<dyn File>,
     written: Vec<u8>,
 }
@@ -35,9 +35,9 @@ fn decode(mark: &[u8; LENGTH]) -> CrashedTask {
     }
 }
 
-impl Marks {
+impl PidFiles {
     /// Opens the marks. Returns also what ran when the life before ended.
-    pub(super) fn open(files: &SimFiles) -> (Marks, Vec<CrashedTask>) {
+    pub(super) fn open(files: &SimFiles) -> (PidFiles, Vec<CrashedTask>) {
         let path = Path::new(FOLDER).join("marks");
         let trouble = "a worker's disk is always well";
         files.create_dir_all(Path::new(FOLDER)).expect(trouble);
@@ -46,7 +46,7 @@ impl Marks {
         let crashed = left.as_chunks::<LENGTH>().0.iter().map(decode).collect();
         file.set_len(0).expect(trouble);
         file.sync_data().expect(trouble);
-        (Marks { file, written: Vec::new() }, crashed)
+        (PidFiles { file, written: Vec::new() }, crashed)
     }
 
     /// Marks exactly the tasks that run.

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus::{Config, Disk, DiskError, Identity, LogShape, Member, MemberId};
+use consensus::{Config, Disk, DiskError, Identity, LogParams, Member, MemberId};
 use fastrand::Rng;
 use master::logic::cluster::Cluster;
-use master::logic::{Effect, Event as LogicEvent, Master, Setting};
+use master::logic::{Effect, Event as LogicEvent, Master, MasterParams};
 use node::files::Files;
 use node::logic::network;
 use node::logic::network::{NetworkEffect, NetworkEvent};
@@ -21,13 +21,13 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Done, Event, Job, Note, Queue, Request};
+use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
 use super::member::explain;
-use super::mistakes::Mistakes;
-use super::recipe::{CLUSTER, Recipe, Start, masters};
+use super::mistakes::BugInjector;
+use super::recipe::{CLUSTER, ProcessSpec, Start, masters};
 use super::tier::Tier;
-use crate::report::{Happening, Report};
+use crate::report::{Counter, Report};
 
 /// The folder of the log.
 const FOLDER: &str = "/data/consensus";
@@ -55,20 +55,20 @@ pub(crate) struct MasterProcess {
     snapshot: LogIndex,
     led: Option<u64>,
     was_complete: bool,
-    mistakes: Mistakes,
+    mistakes: BugInjector,
 }
 
 fn open(place: usize, start: &Start<'_>) -> Result<(Disk, consensus::Recovered), DiskError> {
     let files: Arc<dyn Files> = Arc::new(start.files.clone());
     let folder = Path::new(FOLDER);
     match Disk::open(&files, folder) {
-        Err(DiskError::NotMade(_)) if !start.has_folder => {
+        Err(DiskError::NotInitialized(_)) if !start.has_folder => {
             let member = MemberId(node_id(b'm', place, start.life).0 as u64);
             let file_bytes = start.tuning.log_file_bytes;
-            let shape = LogShape { seed: start.seed as u32, file_bytes };
+            let shape = LogParams { seed: start.seed as u32, file_bytes };
             let identity = Identity { cluster: CLUSTER, member, shape };
             if start.is_founder {
-                let address = Recipe::Master { place }.address();
+                let address = ProcessSpec::Master { place }.address();
                 Disk::bootstrap(&files, folder, &identity, &address, &Cluster::default())?;
             } else {
                 Disk::join(&files, folder, &identity)?;
@@ -98,7 +98,7 @@ impl MasterProcess {
         let mut rng = Rng::with_seed(start.seed);
         let member = Member::new(config, recovered, Cluster::default(), rng.fork(), start.now)
             .map_err(|error| explain(&error))?;
-        let (node, address) = (node_id(b'm', place, 0), Recipe::Master { place }.address());
+        let (node, address) = (node_id(b'm', place, 0), ProcessSpec::Master { place }.address());
         let identity = network::Identity {
             node,
             role: Role::Master,
@@ -108,7 +108,7 @@ impl MasterProcess {
             address: address.clone(),
         };
         let join = masters(start.member_count).into_iter().filter(|it| *it != address).collect();
-        let setting = Setting {
+        let setting = MasterParams {
             node,
             incarnation,
             member: own,
@@ -136,7 +136,7 @@ impl MasterProcess {
             snapshot,
             led: None,
             was_complete: false,
-            mistakes: Mistakes::new(start.planted),
+            mistakes: BugInjector::new(start.planted),
         };
         process.handle(start.now, Event::Tick, requests);
         Ok(process)
@@ -157,7 +157,7 @@ impl MasterProcess {
             self.logic.member().check_invariants();
             (self.told, self.told_at) = (cluster.applied, now);
             (self.told_job, self.told_ring, self.told_ended) = (newest, ring, ended);
-            requests.push(Request::Note(Note::State(Box::new(cluster.clone()))));
+            requests.push(Request::Note(Observation::State(Box::new(cluster.clone()))));
         }
         self.tell_segments(requests);
         let member = self.logic.member();
@@ -165,19 +165,19 @@ impl MasterProcess {
         // Count only installed snapshots. A master's own snapshots are of states that it already
         // had.
         if snapshot > self.snapshot && snapshot > self.applied {
-            requests.push(Request::Note(Note::Count(Happening::Snapshots, 1)));
+            requests.push(Request::Note(Observation::Count(Counter::Snapshots, 1)));
         }
         (self.applied, self.snapshot) = (applied, snapshot);
         let term = member.term().0;
         if self.logic.leads() && self.led != Some(term) {
             self.led = Some(term);
-            requests.push(Request::Note(Note::Leads { term }));
+            requests.push(Request::Note(Observation::Leads { term }));
         }
         let members = member.members();
         let is_complete =
             members.len() == self.member_count && members.values().all(|info| info.voter);
         if is_complete && !self.was_complete {
-            requests.push(Request::Note(Note::Votes));
+            requests.push(Request::Note(Observation::Votes));
         }
         self.was_complete = is_complete;
     }
@@ -197,7 +197,7 @@ impl MasterProcess {
             }
         }
         if !new.is_empty() {
-            requests.push(Request::Note(Note::Segments(new)));
+            requests.push(Request::Note(Observation::Segments(new)));
         }
     }
 }

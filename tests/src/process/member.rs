@@ -10,8 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{
-    Config, Disk, DiskError, Effect, Failure, HaltReason, Identity, LogShape, Member, MemberChange,
-    MemberId, MemberInfo, RestoreError, Role, StateMachine, Ticket,
+    Config, Disk, DiskError, Effect, Failure, HaltReason, Identity, LogParams, Member,
+    MemberChange, MemberId, MemberInfo, RestoreError, Role, StateMachine, Ticket,
 };
 use fastrand::Rng;
 use node::files::Files;
@@ -26,12 +26,12 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::edge::Edge;
-use super::events::{Done, Event, Job, Note, Queue, Request};
+use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
-use super::recipe::{Recipe, Start};
+use super::recipe::{ProcessSpec, Start};
 use crate::bank::{Answer, Audit, Bank, Transfer};
 use crate::checkers::history::Applied;
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The cluster that all processes of a run belong to.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x5e1f);
@@ -127,7 +127,7 @@ fn place_of(address: &str) -> Option<usize> {
 }
 
 fn address_of(place: usize) -> String {
-    Recipe::Member { place }.address()
+    ProcessSpec::Member { place }.address()
 }
 
 /// Opens the data folder, first creating it if the machine never had one.
@@ -135,11 +135,11 @@ fn open(place: usize, start: &Start<'_>) -> Result<(Disk, consensus::Recovered),
     let files: Arc<dyn Files> = Arc::new(start.files.clone());
     let folder = Path::new(FOLDER);
     match Disk::open(&files, folder) {
-        Err(DiskError::NotMade(_)) if !start.has_folder => {
+        Err(DiskError::NotInitialized(_)) if !start.has_folder => {
             // The ID is never reused, because it contains the machine's start count.
             let member = MemberId(node_id(b'm', place, start.life).0 as u64);
             let file_bytes = start.tuning.log_file_bytes;
-            let shape = LogShape { seed: start.seed as u32, file_bytes };
+            let shape = LogParams { seed: start.seed as u32, file_bytes };
             let identity = Identity { cluster: CLUSTER, member, shape };
             if start.is_founder {
                 let state = Watched::default();
@@ -165,7 +165,7 @@ impl MemberProcess {
             incarnation: Incarnation(start.life),
             snapshot_after_bytes: start.tuning.snapshot_after,
             trailing_bytes: start.tuning.trailing,
-            patience: Duration::from_secs(2),
+            timeout: Duration::from_secs(2),
             digest_every: Duration::from_secs(5),
             ..Config::default()
         };
@@ -224,7 +224,7 @@ impl MemberProcess {
                     let silent = self.heard_at.iter().filter(|(_, at)| now.since(**at) > SILENCE);
                     for place in silent.map(|(&place, _)| place).collect::<Vec<_>>() {
                         self.connect(now, place, requests);
-                        self.heard(now, Heard::Unreachable(Link(place as u32)), requests);
+                        self.heard(now, IncomingEvent::Unreachable(Link(place as u32)), requests);
                     }
                 }
             }
@@ -258,7 +258,7 @@ impl MemberProcess {
         }
         let is_settled = members.values().all(|info| info.voter);
         if is_settled && members.len() == self.member_count {
-            requests.push(Request::Note(Note::Votes));
+            requests.push(Request::Note(Observation::Votes));
         }
         self.members = members;
     }
@@ -270,9 +270,9 @@ impl MemberProcess {
         ticket
     }
 
-    fn heard(&mut self, now: Instant, heard: Heard, requests: &mut Vec<Request>) {
+    fn heard(&mut self, now: Instant, heard: IncomingEvent, requests: &mut Vec<Request>) {
         match heard {
-            Heard::Raft { from, to, bytes } => {
+            IncomingEvent::Raft { from, to, bytes } => {
                 if let Some(&place) = self.places.get(&from) {
                     self.heard_at.insert(place, now);
                 }
@@ -280,17 +280,17 @@ impl MemberProcess {
                     self.events.push(consensus::Event::Message { from, bytes });
                 }
             }
-            Heard::Member { address, node } => {
+            IncomingEvent::Member { address, node } => {
                 if let Some(place) = place_of(&address) {
                     self.places.insert(MemberId(node.0 as u64), place);
                 }
             }
-            Heard::Unreachable(Link(place)) => {
+            IncomingEvent::Unreachable(Link(place)) => {
                 let there = self.places.iter().filter(|(_, at)| **at == place as usize);
                 let lost = there.map(|(&member, _)| consensus::Event::Unreachable(member));
                 self.events.extend(lost);
             }
-            Heard::Command { peer, request, command } => {
+            IncomingEvent::Command { peer, request, command } => {
                 if Transfer::decode(&command).is_none() {
                     self.refuse(now, peer, request, ErrorCode::Invalid, requests);
                     return;
@@ -298,11 +298,11 @@ impl MemberProcess {
                 let ticket = self.ticket(Asker::Client(peer, request));
                 self.events.push(consensus::Event::Invoke { ticket, command });
             }
-            Heard::Audit { peer, request } => {
+            IncomingEvent::Audit { peer, request } => {
                 let ticket = self.ticket(Asker::Client(peer, request));
                 self.events.push(consensus::Event::Read { ticket });
             }
-            Heard::Join { member, address } => {
+            IncomingEvent::Join { member, address } => {
                 let ticket = self.ticket(Asker::Nobody);
                 let change = MemberChange::AddLearner { member, address };
                 self.events.push(consensus::Event::ChangeMembers { ticket, change });
@@ -400,14 +400,14 @@ impl MemberProcess {
                 }
                 Effect::Applied { .. } => {}
                 Effect::Installed { .. } => {
-                    requests.push(Request::Note(Note::Count(Happening::Snapshots, 1)));
+                    requests.push(Request::Note(Observation::Count(Counter::Snapshots, 1)));
                 }
                 Effect::LeaderChanged { leader, term, role } => {
                     let leader = leader.and_then(|leader| self.places.get(&leader));
                     let leader = leader.map_or("nobody".to_owned(), |at| format!("m{}", at + 1));
                     self.leader = format!("{role:?} {term} of {leader}");
                     if role == Role::Leader {
-                        requests.push(Request::Note(Note::Leads { term: term.0 }));
+                        requests.push(Request::Note(Observation::Leads { term: term.0 }));
                     }
                 }
                 Effect::MembersChanged { members } => self.know(members, requests),
@@ -439,10 +439,10 @@ impl MemberProcess {
     fn tell_checkers(&mut self, requests: &mut Vec<Request>) {
         let state = self.member.state();
         if let Some((index, state)) = state.restored.take() {
-            requests.push(Request::Note(Note::Restored { index, state }));
+            requests.push(Request::Note(Observation::Restored { index, state }));
         }
         for applied in state.applied.borrow_mut().drain(..) {
-            requests.push(Request::Note(Note::Applied(applied)));
+            requests.push(Request::Note(Observation::Applied(applied)));
         }
     }
 
@@ -509,7 +509,7 @@ fn code_of(failure: Failure) -> ErrorCode {
 }
 
 /// A network event, decoded for the member.
-enum Heard {
+enum IncomingEvent {
     Raft { from: MemberId, to: MemberId, bytes: Vec<u8> },
     Member { address: String, node: NodeId },
     Unreachable(Link),
@@ -518,35 +518,37 @@ enum Heard {
     Join { member: MemberId, address: String },
 }
 
-fn read(event: &NetworkEvent<'_>) -> Option<Heard> {
+fn read(event: &NetworkEvent<'_>) -> Option<IncomingEvent> {
     match event {
         NetworkEvent::Record { sender, record } => read_record(sender.peer, record),
         NetworkEvent::Joined { sender, address, .. } if !address.is_empty() => {
-            Some(Heard::Member { address: address.clone(), node: sender.node })
+            Some(IncomingEvent::Member { address: address.clone(), node: sender.node })
         }
         NetworkEvent::Connected { link, again: true, .. }
-        | NetworkEvent::Overflowing { peer: Peer::Link(link) } => Some(Heard::Unreachable(*link)),
+        | NetworkEvent::Overflowing { peer: Peer::Link(link) } => {
+            Some(IncomingEvent::Unreachable(*link))
+        }
         _ => None,
     }
 }
 
-fn read_record(peer: Peer, record: &Record<'_>) -> Option<Heard> {
+fn read_record(peer: Peer, record: &Record<'_>) -> Option<IncomingEvent> {
     match record.message_type() {
         RaftMessage::TYPE => {
             let (head, [bytes]) = record.open::<RaftMessage, 1>().ok()?;
             let (from, to) = (MemberId(head.from_member), MemberId(head.to_member));
-            Some(Heard::Raft { from, to, bytes: bytes.to_vec() })
+            Some(IncomingEvent::Raft { from, to, bytes: bytes.to_vec() })
         }
         KeyTransaction::TYPE => {
             let (_, [_, _, bytes]) = record.open::<KeyTransaction, 3>().ok()?;
             let (request, command) = (record.request_id(), bytes.to_vec());
-            Some(Heard::Command { peer, request, command })
+            Some(IncomingEvent::Command { peer, request, command })
         }
-        KeyRange::TYPE => Some(Heard::Audit { peer, request: record.request_id() }),
+        KeyRange::TYPE => Some(IncomingEvent::Audit { peer, request: record.request_id() }),
         MemberJoin::TYPE => {
             let (head, [address]) = record.open::<MemberJoin, 1>().ok()?;
             let address = std::str::from_utf8(address).ok()?.to_owned();
-            Some(Heard::Join { member: MemberId(head.member), address })
+            Some(IncomingEvent::Join { member: MemberId(head.member), address })
         }
         _ => None,
     }

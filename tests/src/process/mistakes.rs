@@ -11,18 +11,18 @@ use proto::messages::task::{WorkerStatus, WorkerStatusReply};
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::wire::{bytes_of, items_of};
 
-use crate::planted::Planted;
+use crate::planted::InjectedBug;
 
 /// The injected bug of one process.
-pub(super) struct Mistakes {
-    planted: Option<Planted>,
+pub(super) struct BugInjector {
+    planted: Option<InjectedBug>,
     /// The number of requests that were each given a fake, unique client ID.
     strangers: u128,
 }
 
-impl Mistakes {
-    pub(super) fn new(planted: Option<Planted>) -> Mistakes {
-        Mistakes { planted, strangers: 0 }
+impl BugInjector {
+    pub(super) fn new(planted: Option<InjectedBug>) -> BugInjector {
+        BugInjector { planted, strangers: 0 }
     }
 
     /// Returns the altered record that a master receives instead of `record`. May also alter
@@ -33,18 +33,18 @@ impl Mistakes {
         record: &Record<'_>,
     ) -> Option<Vec<u8>> {
         match self.planted? {
-            Planted::StaleRead if record.message_type() == JobQuery::TYPE => {
+            InjectedBug::StaleRead if record.message_type() == JobQuery::TYPE => {
                 let (mut query, parts) = record.open::<JobQuery, 1>().ok()?;
                 query.seen_index = 1;
                 Some(encode(&query, &parts))
             }
-            Planted::SkippedSegments if record.message_type() == JobWatch::TYPE => {
+            InjectedBug::SkippedSegments if record.message_type() == JobWatch::TYPE => {
                 let (watch, [jobs]) = record.open::<JobWatch, 1>().ok()?;
                 let mut jobs = items_of::<WatchedJob>(jobs)?.to_vec();
                 jobs.iter_mut().for_each(|job| job.position += 20);
                 Some(encode(&watch, &[bytes_of(&jobs)]))
             }
-            Planted::ForgottenWindow if record.message_type() == KeyTransaction::TYPE => {
+            InjectedBug::ForgottenWindow if record.message_type() == KeyTransaction::TYPE => {
                 self.strangers += 1;
                 let stranger = self.strangers << 96 | u128::from(sender.incarnation.0) << 80;
                 sender.node = NodeId(sender.node.0 ^ stranger);
@@ -57,13 +57,13 @@ impl Mistakes {
     /// Returns the premature reply that a master sends before it handles `record`.
     pub(super) fn master_answers(&self, record: &Record<'_>, applied: LogIndex) -> Option<Vec<u8>> {
         let mut reply = match self.planted? {
-            Planted::EarlyAcceptance if record.message_type() == JobSubmit::TYPE => {
+            InjectedBug::EarlyAcceptance if record.message_type() == JobSubmit::TYPE => {
                 let (submit, _) = record.open::<JobSubmit, 3>().ok()?;
                 let index = applied.next().0;
                 let job_uuid = submit.job_uuid;
                 encode(&JobAccepted { job_uuid, index, ..JobAccepted::default() }, &[])
             }
-            Planted::EarlySettlement if record.message_type() == WorkerStatus::TYPE => {
+            InjectedBug::EarlySettlement if record.message_type() == WorkerStatus::TYPE => {
                 let status: WorkerStatus = record.read().ok()?;
                 if status.frame_position + 1 != status.frame_count {
                     return None;
@@ -85,23 +85,23 @@ impl Mistakes {
     /// Returns the altered record that a balancer receives instead of `record`.
     pub(super) fn balancer_hears(&self, record: &Record<'_>) -> Option<Vec<u8>> {
         match self.planted? {
-            Planted::HastyTakeover if record.message_type() == LeaseReply::TYPE => {
+            InjectedBug::HastyTakeover if record.message_type() == LeaseReply::TYPE => {
                 let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;
                 reply.feed_index = 0;
                 Some(encode(&reply, &parts))
             }
-            Planted::ForgottenMove if record.message_type() == FeedBatch::TYPE => {
+            InjectedBug::ForgottenMove if record.message_type() == FeedBatch::TYPE => {
                 let (batch, [items, rest]) = record.open::<FeedBatch, 2>().ok()?;
                 let mut items = items_of::<FeedItem>(items)?.to_vec();
                 items.iter_mut().for_each(|item| item.move_number = 0);
                 Some(encode(&batch, &[bytes_of(&items), rest]))
             }
-            Planted::LostRequeue if record.message_type() == RunsUnfinished::TYPE => {
+            InjectedBug::LostRequeue if record.message_type() == RunsUnfinished::TYPE => {
                 let (mut answer, _) = record.open::<RunsUnfinished, 1>().ok()?;
                 answer.run_count = 0;
                 Some(encode(&answer, &[&[]]))
             }
-            Planted::TwoPrimaries if record.message_type() == LeaseReply::TYPE => {
+            InjectedBug::TwoPrimaries if record.message_type() == LeaseReply::TYPE => {
                 let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;
                 reply.is_primary = 1;
                 Some(encode(&reply, &parts))

@@ -8,12 +8,12 @@ use proto::time::{Duration, Instant};
 use storage::logic::StorageLimits;
 
 use crate::disk::SimFiles;
-use crate::plans::{FileWish, JobPlan, Order, Plan, Tuning};
-use crate::planted::Planted;
+use crate::plans::{FileSpec, JobPlan, Plan, PlannedRingChange, Tuning};
+use crate::planted::InjectedBug;
 
 /// The parameters with which a process is started and restarted.
 #[derive(Clone, Debug)]
-pub(crate) enum Recipe {
+pub(crate) enum ProcessSpec {
     /// A member of the replicated bank.
     Member {
         /// The zero-based index among the members.
@@ -43,7 +43,7 @@ pub(crate) enum Recipe {
         /// The number of tasks that the worker runs at once.
         slot_count: u32,
         /// True if the worker is faulty, so that every task fails on it.
-        is_ill: bool,
+        is_faulty: bool,
     },
     /// A storage node.
     Storage {
@@ -57,7 +57,7 @@ pub(crate) enum Recipe {
         /// The zero-based index among the ring clients.
         place: usize,
         /// The ring changes to request, in order.
-        orders: Vec<Order>,
+        orders: Vec<PlannedRingChange>,
     },
     /// A client that submits jobs and waits for them.
     JobClient {
@@ -66,14 +66,14 @@ pub(crate) enum Recipe {
         /// The jobs to submit.
         jobs: Vec<JobPlan>,
         /// True if the client also sends the masters the requests that its jobs do not need.
-        is_curious: bool,
+        sends_extra_requests: bool,
     },
     /// A client that stores and reads files.
     FileClient {
         /// The zero-based index among the file clients.
         place: usize,
         /// The files to store.
-        files: Vec<FileWish>,
+        files: Vec<FileSpec>,
     },
     /// A client that repeatedly writes one key.
     KeyClient {
@@ -87,58 +87,63 @@ pub(crate) enum Recipe {
         count: u64,
         /// The number of segments that triggers a merge, which the client sets first. 0 keeps the
         /// default.
-        fold_at: u64,
+        merge_at: u64,
     },
     /// A client that reads the same files without the client library.
     ForeignClient {
         /// The zero-based index among the clients of this kind.
         place: usize,
         /// The files that another client stores.
-        files: Vec<FileWish>,
+        files: Vec<FileSpec>,
         /// The number of storage nodes.
         node_count: usize,
     },
 }
 
-impl Recipe {
+impl ProcessSpec {
     pub(crate) fn name(&self) -> String {
         match self {
-            Recipe::Member { place } | Recipe::Master { place } => format!("m{}", place + 1),
-            Recipe::Client { place, .. } | Recipe::JobClient { place, .. } => {
+            ProcessSpec::Member { place } | ProcessSpec::Master { place } => {
+                format!("m{}", place + 1)
+            }
+            ProcessSpec::Client { place, .. } | ProcessSpec::JobClient { place, .. } => {
                 format!("c{}", place + 1)
             }
-            Recipe::FileClient { place, .. } => format!("f{}", place + 1),
-            Recipe::KeyClient { place, .. } => format!("k{}", place + 1),
-            Recipe::ForeignClient { place, .. } => format!("x{}", place + 1),
-            Recipe::Balancer { place } => format!("b{}", place + 1),
-            Recipe::Worker { place, .. } => format!("w{}", place + 1),
-            Recipe::Storage { place, .. } => format!("s{}", place + 1),
-            Recipe::RingClient { place, .. } => format!("r{}", place + 1),
+            ProcessSpec::FileClient { place, .. } => format!("f{}", place + 1),
+            ProcessSpec::KeyClient { place, .. } => format!("k{}", place + 1),
+            ProcessSpec::ForeignClient { place, .. } => format!("x{}", place + 1),
+            ProcessSpec::Balancer { place } => format!("b{}", place + 1),
+            ProcessSpec::Worker { place, .. } => format!("w{}", place + 1),
+            ProcessSpec::Storage { place, .. } => format!("s{}", place + 1),
+            ProcessSpec::RingClient { place, .. } => format!("r{}", place + 1),
         }
     }
 
     /// Returns the address on which the process listens, or "" if it does not listen.
     pub(crate) fn address(&self) -> String {
         match self {
-            Recipe::Client { .. }
-            | Recipe::JobClient { .. }
-            | Recipe::FileClient { .. }
-            | Recipe::KeyClient { .. }
-            | Recipe::RingClient { .. }
-            | Recipe::ForeignClient { .. } => String::new(),
+            ProcessSpec::Client { .. }
+            | ProcessSpec::JobClient { .. }
+            | ProcessSpec::FileClient { .. }
+            | ProcessSpec::KeyClient { .. }
+            | ProcessSpec::RingClient { .. }
+            | ProcessSpec::ForeignClient { .. } => String::new(),
             _ => format!("sim://{}", self.name()),
         }
     }
 
     /// Returns true if the guarantees of the process depend on its disk.
     pub(crate) fn has_disk(&self) -> bool {
-        matches!(self, Recipe::Member { .. } | Recipe::Master { .. } | Recipe::Storage { .. })
+        matches!(
+            self,
+            ProcessSpec::Member { .. } | ProcessSpec::Master { .. } | ProcessSpec::Storage { .. }
+        )
     }
 }
 
 /// Returns the address of the storage node with index `place`.
 pub(crate) fn storage_address(place: usize) -> String {
-    Recipe::Storage { place, after: Duration::ZERO }.address()
+    ProcessSpec::Storage { place, after: Duration::ZERO }.address()
 }
 
 /// The environment of a starting process.
@@ -170,7 +175,7 @@ pub(crate) struct Start<'a> {
     /// The files that were acknowledged to a client.
     pub(crate) stored_files: &'a BTreeSet<FileId>,
     /// The injected bug, if any.
-    pub(crate) planted: Option<Planted>,
+    pub(crate) planted: Option<InjectedBug>,
 }
 
 /// The cluster that all processes of a run belong to.
@@ -178,7 +183,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0x5e1f);
 
 /// Returns the addresses of `count` masters.
 pub(crate) fn masters(count: usize) -> Vec<String> {
-    (0..count).map(|place| Recipe::Master { place }.address()).collect()
+    (0..count).map(|place| ProcessSpec::Master { place }.address()).collect()
 }
 
 /// Returns the cluster ID stored in the data folder, or zero if the folder is new.

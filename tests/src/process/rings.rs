@@ -14,16 +14,16 @@ use proto::status::RingAction;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
-use super::events::{Event, Note, Queue, Request};
+use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::jobs::{LINKS, edge_of, hear_client};
+use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::recipe::{Start, masters};
 use super::tier::Tier;
-use crate::plans::Order;
-use crate::report::Happening;
+use crate::plans::PlannedRingChange;
+use crate::report::Counter;
 
 /// The timeout of one change. The production client retries until then.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay before a retry.
 const REST: Duration = Duration::from_millis(1_000);
@@ -35,7 +35,7 @@ const REFUSALS: u32 = 15;
 pub(crate) struct RingClient {
     edge: Edge,
     logic: Client,
-    orders: Vec<Order>,
+    orders: Vec<PlannedRingChange>,
     /// The number of changes that were accepted or abandoned.
     done: usize,
     begin_at: Instant,
@@ -48,7 +48,7 @@ pub(crate) struct RingClient {
 impl RingClient {
     pub(crate) fn start(
         place: usize,
-        orders: &[Order],
+        orders: &[PlannedRingChange],
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> RingClient {
@@ -79,7 +79,7 @@ impl RingClient {
             && let Some(order) = self.orders.get(self.done)
         {
             let question = Question::ChangeRing(order.wish());
-            self.is_asking = self.logic.call(now, question, PATIENCE, effects).is_ok();
+            self.is_asking = self.logic.call(now, question, TIMEOUT, effects).is_ok();
         }
     }
 
@@ -93,7 +93,7 @@ impl RingClient {
         self.is_asking = false;
         let Some(failure) = failure else {
             self.next();
-            return requests.push(Request::Note(Note::Count(Happening::RingChanges, 1)));
+            return requests.push(Request::Note(Observation::Count(Counter::RingChanges, 1)));
         };
         self.begin_at = now + REST;
         if let CallFailure::Refused { .. } = failure {
@@ -114,7 +114,7 @@ impl Tier for RingClient {
     fn handle(&mut self, now: Instant, event: Event<'_>, requests: &mut Vec<Request>) {
         self.now = now;
         let mut effects: Vec<NetworkEffect> = Vec::new();
-        hear_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
+        deliver_to_client(&mut self.edge, &mut self.logic, now, &event, &mut effects);
         if matches!(event, Event::Finish) {
             self.orders.iter_mut().for_each(|order| order.after = Duration::ZERO);
         }

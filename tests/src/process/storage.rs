@@ -20,21 +20,21 @@ use proto::time::Instant;
 use storage::disk::{Disk, DiskLimits};
 use storage::disk_thread::{DiskDone, Job as DiskJob};
 use storage::edge;
-use storage::edge::{Begun, Finished, Kept, Performer};
+use storage::edge::{EffectRoute, Finished, Performer, ReadBuffers};
 use storage::logic::writes::{Put, PutDone, PutError, Stored};
 use storage::logic::{Effect, Event as LogicEvent, Registration, Storage, StorageLimits, Ticket};
 use storage::registers::store::{Store, StoreLimits};
 
 use super::Edge;
-use super::events::{Done, Event, Job, Note, Queue, Request};
+use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
 use super::member::explain;
 use super::recipe::{Start, cluster_of, masters, storage_address};
 use super::storage_jobs::{StorageDone, StorageJob};
 use super::tier::Tier;
 use crate::disk::SimFiles;
-use crate::planted::Planted;
-use crate::report::{Happening, Report};
+use crate::planted::InjectedBug;
+use crate::report::{Counter, Report};
 
 /// The folder of the volumes.
 const FOLDER: &str = "/data/storage";
@@ -52,7 +52,7 @@ pub(crate) struct StorageProcess {
     pub(super) disk: Disk,
     pub(super) registers: Store,
     performer: Performer,
-    kept: Kept,
+    kept: ReadBuffers,
     files: SimFiles,
     limits: StorageLimits,
     /// An injected bug: puts are acknowledged before they are done.
@@ -119,11 +119,11 @@ impl StorageProcess {
             performer: Performer::new(disk.reader(), Arc::new(|| (ROOM, ROOM))),
             disk,
             registers,
-            kept: Kept::default(),
+            kept: ReadBuffers::default(),
             files: start.files.clone(),
             limits: start.storage,
-            is_early: start.planted == Some(Planted::EarlyAcknowledgement),
-            is_hasty: start.planted == Some(Planted::HastyDeletion),
+            is_early: start.planted == Some(InjectedBug::EarlyAcknowledgement),
+            is_hasty: start.planted == Some(InjectedBug::HastyDeletion),
         };
         process.handle(start.now, Event::Tick, requests);
         Ok(process)
@@ -133,13 +133,13 @@ impl StorageProcess {
         let mut early = Vec::new();
         for effect in effects {
             match self.kept.begin(effect) {
-                Begun::Network(effect) => {
+                EffectRoute::Network(effect) => {
                     for (happening, count) in told(&effect) {
-                        requests.push(Request::Note(Note::Count(happening, count)));
+                        requests.push(Request::Note(Observation::Count(happening, count)));
                     }
                     self.edge.perform(now, effect, requests);
                 }
-                Begun::Disk(job) => {
+                EffectRoute::Disk(job) => {
                     if self.is_early
                         && let DiskJob::Put(put) = &job
                     {
@@ -149,10 +149,10 @@ impl StorageProcess {
                     }
                     requests.push(work(StorageJob::Disk(job, self.logic.ring_version())));
                 }
-                Begun::Registers(job) => requests.push(work(StorageJob::Registers(job))),
-                Begun::Work(it) => requests.push(work(StorageJob::Work(it))),
-                Begun::Join(cluster) => self.edge.set_cluster(cluster),
-                Begun::Nothing => {}
+                EffectRoute::Registers(job) => requests.push(work(StorageJob::Registers(job))),
+                EffectRoute::Work(it) => requests.push(work(StorageJob::Work(it))),
+                EffectRoute::Join(cluster) => self.edge.set_cluster(cluster),
+                EffectRoute::Nothing => {}
             }
         }
         if !early.is_empty() {
@@ -199,14 +199,14 @@ fn confirmed(event: &NetworkEvent<'_>) -> Option<Vec<u8>> {
 }
 
 /// Returns the counter increments for an outgoing message.
-fn told(effect: &NetworkEffect) -> Vec<(Happening, u64)> {
+fn told(effect: &NetworkEffect) -> Vec<(Counter, u64)> {
     let NetworkEffect::Send { record, .. } = effect else { return Vec::new() };
     let Some(Ok(record)) = Records::of(record).next() else { return Vec::new() };
     if record.message_type() == ErrorReply::TYPE {
         let code = record.open::<ErrorReply, 2>().map(|(head, _)| ErrorCode::from_wire(head.code));
         return match code.ok().flatten() {
-            Some(ErrorCode::Busy) => vec![(Happening::Busy, 1)],
-            Some(ErrorCode::StaleRing) => vec![(Happening::StaleRings, 1)],
+            Some(ErrorCode::Busy) => vec![(Counter::Busy, 1)],
+            Some(ErrorCode::StaleRing) => vec![(Counter::StaleRings, 1)],
             _ => Vec::new(),
         };
     }
@@ -218,8 +218,8 @@ fn told(effect: &NetworkEffect) -> Vec<(Happening, u64)> {
         states.iter().filter(|&&state| OfferState::from_wire(state) == Some(wanted)).count() as u64
     };
     vec![
-        (Happening::OffersExpected, of(OfferState::Expected)),
-        (Happening::OffersRefused, of(OfferState::Refused)),
+        (Counter::OffersExpected, of(OfferState::Expected)),
+        (Counter::OffersRefused, of(OfferState::Refused)),
     ]
 }
 
@@ -257,7 +257,8 @@ impl Tier for StorageProcess {
                 for done in disk {
                     if let DiskDone::Put(done) = &done {
                         if done.result == Err(PutError::DiskFull) {
-                            requests.push(Request::Note(Note::Count(Happening::PutsRefused, 1)));
+                            requests
+                                .push(Request::Note(Observation::Count(Counter::PutsRefused, 1)));
                         }
                         if self.is_early {
                             continue;
@@ -352,10 +353,10 @@ impl Tier for StorageProcess {
     }
 
     fn report(&self, report: &mut Report) {
-        report.add(Happening::DamagedBlocks, self.disk.reader().counters().damaged_count);
+        report.add(Counter::DamagedBlocks, self.disk.reader().counters().damaged_count);
         let progress = self.logic.progress();
-        report.add(Happening::BlocksMoved, progress.moved_count);
-        report.add(Happening::BlocksMended, progress.mended_count);
+        report.add(Counter::BlocksMoved, progress.moved_count);
+        report.add(Counter::BlocksRepaired, progress.mended_count);
     }
 
     fn passed(&self) -> Option<RingVersion> {

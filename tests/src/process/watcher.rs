@@ -8,7 +8,7 @@ use proto::status::JobState;
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use super::events::{Note, Request};
+use super::events::{Observation, Request};
 use crate::checkers::{Violation, check};
 use crate::plans::JobPlan;
 
@@ -37,7 +37,7 @@ impl Watcher {
     }
 
     /// Handles a reply if one has arrived, and renews the long poll.
-    pub(super) fn go_on(
+    pub(super) fn advance(
         &mut self,
         now: Instant,
         session: &mut Session,
@@ -49,7 +49,7 @@ impl Watcher {
             if let Ok(record) = Record::first(&replied.result.unwrap_or_default())
                 && let Err(broken) = self.take(&record)
             {
-                requests.push(Request::Note(Note::Broken(broken)));
+                requests.push(Request::Note(Observation::Broken(broken)));
             }
         }
         if !self.is_asking && !self.is_over {

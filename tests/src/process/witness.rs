@@ -16,12 +16,12 @@ use proto::status::{Role, Verdict};
 use proto::wire::{bytes_of, items_of};
 
 use crate::checkers::{Violation, check};
-use crate::planted::Planted;
+use crate::planted::InjectedBug;
 
 /// A summary of the records that a worker has received since it started.
 pub(super) struct Witness {
     incarnation: Incarnation,
-    planted: Option<Planted>,
+    planted: Option<InjectedBug>,
     assignment: u64,
     epoch: Epoch,
     /// The number of the worker's completions that were not the first for their task.
@@ -31,7 +31,7 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    pub(super) fn new(incarnation: Incarnation, planted: Option<Planted>) -> Witness {
+    pub(super) fn new(incarnation: Incarnation, planted: Option<InjectedBug>) -> Witness {
         Witness {
             incarnation,
             planted,
@@ -77,7 +77,7 @@ impl Witness {
                 }
                 None
             }
-            WorkerRequest::TYPE => self.is_dealt(record, holds),
+            WorkerRequest::TYPE => self.is_dispatched(record, holds),
             WorkerStatusReply::TYPE => {
                 let (mut reply, [runs]) = record.open::<WorkerStatusReply, 1>().ok()?;
                 let is_final =
@@ -85,7 +85,7 @@ impl Witness {
                 let runs = items_of::<TaskRun>(runs)?;
                 self.second_count +=
                     runs.iter().filter(is_final).map(|run| run.task_count).sum::<u64>();
-                if self.planted != Some(Planted::DuplicateCompletion) {
+                if self.planted != Some(InjectedBug::DuplicateCompletion) {
                     return None;
                 }
                 let runs: Vec<TaskRun> =
@@ -97,7 +97,7 @@ impl Witness {
         }
     }
 
-    fn is_dealt(
+    fn is_dispatched(
         &mut self,
         record: &Record<'_>,
         holds: impl Fn(JobId, &Range<u64>, u64) -> bool,
@@ -113,7 +113,7 @@ impl Witness {
         if !holds(job, &(first..first.saturating_add(count)), request.attempt) {
             self.over.insert((job, first, count, request.attempt));
         }
-        if self.planted != Some(Planted::OldEpoch) {
+        if self.planted != Some(InjectedBug::OldEpoch) {
             return None;
         }
         request.epoch = self.epoch.0;
@@ -127,9 +127,9 @@ impl Witness {
         tasks: &Range<u64>,
         attempt: u64,
     ) -> Result<(), Violation> {
-        let is_over = self.over.iter().any(|&(dealt, first, count, of)| {
+        let is_over = self.over.iter().any(|&(dispatched, first, count, of)| {
             let is_within = first < tasks.end && tasks.start < first.saturating_add(count);
-            dealt == job && of == attempt && is_within
+            dispatched == job && of == attempt && is_within
         });
         check(!is_over, "invariant 6: nobody obeys a lower epoch than it has seen", || {
             format!("tasks {tasks:?} of job {job}, attempt {attempt:x}, epoch {}", self.epoch)
@@ -139,7 +139,9 @@ impl Witness {
     /// Passes `tell` a forged reply to a record that the worker just sent, if the injected bug
     /// calls for one.
     pub(super) fn hears_early(&self, to: Peer, record: &[u8], tell: impl FnOnce(NetworkEvent<'_>)) {
-        if self.planted != Some(Planted::EarlyOutcome) || record.first() != Some(&BlockPut::TYPE) {
+        if self.planted != Some(InjectedBug::EarlyOutcome)
+            || record.first() != Some(&BlockPut::TYPE)
+        {
             return;
         }
         let Some(Ok(record)) = Records::of(record).next() else { return };

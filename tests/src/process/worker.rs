@@ -18,19 +18,21 @@ use proto::time::{Duration, Instant};
 use worker::logic::job::JobSpec;
 use worker::logic::packing::OUTPUT_BYTES;
 use worker::logic::results::RESULT_BYTES;
-use worker::logic::{CrashedTask, Effect, Event as LogicEvent, STALL, Setting, TaskEnd, Worker};
+use worker::logic::{
+    CrashedTask, Effect, Event as LogicEvent, STALL, TaskEnd, Worker, WorkerParams,
+};
 
 use super::devices::Devices;
-use super::events::{Event, Note, Queue, Request};
-use super::folding::{Folder, is_own};
+use super::events::{Event, Observation, Queue, Request};
+use super::folding::{SimulatedMerger, is_own};
 use super::id::node_id;
-use super::marks::Marks;
-use super::recipe::{Recipe, Start, cluster_of, masters};
+use super::marks::PidFiles;
+use super::recipe::{ProcessSpec, Start, cluster_of, masters};
 use super::tier::Tier;
 use super::witness::Witness;
 use super::{Edge, devices};
 use crate::network::Source;
-use crate::report::{Happening, Report};
+use crate::report::{Counter, Report};
 
 /// The time that a task takes in addition to its own duration.
 const OVERHEAD: Duration = Duration(1);
@@ -47,7 +49,7 @@ struct Piece {
     began: Instant,
     is_cancelled: bool,
     /// True if all tasks fail, regardless of the job.
-    is_ill: bool,
+    is_faulty: bool,
 }
 
 impl Piece {
@@ -61,7 +63,7 @@ impl Piece {
     /// Returns the exit code and end time of the running task.
     fn running(&self) -> (i32, Instant) {
         let outcome = self.noop().outcome(TaskIndex(self.tasks.start));
-        let exit_code = if self.is_ill { 1 } else { outcome.exit_code };
+        let exit_code = if self.is_faulty { 1 } else { outcome.exit_code };
         (exit_code, self.began + outcome.duration + OVERHEAD)
     }
 
@@ -94,25 +96,25 @@ pub(crate) struct WorkerProcess {
     edge: Edge,
     logic: Worker,
     slots: BTreeMap<u32, Piece>,
-    folder: Folder,
+    folder: SimulatedMerger,
     /// True if every task fails on this worker.
-    is_ill: bool,
+    is_faulty: bool,
     witness: Witness,
     devices: Devices,
     /// The lent slot. At most one is lent at a time.
     lent: Option<u32>,
-    marks: Marks,
+    marks: PidFiles,
     now: Instant,
 }
 
 impl WorkerProcess {
     pub(crate) fn start(
-        (place, slot_count, is_ill): (usize, u32, bool),
+        (place, slot_count, is_faulty): (usize, u32, bool),
         start: &Start<'_>,
         requests: &mut Vec<Request>,
     ) -> WorkerProcess {
         let (node, incarnation) = (node_id(b'w', place, 0), Incarnation(start.life));
-        let address = Recipe::Worker { place, slot_count, is_ill }.address();
+        let address = ProcessSpec::Worker { place, slot_count, is_faulty }.address();
         let cluster = cluster_of(start);
         let identity = Identity {
             node,
@@ -122,7 +124,7 @@ impl WorkerProcess {
             version: "simulated".to_owned(),
             address: address.clone(),
         };
-        let setting = Setting {
+        let setting = WorkerParams {
             node,
             incarnation,
             cluster,
@@ -136,20 +138,20 @@ impl WorkerProcess {
             memory_bytes: 64 << 30,
             offer: devices::offer(place),
         };
-        let (marks, tasks) = Marks::open(start.files);
+        let (marks, tasks) = PidFiles::open(start.files);
         let mut process = WorkerProcess {
             edge: Edge::new(identity, start.limits),
             logic: Worker::new(setting, Rng::with_seed(start.seed)),
             slots: BTreeMap::new(),
-            folder: Folder::new(place, start),
-            is_ill,
+            folder: SimulatedMerger::new(place, start),
+            is_faulty,
             witness: Witness::new(incarnation, start.planted),
             devices: Devices::new(start.planted),
             lent: None,
             marks,
             now: start.now,
         };
-        requests.push(Request::Note(Note::Count(Happening::CrashedTasks, tasks.len() as u64)));
+        requests.push(Request::Note(Observation::Count(Counter::CrashedTasks, tasks.len() as u64)));
         let mut effects = Vec::new();
         process.logic.handle(start.now, LogicEvent::Crashed { tasks }, &mut effects);
         process.perform(start.now, effects, requests);
@@ -231,21 +233,22 @@ impl WorkerProcess {
                     if let Err(broken) =
                         self.devices.begin(slot, devices, |it| self.slots.contains_key(&it))
                     {
-                        requests.push(Request::Note(Note::Broken(broken)));
+                        requests.push(Request::Note(Observation::Broken(broken)));
                     }
                     if let Err(broken) = self.witness.begins(spec.job, &tasks, attempt) {
-                        requests.push(Request::Note(Note::Broken(broken)));
+                        requests.push(Request::Note(Observation::Broken(broken)));
                     }
-                    let begins = Note::Begins { job: spec.job, tasks: tasks.clone(), attempt };
+                    let begins =
+                        Observation::Begins { job: spec.job, tasks: tasks.clone(), attempt };
                     requests.push(Request::Note(begins));
                     if let Runtime::Fold { job, fold } = spec.description.runtime {
                         let task = CrashedTask { job: spec.job, task: TaskIndex(0), attempt };
                         self.folder.begin(slot, task, (job, fold));
                         continue;
                     }
-                    let is_ill = self.is_ill;
+                    let is_faulty = self.is_faulty;
                     let piece =
-                        Piece { spec, tasks, attempt, began: now, is_cancelled: false, is_ill };
+                        Piece { spec, tasks, attempt, began: now, is_cancelled: false, is_faulty };
                     let before = self.slots.insert(slot, piece);
                     assert!(before.is_none(), "slot {slot} has tasks");
                 }
@@ -347,8 +350,8 @@ impl Tier for WorkerProcess {
     }
 
     fn report(&self, report: &mut Report) {
-        report.add(Happening::RefusedEpochs, self.witness.over_count());
-        report.add(Happening::SecondCompletions, self.witness.second_count());
+        report.add(Counter::RefusedEpochs, self.witness.over_count());
+        report.add(Counter::SecondCompletions, self.witness.second_count());
     }
 
     fn describe(&self) -> String {

@@ -12,17 +12,17 @@ use proto::record::{Message, Records, encode};
 use proto::time::{Duration, Instant};
 use proto::wire::WireUuid;
 
-use super::model::{Mistake, replicas_of};
+use super::model::{RegisterBug, replicas_of};
 use crate::linear::Action;
 
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The timeout after which a replica is believed dead.
 const SILENCE: Duration = Duration::from_millis(5);
 
 /// A client's current operation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wish {
+pub(super) struct PendingOperation {
     pub(super) register: u64,
     pub(super) action: Action,
     pub(super) begin: Instant,
@@ -45,7 +45,7 @@ pub(super) struct ClientProcess {
     pub(super) life: u64,
     registers: Registers,
     view: RingView,
-    pub(super) wish: Option<Wish>,
+    pub(super) wish: Option<PendingOperation>,
     /// The oldest unanswered request to each node, and when it was sent.
     silent: BTreeMap<NodeId, (AskKey, Instant)>,
 }
@@ -58,7 +58,7 @@ impl ClientProcess {
         ClientProcess { writer, life: 0, registers, view, wish: None, silent }
     }
 
-    pub(super) fn begin(&mut self, now: Instant, wish: Wish) {
+    pub(super) fn begin(&mut self, now: Instant, wish: PendingOperation) {
         let request = match wish.action {
             Action::Read(_) => RegisterRequest::Read,
             Action::Write(value) => {
@@ -66,7 +66,7 @@ impl ClientProcess {
             }
         };
         self.wish = Some(wish);
-        let begun = self.registers.begin(now, &mut self.view, wish.register, request, PATIENCE);
+        let begun = self.registers.begin(now, &mut self.view, wish.register, request, TIMEOUT);
         begun.expect("one operation at a time");
     }
 
@@ -82,7 +82,7 @@ impl ClientProcess {
     }
 
     /// Returns the next outgoing request, as altered by the injected bug.
-    pub(super) fn next_ask(&mut self, now: Instant, mistake: Option<Mistake>) -> Option<Ask> {
+    pub(super) fn next_ask(&mut self, now: Instant, mistake: Option<RegisterBug>) -> Option<Ask> {
         loop {
             let mut ask = self.registers.next_ask()?;
             self.silent.entry(ask.to).or_insert((ask.key, now));
@@ -93,14 +93,14 @@ impl ClientProcess {
             let (mut write, [value]) = record.open::<RegisterWrite, 1>().ok()?;
             let is_read = matches!(self.wish?.action, Action::Read(_));
             match mistake {
-                Some(Mistake::NoWriteBack) if is_read => {
+                Some(RegisterBug::NoWriteBack) if is_read => {
                     let (register_address, ring_version) =
                         (write.register_address, write.ring_version);
                     let written =
                         RegisterWritten { register_address, ring_version, ..Default::default() };
                     self.registers.take_written(now, &mut self.view, (ask.to, ask.key), &written);
                 }
-                Some(Mistake::ReusedTag) if !is_read => {
+                Some(RegisterBug::ReusedTag) if !is_read => {
                     write.writer_uuid = WireUuid::new(1);
                     write.operation = 1;
                     ask.record = encode(&write, &[value]);
@@ -115,7 +115,7 @@ impl ClientProcess {
     pub(super) fn answered(
         &mut self,
         now: Instant,
-        mistake: Option<Mistake>,
+        mistake: Option<RegisterBug>,
         from: NodeId,
         key: AskKey,
         frame: &[u8],
@@ -129,7 +129,7 @@ impl ClientProcess {
             let (answer, [value]) = record.open::<RegisterValue, 1>().expect("a value");
             self.registers.take_value(now, &mut self.view, (from, key), &answer, value);
             let is_read = self.wish.is_some_and(|wish| matches!(wish.action, Action::Read(_)));
-            if mistake == Some(Mistake::ListOfTheLiving) && is_read {
+            if mistake == Some(RegisterBug::ListOfTheLiving) && is_read {
                 for dead in self.believed_dead(now, answer.register_address) {
                     self.registers.take_value(now, &mut self.view, (dead, key), &answer, value);
                 }
@@ -147,7 +147,7 @@ impl ClientProcess {
     }
 
     /// Returns the operation and its result once it has ended.
-    pub(super) fn take_ended(&mut self) -> Option<(Wish, Outcome)> {
+    pub(super) fn take_ended(&mut self) -> Option<(PendingOperation, Outcome)> {
         let ended = self.registers.next_ended()?;
         let outcome = match ended.result {
             Ok(found) if found.is_written() => {

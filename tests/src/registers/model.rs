@@ -9,7 +9,7 @@ use proto::ring::{Member, Ring};
 
 /// A bug that is injected into all clients of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum RegisterBug {
     /// A read skips its write-back.
     NoWriteBack,
     /// All clients use the same writer ID, so two writes can have the same tag.

@@ -8,15 +8,17 @@ use proto::messages::task::WorkerStatus;
 use proto::status::JobState;
 use proto::time::{Duration, Instant};
 
-use super::stage::{JOB, SECOND_JOB, SUBMITTED, Told, arrives, begins, cast, job, ms, stage, tell};
+use super::stage::{
+    JOB, SECOND_JOB, SUBMITTED, ScenarioResult, arrives, begins, cast, job, ms, stage, tell,
+};
 use crate::faults::{Death, Fault};
 use crate::plans::JobPlan;
-use crate::process::Recipe;
+use crate::process::ProcessSpec;
 use crate::story::Scene;
 
 /// Drops the acknowledgement of a submission and kills the leader that accepted it.
 #[must_use]
-pub fn the_acknowledgement_of_a_submission_is_lost() -> Told {
+pub fn the_acknowledgement_of_a_submission_is_lost() -> ScenarioResult {
     let world = stage(cast(&[1], vec![job(3, ms(200))]));
     let mut is_lost = false;
     tell(
@@ -37,14 +39,14 @@ pub fn the_acknowledgement_of_a_submission_is_lost() -> Told {
 
 /// Cancels a job `after` its acceptance. Its only task takes 100 ms.
 #[must_use]
-pub fn a_cancellation_races_with_the_completion(after: Duration) -> Told {
+pub fn a_cancellation_races_with_the_completion(after: Duration) -> ScenarioResult {
     let plan = JobPlan { cancel_after: Some(after), ..job(1, ms(100)) };
     let mut world = stage(cast(&[1], vec![plan]));
     world.heal_at(Instant(0) + SUBMITTED + Duration::from_secs(4));
     tell(world, Box::new(late_completion))
 }
 
-fn late_completion(scene: &Scene<'_>, turn: &mut crate::story::Turn) {
+fn late_completion(scene: &Scene<'_>, turn: &mut crate::story::Reaction) {
     if arrives::<WorkerStatus>(scene).is_none() {
         return;
     }
@@ -56,7 +58,7 @@ fn late_completion(scene: &Scene<'_>, turn: &mut crate::story::Turn) {
 
 /// Delays a worker's completions until the job has been cancelled and read as cancelled.
 #[must_use]
-pub fn a_completion_is_in_flight_when_its_job_is_cancelled_and_read() -> Told {
+pub fn a_completion_is_in_flight_when_its_job_is_cancelled_and_read() -> ScenarioResult {
     let plan = JobPlan { cancel_after: Some(Duration::from_secs(1)), ..job(2, ms(300)) };
     let world = stage(cast(&[2], vec![plan]));
     let mut is_parted = false;
@@ -79,7 +81,7 @@ pub fn a_completion_is_in_flight_when_its_job_is_cancelled_and_read() -> Told {
 /// Partitions a master until it lags, then lets the client reach only that master, which is behind
 /// the state that the client has seen.
 #[must_use]
-pub fn a_client_reads_from_a_master_that_lags_behind() -> Told {
+pub fn a_client_reads_from_a_master_that_lags_behind() -> ScenarioResult {
     let world = stage(cast(&[2], vec![job(300, ms(50))]));
     let (mut lagging, mut is_alone) = (None::<String>, false);
     tell(
@@ -112,7 +114,7 @@ pub fn a_client_reads_from_a_master_that_lags_behind() -> Told {
 
 /// Sets the first leader's clock an hour ahead of the others, and kills it between two jobs.
 #[must_use]
-pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> Told {
+pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> ScenarioResult {
     let second = JobPlan { job: SECOND_JOB, after: Duration::from_secs(14), ..job(4, ms(500)) };
     let mut world = stage(cast(&[1], vec![job(4, ms(500)), second]));
     for (name, origin) in [("m1", 3_600_000_000), ("m2", 0), ("m3", 1_000_000)] {
@@ -142,16 +144,16 @@ pub fn a_leader_has_a_clock_that_is_an_hour_ahead() -> Told {
 /// The client retries at another master and gets a reply. It then writes until that reply has left
 /// the deduplication window, and only then does the delayed write arrive.
 #[must_use]
-pub fn a_request_is_repeated_after_its_reply_left_the_window() -> Told {
-    let (mut recipes, pause) = (cast(&[1], Vec::new()), Duration::ZERO);
-    recipes.push(Recipe::KeyClient {
+pub fn a_request_is_repeated_after_its_reply_left_the_window() -> ScenarioResult {
+    let (mut specs, pause) = (cast(&[1], Vec::new()), Duration::ZERO);
+    specs.push(ProcessSpec::KeyClient {
         place: 0,
         after: SUBMITTED,
         pause,
         count: WRITES,
-        fold_at: 0,
+        merge_at: 0,
     });
-    let world = stage(recipes);
+    let world = stage(specs);
     let (mut held, mut written) = (None::<String>, 0);
     tell(
         world,

@@ -9,11 +9,11 @@ use proto::status::{TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
-use super::stage::{Told, arrives, begins, cast, failing, job, ms, stage, tell};
+use super::stage::{ScenarioResult, arrives, begins, cast, failing, job, ms, stage, tell};
 use crate::faults::{Death, Fault};
 use crate::plans::JobPlan;
-use crate::process::Recipe;
-use crate::story::{Scene, What};
+use crate::process::ProcessSpec;
+use crate::story::{ScenarioEvent, Scene};
 
 /// Returns the arriving worker status and its sender, if the status has this state.
 fn status<'a>(scene: &'a Scene<'_>, state: TaskState) -> Option<(&'a str, WorkerStatus)> {
@@ -33,7 +33,7 @@ fn runs_of<M: Message>(record: &Record<'_>) -> Vec<TaskRun> {
 /// Drops a task's completion to the masters twice, while the balancer learns that the slot is free.
 /// If `dies` is true, the worker then dies and the outcome is lost.
 #[must_use]
-pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> Told {
+pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> ScenarioResult {
     let (mut lost, mut is_free) = (0, false);
     let world = stage(cast(&[1, 1], vec![job(1, ms(200))]));
     tell(
@@ -63,7 +63,7 @@ pub fn a_completion_is_lost_after_the_balancer_was_told_free(dies: bool) -> Told
 /// Kills the leader after a failed attempt commits but before the worker gets the acknowledgement.
 /// The worker reports the same attempt to the next leader.
 #[must_use]
-pub fn a_failed_attempt_is_reported_twice_across_a_leader_change() -> Told {
+pub fn a_failed_attempt_is_reported_twice_across_a_leader_change() -> ScenarioResult {
     let plan = JobPlan { retries: 1, ..failing(&job(1, ms(200))) };
     let world = stage(cast(&[1], vec![plan]));
     let (mut attempt, mut dead) = (0, None::<String>);
@@ -95,14 +95,14 @@ pub fn a_failed_attempt_is_reported_twice_across_a_leader_change() -> Told {
 /// Partitions a faulty worker while it runs a task. The task is dispatched to a healthy worker, and
 /// during that attempt the first worker returns and reports a failure.
 #[must_use]
-pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> Told {
-    let mut recipes = cast(&[1, 1], vec![job(1, Duration::from_secs(3))]);
-    for recipe in &mut recipes {
-        if let Recipe::Worker { place: 0, is_ill, .. } = recipe {
-            *is_ill = true;
+pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> ScenarioResult {
+    let mut specs = cast(&[1, 1], vec![job(1, Duration::from_secs(3))]);
+    for spec in &mut specs {
+        if let ProcessSpec::Worker { place: 0, is_faulty, .. } = spec {
+            *is_faulty = true;
         }
     }
-    let mut world = stage(recipes);
+    let mut world = stage(specs);
     let (process, death) = (world.named("w2").expect("it is cast"), Death::Killed);
     // Keep the healthy worker down, so that the faulty one gets the task.
     let late = Fault::Crash { process, death, down: Duration::from_secs(7) };
@@ -131,7 +131,7 @@ pub fn a_cut_off_worker_reports_a_failure_while_the_second_attempt_is_well() -> 
 /// Kills a worker during two tasks and restarts it at once. The restarted worker reports the tasks
 /// as crashed, and its balancer reports them as lost.
 #[must_use]
-pub fn a_worker_is_restarted_while_its_tasks_run() -> Told {
+pub fn a_worker_is_restarted_while_its_tasks_run() -> ScenarioResult {
     let world = stage(cast(&[2, 1], vec![job(3, Duration::from_secs(2))]));
     let mut is_killed = false;
     tell(
@@ -144,7 +144,7 @@ pub fn a_worker_is_restarted_while_its_tasks_run() -> Told {
             if status(scene, TaskState::Crashed).is_some() {
                 turn.fact("its next life reported what crashed");
             }
-            if let What::Arrives(_, record) = scene.what {
+            if let ScenarioEvent::Arrives(_, record) = scene.what {
                 let lost = runs_of::<RunsLost>(record);
                 if lost.iter().any(|run| run.state == TaskState::Lost.to_wire()) {
                     turn.fact("its balancer asked for what it held");
@@ -156,7 +156,7 @@ pub fn a_worker_is_restarted_while_its_tasks_run() -> Told {
 
 /// Drops the first dispatch to a live worker.
 #[must_use]
-pub fn a_deal_is_lost_on_its_way_to_a_living_worker() -> Told {
+pub fn a_dispatch_is_lost_on_its_way_to_a_living_worker() -> ScenarioResult {
     let world = stage(cast(&[1], vec![job(3, ms(200))]));
     let mut is_lost = false;
     tell(
@@ -165,7 +165,7 @@ pub fn a_deal_is_lost_on_its_way_to_a_living_worker() -> Told {
             if arrives::<WorkerRequest>(scene).is_some() && !std::mem::replace(&mut is_lost, true) {
                 turn.lose("a deal was lost");
             }
-            if let What::Arrives(_, record) = scene.what {
+            if let ScenarioEvent::Arrives(_, record) = scene.what {
                 let lost = runs_of::<RunsLost>(record);
                 if lost.iter().any(|run| run.state == TaskState::Returned.to_wire()) {
                     turn.fact("the balancer asked for it as never begun");
@@ -178,14 +178,14 @@ pub fn a_deal_is_lost_on_its_way_to_a_living_worker() -> Told {
 /// Drops a worker's notice to the balancers that a failed task must be retried, so that no node
 /// holds the task.
 #[must_use]
-pub fn a_task_is_settled_and_nobody_holds_its_retry() -> Told {
+pub fn a_task_is_settled_and_nobody_holds_its_retry() -> ScenarioResult {
     let plan = JobPlan { retries: 1, ..failing(&job(1, ms(200))) };
     let world = stage(cast(&[1], vec![plan]));
     let mut lost = std::collections::BTreeSet::new();
     tell(
         world,
         Box::new(move |scene, turn| {
-            let What::Arrives(_, record) = scene.what else { return };
+            let ScenarioEvent::Arrives(_, record) = scene.what else { return };
             let settled = runs_of::<TaskSettled>(record);
             if settled.iter().any(|run| run.state == Verdict::Again.to_wire())
                 && lost.insert(scene.at.to_owned())

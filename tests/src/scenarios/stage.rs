@@ -12,9 +12,9 @@ use proto::time::{Duration, Instant};
 use crate::faults::Swarm;
 use crate::pipeline::worker;
 use crate::plans::JobPlan;
-use crate::process::Recipe;
+use crate::process::ProcessSpec;
 use crate::report::Outcome;
-use crate::story::{Notes, Plot, Scene, What};
+use crate::story::{Notes, ScenarioEvent, ScenarioHandler, Scene};
 use crate::trace::Print;
 use crate::world::World;
 
@@ -32,7 +32,7 @@ const END: Duration = Duration::from_secs(40);
 
 /// The result of a scenario.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct ScenarioResult {
     /// The result of the run.
     pub outcome: Outcome,
     /// The facts that the scenario recorded.
@@ -40,7 +40,7 @@ pub struct Told {
     end: Cluster,
 }
 
-impl Told {
+impl ScenarioResult {
     /// Returns a job from the masters' final state.
     ///
     /// # Panics
@@ -81,38 +81,38 @@ pub(super) fn failing(plan: &JobPlan) -> JobPlan {
 
 /// Returns three masters, two balancers, one worker per entry of `slots`, and a client if there are
 /// jobs.
-pub(super) fn cast(slots: &[u32], jobs: Vec<JobPlan>) -> Vec<Recipe> {
+pub(super) fn cast(slots: &[u32], jobs: Vec<JobPlan>) -> Vec<ProcessSpec> {
     cast_with(2, slots, jobs)
 }
 
 /// Like `cast`, with the given number of balancers.
-pub(super) fn cast_with(balancers: usize, slots: &[u32], jobs: Vec<JobPlan>) -> Vec<Recipe> {
-    let mut recipes: Vec<Recipe> = (0..3).map(|place| Recipe::Master { place }).collect();
-    recipes.extend((0..balancers).map(|place| Recipe::Balancer { place }));
-    recipes.extend(slots.iter().enumerate().map(|(place, &slots)| worker(place, slots)));
+pub(super) fn cast_with(balancers: usize, slots: &[u32], jobs: Vec<JobPlan>) -> Vec<ProcessSpec> {
+    let mut specs: Vec<ProcessSpec> = (0..3).map(|place| ProcessSpec::Master { place }).collect();
+    specs.extend((0..balancers).map(|place| ProcessSpec::Balancer { place }));
+    specs.extend(slots.iter().enumerate().map(|(place, &slots)| worker(place, slots)));
     if !jobs.is_empty() {
-        recipes.push(Recipe::JobClient { place: 0, jobs, is_curious: false });
+        specs.push(ProcessSpec::JobClient { place: 0, jobs, sends_extra_requests: false });
     }
-    recipes
+    specs
 }
 
 /// Creates the world for a scenario.
-pub(super) fn stage(recipes: Vec<Recipe>) -> World {
-    let mut world = World::of(1, Swarm::calm(), Print::Nothing, recipes);
+pub(super) fn stage(specs: Vec<ProcessSpec>) -> World {
+    let mut world = World::of(1, Swarm::calm(), Print::Nothing, specs);
     world.heal_at(Instant(0) + END);
     world
 }
 
 /// Runs a scenario to its end.
-pub(super) fn tell(mut world: World, plot: Plot) -> Told {
+pub(super) fn tell(mut world: World, plot: ScenarioHandler) -> ScenarioResult {
     world.tell(plot);
-    let (outcome, notes, end) = world.run_told();
-    Told { outcome, notes, end: end.unwrap_or_default() }
+    let (outcome, notes, end) = world.run_scenario();
+    ScenarioResult { outcome, notes, end: end.unwrap_or_default() }
 }
 
 /// Returns the arriving record and its sender, if the record is of type `M`.
 pub(super) fn arrives<'a, M: Message>(scene: &'a Scene<'_>) -> Option<(&'a str, M)> {
-    let What::Arrives(from, record) = scene.what else { return None };
+    let ScenarioEvent::Arrives(from, record) = scene.what else { return None };
     Some((from, read(record)?))
 }
 
@@ -122,5 +122,5 @@ fn read<M: Message>(record: &Record<'_>) -> Option<M> {
 
 /// Returns true if a worker starts tasks in this scene.
 pub(super) fn begins(scene: &Scene<'_>) -> bool {
-    matches!(scene.what, What::Begins(..))
+    matches!(scene.what, ScenarioEvent::Begins(..))
 }

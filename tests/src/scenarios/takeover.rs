@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use proto::messages::task::WorkerRequest;
 use proto::time::{Duration, Instant};
 
-use super::stage::{Told, arrives, begins, cast, job, ms, stage, tell};
+use super::stage::{ScenarioResult, arrives, begins, cast, job, ms, stage, tell};
 use crate::faults::{Death, Fault};
-use crate::planted::Planted;
-use crate::story::{Scene, Turn, What};
+use crate::planted::InjectedBug;
+use crate::story::{Reaction, ScenarioEvent, Scene};
 use crate::world::World;
 
 /// The group's first primary and its epoch.
@@ -20,7 +20,7 @@ struct Group {
 
 impl Group {
     /// Observes a dispatch. Returns true for the first one.
-    fn sees(&mut self, scene: &Scene<'_>, turn: &mut Turn) -> bool {
+    fn sees(&mut self, scene: &Scene<'_>, turn: &mut Reaction) -> bool {
         let Some((from, request)) = arrives::<WorkerRequest>(scene) else { return false };
         let is_first = self.primary.is_none();
         let primary = self.primary.get_or_insert_with(|| from.to_owned());
@@ -47,7 +47,7 @@ impl Group {
 
 /// Kills the primary while tasks run, and restarts it long before its lease ends.
 #[must_use]
-pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> Told {
+pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> ScenarioResult {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
     let mut group = Group::default();
     tell(
@@ -63,7 +63,7 @@ pub fn a_balancer_is_killed_and_back_within_its_own_lease() -> Told {
 
 /// The primary dies while tasks run. All workers reach the auxiliary.
 #[must_use]
-pub fn a_primary_dies_while_tasks_run() -> Told {
+pub fn a_primary_dies_while_tasks_run() -> ScenarioResult {
     let world = stage(cast(&[2, 2], vec![job(20, ms(400))]));
     let (mut group, mut died_at) = (Group::default(), None);
     tell(
@@ -87,7 +87,7 @@ pub fn a_primary_dies_while_tasks_run() -> Told {
 
 /// Partitions the primary from all workers, but from no other node.
 #[must_use]
-pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> Told {
+pub fn a_balancer_renews_its_lease_and_reaches_no_worker() -> ScenarioResult {
     let world = stage(cast(&[2, 2], vec![job(40, ms(400))]));
     let (mut group, mut is_parted) = (Group::default(), false);
     tell(
@@ -114,8 +114,8 @@ impl Watch {
         Watch { begun: BTreeSet::new(), died_at: None }
     }
 
-    fn sees(&mut self, scene: &Scene<'_>, turn: &mut Turn) {
-        let What::Begins(_, tasks, _) = &scene.what else { return };
+    fn sees(&mut self, scene: &Scene<'_>, turn: &mut Reaction) {
+        let ScenarioEvent::Begins(_, tasks, _) = &scene.what else { return };
         let is_early = self.died_at.is_some_and(|at| scene.now.since(at) < Duration::from_secs(3));
         for task in (*tasks).clone() {
             if !self.begun.insert(task) {
@@ -143,7 +143,7 @@ fn early_workers() -> [String; 2] {
 /// Workers have tasks of the old primary, and the new one does not hear of them: neither what they
 /// hold nor what ends there.
 #[must_use]
-pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<Planted>) -> Told {
+pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<InjectedBug>) -> ScenarioResult {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
     comes_late(&mut world, "w3");
     if let Some(mistake) = mistake {
@@ -169,7 +169,7 @@ pub fn the_new_primary_cannot_reach_a_worker(mistake: Option<Planted>) -> Told {
 /// The auxiliary restarts just before the primary dies. The workers with
 /// tasks of the old primary cannot reach it.
 #[must_use]
-pub fn an_auxiliary_restarts_just_before_the_primary_dies() -> Told {
+pub fn an_auxiliary_restarts_just_before_the_primary_dies() -> ScenarioResult {
     let mut world = stage(cast(&[40, 40, 40], vec![job(80, Duration::from_secs(6))]));
     comes_late(&mut world, "w3");
     let (mut group, mut watch) = (Group::default(), Watch::new());

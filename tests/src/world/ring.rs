@@ -6,7 +6,7 @@ use proto::ids::{BlockId, NodeId, RingVersion};
 use proto::ring::{Member, PARTITION_COUNT, Ring};
 
 use crate::process::{Process, node_id};
-use crate::report::Happening;
+use crate::report::Counter;
 use crate::world::World;
 
 impl World {
@@ -17,15 +17,15 @@ impl World {
         }
         let rings = &cluster.rings;
         let (newest, oldest) = self.rings;
-        self.report.add(Happening::RingVersions, rings.newest().0.saturating_sub(newest.0));
+        self.report.add(Counter::RingVersions, rings.newest().0.saturating_sub(newest.0));
         let is_drained = oldest < newest && rings.oldest() == rings.newest();
-        self.report.add(Happening::RingsDrained, u64::from(is_drained));
+        self.report.add(Counter::RingsDrained, u64::from(is_drained));
         self.rings = (rings.newest(), rings.oldest());
         let silent = rings.standings().filter(|it| it.membership == Membership::Silent);
         let silent = silent.map(|standing| standing.place.node).collect();
         let before = std::mem::replace(&mut self.silent, silent);
         let removed = self.silent.difference(&before).count();
-        self.report.add(Happening::NodesRemoved, removed as u64);
+        self.report.add(Counter::NodesRemoved, removed as u64);
     }
 
     /// Describes the first deviation from the required final state, if any.

@@ -14,25 +14,25 @@ use crate::checkers::leaders::Change;
 use crate::delivery::Delivery;
 use crate::network::Source;
 use crate::process::master::TELL;
-use crate::process::{Note, ProcessId, place_of};
-use crate::report::Happening;
-use crate::story::{Plot, Scene, Turn, What};
+use crate::process::{Observation, ProcessId, place_of};
+use crate::report::Counter;
+use crate::story::{Reaction, ScenarioEvent, ScenarioHandler, Scene};
 
 impl World {
     /// Installs a scenario's event handler, in addition to the scheduled faults.
-    pub(crate) fn tell(&mut self, plot: Plot) {
+    pub(crate) fn tell(&mut self, plot: ScenarioHandler) {
         self.plot = Some(plot);
     }
 
     /// Shows an event to the scenario and applies its reaction. Returns true if it drops the
     /// record.
-    pub(super) fn show(&mut self, at: ProcessId, what: What<'_>) -> bool {
+    pub(super) fn show(&mut self, at: ProcessId, what: ScenarioEvent<'_>) -> bool {
         let Some(plot) = &mut self.plot else { return false };
-        if let What::Begins(job, tasks, attempt) = &what {
+        if let ScenarioEvent::Begins(job, tasks, attempt) = &what {
             self.notes.begins(*job, tasks, *attempt);
         }
         let (now, machines) = (self.agenda.now(), &self.machines[..]);
-        let mut turn = Turn::default();
+        let mut turn = Reaction::default();
         plot(&Scene { now, at: &machines[at.0].name, what, machines }, &mut turn);
         for (after, fault) in turn.faults {
             self.agenda.after(after, Delivery::Fault(fault));
@@ -52,7 +52,7 @@ impl World {
         for record in Records::of(&frame) {
             let Ok(record) = record else { break };
             let end = at + record.length();
-            if !self.show(to, What::Arrives(&from, &record)) {
+            if !self.show(to, ScenarioEvent::Arrives(&from, &record)) {
                 left.extend_from_slice(&frame[at..end]);
             }
             at = end;
@@ -77,20 +77,20 @@ impl World {
             .collect();
         let is_lost = |group: &&u64| !groups.contains_key(group);
         let lost_count = self.groups.keys().filter(is_lost).count();
-        self.report.add(Happening::GroupsLost, lost_count as u64);
+        self.report.add(Counter::GroupsLost, lost_count as u64);
         self.groups = groups;
         let grants = cluster.jobs.values().flat_map(|job| &job.grants);
         let ranges = grants.filter(|grant| grant.move_number.0 > 0 && grant.index > before);
-        self.report.add(Happening::RangesMoved, ranges.count() as u64);
+        self.report.add(Counter::RangesMoved, ranges.count() as u64);
         if nodes.last_move > before {
             let workers = nodes.workers().filter(|node| node.index == nodes.last_move);
-            self.report.add(Happening::WorkersMoved, workers.count() as u64);
+            self.report.add(Counter::WorkersMoved, workers.count() as u64);
         }
     }
 
     /// Checks all invariants of a master's state. One master per interval is enough, because states
     /// with equal applied indices are compared.
-    fn look_through(&mut self, cluster: &Cluster) {
+    fn check_master_invariants(&mut self, cluster: &Cluster) {
         let now = self.agenda.now();
         if now.since(self.looked_at) >= TELL {
             self.looked_at = now;
@@ -104,9 +104,13 @@ impl World {
     }
 
     /// Passes a process's observation to the checkers.
-    pub(super) fn observe(&mut self, process: ProcessId, note: Note) -> Result<(), Violation> {
+    pub(super) fn observe(
+        &mut self,
+        process: ProcessId,
+        note: Observation,
+    ) -> Result<(), Violation> {
         match note {
-            Note::Applied(applied) => {
+            Observation::Applied(applied) => {
                 let Applied { index, state, .. } = applied;
                 self.trace(process, "applied", &[index, state], || {
                     format!("{index}: {:?} -> {state:016x}", Transfer::decode(&applied.command))
@@ -114,52 +118,52 @@ impl World {
                 if self.history.applied(process.0, &applied)? == Seen::First
                     && self.transfers.applied(&applied)? == Effect::Before
                 {
-                    self.report.add(Happening::Duplicates, 1);
+                    self.report.add(Counter::Duplicates, 1);
                 }
             }
-            Note::Restored { index, state } => {
+            Observation::Restored { index, state } => {
                 self.trace(process, "restored", &[index, state], || {
                     format!("{index} {state:016x}")
                 });
                 self.history.restored(process.0, index, state)?;
             }
-            Note::Leads { term } => match self.leaders.leads(process.0, term)? {
+            Observation::Leads { term } => match self.leaders.leads(process.0, term)? {
                 Change::None => {}
-                Change::Elected => self.report.add(Happening::Elections, 1),
+                Change::Elected => self.report.add(Counter::Elections, 1),
                 Change::FailOver => {
-                    self.report.add(Happening::Elections, 1);
-                    self.report.add(Happening::FailOvers, 1);
+                    self.report.add(Counter::Elections, 1);
+                    self.report.add(Counter::FailOvers, 1);
                 }
             },
-            Note::Votes => {
+            Observation::Votes => {
                 let machine = &mut self.machines[process.0];
                 if machine.votes_since.is_none() {
                     machine.votes_since = Some(self.agenda.now());
-                    self.report.add(Happening::Replacements, u64::from(machine.is_successor));
+                    self.report.add(Counter::Replacements, u64::from(machine.is_successor));
                 }
             }
-            Note::Sent(transfer) => self.transfers.sent(transfer),
-            Note::Acknowledged { transfer, answer } => {
+            Observation::Sent(transfer) => self.transfers.sent(transfer),
+            Observation::Acknowledged { transfer, answer } => {
                 let numbers = [transfer.number, answer.index];
                 self.trace(process, "answered", &numbers, || format!("{transfer:?}: {answer:?}"));
-                self.report.add(Happening::Acknowledged, 1);
+                self.report.add(Counter::Acknowledged, 1);
                 self.transfers.acknowledged(transfer.client, transfer.number, answer)?;
             }
-            Note::AuditSent { client } => self.transfers.audit_sent(client),
-            Note::Audited { client, index, sum } => {
+            Observation::AuditSent { client } => self.transfers.audit_sent(client),
+            Observation::Audited { client, index, sum } => {
                 self.trace(process, "audited", &[index, sum], || format!("{sum} at {index}"));
-                self.report.add(Happening::Audits, 1);
+                self.report.add(Counter::Audits, 1);
                 self.transfers.audited(client, index, sum)?;
             }
-            Note::State(cluster) => {
+            Observation::State(cluster) => {
                 self.trace(process, "applied", &[cluster.applied.0], || {
                     cluster.applied.to_string()
                 });
-                self.report.add(Happening::States, 1);
+                self.report.add(Counter::States, 1);
                 self.order.state(&cluster);
                 self.follow_rings(&cluster);
                 self.seat(&cluster);
-                self.look_through(&cluster);
+                self.check_master_invariants(&cluster);
                 let newest = cluster.rings.newest();
                 let members = cluster.rings.members(newest).iter();
                 let owners = members.filter(|place| place.weight > 0);
@@ -169,7 +173,7 @@ impl World {
                     let known = self.primaries.entry(group).or_insert((now.epoch, primary));
                     if now.epoch > known.0 {
                         let is_other = known.1 != primary;
-                        self.report.add(Happening::TakeOvers, u64::from(is_other));
+                        self.report.add(Counter::TakeOvers, u64::from(is_other));
                         *known = (now.epoch, primary);
                     }
                 }
@@ -178,48 +182,48 @@ impl World {
                     jobs.state(process.0, &cluster)?;
                 }
             }
-            Note::Segments(segments) => {
+            Observation::Segments(segments) => {
                 for segment in segments {
                     if self.blocks.committed(segment)? {
-                        self.report.add(Happening::Segments, 1);
+                        self.report.add(Counter::Segments, 1);
                     }
                 }
             }
-            Note::Stored { file, blocks } => {
+            Observation::Stored { file, blocks } => {
                 self.trace(process, "stored", &[file.0 as u64], || file.to_string());
-                self.report.add(Happening::FilesStored, 1);
+                self.report.add(Counter::FilesStored, 1);
                 self.blocks.acknowledged(file, blocks)?;
             }
-            Note::Broken(violation) => return Err(violation),
-            Note::Asked { file } => self.blocks.asked(file),
-            Note::NotFound { file } => self.blocks.not_found(file)?,
-            Note::Unreadable { file, why } => {
+            Observation::Broken(violation) => return Err(violation),
+            Observation::Asked { file } => self.blocks.asked(file),
+            Observation::NotFound { file } => self.blocks.not_found(file)?,
+            Observation::Unreadable { file, why } => {
                 self.trace(process, "no file", &[file.0 as u64], || format!("{file}: {why}"));
                 self.blocks.unreadable(file, &why)?;
             }
-            Note::Accepted { job, index } => {
+            Observation::Accepted { job, index } => {
                 self.trace(process, "accepted", &[index], || format!("{job} at {index}"));
                 if let Some(jobs) = &mut self.jobs {
                     let is_first = jobs.accepted(job, index)?;
-                    self.report.add(Happening::Jobs, u64::from(is_first));
+                    self.report.add(Counter::Jobs, u64::from(is_first));
                 }
             }
-            Note::Told { client, summary } => {
+            Observation::Told { client, summary } => {
                 self.trace(process, "told", &[summary.index.0], || format!("{summary:?}"));
-                self.report.add(Happening::Acknowledged, 1);
+                self.report.add(Counter::Acknowledged, 1);
                 if let Some(jobs) = &mut self.jobs {
                     jobs.told(client, &summary)?;
                 }
             }
-            Note::Dealt(deal) => {
-                let moved_count = self.deals.dealt(&deal)?;
-                self.report.add(Happening::DealtByHeirs, moved_count);
+            Observation::Dispatched(dispatch) => {
+                let moved_count = self.dispatches.dispatched(&dispatch)?;
+                self.report.add(Counter::DispatchedAfterMove, moved_count);
             }
-            Note::Begins { job, tasks, attempt } => {
-                self.order.begins(self.agenda.now(), (job, &tasks, attempt), &self.deals)?;
-                self.show(process, What::Begins(job, &tasks, attempt));
+            Observation::Begins { job, tasks, attempt } => {
+                self.order.begins(self.agenda.now(), (job, &tasks, attempt), &self.dispatches)?;
+                self.show(process, ScenarioEvent::Begins(job, &tasks, attempt));
             }
-            Note::Count(happening, count) => self.report.add(happening, count),
+            Observation::Count(happening, count) => self.report.add(happening, count),
         }
         Ok(())
     }

@@ -8,13 +8,13 @@ use proto::time::Duration;
 use super::World;
 use crate::checkers::blocks::DiskId;
 use crate::checkers::{Violation, check};
-use crate::delivery::{Delivery, Mend};
+use crate::delivery::{Delivery, FaultEnd};
 use crate::faults::{Death, Fault, Targets};
 use crate::machine::LocalClock;
 use crate::network::SILENCE;
 use crate::process::{Event, Process, ProcessId, Start};
 use crate::random::{chance, span};
-use crate::report::Happening;
+use crate::report::Counter;
 
 /// The maximum number of file operations in a start. A crash in recovery falls among them.
 const OPERATIONS_OF_A_START: u64 = 60;
@@ -46,7 +46,7 @@ impl World {
             matches!(fault, Fault::Crash { death: Death::PowerLoss, .. })
         };
         if faults.len() == self.disks.len() && faults.iter().all(is_blackout) {
-            self.report.add(Happening::Blackouts, 1);
+            self.report.add(Counter::Blackouts, 1);
         }
         let killed = |(_, fault): &(Duration, Fault)| match fault {
             Fault::Crash { process, death: Death::Killed, .. } => Some(*process),
@@ -54,9 +54,9 @@ impl World {
         };
         let together: Vec<ProcessId> = faults.iter().filter_map(killed).collect();
         if together.len() == self.machines.len() {
-            self.report.add(Happening::AllKilled, 1);
+            self.report.add(Counter::AllKilled, 1);
         } else if together == self.members {
-            self.report.add(Happening::MastersDown, 1);
+            self.report.add(Counter::MastersDown, 1);
         }
         for (after, fault) in faults {
             self.agenda.after(after, Delivery::Fault(fault));
@@ -70,7 +70,7 @@ impl World {
         }
         let now = self.agenda.now();
         self.trace.event(now, "-", "fault", &[], || format!("{fault:?}"));
-        let (mend, lasts) = match fault {
+        let (repair, lasts) = match fault {
             Fault::Crash { process, death, down } => {
                 let is_loss = matches!(death, Death::DiskLoss | Death::Gone);
                 let is_too_much = is_loss && !self.may_lose_disk(process);
@@ -78,17 +78,17 @@ impl World {
                 if self.machines[process.0].process.is_none() || is_too_much || is_last {
                     return Ok(());
                 }
-                let has_disk = self.machines[process.0].recipe.has_disk();
+                let has_disk = self.machines[process.0].spec.has_disk();
                 if has_disk
                     && !is_loss
                     && death != Death::ForGood
                     && (death == Death::FailedSync || chance(&mut self.faults_rng, 500))
                 {
-                    self.machines[process.0].doom = Some((death, down));
+                    self.machines[process.0].pending_crash = Some((death, down));
                     return Ok(());
                 }
                 self.crash(process, death);
-                (Mend::Start(process), down)
+                (FaultEnd::Start(process), down)
             }
             Fault::Pause { process, lasts } => {
                 let machine = &mut self.machines[process.0];
@@ -97,38 +97,38 @@ impl World {
                 }
                 self.pauses += 1;
                 let is_long = lasts >= Duration::from_secs(3);
-                self.report.add(Happening::Freezes, u64::from(is_long));
+                self.report.add(Counter::Freezes, u64::from(is_long));
                 let pause = self.pauses;
                 machine.pause = Some(pause);
-                self.report.add(Happening::Pauses, 1);
-                self.agenda.after(SILENCE, Delivery::Mend(Mend::CutOff { process, pause }));
-                (Mend::Continue { process, pause }, lasts)
+                self.report.add(Counter::Pauses, 1);
+                self.agenda.after(SILENCE, Delivery::Repair(FaultEnd::CutOff { process, pause }));
+                (FaultEnd::Continue { process, pause }, lasts)
             }
             Fault::Block { ways, lasts } => {
-                self.report.add(Happening::Partitions, 1);
+                self.report.add(Counter::Partitions, 1);
                 for &(from, to) in &ways {
                     self.network.block(&mut self.agenda, from, to);
                 }
-                (Mend::Unblock(ways), lasts)
+                (FaultEnd::Unblock(ways), lasts)
             }
             Fault::Cut { between: (a, b) } => {
                 self.network.cut(&mut self.agenda, &mut self.report, a, b);
                 return Ok(());
             }
             Fault::SlowLink { way: (from, to), by, lasts } => {
-                self.report.add(Happening::SlowLinks, 1);
+                self.report.add(Counter::SlowLinks, 1);
                 self.network.slow_down(from, to, by);
-                (Mend::Link((from, to)), lasts)
+                (FaultEnd::Link((from, to)), lasts)
             }
             Fault::Lossy { way: (from, to), per_mille, lasts } => {
-                self.report.add(Happening::LossyLinks, 1);
+                self.report.add(Counter::LossyLinks, 1);
                 self.network.lose_some(from, to, per_mille);
-                (Mend::Wire((from, to)), lasts)
+                (FaultEnd::Wire((from, to)), lasts)
             }
             Fault::SlowDisk { process, by, lasts } => {
-                self.report.add(Happening::SlowDisks, 1);
+                self.report.add(Counter::SlowDisks, 1);
                 self.machines[process.0].slow_disk = by;
-                (Mend::DiskSpeed(process), lasts)
+                (FaultEnd::DiskSpeed(process), lasts)
             }
             Fault::BitRot { process, file, offset } => {
                 let files = &self.machines[process.0].files;
@@ -139,48 +139,48 @@ impl World {
                 return Ok(());
             }
             Fault::Rot { process, folder } => {
-                self.report.add(Happening::BitRot, 1);
+                self.report.add(Counter::BitRot, 1);
                 self.blocks.spoil(self.disk_of(process));
                 let files = &self.machines[process.0].files;
                 files.rot(&mut self.disk_rng, std::path::Path::new(folder));
                 return Ok(());
             }
             Fault::FullDisk { process, room, lasts } => {
-                self.report.add(Happening::FullDisks, 1);
+                self.report.add(Counter::FullDisks, 1);
                 let machine = &mut self.machines[process.0];
                 machine.is_full = true;
                 machine.files.limit_room(Some(room));
-                (Mend::DiskRoom(process), lasts)
+                (FaultEnd::DiskRoom(process), lasts)
             }
         };
-        self.agenda.after(lasts, Delivery::Mend(mend));
+        self.agenda.after(lasts, Delivery::Repair(repair));
         Ok(())
     }
 
-    pub(super) fn mend(&mut self, mend: Mend) -> Result<(), Violation> {
+    pub(super) fn repair(&mut self, repair: FaultEnd) -> Result<(), Violation> {
         let now = self.agenda.now();
-        self.trace.event(now, "-", "mend", &[], || format!("{mend:?}"));
-        match mend {
-            Mend::Start(process) => return self.start(process),
-            Mend::Continue { process, pause } => {
+        self.trace.event(now, "-", "mend", &[], || format!("{repair:?}"));
+        match repair {
+            FaultEnd::Start(process) => return self.start(process),
+            FaultEnd::Continue { process, pause } => {
                 if self.machines[process.0].pause == Some(pause) {
-                    self.go_on(process);
+                    self.advance(process);
                 }
             }
-            Mend::CutOff { process, pause } => {
+            FaultEnd::CutOff { process, pause } => {
                 if self.machines[process.0].pause == Some(pause) {
                     self.network.cut_off(&mut self.agenda, &mut self.report, process);
                 }
             }
-            Mend::Unblock(ways) => {
+            FaultEnd::Unblock(ways) => {
                 for (from, to) in ways {
                     self.network.unblock(&mut self.agenda, from, to);
                 }
             }
-            Mend::Link((from, to)) => self.network.slow_down(from, to, Duration::ZERO),
-            Mend::Wire((from, to)) => self.network.lose_some(from, to, 0),
-            Mend::DiskSpeed(process) => self.machines[process.0].slow_disk = Duration::ZERO,
-            Mend::DiskRoom(process) => {
+            FaultEnd::Link((from, to)) => self.network.slow_down(from, to, Duration::ZERO),
+            FaultEnd::Wire((from, to)) => self.network.lose_some(from, to, 0),
+            FaultEnd::DiskSpeed(process) => self.machines[process.0].slow_disk = Duration::ZERO,
+            FaultEnd::DiskRoom(process) => {
                 let machine = &mut self.machines[process.0];
                 machine.is_full = false;
                 machine.files.limit_room(None);
@@ -189,7 +189,7 @@ impl World {
         Ok(())
     }
 
-    fn go_on(&mut self, process: ProcessId) {
+    fn advance(&mut self, process: ProcessId) {
         let machine = &mut self.machines[process.0];
         machine.pause = None;
         let now = self.agenda.now();
@@ -201,23 +201,27 @@ impl World {
     }
 
     /// Crashes a process while its disk thread works.
-    pub(super) fn meet_doom(&mut self, process: ProcessId, (death, down): (Death, Duration)) {
+    pub(super) fn crash_during_disk_batch(
+        &mut self,
+        process: ProcessId,
+        (death, down): (Death, Duration),
+    ) {
         self.crash(process, death);
-        self.agenda.after(down, Delivery::Mend(Mend::Start(process)));
+        self.agenda.after(down, Delivery::Repair(FaultEnd::Start(process)));
     }
 
     /// Crashes a process at once, possibly in the middle of a disk job.
     fn crash(&mut self, process: ProcessId, death: Death) {
         self.trace(process, "dies", &[death as u64], || format!("{death:?}"));
-        self.report.add(Happening::Crashes, 1);
-        self.let_go(process);
+        self.report.add(Counter::Crashes, 1);
+        self.begin_deletion(process);
         let machine = &mut self.machines[process.0];
         if !machine.disk.jobs.is_empty()
             && let Some(running) = &mut machine.process
             && chance(&mut self.disk_rng, 700)
         {
             if death == Death::FailedSync {
-                self.report.add(Happening::FailedSyncs, 1);
+                self.report.add(Counter::FailedSyncs, 1);
                 machine.files.fail_sync();
             } else {
                 let most = if chance(&mut self.disk_rng, 600) { 2 } else { OPERATIONS_OF_A_JOB };
@@ -242,7 +246,7 @@ impl World {
             Death::ForGood => {
                 machine.files.stop_failing();
                 machine.is_broken = true;
-                self.report.add(Happening::StayedDead, 1);
+                self.report.add(Counter::StayedDead, 1);
             }
             Death::DiskLoss | Death::Gone => {
                 machine.is_broken = death == Death::Gone;
@@ -253,14 +257,14 @@ impl World {
                 machine.has_folder = false;
                 machine.votes_since = None;
                 machine.is_successor = true;
-                self.report.add(Happening::EmptyDisks, 1);
+                self.report.add(Counter::EmptyDisks, 1);
             }
             Death::PowerLoss => {
                 let lost = machine.files.lose_power(&mut self.disk_rng, self.swarm.survival);
-                self.report.add(Happening::PowerLosses, 1);
-                self.report.add(Happening::LostWrites, lost.writes);
-                self.report.add(Happening::TornWrites, lost.torn);
-                self.report.add(Happening::LostNames, lost.names);
+                self.report.add(Counter::PowerLosses, 1);
+                self.report.add(Counter::LostWrites, lost.writes);
+                self.report.add(Counter::TornWrites, lost.torn);
+                self.report.add(Counter::LostNames, lost.names);
             }
         }
     }
@@ -279,9 +283,9 @@ impl World {
         check(is_disk && machine.is_full, "no process gives up without a reason", || {
             format!("{}: {reason}", machine.name)
         })?;
-        self.report.add(Happening::DiskFailures, 1);
+        self.report.add(Counter::DiskFailures, 1);
         self.end(process, Death::Killed);
-        self.agenda.after(Duration::from_secs(1), Delivery::Mend(Mend::Start(process)));
+        self.agenda.after(Duration::from_secs(1), Delivery::Repair(FaultEnd::Start(process)));
         Ok(())
     }
 
@@ -318,15 +322,15 @@ impl World {
         };
         let dies = machine.life > 1
             && !self.is_healed
-            && machine.recipe.has_disk()
+            && machine.spec.has_disk()
             && chance(&mut self.faults_rng, self.swarm.recovery_crashes);
         if dies {
             machine.files.fail_after(self.disk_rng.u64(0..OPERATIONS_OF_A_START));
         }
         let mut requests = Vec::new();
-        let started = Process::start(&machine.recipe, &start, &mut requests);
+        let started = Process::start(&machine.spec, &start, &mut requests);
         if dies {
-            self.report.add(Happening::CrashesInRecovery, 1);
+            self.report.add(Counter::CrashesInRecovery, 1);
             self.end(process, Death::PowerLoss);
             self.start_later(process);
             return Ok(());
@@ -341,7 +345,7 @@ impl World {
                 for block in self.blocks.doubts(disk) {
                     self.blocks.resolved(disk, block, running.missing(&[block]).is_none());
                 }
-                let address = machine.recipe.address();
+                let address = machine.spec.address();
                 machine.process = Some(running);
                 machine.has_folder = true;
                 self.is_founded = true;
@@ -368,7 +372,7 @@ impl World {
     }
 
     /// Returns true if no member is permanently down.
-    fn is_nobody_broken(&self) -> bool {
+    fn no_member_stays_down(&self) -> bool {
         self.members.iter().all(|member| !self.machines[member.0].is_broken)
     }
 
@@ -381,7 +385,7 @@ impl World {
             return self.is_complete();
         }
         if self.members.contains(&process) {
-            return self.is_complete() && self.is_nobody_broken();
+            return self.is_complete() && self.no_member_stays_down();
         }
         self.weak == Some(process) && self.machines[process.0].lost_disks == 0
     }
@@ -409,7 +413,7 @@ impl World {
     fn start_later(&mut self, process: ProcessId) {
         let (low, high) = (Duration::from_millis(100), Duration::from_secs(2));
         let pause = span(&mut self.faults_rng, low, high);
-        self.agenda.after(pause, Delivery::Mend(Mend::Start(process)));
+        self.agenda.after(pause, Delivery::Repair(FaultEnd::Start(process)));
     }
 
     /// Ends all faults and makes the clients finish. A minority of the members may stay down.
@@ -419,7 +423,7 @@ impl World {
         }
         self.healed_at = self.agenda.now();
         let all: Vec<ProcessId> = (0..self.machines.len()).map(ProcessId).collect();
-        let is_well = self.is_complete() && self.is_nobody_broken();
+        let is_well = self.is_complete() && self.no_member_stays_down();
         if is_well && chance(&mut self.faults_rng, 300) {
             let minority = self.faults_rng.usize(0..self.members.len());
             let process = self.members[minority];
@@ -434,11 +438,11 @@ impl World {
                 self.network.slow_down(from, to, Duration::ZERO);
                 self.network.lose_some(from, to, 0);
             }
-            self.machines[from.0].doom = None;
-            self.mend(Mend::DiskSpeed(from))?;
-            self.mend(Mend::DiskRoom(from))?;
+            self.machines[from.0].pending_crash = None;
+            self.repair(FaultEnd::DiskSpeed(from))?;
+            self.repair(FaultEnd::DiskRoom(from))?;
             if self.machines[from.0].pause.is_some() {
-                self.go_on(from);
+                self.advance(from);
             }
         }
         for &process in &all {

@@ -9,7 +9,7 @@ use std::process::Command;
 use cluster_tests::needs::{Need, has};
 use cluster_tests::wait::until;
 
-use crate::cluster::{Cluster, LONG, Said, kill, program};
+use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
 use crate::ports::Ports;
 
 const NOBODY: u32 = 65_534;
@@ -27,7 +27,7 @@ fn another_user_cannot_submit_to_a_local_cluster_or_read_its_folder() {
     let as_nobody = |arguments: &[&str]| {
         let mut command = Command::new(&copy);
         command.args(arguments).current_dir(cluster.place()).env_clear().uid(NOBODY).gid(NOBODY);
-        Said::of(command.output().unwrap())
+        CommandOutput::of(command.output().unwrap())
     };
     let master = cluster.tier("master").remove(0).address;
     assert_eq!(as_nobody(&["submit", "--cluster", &master, "--", "true"]).exit, 3);

@@ -22,20 +22,20 @@ use rustix::fs::{SeekFrom, seek};
 
 use crate::cluster::{Cluster, LONG};
 use crate::small_disk::SmallDisk;
-use crate::strangers::Stranger;
+use crate::strangers::RawClient;
 
 const STORES: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "0"];
 
 /// A client that stores blocks without validating them.
 struct Forger {
-    nodes: Vec<Stranger>,
+    nodes: Vec<RawClient>,
     ring_version: u64,
     requests: u64,
 }
 
 /// Waits for a node's reply to `request` and decodes it with `read`.
 #[track_caller]
-fn answer<T>(node: &Stranger, request: u64, read: impl Fn(&proto::record::Record<'_>) -> T) -> T {
+fn answer<T>(node: &RawClient, request: u64, read: impl Fn(&proto::record::Record<'_>) -> T) -> T {
     until("a node answers", LONG, || {
         let frame = node.receive()?;
         let of = |record: &proto::record::Record<'_>| record.request_id().0 == request;
@@ -46,7 +46,7 @@ fn answer<T>(node: &Stranger, request: u64, read: impl Fn(&proto::record::Record
 impl Forger {
     fn at(cluster: &Cluster) -> Forger {
         let context = zmq::Context::new();
-        let connect = |address: &str| Stranger::connect(&context, address, NodeId(0xf0_4e));
+        let connect = |address: &str| RawClient::connect(&context, address, NodeId(0xf0_4e));
         let mut master = connect(&cluster.leader("master").address);
         master.send(encode(&RingQuery::default(), &[]), 2);
         let ring_version = answer(&master, 2, |record| {
@@ -208,7 +208,7 @@ fn a_disk_that_fills_during_a_put_loses_nothing_that_was_stored() {
     cluster.stop();
     let _disk = SmallDisk::under(&cluster.folder().join("storage-1"), "64m");
     cluster.dev(&[]).ok();
-    cluster.provokes("the disk is full");
+    cluster.allow_warning("the disk is full");
     let mut random = fastrand::Rng::with_seed(8);
     let mut write = |name: &str, length: usize| {
         let content: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(length).collect();

@@ -39,16 +39,16 @@ pub(crate) fn program() -> PathBuf {
 
 /// The output and exit code of a command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) exit: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Said {
-    pub(crate) fn of(output: Output) -> Said {
+impl CommandOutput {
+    pub(crate) fn of(output: Output) -> CommandOutput {
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("it says UTF-8");
-        Said {
+        CommandOutput {
             exit: output.status.code().unwrap_or(-1),
             stdout: text(output.stdout),
             stderr: text(output.stderr),
@@ -114,12 +114,12 @@ impl Cluster {
 
     /// Allows warnings that contain `words`. Any other warning, and any error, in the cluster's
     /// logs fails the test at its end.
-    pub(crate) fn provokes(&self, words: &'static str) {
+    pub(crate) fn allow_warning(&self, words: &'static str) {
         self.provoked.lock().unwrap_or_else(PoisonError::into_inner).push(words);
     }
 
     /// Returns the errors and unexpected warnings in the logs.
-    fn surprises(&self) -> Vec<String> {
+    fn unexpected_log_lines(&self) -> Vec<String> {
         let provoked = self.provoked.lock().unwrap_or_else(PoisonError::into_inner);
         let is_surprise = |line: &&str| {
             let is_provoked = provoked.iter().chain([&KILLED]).any(|words| line.contains(words));
@@ -167,7 +167,7 @@ impl Cluster {
 
     /// Runs a command to completion.
     #[track_caller]
-    pub(crate) fn run(&self, arguments: &[&str]) -> Said {
+    pub(crate) fn run(&self, arguments: &[&str]) -> CommandOutput {
         let mut command = self.command(arguments);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let child = child.expect("run the program");
@@ -175,7 +175,7 @@ impl Cluster {
         let (sender, ended) = channel();
         std::thread::spawn(move || sender.send(child.wait_with_output()));
         match ended.recv_timeout(LONGEST.to_std()) {
-            Ok(output) => Said::of(output.expect("hear from the program")),
+            Ok(output) => CommandOutput::of(output.expect("hear from the program")),
             Err(_) => {
                 // It may have ended just now.
                 let _ = pidfd_send_signal(&process, Signal::KILL);
@@ -186,7 +186,7 @@ impl Cluster {
 
     /// Starts or restarts the cluster and waits until it responds.
     #[track_caller]
-    pub(crate) fn dev(&self, shape: &[&str]) -> Said {
+    pub(crate) fn dev(&self, shape: &[&str]) -> CommandOutput {
         self.run(&[&["dev", "--detach"], shape].concat())
     }
 
@@ -293,8 +293,11 @@ impl Drop for Cluster {
             kill(pid);
         }
         if !std::thread::panicking() {
-            let surprises = self.surprises();
-            assert!(surprises.is_empty(), "nobody expected in the logs: {surprises:#?}");
+            let unexpected_log_lines = self.unexpected_log_lines();
+            assert!(
+                unexpected_log_lines.is_empty(),
+                "nobody expected in the logs: {unexpected_log_lines:#?}"
+            );
         }
     }
 }

@@ -23,7 +23,7 @@ const READ_MIB: u64 = 256;
 const READERS: u64 = 12;
 
 /// The allowance for heartbeats, log entries and replies while the tasks read.
-const SMALL_TALK_BYTES: u64 = 4 << 20;
+const CONTROL_TRAFFIC_BYTES: u64 = 4 << 20;
 
 /// Returns the number of blocks that a cluster has stored, not counting replicas.
 #[track_caller]
@@ -120,5 +120,8 @@ fn file_contents_bypass_masters_and_balancers() {
     assert!(read >= wanted, "storage nodes gave {read} of {wanted} bytes");
     assert!(fetched >= wanted, "workers got {fetched} of {wanted} bytes");
     assert!(connections >= 10, "{connections} connections of masters and balancers were seen");
-    assert!(passed > 0 && passed < SMALL_TALK_BYTES, "{passed} bytes passed masters and balancers");
+    assert!(
+        passed > 0 && passed < CONTROL_TRAFFIC_BYTES,
+        "{passed} bytes passed masters and balancers"
+    );
 }

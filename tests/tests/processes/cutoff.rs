@@ -12,7 +12,7 @@ use proto::time::Duration;
 
 use crate::cluster::LONG;
 use crate::failover_storage::size;
-use crate::islands::Islands;
+use crate::islands::NamespacedCluster;
 use crate::jobs::assert_runs;
 use crate::work::{assert_ends, ended, submit, until_it_goes_on};
 
@@ -24,7 +24,7 @@ const TASKS: u64 = 1_500;
 
 /// Cuts a machine off from `others` during a job, and heals the partition after the job.
 #[track_caller]
-fn strike(islands: &Islands, one: &str, others: &[&str]) {
+fn strike(islands: &NamespacedCluster, one: &str, others: &[&str]) {
     let job = submit(islands, TASKS);
     until("the first outcomes", LONG, || (ended(islands, &job) > 0).then_some(()));
     islands.cut(one, others);
@@ -36,7 +36,7 @@ fn strike(islands: &Islands, one: &str, others: &[&str]) {
 
 #[test]
 fn jobs_survive_a_partition_of_any_node_and_the_node_rejoins() {
-    let Some(islands) = Islands::start("") else { return };
+    let Some(islands) = NamespacedCluster::start("") else { return };
     let everybody = islands.all(&["master", "storage", "balancer", "worker", "client"]);
     // Cut off from the other masters only. Its peers must switch to the new leader.
     let leader = islands.leader("master");
@@ -69,7 +69,7 @@ fn jobs_survive_a_partition_of_any_node_and_the_node_rejoins() {
 
 #[test]
 fn reads_and_writes_go_on_while_a_storage_node_is_cut_off() {
-    let Some(islands) = Islands::start("") else { return };
+    let Some(islands) = NamespacedCluster::start("") else { return };
     let mut random = fastrand::Rng::with_seed(1);
     let mut content = vec![0; 40 << 20];
     random.fill(&mut content);
@@ -96,7 +96,7 @@ fn reads_and_writes_go_on_while_a_storage_node_is_cut_off() {
 
 #[test]
 fn a_write_loses_nothing_if_a_storage_node_is_cut_off_during_it() {
-    let Some(islands) = Islands::start("") else { return };
+    let Some(islands) = NamespacedCluster::start("") else { return };
     let mut random = fastrand::Rng::with_seed(2);
     let mut content = vec![0; 40 << 20];
     random.fill(&mut content);
@@ -129,7 +129,7 @@ fn a_write_loses_nothing_if_a_storage_node_is_cut_off_during_it() {
 
 #[test]
 fn slow_and_lossy_links_lose_nothing() {
-    let Some(islands) = Islands::start("") else { return };
+    let Some(islands) = NamespacedCluster::start("") else { return };
     islands.lose(2);
     islands.slow_down(4_000);
     let job = submit(&islands, TASKS);
@@ -143,7 +143,7 @@ fn slow_and_lossy_links_lose_nothing() {
 
 #[test]
 fn a_restarted_master_catches_up_from_a_snapshot_while_jobs_run() {
-    let Some(mut islands) = Islands::start("snapshot_bytes = 65536") else { return };
+    let Some(mut islands) = NamespacedCluster::start("snapshot_bytes = 65536") else { return };
     let leader = islands.leader("master");
     let away = islands.all(&["master"]).into_iter().find(|name| *name != leader).unwrap();
     islands.kill(away);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::cluster::{Cluster, Said, program};
+use crate::cluster::{Cluster, CommandOutput, program};
 
 /// The soft limit with which the cluster starts. A worker with this many slots needs more.
 const SOFT_LIMIT: u64 = 200;
@@ -32,7 +32,7 @@ fn daemons_use_the_hard_limit_and_tasks_keep_the_soft_limit() {
             None => dev.env_remove(name),
         };
     }
-    Said::of(dev.output().expect("run a shell")).ok();
+    CommandOutput::of(dev.output().expect("run a shell")).ok();
     for it in cluster.status() {
         let (soft, hard) = limits(it.pid.expect("it runs"));
         assert_eq!(soft, hard.min(1 << 20), "{}", it.name);

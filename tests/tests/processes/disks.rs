@@ -34,7 +34,7 @@ fn cluster(masters: usize) -> (Cluster, Vec<SmallDisk>) {
         names.iter().map(|name| SmallDisk::under(&cluster.folder().join(name), DISK)).collect();
     cluster.dev(&[]).ok();
     for words in ["the disk is full", "a snapshot could not be written"] {
-        cluster.provokes(words);
+        cluster.allow_warning(words);
     }
     (cluster, disks)
 }
@@ -47,10 +47,10 @@ fn large(job: JobId) -> Submission {
     Submission::new(job, &JobDescription::new(runtime), 1, script).expect("not too long")
 }
 
-fn client(cluster: &Cluster, patience: Duration) -> Client {
+fn client(cluster: &Cluster, timeout: Duration) -> Client {
     let addresses = cluster.tier("master").into_iter().map(|it| it.address).collect();
     let mut client = Client::connect(addresses).expect("a client");
-    client.set_patience(patience);
+    client.set_timeout(timeout);
     client
 }
 

@@ -3,7 +3,7 @@
 use cluster_tests::wait::until;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Frozen, LONG, Said, kill};
+use crate::cluster::{Cluster, CommandOutput, Frozen, LONG, kill};
 
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "1"];
@@ -23,7 +23,7 @@ fn reason(cluster: &Cluster, arguments: &[&str], wanted: &str) -> Value {
 
 /// Polls `remuda health` until `is_it` accepts the output.
 #[track_caller]
-fn health(cluster: &Cluster, what: &str, is_it: impl Fn(&Said) -> bool) -> Said {
+fn health(cluster: &Cluster, what: &str, is_it: impl Fn(&CommandOutput) -> bool) -> CommandOutput {
     until(what, LONG, || Some(cluster.run(&["health"])).filter(&is_it))
 }
 

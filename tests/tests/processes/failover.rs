@@ -26,7 +26,7 @@ const TASKS: u64 = 6_000;
 
 /// The fault to apply to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum ProcessFault {
     /// The process is killed and restarted only after the job.
     Killed,
     /// The process is killed and its data folder removed.
@@ -47,19 +47,19 @@ fn first_of(cluster: &Cluster, tier: &str) -> Listed {
 /// Applies a fault to a tier's most important process during a job, and waits for the job. Returns
 /// the process and the guard that keeps it frozen, if any.
 #[track_caller]
-fn strike(cluster: &Cluster, tier: &str, fate: Fate) -> (Listed, Option<Frozen>) {
+fn strike(cluster: &Cluster, tier: &str, fate: ProcessFault) -> (Listed, Option<Frozen>) {
     let victim = first_of(cluster, tier);
     let job = submit(cluster, TASKS);
     until_it_works(cluster, &job);
     let pid = victim.pid.expect("it runs");
     let frozen = match fate {
-        Fate::Frozen => Some(Frozen::freeze(pid)),
-        Fate::Killed | Fate::Vanished => {
+        ProcessFault::Frozen => Some(Frozen::freeze(pid)),
+        ProcessFault::Killed | ProcessFault::Vanished => {
             kill(pid);
             None
         }
     };
-    if fate == Fate::Vanished {
+    if fate == ProcessFault::Vanished {
         let folder = cluster.folder().join(&victim.name);
         let gone = cluster.place().join(format!("gone-{}", victim.name));
         std::fs::rename(folder, gone).expect("move the folder");
@@ -87,19 +87,19 @@ fn assert_only(cluster: &Cluster, before: &[Listed], victims: &[String]) {
 
 /// Applies the fault to one process of each tier in turn.
 #[track_caller]
-fn strike_each(fate: Fate, tiers: &[&str]) {
+fn strike_each(fate: ProcessFault, tiers: &[&str]) {
     let cluster = Cluster::start(SHAPE);
     let before = cluster.status();
     let mut victims = Vec::new();
     for tier in tiers {
         let (victim, frozen) = strike(&cluster, tier, fate);
         match fate {
-            Fate::Killed => cluster.start_again(&victim.name),
-            Fate::Frozen => drop(frozen),
+            ProcessFault::Killed => cluster.start_again(&victim.name),
+            ProcessFault::Frozen => drop(frozen),
             // In the end, each tier lacks one process.
-            Fate::Vanished => {}
+            ProcessFault::Vanished => {}
         }
-        if fate != Fate::Frozen {
+        if fate != ProcessFault::Frozen {
             victims.push(victim.name);
         }
     }
@@ -113,17 +113,17 @@ const TIERS: &[&str] = &["master", "worker", "balancer", "storage"];
 
 #[test]
 fn a_job_survives_a_killed_process_of_any_tier() {
-    strike_each(Fate::Killed, TIERS);
+    strike_each(ProcessFault::Killed, TIERS);
 }
 
 #[test]
 fn a_process_of_any_tier_may_vanish_with_its_data_folder() {
-    strike_each(Fate::Vanished, TIERS);
+    strike_each(ProcessFault::Vanished, TIERS);
 }
 
 #[test]
 fn a_process_of_any_tier_may_hang_and_resume_later() {
-    strike_each(Fate::Frozen, TIERS);
+    strike_each(ProcessFault::Frozen, TIERS);
 }
 
 #[test]

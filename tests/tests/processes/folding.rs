@@ -40,7 +40,7 @@ fn segments(client: &Client, job: JobId) -> Vec<FileId> {
 }
 
 /// Returns the number of merges in progress on a worker, according to its log.
-fn open_folds(cluster: &Cluster, worker: &Listed) -> usize {
+fn open_merges(cluster: &Cluster, worker: &Listed) -> usize {
     let log = cluster.log(&worker.name);
     let count = |words: &str| log.matches(words).count();
     count("segments are being folded") - count("segments were folded")
@@ -65,12 +65,12 @@ fn merging_keeps_all_results_even_if_a_worker_is_killed_in_a_merge() {
 
     let workers = cluster.tier("worker");
     until("a worker in the middle of a fold", LONG, || {
-        let worker = workers.iter().find(|worker| open_folds(&cluster, worker) > 0)?;
+        let worker = workers.iter().find(|worker| open_merges(&cluster, worker) > 0)?;
         let pid = worker.pid.expect("it runs");
         let _frozen = Frozen::freeze(pid);
         // The worker may have finished the merge before it was stopped.
-        let is_folding = open_folds(&cluster, worker) > 0;
-        is_folding.then(|| kill(pid))
+        let is_merging = open_merges(&cluster, worker) > 0;
+        is_merging.then(|| kill(pid))
     });
     client.wait(JobSelector::Id(job)).unwrap();
 

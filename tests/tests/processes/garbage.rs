@@ -11,7 +11,7 @@ use proto::status::{ErrorCode, Role};
 use proto::time::Duration;
 
 use crate::cluster::{Cluster, LONG};
-use crate::strangers::{Stranger, count, most_memory_mib};
+use crate::strangers::{RawClient, count, most_memory_mib};
 
 /// Returns a valid `hello` that begins a session.
 fn hello() -> Vec<u8> {
@@ -81,12 +81,12 @@ const FRAMES_PER_HELLO: usize = 100;
 
 /// The replies to the mutated frames at one port.
 #[derive(Debug, Default)]
-struct Told {
+struct ReplyCounts {
     accepted: usize,
     refused: usize,
 }
 
-impl Told {
+impl ReplyCounts {
     fn count(&mut self, frame: &[u8]) {
         for record in Records::of(frame).flatten() {
             match record.message_type() {
@@ -99,7 +99,7 @@ impl Told {
 }
 
 /// Returns an empty record of a random type with up to three mutations.
-fn mutated(stranger: &mut Stranger, random: &mut fastrand::Rng, request: u64) -> Vec<u8> {
+fn mutated(stranger: &mut RawClient, random: &mut fastrand::Rng, request: u64) -> Vec<u8> {
     let layout = &MESSAGES[random.usize(..MESSAGES.len())];
     let mut frame = vec![0; layout.length];
     frame[0] = layout.message_type;
@@ -121,11 +121,11 @@ fn mutated(stranger: &mut Stranger, random: &mut fastrand::Rng, request: u64) ->
 }
 
 /// Sends `frames` mutated frames to one port and counts the replies.
-fn bombard(address: &str, frames: usize) -> Told {
+fn bombard(address: &str, frames: usize) -> ReplyCounts {
     let context = zmq::Context::new();
     let mut random = fastrand::Rng::with_seed(frames as u64);
-    let mut stranger = Stranger::connect(&context, address, NodeId(0xbad));
-    let mut told = Told::default();
+    let mut stranger = RawClient::connect(&context, address, NodeId(0xbad));
+    let mut told = ReplyCounts::default();
     for number in 0..frames {
         if number % FRAMES_PER_HELLO == 0 {
             stranger.hello();

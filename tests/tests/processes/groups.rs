@@ -66,20 +66,20 @@ fn workers_of(cluster: &Cluster, group: u64) -> BTreeSet<String> {
 }
 
 /// A job whose tasks log their worker, once per attempt.
-struct Telling<'a> {
+struct LoggingJob<'a> {
     cluster: &'a Cluster,
     job: String,
 }
 
-impl<'a> Telling<'a> {
+impl<'a> LoggingJob<'a> {
     /// Submits the job. Each task sleeps for `seconds`.
     #[track_caller]
-    fn submit(cluster: &'a Cluster, task_count: u64, seconds: &str) -> Telling<'a> {
+    fn submit(cluster: &'a Cluster, task_count: u64, seconds: &str) -> LoggingJob<'a> {
         let told = cluster.place().join("told");
         let script = format!("echo $REMUDA_TASK $PWD >> {}; sleep {seconds}", told.display());
         let array = format!("0-{}", task_count - 1);
         let job = cluster.submit(&["--array", &array, "--", "sh", "-c", &script]);
-        Telling { cluster, job }
+        LoggingJob { cluster, job }
     }
 
     /// Returns the task and worker of each attempt so far.
@@ -122,7 +122,7 @@ impl<'a> Telling<'a> {
 fn four_balancers_are_two_groups_that_share_a_job() {
     let cluster = Cluster::start(PAIRS);
     until_shared(&cluster, &[(1, 2, 2), (2, 2, 2)]);
-    let job = Telling::submit(&cluster, 24, "0.5");
+    let job = LoggingJob::submit(&cluster, 24, "0.5");
     job.assert_done(24);
     job.assert_once(24);
     for group in [1, 2] {
@@ -139,7 +139,7 @@ fn running_tasks_are_not_repeated_when_a_whole_group_is_lost() {
     until_shared(&cluster, &[(1, 2, 2), (2, 2, 2)]);
     let lost = workers_of(&cluster, 2);
     // Eight tasks run, and eight more from both groups wait.
-    let job = Telling::submit(&cluster, 16, "20");
+    let job = LoggingJob::submit(&cluster, 16, "20");
     job.until_begun(8);
     assert!(!job.workers().is_disjoint(&lost), "what is done to the group would prove nothing");
     balancers_of(&cluster, 2).into_iter().for_each(kill);
@@ -187,7 +187,7 @@ fn a_third_balancer_takes_over_its_share_of_the_workers() {
     let cluster = Cluster::start(&[&shape[..], &["--balancers", "2", "--no-restart"]].concat());
     until_shared(&cluster, &[(1, 2, 2)]);
     // A task keeps running when its worker moves, under the group that dispatched it.
-    let job = Telling::submit(&cluster, 8, "6");
+    let job = LoggingJob::submit(&cluster, 8, "6");
     job.until_begun(4);
     let third = join(&cluster);
     until_shared(&cluster, &[(1, 2, 1), (2, 1, 1)]);
@@ -214,7 +214,7 @@ fn balancers_frozen_until_their_group_is_lost_rejoin_in_a_new_group() {
     });
     let later = submit(&cluster, 3_000);
     assert_ends(&cluster, &later, 3_000);
-    let job = Telling::submit(&cluster, 8, "8");
+    let job = LoggingJob::submit(&cluster, 8, "8");
     job.until_begun(8);
     drop(frozen);
     until_shared(&cluster, &[(2, 2, 2), (3, 2, 2)]);

@@ -404,8 +404,8 @@ fn a_dead_image_connection_costs_an_attempt_not_a_wrong_result() {
 #[track_caller]
 fn end_the_connection(way: &str, folder: &str, said: &'static str) {
     let cluster = Cluster::start(&[SMALL, &["--slots", "1", "--inputs", way]].concat());
-    cluster.provokes("inputs could not be read while a task ran");
-    cluster.provokes(said);
+    cluster.allow_warning("inputs could not be read while a task ran");
+    cluster.allow_warning(said);
     let told = told(&cluster);
     let large: Vec<u8> = (0..13_000_000u32).map(|at| (at % 251) as u8).collect();
     fs::write(cluster.place().join("large"), &large).expect("write an input");

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use ::mount::{Images, InputShown, Mount, MountConfig, NotShown, THREADS};
+use ::mount::{ImageMountError, Images, Mount, MountConfig, ResolvedInput, THREADS};
 use client::{Client, Times};
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
@@ -51,7 +51,11 @@ impl Both {
 
     /// Mounts inputs in both ways. Returns the plain path and the image's path.
     #[track_caller]
-    pub(crate) fn show(&self, number: u64, inputs: &[(String, InputShown)]) -> (PathBuf, PathBuf) {
+    pub(crate) fn show(
+        &self,
+        number: u64,
+        inputs: &[(String, ResolvedInput)],
+    ) -> (PathBuf, PathBuf) {
         let job = JobId(u128::from(number) << 64);
         self.mount.add_job(job, inputs).expect("it can be shown");
         let image = self.images.show(number, inputs).expect("it can be shown");
@@ -65,9 +69,9 @@ pub(crate) fn client_of(cluster: &Cluster) -> Arc<Client> {
 }
 
 #[track_caller]
-pub(crate) fn put(client: &Client, folder: &Path) -> InputShown {
+pub(crate) fn put(client: &Client, folder: &Path) -> ResolvedInput {
     let pointer = client.put_tree(folder, Times::Keep, &mut |_| {}).expect("it is stored").pointer;
-    InputShown::Tree { tree: pointer.file, length: pointer.length }
+    ResolvedInput::Tree { tree: pointer.file, length: pointer.length }
 }
 
 /// Returns the attributes of every entry, except those that depend on the file system.
@@ -139,7 +143,7 @@ fn plain_and_erofs_mounts_show_the_same_tree() {
     let client = client_of(&cluster);
     let tree = put(&client, &folder);
     let file = client.put_bytes(b"#!/bin/sh\necho ran\n".to_vec()).unwrap();
-    let tool = InputShown::File { file, length: 19, is_executable: true };
+    let tool = ResolvedInput::File { file, length: 19, is_executable: true };
     let inputs = [("data".to_owned(), tree), ("bin/run".to_owned(), tool)];
     let both = Both::start(cluster.place(), &client);
     let (plain, image) = both.show(1, &inputs);
@@ -254,7 +258,7 @@ fn ended_images_leave_their_folder_to_a_new_instance() {
     let path = old.show(1, &[]).unwrap();
     old.end();
     assert!(!path.exists() && !old.is_alive());
-    assert!(matches!(old.show(2, &[]), Err(NotShown::Ended)));
+    assert!(matches!(old.show(2, &[]), Err(ImageMountError::Ended)));
     let new = mount.start_images(&place.join("images"), &place.join("trees"), None).unwrap();
     assert_eq!(new.show(1, &[]).unwrap(), path);
     drop(old);
@@ -268,15 +272,15 @@ fn a_shared_mount_is_unmounted_once_it_is_idle() {
     }
     let (_folder, place, client) = alone();
     let both = Both::start(&place, &client);
-    let (lent, held) = (both.images.lend(&[]).unwrap(), both.show(1, &[]).1);
+    let (lent, held) = (both.images.mount_shared(&[]).unwrap(), both.show(1, &[]).1);
     assert_eq!(lent, held);
-    let look = || both.images.take_idle();
+    let look = || both.images.unmount_idle();
     (0..4).for_each(|_| look());
     assert!(is_mounted(&held), "somebody holds it");
     both.images.hide(1);
     assert!(!held.exists());
 
-    both.images.lend(&[]).unwrap();
+    both.images.mount_shared(&[]).unwrap();
     for _ in 0..4 {
         look();
         assert_eq!(fs::read_dir(&lent).unwrap().count(), 0, "it is used");
@@ -287,7 +291,7 @@ fn a_shared_mount_is_unmounted_once_it_is_idle() {
     drop(inside);
     (0..2).for_each(|_| look());
     assert!(!lent.exists());
-    assert_eq!(both.images.lend(&[]).unwrap(), lent);
+    assert_eq!(both.images.mount_shared(&[]).unwrap(), lent);
 }
 
 #[test]
@@ -315,9 +319,9 @@ fn a_dead_workers_mounts_are_removed_whichever_input_mode_follows() {
 
 /// Returns a script that prints a small input once a file exists, and the path of that file.
 fn held_reader(cluster: &Cluster) -> (String, PathBuf) {
-    let [begun, go_on] = ["begun", "go-on"].map(|name| cluster.place().join(name));
-    let wait = format!("touch {begun:?}; while ! [ -e {go_on:?} ]; do sleep 0.1; done");
-    (format!("{wait}; cat $REMUDA_INPUTS/data/small"), go_on)
+    let [begun, advance] = ["begun", "go-on"].map(|name| cluster.place().join(name));
+    let wait = format!("touch {begun:?}; while ! [ -e {advance:?} ]; do sleep 0.1; done");
+    (format!("{wait}; cat $REMUDA_INPUTS/data/small"), advance)
 }
 
 /// Waits for the task of a [`held_reader`] to run, and returns the worker's mount of its inputs.
@@ -365,7 +369,7 @@ fn readers_do_not_hang_if_the_worker_freezes_or_dies() {
     fs::write(folder.join("large"), &large).unwrap();
     fs::write(folder.join("small"), "small").unwrap();
     let inputs = ["--input", "data=folder"];
-    let (script, go_on) = held_reader(&cluster);
+    let (script, advance) = held_reader(&cluster);
     let job = cluster.submit(&[&inputs[..], &["--", "sh", "-c", &script]].concat());
     let tree = mounted_tree(&cluster);
     let (path, small) = (tree.join("data/large"), tree.join("data/small"));
@@ -373,8 +377,8 @@ fn readers_do_not_hang_if_the_worker_freezes_or_dies() {
     assert!(read_page(&path, 0));
 
     // With the worker frozen, cached reads succeed, and a blocked reader can be killed.
-    cluster.provokes("gone and is made again");
-    cluster.provokes("inputs could not be read while a task ran");
+    cluster.allow_warning("gone and is made again");
+    cluster.allow_warning("inputs could not be read while a task ran");
     let worker = cluster.tier("worker")[0].pid.expect("it runs");
     let frozen = Frozen::freeze(worker);
     assert_eq!(fs::read_to_string(&small).unwrap(), "small");
@@ -419,7 +423,7 @@ fn readers_do_not_hang_if_the_worker_freezes_or_dies() {
     kill(worker);
     let error = until("an error", LONG, || inside.read_exact_at(&mut page, 20_000_000).err());
     assert_eq!(error.raw_os_error(), Some(rustix::io::Errno::IO.raw_os_error()));
-    fs::write(&go_on, "").unwrap();
+    fs::write(&advance, "").unwrap();
     cluster.run(&["wait", &job]).ok();
     assert_eq!(cluster.run(&["logs", &job]).ok(), "small");
     assert_eq!(mounted_tree(&cluster), tree, "equal inputs stand at one place");
@@ -442,12 +446,12 @@ fn inputs_that_cannot_be_remounted_are_provided_elsewhere() {
         "a job's inputs are not mounted as EROFS",
         "inputs could not be read while a task ran",
     ] {
-        cluster.provokes(words);
+        cluster.allow_warning(words);
     }
     let folder = cluster.place().join("folder");
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("small"), "small ").unwrap();
-    let (script, go_on) = held_reader(&cluster);
+    let (script, advance) = held_reader(&cluster);
     let arguments = ["--input", "data=folder", "--array", "0-2", "--", "sh", "-c", &script];
     let job = cluster.submit(&arguments);
     let tree = mounted_tree(&cluster);
@@ -455,7 +459,7 @@ fn inputs_that_cannot_be_remounted_are_provided_elsewhere() {
     said(Command::new("umount").arg("-l").arg(&images).arg(&tree));
     fs::remove_dir(&tree).unwrap();
     fs::write(&tree, "no folder").unwrap();
-    fs::write(&go_on, "").unwrap();
+    fs::write(&advance, "").unwrap();
     cluster.run(&["wait", &job]).ok();
     assert_eq!(cluster.run(&["logs", &job]).ok(), "small small small ");
 }

@@ -374,8 +374,8 @@ fn a_task_that_cannot_read_a_mounted_input_is_retried() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     // The task uses a direct read so that it reads only once. EROFS does not support direct reads.
     let bench = Bench::start(&[&shape[..], &["--inputs", "plain"]].concat());
-    bench.cluster.provokes("inputs could not be read while a task ran");
-    bench.cluster.provokes("a block cannot be read");
+    bench.cluster.allow_warning("inputs could not be read while a task ran");
+    bench.cluster.allow_warning("a block cannot be read");
     let large: Vec<u8> = (0..13_000_000u32).map(|at| (at % 251) as u8).collect();
     let mut description = shell(
         "echo begun >> $TOLD/begun

@@ -13,7 +13,7 @@ use cluster_tests::needs::{Need, has};
 use cluster_tests::wait::until;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, LONG, Said, kill, program};
+use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
 
 /// The port on which every node listens.
 const PORT: u16 = 7_000;
@@ -99,18 +99,18 @@ struct Machine {
 }
 
 /// A cluster with one network namespace per node.
-pub(crate) struct Islands {
+pub(crate) struct NamespacedCluster {
     machines: BTreeMap<&'static str, Machine>,
     place: Cluster,
     /// The namespace that contains the bridge.
     _switch: Holder,
 }
 
-impl Islands {
+impl NamespacedCluster {
     /// Starts a cluster, or returns `None` if this machine cannot create network namespaces.
     /// `masters` holds lines for the `[master]` table.
     #[track_caller]
-    pub(crate) fn start(masters: &str) -> Option<Islands> {
+    pub(crate) fn start(masters: &str) -> Option<NamespacedCluster> {
         if !has(Need::Root) || !has(Need::Netns) || !has(Need::Nft) {
             return None;
         }
@@ -131,7 +131,7 @@ impl Islands {
             (*name, Machine { holder, address, daemon: None })
         });
         let machines = machines.collect();
-        let mut islands = Islands { machines, place: Cluster::home(), _switch: switch };
+        let mut islands = NamespacedCluster { machines, place: Cluster::home(), _switch: switch };
         for (name, _) in MACHINES.iter().filter(|(name, _)| *name != "client") {
             islands.configure(name, masters);
         }
@@ -211,8 +211,8 @@ impl Islands {
 
     /// Runs a command on the client machine and waits for it.
     #[track_caller]
-    pub(crate) fn run(&self, arguments: &[&str]) -> Said {
-        Said::of(self.try_run(arguments))
+    pub(crate) fn run(&self, arguments: &[&str]) -> CommandOutput {
+        CommandOutput::of(self.try_run(arguments))
     }
 
     fn try_run(&self, arguments: &[&str]) -> Output {
@@ -298,7 +298,7 @@ impl Islands {
     }
 }
 
-impl Drop for Islands {
+impl Drop for NamespacedCluster {
     fn drop(&mut self) {
         for (name, machine) in &mut self.machines {
             if let Some(mut daemon) = machine.daemon.take() {

@@ -79,7 +79,7 @@ fn attempt(task: &Value) -> u64 {
     task["attempt"].as_u64().expect("a number")
 }
 
-fn let_go(cluster: &Cluster, attempt: u64) {
+fn begin_deletion(cluster: &Cluster, attempt: u64) {
     File::create(cluster.place().join(format!("go-{attempt}"))).expect("make a file");
 }
 
@@ -109,7 +109,7 @@ fn a_task_is_followed_from_before_its_start_to_its_end() {
     let so_far = cluster.run(&["logs", &job, "--stderr"]);
     assert_eq!(so_far.stdout, half);
     assert!(so_far.stderr.contains("task 0 is still running on worker"), "{so_far:?}");
-    let_go(&cluster, attempt);
+    begin_deletion(&cluster, attempt);
     follower.end();
     let whole = lines(attempt, 2 * LINES) + "end";
     let errors = format!("{half}{attempt} whole\n");
@@ -145,7 +145,7 @@ fn following_continues_with_the_next_attempt_after_a_lost_one() {
     });
     let attempt = attempt(&again);
     assert!(attempt > lost, "{again}");
-    let_go(&cluster, attempt);
+    begin_deletion(&cluster, attempt);
     follower.end();
     let whole = lines(attempt, 2 * LINES) + "end";
     let said = Follower::said(&cluster, "out");

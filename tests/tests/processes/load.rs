@@ -21,7 +21,7 @@ use proto::status::{ErrorCode, JobState};
 use proto::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Frozen, LONG, kill};
-use crate::strangers::{Stranger, count, most_memory_mib, submission};
+use crate::strangers::{RawClient, count, most_memory_mib, submission};
 
 const CLIENTS: usize = 1_000;
 
@@ -47,7 +47,7 @@ fn description() -> Vec<u8> {
 fn client(cluster: &Cluster) -> Client {
     let addresses = cluster.tier("master").into_iter().map(|it| it.address).collect();
     let mut client = Client::connect(addresses).expect("a client");
-    client.set_patience(LONG);
+    client.set_timeout(LONG);
     client
 }
 
@@ -84,14 +84,14 @@ fn assert_done(cluster: &Cluster, jobs: &BTreeSet<JobId>) {
 
 /// The results of the submissions of some clients.
 #[derive(Default)]
-struct Told {
+struct SubmitResults {
     accepted: BTreeSet<JobId>,
     busy: usize,
 }
 
 /// A client that submits a series of jobs.
 struct Submitter {
-    stranger: Stranger,
+    stranger: RawClient,
     window: usize,
     left: usize,
     next_request: u64,
@@ -119,7 +119,7 @@ impl Submitter {
         self.stranger.send(submission(job, description), self.next_request);
     }
 
-    fn receive(&mut self, now: Instant, told: &mut Told, description: &[u8]) {
+    fn receive(&mut self, now: Instant, told: &mut SubmitResults, description: &[u8]) {
         while let Some(frame) = self.stranger.receive() {
             for record in Records::of(&frame).flatten() {
                 let request = record.request_id().0;
@@ -139,7 +139,7 @@ impl Submitter {
         now: Instant,
         request: u64,
         error: &ErrorReply,
-        told: &mut Told,
+        told: &mut SubmitResults,
         description: &[u8],
     ) {
         let Some(&(job, _)) = self.under_way.get(&request) else { return };
@@ -158,13 +158,13 @@ impl Submitter {
 }
 
 /// Runs one thread's share of the clients until they finish.
-fn play(thread: usize, addresses: &[String], each: usize) -> Told {
+fn play(thread: usize, addresses: &[String], each: usize) -> SubmitResults {
     let (context, clock, description) = (zmq::Context::new(), Clock::start(), description());
     let mut random = fastrand::Rng::with_seed(thread as u64 + 1);
     let mut submitters: Vec<Submitter> = (0..CLIENTS / THREADS)
         .map(|number| {
             let node = NodeId((thread as u128) << 64 | (number as u128 + 1) << 16 | 0xc11e);
-            let stranger = Stranger::connect(&context, &addresses[number % addresses.len()], node);
+            let stranger = RawClient::connect(&context, &addresses[number % addresses.len()], node);
             let is_greedy = number < GREEDY;
             Submitter {
                 stranger,
@@ -176,7 +176,7 @@ fn play(thread: usize, addresses: &[String], each: usize) -> Told {
             }
         })
         .collect();
-    let mut told = Told::default();
+    let mut told = SubmitResults::default();
     loop {
         let now = clock.now();
         let mut is_busy = false;
@@ -215,7 +215,7 @@ fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
             longest = longest.max(clock.now().since(begin));
             std::thread::park_timeout(Duration::from_millis(500).to_std());
         }
-        let mut all = Told::default();
+        let mut all = SubmitResults::default();
         for thread in threads {
             let told = thread.join().expect("it does not panic");
             all.accepted.extend(told.accepted);
@@ -243,10 +243,10 @@ fn clients_that_never_read_use_bounded_memory_and_block_no_others() {
     assert_done(&cluster, &jobs);
     let master = cluster.leader("master");
     let context = zmq::Context::new();
-    let deaf: Vec<Stranger> = (0..6)
+    let deaf: Vec<RawClient> = (0..6)
         .map(|number| {
             let mut stranger =
-                Stranger::connect(&context, &master.address, NodeId(0xdeaf + number));
+                RawClient::connect(&context, &master.address, NodeId(0xdeaf + number));
             for request in 0..1_500 {
                 let list = JobList { limit: 500, ..JobList::default() };
                 stranger.send(encode(&list, &[]), request + 2);
@@ -282,7 +282,7 @@ fn submit(client: &Client, jobs: usize) -> BTreeSet<JobId> {
     let mut begun = VecDeque::new();
     for &job in &ids {
         if begun.len() == CLIENT_WINDOW as usize / 2 {
-            let first: client::Begun<_> = begun.pop_front().expect("some were begun");
+            let first: client::PendingResult<_> = begun.pop_front().expect("some were begun");
             first.wait().expect("an answer").expect("it is accepted");
         }
         let submission = Submission::new(job, &description, 1, Vec::new()).expect("short");

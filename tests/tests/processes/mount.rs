@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use ::mount::{InputShown, Mount, MountConfig, THREADS};
+use ::mount::{Mount, MountConfig, ResolvedInput, THREADS};
 use client::Client;
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
@@ -565,7 +565,7 @@ fn an_in_process_mount_can_be_unmounted_and_started_again() {
     };
     let mount = start();
     let (one, two) = (JobId(7 << 64), JobId(8 << 64));
-    let file = |length| InputShown::File { file: FileId(5), length, is_executable: true };
+    let file = |length| ResolvedInput::File { file: FileId(5), length, is_executable: true };
     let inputs = |length| [("bin/tool".to_owned(), file(length))];
     mount.add_job(one, &inputs(10)).unwrap();
     mount.add_job(two, &[]).unwrap();
@@ -617,7 +617,7 @@ fn removing_jobs_does_not_deadlock_lookups_while_masters_are_down() {
     let (at, cache) = (place.path().join("mnt"), place.path().join("cache"));
     fs::create_dir(&at).unwrap();
     let mut client = Client::connect(vec!["tcp://127.0.0.1:1".to_owned()]).unwrap();
-    client.set_patience(proto::time::Duration::from_secs(1));
+    client.set_timeout(proto::time::Duration::from_secs(1));
     let config = MountConfig { at: &at, cache: &cache, cache_bytes: 1 << 20, threads: THREADS };
     let mount = Mount::start(config, Arc::new(client)).unwrap();
     let (sender, ended) = std::sync::mpsc::channel();

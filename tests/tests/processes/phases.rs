@@ -67,7 +67,7 @@ impl Phase {
     }
 
     #[track_caller]
-    fn run(&self, arguments: &[&str]) -> crate::cluster::Said {
+    fn run(&self, arguments: &[&str]) -> crate::cluster::CommandOutput {
         let cluster = self.script("addresses", &[]);
         let (command, rest) = arguments.split_first().expect("a command");
         self.place.run(&[&[*command, "--cluster", cluster.trim()], rest].concat())

@@ -217,7 +217,7 @@ impl Shared {
 
     /// Waits for `count` more reads and writes, which proves that the clients make progress.
     #[track_caller]
-    fn go_on(&self, count: u64) {
+    fn advance(&self, count: u64) {
         let enough = self.done() + count;
         until("reads and writes", LONG, || (self.done() >= enough).then_some(()));
     }
@@ -251,7 +251,7 @@ fn check_history(cluster: &Cluster, disturb: impl FnOnce(&Shared)) {
             let shared = &shared;
             scope.spawn(move || shared.live(client));
         }
-        shared.go_on(100);
+        shared.advance(100);
         disturb(&shared);
         until("all reads and writes", LONG, || (shared.done() >= EACH).then_some(()));
     });
@@ -271,19 +271,19 @@ fn histories_under_kills_and_freezes_are_linearizable() {
     check_history(&cluster, |shared| {
         for pid in &pids[1..4] {
             let frozen = Frozen::freeze(*pid);
-            shared.go_on(100);
+            shared.advance(100);
             drop(frozen);
-            shared.go_on(20);
+            shared.advance(20);
         }
         // One node stays dead from here on, while the others freeze in turn.
         kill(pids[0]);
-        shared.go_on(100);
+        shared.advance(100);
         for pid in &pids[1..] {
             let frozen = Frozen::freeze(*pid);
             // Registers on both nodes have no majority, so their requests wait.
             std::thread::park_timeout(std::time::Duration::from_millis(700));
             drop(frozen);
-            shared.go_on(50);
+            shared.advance(50);
         }
     });
 }
@@ -300,7 +300,7 @@ fn histories_through_changes_of_the_ring_are_linearizable() {
             let is_moved = ring.oldest >= version && ring.register_parts == 0;
             is_moved.then_some(())
         });
-        shared.go_on(50);
+        shared.advance(50);
     };
     check_history(&cluster, |shared| {
         for node in nodes.iter().take(2).map(|member| Some(member.node)) {

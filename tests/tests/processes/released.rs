@@ -14,7 +14,7 @@ use proto::description::{Calls, JobDescription, PYTHON, Runtime};
 use proto::ids::JobId;
 use proto::time::Duration;
 
-use crate::cluster::{Cluster, LONG, Said, kill, program};
+use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
 use crate::foreign::repository;
 use crate::work::{ended, until_it_goes_on};
 
@@ -82,7 +82,7 @@ fn the_data_folder_of_every_format_opens_without_loss() {
         let home = Cluster::home();
         let data = repository(&format!("tests/released/{format}"));
         let mut check = home.command_of(&repository("tests/released/open-data"), &[]);
-        let said = Said::of(check.arg(program()).arg(data).output().unwrap()).ok();
+        let said = CommandOutput::of(check.arg(program()).arg(data).output().unwrap()).ok();
         assert!(said.ends_with("\n0 differences\n"), "{said}");
     }
 }
@@ -99,7 +99,7 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
     unpack.args(["-c", r#"zstd -qdc "$0" >"$1" && chmod +x "$1" && cp "$1" "$2""#]);
     assert!(unpack.args([&released_program(), &old, &installed]).status().unwrap().success());
     let run = |program, arguments: &[&str]| {
-        Said::of(cluster.command_of(program, arguments).output().unwrap()).ok()
+        CommandOutput::of(cluster.command_of(program, arguments).output().unwrap()).ok()
     };
     run(&installed, &["dev", "--detach", "--slots", "2"]);
     fs::write(cluster.place().join("input"), "task ").unwrap();

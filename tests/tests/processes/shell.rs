@@ -2,14 +2,11 @@
 
 use std::path::Path;
 
-use crate::cluster::{Cluster, Said, program};
+use crate::cluster::{Cluster, CommandOutput, program};
 
 /// Shell functions for scripts: `submit` waits for the job, and `run` also prints its tasks'
 /// output.
-const FUNCTIONS: &str = r#"set -e
-submit() { remuda submit --wait "$@" >/dev/null; }
-run() { submit "$@" && remuda logs last --stdout; }
-"#;
+const FUNCTIONS: &str = r#"set -esubmit() { remuda submit --wait "$@" >/dev/null; }run() { submit "$@" && remuda logs last --stdout; }"#;
 
 impl Cluster {
     /// Starts a cluster with one node of each tier, whose worker has four slots.
@@ -18,13 +15,13 @@ impl Cluster {
     }
 
     /// Runs `script` with bash in the cluster's test folder, with `remuda` on the path.
-    pub(crate) fn shell(&self, script: &str) -> Said {
+    pub(crate) fn shell(&self, script: &str) -> CommandOutput {
         let script = format!("{FUNCTIONS}{script}");
         let arguments = ["--kill-after=5", "120", "bash", "-c", &script];
         let mut command = self.command_of(Path::new("timeout"), &arguments);
         let folder = program().parent().expect("a folder").display().to_string();
         command.env("PATH", format!("{folder}:{}", std::env::var("PATH").expect("a PATH")));
-        Said::of(command.output().expect("run bash"))
+        CommandOutput::of(command.output().expect("run bash"))
     }
 
     /// Asserts that the script succeeds and prints exactly `wanted`.

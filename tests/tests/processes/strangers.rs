@@ -9,22 +9,22 @@ use proto::record::{encode, set_request_id, stamp};
 use proto::status::{ProgramKind, Role};
 
 /// A connection to one node.
-pub(crate) struct Stranger {
+pub(crate) struct RawClient {
     socket: zmq::Socket,
     node: NodeId,
     generation: u64,
     sequence: u64,
 }
 
-impl Stranger {
+impl RawClient {
     /// Connects and sends `hello`.
     #[track_caller]
-    pub(crate) fn connect(context: &zmq::Context, address: &str, node: NodeId) -> Stranger {
+    pub(crate) fn connect(context: &zmq::Context, address: &str, node: NodeId) -> RawClient {
         let socket = context.socket(zmq::DEALER).expect("a socket");
         socket.set_linger(0).expect("an option");
         socket.set_sndtimeo(20_000).expect("an option");
         socket.connect(address).expect("an address");
-        let mut stranger = Stranger { socket, node, generation: 0, sequence: 0 };
+        let mut stranger = RawClient { socket, node, generation: 0, sequence: 0 };
         stranger.hello();
         stranger
     }

@@ -5,8 +5,8 @@ use cluster_tests::wait::until;
 use proto::description::Noop;
 use proto::time::Duration;
 
-use crate::cluster::{Cluster, LONG, Said};
-use crate::islands::Islands;
+use crate::cluster::{Cluster, CommandOutput, LONG};
+use crate::islands::NamespacedCluster;
 use crate::jobs::assert_runs;
 
 /// Tasks that take 2 to 6 ms, of which some fail.
@@ -32,19 +32,19 @@ const FLAGS: &[&str] = &[
 /// A cluster against which a test can run commands.
 pub(crate) trait Commands {
     /// Runs a command to completion.
-    fn said(&self, arguments: &[&str]) -> Said;
+    fn said(&self, arguments: &[&str]) -> CommandOutput;
 }
 
 impl Commands for Cluster {
     #[track_caller]
-    fn said(&self, arguments: &[&str]) -> Said {
+    fn said(&self, arguments: &[&str]) -> CommandOutput {
         self.run(arguments)
     }
 }
 
-impl Commands for Islands {
+impl Commands for NamespacedCluster {
     #[track_caller]
-    fn said(&self, arguments: &[&str]) -> Said {
+    fn said(&self, arguments: &[&str]) -> CommandOutput {
         self.run(arguments)
     }
 }

@@ -34,29 +34,29 @@ pub struct ProcessLimit {
 
 /// Creates `pids` cgroups for helpers, if the worker is allowed to. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Crowds {
+pub(crate) struct PidsCgroups {
     limit: Option<ProcessLimit>,
-    place: Option<Arc<Place>>,
+    place: Option<Arc<PidsParent>>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct PidsParent {
     folder: PathBuf,
     /// The prefix of the cgroups' names, made from the worker's node ID and process ID.
     name: String,
     made_count: AtomicU64,
 }
 
-impl Crowds {
+impl PidsCgroups {
     /// Sets up cgroups below this process's own if possible, and logs whether that worked. Removes
     /// cgroups left by an earlier incarnation and kills their processes.
-    pub(super) fn open(of_node: &str, limit: ProcessLimit) -> Crowds {
-        let none = Crowds { limit: Some(limit), place: None };
-        match Place::find(of_node, limit.each) {
+    pub(super) fn open(of_node: &str, limit: ProcessLimit) -> PidsCgroups {
+        let none = PidsCgroups { limit: Some(limit), place: None };
+        match PidsParent::find(of_node, limit.each) {
             Ok(place) => {
                 tracing::info!(limit = limit.each, folder = %place.folder.display(),
                     "processes of tasks are bounded by cgroups");
-                Crowds { place: Some(Arc::new(place)), ..none }
+                PidsCgroups { place: Some(Arc::new(place)), ..none }
             }
             Err(reason) => {
                 tracing::info!(reason, "no cgroups that bound the processes of tasks");
@@ -78,10 +78,10 @@ impl Crowds {
 
     /// Moves a helper that has no children yet into a new cgroup. Returns `None` if that is not
     /// possible.
-    pub(crate) fn admit(&self, helper: Pid) -> Option<Crowd> {
+    pub(crate) fn admit(&self, helper: Pid) -> Option<PidsCgroup> {
         let limit = self.limit()?;
         let made = self.place.as_ref().map(|place| place.make(limit, helper))?;
-        let made = made.and_then(|crowd| crowd.admit().map(|()| crowd));
+        let made = made.and_then(|pids| pids.admit().map(|()| pids));
         let warn = |error: &io::Error| {
             tracing::warn!(%error, "a helper gets no cgroup that bounds its processes");
         };
@@ -89,21 +89,21 @@ impl Crowds {
     }
 }
 
-impl Place {
+impl PidsParent {
     /// Finds the parent cgroup and creates a trial cgroup in it. The error is a message for the
     /// log.
-    fn find(of_node: &str, limit: u32) -> Result<Place, String> {
+    fn find(of_node: &str, limit: u32) -> Result<PidsParent, String> {
         let (_, folder) = folder_of("pids")?;
         let at_folder = |it: io::Error| format!("{}: {it}", folder.display());
         clear(&folder, of_node).map_err(at_folder)?;
         let name = format!("{of_node}{}-helper", std::process::id());
-        let place = Place { folder: folder.clone(), name, made_count: AtomicU64::new(0) };
+        let place = PidsParent { folder: folder.clone(), name, made_count: AtomicU64::new(0) };
         // No process enters the trial cgroup.
         place.make(limit, rustix::process::getpid()).map_err(at_folder)?;
         Ok(place)
     }
 
-    fn make(&self, limit: u32, helper: Pid) -> io::Result<Crowd> {
+    fn make(&self, limit: u32, helper: Pid) -> io::Result<PidsCgroup> {
         // Relaxed: the numbers only have to be unique.
         let number = self.made_count.fetch_add(1, Ordering::Relaxed);
         let path = self.folder.join(format!("{}-{number}", self.name));
@@ -117,7 +117,7 @@ impl Place {
         match opened() {
             Ok(events) => {
                 let (known, is_closed) = (AtomicU64::new(0), AtomicBool::new(false));
-                Ok(Crowd { path, limit, events, known, is_closed, helper })
+                Ok(PidsCgroup { path, limit, events, known, is_closed, helper })
             }
             Err(error) => {
                 let _ = fs::remove_dir(&path);
@@ -129,7 +129,7 @@ impl Place {
 
 /// The cgroup of a helper and its descendants. Dropping it kills all processes in it.
 #[derive(Debug)]
-pub(crate) struct Crowd {
+pub(crate) struct PidsCgroup {
     path: PathBuf,
     limit: u32,
     events: File,
@@ -139,7 +139,7 @@ pub(crate) struct Crowd {
     helper: Pid,
 }
 
-impl Crowd {
+impl PidsCgroup {
     fn admit(&self) -> io::Result<()> {
         set(&self.path.join("cgroup.procs"), &self.helper.to_string())
     }
@@ -213,7 +213,7 @@ fn number(cgroup: &Path, file: &str) -> Option<u64> {
     fs::read_to_string(cgroup.join(file)).ok()?.trim().parse().ok()
 }
 
-impl Drop for Crowd {
+impl Drop for PidsCgroup {
     fn drop(&mut self) {
         let _ = set(&self.path.join("pids.max"), "0");
         if let Err(error) = remove(&self.path) {
@@ -243,31 +243,31 @@ mod tests {
     #[test]
     fn children_of_a_helper_are_limited_and_die_with_its_cgroup() {
         let name = format!("remuda-test{}-", fastrand::u64(..));
-        let crowds = Crowds::open(&name, ProcessLimit { each: 20, together: 20 });
-        if crowds.limit().is_none() {
+        let pids_cgroups = PidsCgroups::open(&name, ProcessLimit { each: 20, together: 20 });
+        if pids_cgroups.limit().is_none() {
             eprintln!("skipped: this process may not make cgroups that bound processes");
             return;
         }
         let mut child = greedy();
-        let crowd = crowds.admit(Pid::from_child(&child)).unwrap();
-        assert!(!crowd.was_reached());
+        let pids = pids_cgroups.admit(Pid::from_child(&child)).unwrap();
+        assert!(!pids.was_reached());
         child.stdin.take().unwrap().write_all(b"go\n").unwrap();
-        while !crowd.was_reached() {
+        while !pids.was_reached() {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
         }
         let count = |path: &PathBuf| {
             fs::read_to_string(path.join("cgroup.procs")).unwrap_or_default().lines().count()
         };
-        let path = crowd.path.clone();
+        let path = pids.path.clone();
         assert!((2..=21).contains(&count(&path)), "{}", count(&path));
-        drop(crowd);
+        drop(pids);
         assert!(!path.exists(), "nothing is left in it");
         assert_eq!(child.wait().unwrap().signal(), Some(9));
     }
 
     #[test]
     fn a_task_is_not_blamed_for_the_limit_of_the_whole_service() {
-        let Ok(place) = Place::find(&format!("remuda-test{}-", fastrand::u64(..)), 5) else {
+        let Ok(place) = PidsParent::find(&format!("remuda-test{}-", fastrand::u64(..)), 5) else {
             eprintln!("skipped: this process may not make cgroups that bound processes");
             return;
         };
@@ -275,46 +275,46 @@ mod tests {
         let service = place.make(5, Pid::from_child(&child)).unwrap();
         // Version 2 needs the controller to be enabled for child cgroups.
         let _ = set(&service.path.join("cgroup.subtree_control"), "+pids");
-        let inside = Place { folder: service.path.clone(), ..place };
-        let crowd = inside.make(50, Pid::from_child(&child)).unwrap();
-        crowd.admit().unwrap();
+        let inside = PidsParent { folder: service.path.clone(), ..place };
+        let pids = inside.make(50, Pid::from_child(&child)).unwrap();
+        pids.admit().unwrap();
         child.stdin.take().unwrap().write_all(b"go\n").unwrap();
         let was_refused = (0..10_000).any(|_| {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
             fs::read_to_string(format!("/proc/{}/comm", child.id())).unwrap() == "sleep\n"
         });
-        assert!(was_refused && !crowd.was_reached());
-        drop(crowd);
+        assert!(was_refused && !pids.was_reached());
+        drop(pids);
         child.wait().unwrap();
     }
 
     #[test]
     fn killed_processes_are_not_replaced_and_the_helper_survives() {
         let name = format!("remuda-test{}-", fastrand::u64(..));
-        let crowds = Crowds::open(&name, ProcessLimit { each: 20, together: 20 });
+        let pids_cgroups = PidsCgroups::open(&name, ProcessLimit { each: 20, together: 20 });
         let mut child = greedy();
-        let Some(crowd) = crowds.admit(Pid::from_child(&child)) else {
+        let Some(pids) = pids_cgroups.admit(Pid::from_child(&child)) else {
             eprintln!("skipped: this process may not make cgroups that bound processes");
             child.kill().unwrap();
             child.wait().unwrap();
             return;
         };
         child.stdin.take().unwrap().write_all(b"go\n").unwrap();
-        while !crowd.was_reached() {
+        while !pids.was_reached() {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
         }
-        crowd.kill();
-        let is_alone = || {
-            let left = fs::read_to_string(crowd.path.join("cgroup.procs")).unwrap();
+        pids.kill();
+        let left_no_processes = || {
+            let left = fs::read_to_string(pids.path.join("cgroup.procs")).unwrap();
             left == format!("{}\n", child.id())
         };
-        while !is_alone() {
+        while !left_no_processes() {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
         }
-        crowd.reopen();
-        assert!(!crowd.was_reached());
-        assert_eq!(fs::read_to_string(crowd.path.join("pids.max")).unwrap(), "21\n");
-        drop(crowd);
+        pids.reopen();
+        assert!(!pids.was_reached());
+        assert_eq!(fs::read_to_string(pids.path.join("pids.max")).unwrap(), "21\n");
+        drop(pids);
         assert_eq!(child.wait().unwrap().signal(), Some(9));
     }
 }

@@ -10,11 +10,11 @@ use proto::ids::NodeId;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-/// The number of attempts to remove a cgroup. Each waits up to [`PATIENCE`] for a killed process to
+/// The number of attempts to remove a cgroup. Each waits up to [`TIMEOUT`] for a killed process to
 /// exit.
 const ROUNDS: usize = 50;
 
-const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+const TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
 /// The delay before retrying to remove a cgroup that is empty but still busy because its last
 /// process has just left (estimated).
@@ -89,7 +89,7 @@ pub(super) fn remove(cgroup: &Path) -> io::Result<()> {
         }
         // If the wait is interrupted, the next round continues it.
         let _ = match kill_all(cgroup) {
-            Some(ending) => poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&PATIENCE)),
+            Some(ending) => poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT)),
             None => poll(&mut [], Some(&PAUSE)),
         };
     }

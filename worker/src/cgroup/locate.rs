@@ -23,9 +23,8 @@ pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> 
     let (version, own) = locate(controller, &own, &mounts)?;
     let folder = match version {
         Version::V1 => own,
-        Version::V2 => {
-            handed_on(own, controller).map_err(|it| format!("hand on {controller}: {it}"))?
-        }
+        Version::V2 => parent_with_controller(own, controller)
+            .map_err(|it| format!("hand on {controller}: {it}"))?,
     };
     Ok((version, folder))
 }
@@ -35,7 +34,7 @@ pub(super) fn folder_of(controller: &str) -> Result<(Version, PathBuf), String> 
 /// This is the worker's own cgroup, or its parent if systemd delegated the parent and put the
 /// worker into a child (`Delegate` with `DelegateSubgroup`). A cgroup that contains processes
 /// cannot enable controllers for its children, unless it is the root.
-fn handed_on(own: PathBuf, controller: &str) -> io::Result<PathBuf> {
+fn parent_with_controller(own: PathBuf, controller: &str) -> io::Result<PathBuf> {
     match hand_on(&own, controller) {
         Ok(()) => Ok(own),
         Err(error) => match own.parent() {

@@ -6,7 +6,7 @@ use proto::status::Cause;
 
 /// The reason why the inputs of a task are unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum InputError {
     /// The job is at fault and would fail on any worker. Carries a message for the user.
     Job(Cause, String),
     /// Storage or this machine failed. Another attempt may succeed.
@@ -16,26 +16,30 @@ pub(crate) enum Missing {
 }
 
 /// Returns the error for a per-task entry that does not exist in its tree.
-pub(super) fn no_entry(name: &str, path: &[u8]) -> Missing {
+pub(super) fn no_entry(name: &str, path: &[u8]) -> InputError {
     let path = String::from_utf8_lossy(path);
     let text = format!("there is no {path:?} in the folder that is the input {name:?}");
-    Missing::Job(Cause::InputFailed, text)
+    InputError::Job(Cause::InputFailed, text)
 }
 
 /// Returns the error for a per-task entry whose path is or crosses a symbolic link.
-pub(super) fn is_link(name: &str, path: &[u8]) -> Missing {
+pub(super) fn is_link(name: &str, path: &[u8]) -> InputError {
     let path = String::from_utf8_lossy(path);
     let text = format!(
         "{path:?} leads through a link in the folder that is the input {name:?}: name what that \
          leads to"
     );
-    Missing::Job(Cause::InputFailed, text)
+    InputError::Job(Cause::InputFailed, text)
 }
 
 /// Converts a client error into the error for the tasks that need the data.
-pub(super) fn missing(whose: &str, error: &ClientError) -> Missing {
+pub(super) fn missing(whose: &str, error: &ClientError) -> InputError {
     let text = format!("{whose} cannot be fetched: {}", node::log::chain(error));
-    if is_final(error) { Missing::Job(Cause::InputFailed, text) } else { Missing::Trouble(text) }
+    if is_final(error) {
+        InputError::Job(Cause::InputFailed, text)
+    } else {
+        InputError::Trouble(text)
+    }
 }
 
 /// Returns true if every attempt would fail with the same error.

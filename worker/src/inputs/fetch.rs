@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Client, ClientError, Resolved};
-use mount::InputShown;
+use mount::ResolvedInput;
 use proto::description::{FullDescription, Input, InputSource, Program, Runtime};
 use proto::ids::FileId;
 use proto::limits::{DESCRIPTION_FILE_BYTES, TREE_DEPTH};
@@ -18,10 +18,10 @@ use proto::name::Pointer;
 use proto::status::Cause;
 use proto::tree::{Entry, Folder, Node, TreeError};
 
-use super::error::{Missing, is_link, missing, no_entry};
+use super::error::{InputError, is_link, missing, no_entry};
 use super::lines::LineReader;
-use super::mounted::Shown;
-use super::view::{Results, Trees, View, unnamed};
+use super::mounted::NamedInputs;
+use super::view::{JobInputs, JobOutputsInput, Trees, unnamed};
 use crate::logic::job::JobSpec;
 
 /// The mode of files: readable by all, writable by none.
@@ -46,16 +46,16 @@ pub(super) struct Fetch<'a> {
     /// The destination, which does not exist at the start.
     pub(super) folder: PathBuf,
     /// Reserves disk space.
-    pub(super) reserve: &'a dyn Fn(u64) -> Result<(), Missing>,
+    pub(super) reserve: &'a dyn Fn(u64) -> Result<(), InputError>,
     /// Returns true while a task still waits for the fetch.
     pub(super) is_wanted: &'a dyn Fn() -> bool,
     /// Mounts inputs and returns their path. `None` if inputs are materialised.
-    pub(super) show: Option<&'a dyn Fn(Shown) -> Result<PathBuf, String>>,
+    pub(super) show: Option<&'a dyn Fn(NamedInputs) -> Result<PathBuf, String>>,
 }
 
 impl Fetch<'_> {
     /// Fetches everything that the job needs. On failure, the caller must remove the folder.
-    pub(super) fn whole(&self, spec: &JobSpec) -> Result<View, Missing> {
+    pub(super) fn whole(&self, spec: &JobSpec) -> Result<JobInputs, InputError> {
         let spec = match &spec.description.runtime {
             Runtime::Stored { file, length } => self.stored(spec, *file, *length)?,
             Runtime::Command { .. }
@@ -74,8 +74,8 @@ impl Fetch<'_> {
         let program = self.program(&spec)?;
         let lines = spec.description.lines;
         let lines = lines.map(|lines| LineReader::new(self.client.clone(), lines));
-        let results = Results::prepare(&spec, self)?;
-        Ok(View { spec, inputs, trees, program, lines, results })
+        let results = JobOutputsInput::prepare(&spec, self)?;
+        Ok(JobInputs { spec, inputs, trees, program, lines, results })
     }
 
     /// Checks that the inputs exist and mounts them. Without the check, a task would get a less
@@ -83,22 +83,22 @@ impl Fetch<'_> {
     fn shown(
         &self,
         spec: &JobSpec,
-        show: &dyn Fn(Shown) -> Result<PathBuf, String>,
-    ) -> Result<(PathBuf, Trees), Missing> {
+        show: &dyn Fn(NamedInputs) -> Result<PathBuf, String>,
+    ) -> Result<(PathBuf, Trees), InputError> {
         let inputs = &spec.description.inputs;
         let has_own = inputs.iter().any(|input| !input.entry.is_empty());
         let within = |folder: &str, name: String| match has_own {
             true => format!("{folder}/{name}"),
             false => name,
         };
-        let mut shown = Shown::new();
+        let mut shown = NamedInputs::new();
         for file in unnamed(spec) {
             let length = self.length(file, &format!("the input file {file}"))?;
-            let input = InputShown::File { file, length, is_executable: false };
+            let input = ResolvedInput::File { file, length, is_executable: false };
             shown.push((within(COMMON, file.to_string()), input));
         }
         for input in inputs {
-            self.go_on()?;
+            self.advance()?;
             let whose = format!("the input {:?}", input.name);
             let seen = match &input.source {
                 InputSource::File { file, length, is_executable } => {
@@ -107,11 +107,11 @@ impl Fetch<'_> {
                     if wanted != found {
                         return Err(other_length(&whose, wanted, found));
                     }
-                    InputShown::File { file, length: found, is_executable }
+                    ResolvedInput::File { file, length: found, is_executable }
                 }
                 InputSource::Tree { tree, length } => {
                     self.client.read_tree(*tree).map_err(|error| missing(&whose, &error))?;
-                    InputShown::Tree { tree: *tree, length: *length }
+                    ResolvedInput::Tree { tree: *tree, length: *length }
                 }
                 InputSource::Name(pointer) => return Err(not_resolved(&whose, pointer)),
             };
@@ -120,7 +120,7 @@ impl Fetch<'_> {
         }
         let has_common =
             inputs.iter().any(|input| input.entry.is_empty()) || !unnamed(spec).is_empty();
-        let at = show(shown).map_err(Missing::Trouble)?;
+        let at = show(shown).map_err(InputError::Trouble)?;
         let trees = Trees::Shown(at.join(TREES));
         if !has_own {
             return Ok((at, trees));
@@ -135,14 +135,14 @@ impl Fetch<'_> {
     }
 
     /// Returns the length of a stored file.
-    fn length(&self, file: FileId, whose: &str) -> Result<u64, Missing> {
+    fn length(&self, file: FileId, whose: &str) -> Result<u64, InputError> {
         let mut pieces = self.client.stream(file, 0..0);
         while pieces.next_piece().map_err(|error| missing(whose, &error))?.is_some() {}
         Ok(pieces.length().unwrap_or(0))
     }
 
     /// Writes the inputs to local files. Skips per-task inputs, which are fetched for each task.
-    fn materialised(&self, spec: &JobSpec) -> Result<PathBuf, Missing> {
+    fn materialised(&self, spec: &JobSpec) -> Result<PathBuf, InputError> {
         let inputs = self.folder.join("inputs");
         fs::create_dir_all(&inputs).map_err(|error| self.trouble(&error))?;
         for file in unnamed(spec) {
@@ -162,7 +162,7 @@ impl Fetch<'_> {
         Ok(inputs)
     }
 
-    fn stored(&self, spec: &JobSpec, file: FileId, length: u64) -> Result<JobSpec, Missing> {
+    fn stored(&self, spec: &JobSpec, file: FileId, length: u64) -> Result<JobSpec, InputError> {
         let whose = format!("the description {file} of the job");
         let limit = DESCRIPTION_FILE_BYTES as u64;
         let begun = self.client.begin_get(file, 0..u64::MAX, limit);
@@ -172,10 +172,10 @@ impl Fetch<'_> {
             return Err(not_started(other_length(&whose, length, bytes.len() as u64)));
         }
         with_stored(spec, &bytes)
-            .map_err(|why| Missing::Job(Cause::NotStarted, format!("{whose}: {why}")))
+            .map_err(|why| InputError::Job(Cause::NotStarted, format!("{whose}: {why}")))
     }
 
-    fn input(&self, inputs: &Path, name: &str, source: &InputSource) -> Result<(), Missing> {
+    fn input(&self, inputs: &Path, name: &str, source: &InputSource) -> Result<(), InputError> {
         let whose = format!("the input {name:?}");
         let path = inputs.join(name);
         let around = path.parent().unwrap_or(inputs);
@@ -190,14 +190,14 @@ impl Fetch<'_> {
         }
     }
 
-    fn program(&self, spec: &JobSpec) -> Result<Option<PathBuf>, Missing> {
+    fn program(&self, spec: &JobSpec) -> Result<Option<PathBuf>, InputError> {
         let Runtime::Command { program, .. } = &spec.description.runtime else { return Ok(None) };
         let path = self.folder.join("program");
         match program {
             Program::Path(_) => return Ok(None),
             Program::Inline if spec.program.is_empty() => {
                 let text = "the program of the job is empty".to_owned();
-                return Err(Missing::Job(Cause::NotStarted, text));
+                return Err(InputError::Job(Cause::NotStarted, text));
             }
             Program::Inline => {
                 let write = || {
@@ -225,12 +225,12 @@ impl Fetch<'_> {
         path: &Path,
         mode: u32,
         whose: &str,
-    ) -> Result<(), Missing> {
+    ) -> Result<(), InputError> {
         let target = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let target = target.map_err(|error| self.trouble(&error))?;
         let (mut pieces, mut reserved, mut found) = (self.client.stream(file, 0..u64::MAX), 0, 0);
         loop {
-            self.go_on()?;
+            self.advance()?;
             let piece = pieces.next_piece().map_err(|error| missing(whose, &error))?;
             let Some(piece) = piece else { break };
             let length = pieces.length().unwrap_or(0);
@@ -252,13 +252,13 @@ impl Fetch<'_> {
         target.set_permissions(Permissions::from_mode(mode)).map_err(|error| self.trouble(&error))
     }
 
-    fn tree(&self, tree: FileId, path: &Path, whose: &str) -> Result<(), Missing> {
+    fn tree(&self, tree: FileId, path: &Path, whose: &str) -> Result<(), InputError> {
         let folder = self.client.read_tree(tree).map_err(|error| missing(whose, &error))?;
         self.made(&folder, path, whose)
     }
 
     /// Fetches one task's entry of a tree to `self.folder`, which may become a file.
-    pub(super) fn entry(&self, input: &Input, path: &[u8]) -> Result<(), Missing> {
+    pub(super) fn entry(&self, input: &Input, path: &[u8]) -> Result<(), InputError> {
         let whose = format!("the input {:?}", input.name);
         let found = match &input.source {
             InputSource::Tree { tree, length } => {
@@ -282,11 +282,11 @@ impl Fetch<'_> {
     }
 
     /// Creates a folder and all its contents at `path`.
-    fn made(&self, folder: &Folder, path: &Path, whose: &str) -> Result<(), Missing> {
+    fn made(&self, folder: &Folder, path: &Path, whose: &str) -> Result<(), InputError> {
         let mut size = Size::default();
         let folder = self.whole_tree(folder, 1, &mut size, whose)?;
         (self.reserve)(size.bytes)?;
-        self.go_on()?;
+        self.advance()?;
         let made = self.client.get_folder(&folder, path, &mut |_| {});
         made.map_err(|error| missing(whose, &error))?;
         set_mode(path, EXECUTABLE).map_err(|error| self.trouble(&error))
@@ -299,8 +299,8 @@ impl Fetch<'_> {
         depth: usize,
         size: &mut Size,
         whose: &str,
-    ) -> Result<Folder, Missing> {
-        self.go_on()?;
+    ) -> Result<Folder, InputError> {
+        self.advance()?;
         let bad = |error: TreeError| missing(whose, &ClientError::Tree(error));
         if depth > TREE_DEPTH {
             return Err(bad(TreeError::Depth));
@@ -310,7 +310,7 @@ impl Fetch<'_> {
             size.entries += 1;
             if size.entries > ENTRIES {
                 let text = format!("{whose} has more than {ENTRIES} files and folders");
-                return Err(Missing::Job(Cause::InputFailed, text));
+                return Err(InputError::Job(Cause::InputFailed, text));
             }
             let node = match &entry.node {
                 Node::File { file, length } => {
@@ -333,14 +333,14 @@ impl Fetch<'_> {
         Folder::new(entries).map_err(bad)
     }
 
-    /// Fails with `Missing::Cancelled` if no task waits for the fetch any longer.
-    fn go_on(&self) -> Result<(), Missing> {
-        if (self.is_wanted)() { Ok(()) } else { Err(Missing::Cancelled) }
+    /// Fails with `InputError::Cancelled` if no task waits for the fetch any longer.
+    fn advance(&self) -> Result<(), InputError> {
+        if (self.is_wanted)() { Ok(()) } else { Err(InputError::Cancelled) }
     }
 
     /// Wraps an error of the local disk.
-    fn trouble(&self, error: &io::Error) -> Missing {
-        Missing::Trouble(format!("inputs cannot be kept in {}: {error}", self.folder.display()))
+    fn trouble(&self, error: &io::Error) -> InputError {
+        InputError::Trouble(format!("inputs cannot be kept in {}: {error}", self.folder.display()))
     }
 }
 
@@ -380,23 +380,23 @@ fn with_stored(spec: &JobSpec, bytes: &[u8]) -> Result<JobSpec, String> {
     Ok(JobSpec { description, ..spec.clone() })
 }
 
-fn not_resolved(whose: &str, pointer: &str) -> Missing {
+fn not_resolved(whose: &str, pointer: &str) -> InputError {
     let text = format!(
         "{whose} is still the name {pointer:?}: masters resolve names when a job is submitted, so \
          this job came by an older one; submit it again"
     );
-    Missing::Job(Cause::InputFailed, text)
+    InputError::Job(Cause::InputFailed, text)
 }
 
-fn other_length(whose: &str, wanted: u64, found: u64) -> Missing {
+fn other_length(whose: &str, wanted: u64, found: u64) -> InputError {
     let text = format!("{whose} has {found} bytes, and the job was submitted with {wanted}");
-    Missing::Job(Cause::InputFailed, text)
+    InputError::Job(Cause::InputFailed, text)
 }
 
 /// Changes the cause to `Cause::NotStarted`: a missing program is not a bad input.
-fn not_started(missing: Missing) -> Missing {
+fn not_started(missing: InputError) -> InputError {
     match missing {
-        Missing::Job(_, text) => Missing::Job(Cause::NotStarted, text),
+        InputError::Job(_, text) => InputError::Job(Cause::NotStarted, text),
         other => other,
     }
 }
@@ -478,9 +478,9 @@ mod tests {
         let not_found = ClientError::Transfer(TransferError::NotFound { block });
         let why = "nobody answers".to_owned();
         let unavailable = ClientError::Transfer(TransferError::Unavailable { block, why });
-        assert!(matches!(missing("it", &unavailable), Missing::Trouble(_)));
+        assert!(matches!(missing("it", &unavailable), InputError::Trouble(_)));
         let deep = ClientError::At { path: "a/b".into(), source: Box::new(not_found) };
-        let Missing::Job(Cause::InputFailed, text) = missing("the input \"x\"", &deep) else {
+        let InputError::Job(Cause::InputFailed, text) = missing("the input \"x\"", &deep) else {
             panic!("what nobody has may come");
         };
         assert!(text.starts_with("the input \"x\" cannot be fetched: a/b: no storage node"));

@@ -11,13 +11,13 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration as StdDuration;
 
-use client::{Begun, Client, ClientError};
+use client::{Client, ClientError, PendingResult};
 use proto::description::Lines;
 use proto::ids::{FileId, TaskIndex};
 use proto::limits::BLOCK_BYTES;
 use proto::status::Cause;
 
-use super::error::{Missing, missing};
+use super::error::{InputError, missing};
 use crate::runtime::Cancel;
 
 /// The maximum length of a line: the longest argument plus a line feed.
@@ -67,7 +67,7 @@ impl LineReader {
     }
 
     /// Returns the line of a task, without its line feed.
-    pub(super) fn line(&self, task: TaskIndex, cancel: &Cancel) -> Result<Vec<u8>, Missing> {
+    pub(super) fn line(&self, task: TaskIndex, cancel: &Cancel) -> Result<Vec<u8>, InputError> {
         let bytes = self.read(Which::Offsets, place_of_offsets(task)?, cancel)?;
         let range = range_of(task, &bytes, self.lines.text_length)?;
         let length = range.end - range.start;
@@ -91,13 +91,13 @@ impl LineReader {
         tasks: Range<u64>,
         room: u64,
         cancel: &Cancel,
-    ) -> Result<(Vec<u64>, Vec<u8>), Missing> {
+    ) -> Result<(Vec<u64>, Vec<u8>), InputError> {
         let bytes = self.read(Which::Offsets, tasks.start * 8..(tasks.end + 1) * 8, cancel)?;
         let mut offsets: Vec<u64> =
             bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
         let first = TaskIndex(tasks.start);
         let damaged =
-            || Missing::Job(Cause::InputFailed, format!("the job's item {first} is damaged"));
+            || InputError::Job(Cause::InputFailed, format!("the job's item {first} is damaged"));
         let range = range_of(first, &bytes, self.lines.text_length).map_err(|_| damaged())?;
         let fitting =
             offsets.iter().take_while(|it| it.saturating_sub(range.start) <= room).count();
@@ -111,7 +111,12 @@ impl LineReader {
     }
 
     /// Reads a range of a file. Returns fewer bytes if the file ends first.
-    fn read(&self, which: Which, range: Range<u64>, cancel: &Cancel) -> Result<Vec<u8>, Missing> {
+    fn read(
+        &self,
+        which: Which,
+        range: Range<u64>,
+        cancel: &Cancel,
+    ) -> Result<Vec<u8>, InputError> {
         let mut bytes = Vec::new();
         for (number, inside) in blocks_of(range) {
             let block = self.block(which, number, cancel)?;
@@ -121,14 +126,19 @@ impl LineReader {
         Ok(bytes)
     }
 
-    fn block(&self, which: Which, number: u64, cancel: &Cancel) -> Result<Arc<Vec<u8>>, Missing> {
+    fn block(
+        &self,
+        which: Which,
+        number: u64,
+        cancel: &Cancel,
+    ) -> Result<Arc<Vec<u8>>, InputError> {
         let mut cache = self.cache();
         loop {
             if let Some(block) = cache.of(which).as_ref().filter(|it| it.number == number) {
                 return Ok(block.content.clone());
             }
             if cancel.is_cancelled() {
-                return Err(Missing::Cancelled);
+                return Err(InputError::Cancelled);
             }
             if !cache.is_fetching {
                 break;
@@ -149,7 +159,12 @@ impl LineReader {
         fetched
     }
 
-    fn fetch(&self, which: Which, number: u64, cancel: &Cancel) -> Result<Arc<Vec<u8>>, Missing> {
+    fn fetch(
+        &self,
+        which: Which,
+        number: u64,
+        cancel: &Cancel,
+    ) -> Result<Arc<Vec<u8>>, InputError> {
         let file = match which {
             Which::Offsets => self.lines.offsets,
             Which::Text => self.lines.text,
@@ -158,7 +173,7 @@ impl LineReader {
         let range = begin..begin.saturating_add(BLOCK_BYTES as u64);
         let begun = self.client.begin_get(file, range, BLOCK_BYTES as u64);
         match wait(begun, cancel) {
-            None => Err(Missing::Cancelled),
+            None => Err(InputError::Cancelled),
             Some(Ok(content)) => Ok(Arc::new(content)),
             Some(Err(error)) => Err(missing(&whose(file), &error)),
         }
@@ -174,22 +189,22 @@ fn whose(file: FileId) -> String {
     format!("the file {file} of the job's lines or items")
 }
 
-fn bad(task: TaskIndex, what: &str) -> Missing {
-    Missing::Job(
+fn bad(task: TaskIndex, what: &str) -> InputError {
+    InputError::Job(
         Cause::InputFailed,
         format!("line {} of the list {what}", task.0.saturating_add(1)),
     )
 }
 
 /// Returns the range of the offsets file that holds the offsets of a task's line and the next line.
-fn place_of_offsets(task: TaskIndex) -> Result<Range<u64>, Missing> {
+fn place_of_offsets(task: TaskIndex) -> Result<Range<u64>, InputError> {
     let begin = task.0.checked_mul(8);
     let range = begin.and_then(|begin| Some(begin..begin.checked_add(16)?));
     range.ok_or_else(|| bad(task, "does not exist"))
 }
 
 /// Returns the range of a task's line in the text, including the line feed.
-fn range_of(task: TaskIndex, offsets: &[u8], text_length: u64) -> Result<Range<u64>, Missing> {
+fn range_of(task: TaskIndex, offsets: &[u8], text_length: u64) -> Result<Range<u64>, InputError> {
     let Some((begin, rest)) = offsets.split_first_chunk::<8>() else {
         return Err(bad(task, "does not exist"));
     };
@@ -226,7 +241,7 @@ impl Wake for Unpark {
 }
 
 /// Blocks the slot's thread until `begun` finishes. Returns `None` if the task is cancelled first.
-fn wait<T>(mut begun: Begun<T>, cancel: &Cancel) -> Option<Result<T, ClientError>> {
+fn wait<T>(mut begun: PendingResult<T>, cancel: &Cancel) -> Option<Result<T, ClientError>> {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {
@@ -272,7 +287,7 @@ mod tests {
         for (offsets, text_length) in
             [(&[9, 4][..], 9), (&[4, 10], 9), (&[4], 9), (&[], 9), (&[u64::MAX, u64::MAX], 9)]
         {
-            let Err(Missing::Job(Cause::InputFailed, text)) = range(offsets, text_length) else {
+            let Err(InputError::Job(Cause::InputFailed, text)) = range(offsets, text_length) else {
                 panic!("{offsets:?} are believed");
             };
             assert!(text.starts_with("line 4 of the list"), "{text}");

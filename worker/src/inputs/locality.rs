@@ -29,7 +29,7 @@ use proto::tree::{Folder, Node};
 use proto::wire::bytes_of;
 
 use super::lines::LineReader;
-use super::placeholders::{PATH_BYTES, Places, origin};
+use super::placeholders::{PATH_BYTES, PlaceholderValues, origin};
 use crate::runtime::Cancel;
 
 /// The maximum number of concurrent queries. Further queries are dropped, and their tasks are
@@ -38,11 +38,11 @@ const AT_ONCE: usize = 4;
 
 /// The input size from which locality matters (estimated: 8 ms on a gigabit link, several times the
 /// cost of dispatching and starting a task).
-const MATTERS: u64 = 1 << 20;
+const MIN_LOCALITY_BYTES: u64 = 1 << 20;
 
 /// The number of input bytes that a register counts as (estimated). A job that names a register
 /// uses it repeatedly, and each read contacts a majority of its nodes.
-const REGISTER_WEIGHT: u64 = MATTERS;
+const REGISTER_WEIGHT: u64 = MIN_LOCALITY_BYTES;
 
 /// The maximum number of entries examined per input. A larger tree is spread evenly anyway, and a
 /// tree can refer to the same subtree many times.
@@ -52,7 +52,7 @@ const ENTRIES: usize = 1_000;
 const MANIFESTS: usize = 256;
 
 /// A locality query from a balancer.
-struct Question {
+struct PendingQuery {
     from: Peer,
     query: LocalityQuery,
     description: Vec<u8>,
@@ -86,12 +86,12 @@ impl Locator {
             && let Ok((query, [description])) = record.open::<LocalityQuery, 1>()
         {
             let description = description.to_vec();
-            self.begin(Question { from: sender.peer, query, description });
+            self.begin(PendingQuery { from: sender.peer, query, description });
         }
         true
     }
 
-    fn begin(&self, question: Question) {
+    fn begin(&self, question: PendingQuery) {
         let (client, waker, done) = (self.client.clone(), self.waker.clone(), self.done.clone());
         self.under_way.fetch_add(1, Ordering::Relaxed);
         let end = End(self.under_way.clone());
@@ -132,10 +132,10 @@ impl Drop for End {
 type Files = Vec<(FileId, u64)>;
 
 /// The number of bytes on each machine.
-type Spread = BTreeMap<MachineId, u64>;
+type BytesByMachine = BTreeMap<MachineId, u64>;
 
-fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientError> {
-    let Question { query, description, .. } = question;
+fn answer(client: &Arc<Client>, question: &PendingQuery) -> Result<Vec<u8>, ClientError> {
+    let PendingQuery { query, description, .. } = question;
     let full = FullDescription::decode(description).map_err(|_| ClientError::OtherAnswer)?;
     let (options, description) = (full.options(), client.whole_description(full.description)?);
     let ring = client.ring()?;
@@ -160,7 +160,7 @@ fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientEr
     let all = own.iter().flatten().chain(&common);
     let spreads = spreads(client, &ring, all.copied().collect())?;
     let spread_of = |files: &[(FileId, u64)]| {
-        let mut sum = Spread::new();
+        let mut sum = BytesByMachine::new();
         for (machine, bytes) in files.iter().filter_map(|(file, _)| spreads.get(file)).flatten() {
             *sum.entry(*machine).or_default() += bytes;
         }
@@ -180,7 +180,7 @@ fn answer(client: &Arc<Client>, question: &Question) -> Result<Vec<u8>, ClientEr
 }
 
 /// Adds the machines that hold replicas of the registers.
-fn add_registers(ring: &RingAnswer, addresses: &[u64], spread: &mut Spread) {
+fn add_registers(ring: &RingAnswer, addresses: &[u64], spread: &mut BytesByMachine) {
     let part_count = u32::try_from(ring.register_versions.len()).unwrap_or(u32::MAX);
     for address in addresses {
         let part = part_of(*address, part_count);
@@ -190,7 +190,7 @@ fn add_registers(ring: &RingAnswer, addresses: &[u64], spread: &mut Spread) {
 }
 
 /// Adds `bytes` to each machine that runs one of `nodes`.
-fn add_machines(ring: &RingAnswer, nodes: &[NodeId], bytes: u64, spread: &mut Spread) {
+fn add_machines(ring: &RingAnswer, nodes: &[NodeId], bytes: u64, spread: &mut BytesByMachine) {
     let mut machines: Vec<_> = nodes.iter().filter_map(|it| ring.machines.get(it)).collect();
     machines.sort_unstable();
     machines.dedup();
@@ -198,13 +198,13 @@ fn add_machines(ring: &RingAnswer, nodes: &[NodeId], bytes: u64, spread: &mut Sp
 }
 
 /// Returns the machines whose bytes are within a sixteenth of the maximum. Returns none if the
-/// maximum is below `MATTERS`.
-fn best(common: &Spread, own: &Spread) -> Vec<MachineId> {
+/// maximum is below `MIN_LOCALITY_BYTES`.
+fn best(common: &BytesByMachine, own: &BytesByMachine) -> Vec<MachineId> {
     let mut sum = common.clone();
     own.iter().for_each(|(machine, bytes)| *sum.entry(*machine).or_default() += bytes);
     let most = sum.values().copied().max().unwrap_or(0);
     let good = most - most / 16;
-    sum.retain(|_, bytes| most >= MATTERS && *bytes >= good);
+    sum.retain(|_, bytes| most >= MIN_LOCALITY_BYTES && *bytes >= good);
     sum.into_keys().collect()
 }
 
@@ -239,8 +239,8 @@ fn spreads(
     client: &Client,
     ring: &RingAnswer,
     files: BTreeMap<FileId, u64>,
-) -> Result<BTreeMap<FileId, Spread>, ClientError> {
-    let add = |spread: &mut Spread, block: BlockId, bytes: u64| {
+) -> Result<BTreeMap<FileId, BytesByMachine>, ClientError> {
+    let add = |spread: &mut BytesByMachine, block: BlockId, bytes: u64| {
         add_machines(ring, &ring.ring.owners(block, ring.replica_count), bytes, spread);
     };
     let (large, small): (Vec<_>, Vec<_>) =
@@ -256,7 +256,7 @@ fn spreads(
         let begun: Vec<_> = some.iter().map(begin).collect();
         for (file, manifest) in begun {
             let Ok(manifest) = Manifest::open(file, &manifest.wait()??) else { continue };
-            let spread: &mut Spread = spreads.entry(file).or_default();
+            let spread: &mut BytesByMachine = spreads.entry(file).or_default();
             for (block, bytes) in (0..manifest.blocks().len()).filter_map(|at| manifest.block(at)) {
                 add(spread, block, bytes as u64);
             }
@@ -324,7 +324,7 @@ impl Listings<'_> {
             let mut files = Files::new();
             let line = |task| lines.as_ref().map(|lines| lines.line(task, &cancel)).transpose();
             let task = origin(description, TaskIndex(task))
-                .and_then(|task| Places::new(description, options, task, line(task)?));
+                .and_then(|task| PlaceholderValues::new(description, options, task, line(task)?));
             if let Ok(places) = task {
                 for input in description.inputs.iter().filter(|input| !input.entry.is_empty()) {
                     let path = places.fill(input.entry.as_bytes(), PATH_BYTES);
@@ -366,12 +366,15 @@ mod tests {
     #[test]
     fn the_machines_with_most_bytes_are_chosen_if_inputs_are_large() {
         let mib = |spread: &[(MachineId, u64)]| {
-            spread.iter().map(|(machine, mib)| (*machine, mib << 20)).collect::<Spread>()
+            spread.iter().map(|(machine, mib)| (*machine, mib << 20)).collect::<BytesByMachine>()
         };
         assert_eq!(best(&mib(&[(A, 8), (B, 8)]), &mib(&[(B, 1), (C, 9)])), [B, C]);
-        assert_eq!(best(&mib(&[(A, 32), (B, 31), (C, 29)]), &Spread::new()), [A, B]);
-        assert!(best(&Spread::new(), &Spread::from([(A, MATTERS - 1)])).is_empty());
-        assert!(best(&Spread::new(), &Spread::new()).is_empty());
+        assert_eq!(best(&mib(&[(A, 32), (B, 31), (C, 29)]), &BytesByMachine::new()), [A, B]);
+        assert!(
+            best(&BytesByMachine::new(), &BytesByMachine::from([(A, MIN_LOCALITY_BYTES - 1)]))
+                .is_empty()
+        );
+        assert!(best(&BytesByMachine::new(), &BytesByMachine::new()).is_empty());
     }
 
     #[test]

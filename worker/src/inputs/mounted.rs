@@ -12,14 +12,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use client::Client;
 use mount::{
-    Images, InputShown, Mount, MountConfig, MountError, MountingError, NotShown, THREADS, Watchdog,
+    ImageMountError, Images, Mount, MountConfig, MountError, MountingError, ResolvedInput, THREADS,
+    Watchdog,
 };
 use proto::ids::JobId;
 
 use crate::config::MountWay;
 
 /// The inputs of a job, each with its name.
-pub(super) type Shown = Vec<(String, InputShown)>;
+pub(super) type NamedInputs = Vec<(String, ResolvedInput)>;
 
 /// The mount point of the plain mount, in the worker's data folder.
 const MOUNT: &str = "mount";
@@ -66,16 +67,16 @@ struct State {
     /// `None` if remounting failed, or after shutdown.
     mount: Option<Mount>,
     /// The mounted jobs.
-    jobs: BTreeMap<JobId, ShownJob>,
+    jobs: BTreeMap<JobId, MountedJob>,
     has_ended: bool,
 }
 
 /// A mounted job.
 #[derive(Debug)]
-struct ShownJob {
+struct MountedJob {
     /// The number under which the job was last mounted.
     number: u64,
-    inputs: Shown,
+    inputs: NamedInputs,
     /// The number of broken connections plus the job's read failures on earlier mounts.
     failed_before: u64,
     /// True if the job's tasks read from an image.
@@ -153,10 +154,10 @@ impl Mounted {
         &self,
         job: JobId,
         number: u64,
-        inputs: Shown,
+        inputs: NamedInputs,
         make_room: &dyn Fn() -> bool,
     ) -> Result<PathBuf, String> {
-        self.mend();
+        self.remount_if_broken();
         let images = self.state().images.clone();
         // Do not hold the lock here: this may fetch trees from storage.
         let image = images.as_ref().and_then(|images| {
@@ -183,7 +184,7 @@ impl Mounted {
         // Keep the old count: running tasks compare it with the value that they read earlier.
         let before = state.jobs.get(&job);
         let failed_before = before.map_or(0, |it| it.failed_before + state.image_failures(it));
-        let shown = ShownJob { number, inputs, failed_before, is_image, is_away: false };
+        let shown = MountedJob { number, inputs, failed_before, is_image, is_away: false };
         state.jobs.insert(job, shown);
         Ok(path)
     }
@@ -192,7 +193,7 @@ impl Mounted {
     /// possibly at another path.
     pub(super) fn is_shown(&self, job: JobId, number: u64) -> bool {
         let state = self.state();
-        let stands = |shown: &ShownJob| shown.number == number && !shown.is_away;
+        let stands = |shown: &MountedJob| shown.number == number && !shown.is_away;
         state.mount.is_some() && state.jobs.get(&job).is_some_and(stands)
     }
 
@@ -213,14 +214,14 @@ impl Mounted {
 
     /// Remounts if a connection broke. Tasks that were reading got errors; later tasks find the
     /// same paths as before.
-    pub(super) fn mend(&self) {
+    pub(super) fn remount_if_broken(&self) {
         let mut state = self.state();
         if state.has_ended {
             return;
         }
         let is_mounted = state.mount.as_ref().is_some_and(Mount::is_alive);
         if !is_mounted {
-            state.break_off(|_| true);
+            state.count_broken_connection(|_| true);
             state.end();
             match self.mount() {
                 Ok(mount) => {
@@ -240,16 +241,16 @@ impl Mounted {
                 }
             }
         }
-        self.mend_images(&mut state);
+        self.remount_images(&mut state);
     }
 
     /// Remounts the images if their connection broke. Needs a working plain mount.
-    fn mend_images(&self, state: &mut State) {
+    fn remount_images(&self, state: &mut State) {
         let is_whole = state.images.as_ref().is_some_and(|images| images.is_alive());
         if is_whole || !self.has_images {
             return;
         }
-        state.break_off(|shown| shown.is_image);
+        state.count_broken_connection(|shown| shown.is_image);
         state.end_images();
         state.jobs.values_mut().filter(|it| it.is_image).for_each(|it| it.is_away = true);
         let Some(mount) = &state.mount else { return };
@@ -312,18 +313,18 @@ impl State {
     }
 
     /// Like [`Mounted::failure_count`], but only for the current mounts.
-    fn failure_count(&self, job: JobId, shown: &ShownJob) -> u64 {
+    fn failure_count(&self, job: JobId, shown: &MountedJob) -> u64 {
         let plain = self.mount.as_ref().map_or(0, |mount| mount.failure_count(job));
         plain + self.image_failures(shown)
     }
 
-    fn image_failures(&self, shown: &ShownJob) -> u64 {
+    fn image_failures(&self, shown: &MountedJob) -> u64 {
         let images = self.images.as_ref().filter(|_| shown.is_image);
         images.map_or(0, |images| images.failure_count(shown.number))
     }
 
     /// Counts a broken connection as a failure for each affected job.
-    fn break_off(&mut self, is_concerned: impl Fn(&ShownJob) -> bool) {
+    fn count_broken_connection(&mut self, is_concerned: impl Fn(&MountedJob) -> bool) {
         let mut jobs = std::mem::take(&mut self.jobs);
         for (job, shown) in &mut jobs {
             if is_concerned(shown) {
@@ -338,12 +339,12 @@ impl State {
 fn show_image(
     images: &Images,
     number: u64,
-    inputs: &Shown,
+    inputs: &NamedInputs,
     make_room: &dyn Fn() -> bool,
-) -> Result<PathBuf, NotShown> {
+) -> Result<PathBuf, ImageMountError> {
     loop {
         match images.show(number, inputs) {
-            Err(NotShown::Full) if make_room() => {}
+            Err(ImageMountError::Full) if make_room() => {}
             shown => return shown,
         }
     }

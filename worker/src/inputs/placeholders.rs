@@ -4,10 +4,10 @@ use proto::description::{JobDescription, Options};
 use proto::ids::TaskIndex;
 use proto::status::Cause;
 
-use super::Missing;
+use super::InputError;
 
 /// The values of `{index}`, `{line}` and the columns of a table in one task.
-pub(crate) struct Places {
+pub(crate) struct PlaceholderValues {
     pub(crate) index: String,
     /// `None` if the job has no lines.
     pub(crate) line: Option<Vec<u8>>,
@@ -15,14 +15,14 @@ pub(crate) struct Places {
     fields: Vec<(String, Vec<u8>)>,
 }
 
-impl Places {
+impl PlaceholderValues {
     /// Returns the values for the task `origin` with this line.
     pub(crate) fn new(
         job: &JobDescription,
         options: &Options,
         origin: TaskIndex,
         mut line: Option<Vec<u8>>,
-    ) -> Result<Places, Missing> {
+    ) -> Result<PlaceholderValues, InputError> {
         let mut fields = Vec::new();
         if let (Some(columns), Some(line)) = (&options.columns, &mut line) {
             let field =
@@ -32,9 +32,9 @@ impl Places {
         }
         if line.as_ref().is_some_and(|line| line.contains(&0)) {
             let text = format!("line {} contains a NUL byte, which no argument can", origin.0 + 1);
-            return Err(Missing::Job(Cause::InputFailed, text));
+            return Err(InputError::Job(Cause::InputFailed, text));
         }
-        Ok(Places { index: job.array.number(origin).to_string(), line, fields })
+        Ok(PlaceholderValues { index: job.array.number(origin).to_string(), line, fields })
     }
 
     /// Substitutes the values into `text`. Returns `None` if the result is longer than `room`.
@@ -49,11 +49,11 @@ impl Places {
 
 /// Returns the task that supplies the index and line of `task`: itself, or for a retry the original
 /// task.
-pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex, Missing> {
+pub(crate) fn origin(job: &JobDescription, task: TaskIndex) -> Result<TaskIndex, InputError> {
     let Some(retry) = &job.retry else { return Ok(task) };
     retry.origin(task).ok_or_else(|| {
         let text = format!("job {} has no task that task {task} tries again", retry.job);
-        Missing::Job(Cause::NotStarted, text)
+        InputError::Job(Cause::NotStarted, text)
     })
 }
 

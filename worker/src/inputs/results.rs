@@ -11,15 +11,18 @@ use proto::description::ResultsInput;
 use proto::ids::TaskIndex;
 use proto::status::{Cause, ErrorCode};
 
-use super::error::{Missing, missing};
+use super::error::{InputError, missing};
 use super::fetch::Fetch;
-use super::placeholders::{PATH_BYTES, Places};
-use super::view::Results;
+use super::placeholders::{PATH_BYTES, PlaceholderValues};
+use super::view::JobOutputsInput;
 use crate::logic::job::JobSpec;
 
-impl Results {
+impl JobOutputsInput {
     /// Resolves all such inputs of a job and fetches the shared ones.
-    pub(super) fn prepare(spec: &JobSpec, fetch: &Fetch<'_>) -> Result<Vec<Results>, Missing> {
+    pub(super) fn prepare(
+        spec: &JobSpec,
+        fetch: &Fetch<'_>,
+    ) -> Result<Vec<JobOutputsInput>, InputError> {
         let client = fetch.client;
         let mut all = Vec::new();
         for input in &spec.options.results {
@@ -39,7 +42,7 @@ impl Results {
                 (fetch.reserve)(size.bytes)?;
                 shared = Some(at);
             }
-            all.push(Results {
+            all.push(JobOutputsInput {
                 input: input.clone(),
                 client: client.clone(),
                 lineage,
@@ -55,9 +58,9 @@ impl Results {
     pub(crate) fn for_task(
         &self,
         origin: TaskIndex,
-        places: &Places,
+        places: &PlaceholderValues,
         to: &Path,
-    ) -> Result<(String, PathBuf), Missing> {
+    ) -> Result<(String, PathBuf), InputError> {
         let name = self.input.name.clone();
         if let Some(shared) = &self.shared {
             return Ok((name, shared.clone()));
@@ -70,12 +73,13 @@ impl Results {
     }
 }
 
-fn refused(input: &ResultsInput, error: &ClientError) -> Missing {
+fn refused(input: &ResultsInput, error: &ClientError) -> InputError {
     let whose = format!("the input {:?} from job {}", input.name, input.job);
     match error {
-        ClientError::NotEnded { task, state } => {
-            Missing::Job(Cause::InputFailed, format!("{whose} needs task {task}, which is {state}"))
-        }
+        ClientError::NotEnded { task, state } => InputError::Job(
+            Cause::InputFailed,
+            format!("{whose} needs task {task}, which is {state}"),
+        ),
         ClientError::NoTask { .. }
         | ClientError::NoOutput { .. }
         | ClientError::NoEntry { .. }
@@ -83,7 +87,7 @@ fn refused(input: &ResultsInput, error: &ClientError) -> Missing {
         | ClientError::Call(CallFailure::Refused {
             code: ErrorCode::NotFound | ErrorCode::Forgotten,
             ..
-        }) => Missing::Job(Cause::InputFailed, format!("{whose} is missing: {error}")),
+        }) => InputError::Job(Cause::InputFailed, format!("{whose} is missing: {error}")),
         _ => missing(&whose, error),
     }
 }

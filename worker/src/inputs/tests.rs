@@ -35,7 +35,7 @@ impl Bench {
         Bench { inputs, cancel: Cancel::new(std::thread::current()), data }
     }
 
-    fn prepare(&self, spec: &JobSpec) -> Result<Prepared, Missing> {
+    fn prepare(&self, spec: &JobSpec) -> Result<Prepared, InputError> {
         self.inputs.prepare(spec, &self.cancel)
     }
 
@@ -103,7 +103,7 @@ fn a_cancelled_task_stops_waiting_for_its_inputs() {
         std::thread::yield_now();
     }
     bench.cancel.cancel();
-    assert_eq!(waiting.join().unwrap(), Err(Missing::Cancelled));
+    assert_eq!(waiting.join().unwrap(), Err(InputError::Cancelled));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn an_error_of_the_job_is_reported_to_all_its_tasks() {
     let source = InputSource::Name("data".to_owned());
     spec.description.inputs = vec![Input::whole("a/b", source)];
     for _ in 0..2 {
-        let Err(Missing::Job(Cause::InputFailed, text)) = bench.prepare(&spec) else {
+        let Err(InputError::Job(Cause::InputFailed, text)) = bench.prepare(&spec) else {
             panic!("a name is an input");
         };
         assert!(text.contains("\"a/b\" is still the name \"data\""), "{text}");
@@ -126,7 +126,7 @@ fn an_empty_program_does_not_start() {
     let bench = Bench::new(0);
     let missing = bench.prepare(&spec(1, command(Program::Inline))).unwrap_err();
     let wanted = "the program of the job is empty".to_owned();
-    assert_eq!(missing, Missing::Job(Cause::NotStarted, wanted));
+    assert_eq!(missing, InputError::Job(Cause::NotStarted, wanted));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn only_idle_inputs_are_evicted() {
     let shared = &bench.inputs.owner.0;
     let number = shared.state().jobs[&JobId(1)].number;
     shared.reserve(JobId(1), number, 90).unwrap();
-    let Err(Missing::Trouble(text)) = shared.reserve(JobId(2), 7, 20) else {
+    let Err(InputError::Trouble(text)) = shared.reserve(JobId(2), 7, 20) else {
         panic!("more than the limit is kept");
     };
     assert!(text.contains("90 of 100 bytes"), "{text}");

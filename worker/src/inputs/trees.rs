@@ -13,7 +13,7 @@ use proto::description::Input;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
-use super::error::{Missing, is_link, no_entry};
+use super::error::{InputError, is_link, no_entry};
 use super::fetch::Fetch;
 use super::view::Trees;
 use crate::runtime::Cancel;
@@ -27,7 +27,7 @@ impl Trees {
         path: &[u8],
         at: PathBuf,
         cancel: &Cancel,
-    ) -> Result<PathBuf, Missing> {
+    ) -> Result<PathBuf, InputError> {
         // The path contains arbitrary substituted text and must not escape the tree.
         let is_inside = |part: &[u8]| !matches!(part, b"" | b"." | b"..") && !part.contains(&0);
         if !path.split(|byte| *byte == b'/').all(is_inside) {
@@ -53,10 +53,10 @@ impl Trees {
 }
 
 /// Returns the path of an entry of a mounted tree, after checking that the entry exists.
-fn shown(tree: &Path, name: &str, path: &[u8]) -> Result<PathBuf, Missing> {
+fn shown(tree: &Path, name: &str, path: &[u8]) -> Result<PathBuf, InputError> {
     let trouble = |error: Errno| {
         let path = String::from_utf8_lossy(path);
-        Missing::Trouble(format!("{path:?} of the input {name:?} cannot be looked at: {error}"))
+        InputError::Trouble(format!("{path:?} of the input {name:?} cannot be looked at: {error}"))
     };
     // Keep the root open: while a broken mount is recreated, its path is an empty folder.
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -118,11 +118,11 @@ mod tests {
         ] {
             let found = find("part", path.as_bytes());
             assert!(
-                matches!(&found, Err(Missing::Job(_, text)) if text.contains(says)),
+                matches!(&found, Err(InputError::Job(_, text)) if text.contains(says)),
                 "{found:?}"
             );
         }
         // A missing tree is not the fault of the task's line.
-        assert!(matches!(find("gone", b"x"), Err(Missing::Trouble(_))));
+        assert!(matches!(find("gone", b"x"), Err(InputError::Trouble(_))));
     }
 }

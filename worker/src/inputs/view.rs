@@ -8,14 +8,14 @@ use client::{Client, Lineage};
 use proto::description::{Input, InputSource, ResultsInput, Retry};
 use proto::ids::FileId;
 
-use super::error::Missing;
+use super::error::InputError;
 use super::lines::LineReader;
 use crate::logic::job::JobSpec;
 use crate::runtime::Cancel;
 
 /// The prepared data that all tasks of a job share.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct JobInputs {
     /// The job, merged with its stored description if it has one.
     pub(crate) spec: JobSpec,
     /// The folder that all tasks see as `$REMUDA_INPUTS`.
@@ -26,10 +26,10 @@ pub(crate) struct View {
     pub(crate) program: Option<PathBuf>,
     pub(super) lines: Option<LineReader>,
     /// The inputs that are outputs of other jobs.
-    pub(crate) results: Vec<Results>,
+    pub(crate) results: Vec<JobOutputsInput>,
 }
 
-impl View {
+impl JobInputs {
     /// Returns the names of the inputs in the folder `inputs`.
     pub(crate) fn common_names(&self) -> Vec<String> {
         let named = self.spec.description.inputs.iter().filter(|input| input.entry.is_empty());
@@ -45,7 +45,7 @@ impl View {
         path: &[u8],
         at: PathBuf,
         cancel: &Cancel,
-    ) -> Result<PathBuf, Missing> {
+    ) -> Result<PathBuf, InputError> {
         self.trees.entry(input, path, at, cancel)
     }
 }
@@ -61,7 +61,7 @@ pub(super) enum Trees {
 
 /// An input that consists of the outputs of another job.
 #[derive(Debug)]
-pub(crate) struct Results {
+pub(crate) struct JobOutputsInput {
     pub(super) input: ResultsInput,
     pub(super) client: Arc<Client>,
     pub(super) lineage: Lineage,

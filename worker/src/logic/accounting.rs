@@ -54,7 +54,7 @@ impl Accounting {
     }
 
     /// Stops waiting for more entries from now on, because the worker is shutting down.
-    pub fn hurry(&mut self) {
+    pub fn flush_at_once(&mut self) {
         self.is_urgent = true;
     }
 
@@ -209,7 +209,7 @@ mod tests {
         }
         let scattered = (0..5_000).flat_map(|n| entries(3 * n..3 * n + 1)).rev().collect();
         accounting.add(now, JobId(9), scattered);
-        accounting.hurry();
+        accounting.flush_at_once();
         let mut seen = 0;
         while let Some(segment) = accounting.next_segment(now) {
             let read = Segment::open(&segment.content).unwrap();

@@ -12,7 +12,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::capacity::Loans;
-use super::held::Held;
+use super::held::TaskInventory;
 use super::round_trip::RoundTrip;
 
 /// The interval between heartbeats when nothing changes.
@@ -29,7 +29,7 @@ const FIRST_LINK: u32 = 1;
 const MOST: usize = 4;
 
 /// The number of balancers in a complete group.
-const SEATS: usize = 2;
+const GROUP_SIZE: usize = 2;
 
 /// The first link number after those for masters and balancers.
 pub(super) const LINKS_END: u32 = FIRST_LINK + MOST as u32;
@@ -112,7 +112,7 @@ impl Balancers {
 
     /// Returns true if the masters named fewer balancers than a complete group has.
     pub(super) fn is_short(&self) -> bool {
-        self.current().count() < SEATS
+        self.current().count() < GROUP_SIZE
     }
 
     /// Returns true if no balancer of the group is connected. The group may be gone.
@@ -243,7 +243,7 @@ impl Balancers {
     }
 
     /// Makes all heartbeats due now, after a change that the balancers must know of.
-    pub(super) fn hurry(&mut self, now: Instant) {
+    pub(super) fn flush_at_once(&mut self, now: Instant) {
         self.balancers.iter_mut().for_each(|balancer| balancer.heartbeat_due = now);
     }
 
@@ -264,7 +264,7 @@ impl Balancers {
         &mut self,
         now: Instant,
         heartbeat: &Heartbeat,
-        held: &Held,
+        held: &TaskInventory,
         network: &mut Vec<NetworkEffect>,
     ) {
         self.balancers.retain_mut(|balancer| {
@@ -309,7 +309,7 @@ impl Balancers {
 impl Balancer {
     /// Returns true if the link to a former balancer can be closed: the balancer is unresponsive,
     /// or it knows of the move and the worker holds none of its tasks.
-    fn is_over(&mut self, now: Instant, held: &Held) -> bool {
+    fn is_over(&mut self, now: Instant, held: &TaskInventory) -> bool {
         let Some(former) = &mut self.former else { return false };
         if now >= self.silent_at {
             return true;
@@ -326,7 +326,7 @@ impl Balancer {
 
 impl Heartbeat {
     /// Encodes the heartbeat for one balancer. A former balancer gets the former membership.
-    fn record(&self, balancer: &Balancer, held: &Held) -> Vec<u8> {
+    fn record(&self, balancer: &Balancer, held: &TaskInventory) -> Vec<u8> {
         let (membership, refusing) = match balancer.former {
             Some(former) => (former.membership, MOVED),
             None => (self.membership, self.refusing),

@@ -14,14 +14,14 @@ use proto::wire::bytes_of;
 use super::held::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
 use super::results::Outcome;
-use super::worker::{Effect, STOP_PATIENCE, Worker};
+use super::worker::{Effect, STOP_TIMEOUT, Worker};
 
 /// The exit code of a task whose program could not be started, as in shells.
 pub const EXIT_NOT_STARTED: i32 = 127;
 
 impl Worker {
     /// Handles a dispatch: queues its tasks, returns them, or refuses them with a reason.
-    pub(super) fn on_deal(
+    pub(super) fn on_dispatch(
         &mut self,
         now: Instant,
         link: Link,
@@ -159,9 +159,9 @@ impl Worker {
         if self.stop_at.is_some() {
             return;
         }
-        self.stop_at = Some(now + DEFAULT_GRACE + STOP_PATIENCE);
-        self.accounting.hurry();
-        self.packing.hurry();
+        self.stop_at = Some(now + DEFAULT_GRACE + STOP_TIMEOUT);
+        self.accounting.flush_at_once();
+        self.packing.flush_at_once();
         self.return_waiting(network);
         effects.extend(self.held.slots().map(|(slot, _)| Effect::Cancel { slot }));
     }

@@ -15,7 +15,7 @@ use proto::wire::bytes_of;
 use super::held::{Started, WaitingRun, task_run};
 use super::packing::Written;
 use super::results::Outcome;
-use super::worker::{CrashedTask, Effect, MEANS, Means, TaskEnd, Worker};
+use super::worker::{CrashedTask, Effect, MEANS, TaskAverages, TaskEnd, Worker};
 
 /// The target duration of a piece, the batch of short tasks that a slot gets at once. It is long
 /// enough to make the hand-over cheap, and short enough for a recall to still find unstarted tasks.
@@ -83,8 +83,11 @@ impl Worker {
         }
         self.ended_count += 1;
         if matches!(end.state, TaskState::Done | TaskState::Failed) {
-            let newest =
-                Means { wall_us: wall_us as f64, output_bytes: output_bytes as f64, since: now };
+            let newest = TaskAverages {
+                wall_us: wall_us as f64,
+                output_bytes: output_bytes as f64,
+                since: now,
+            };
             let means = self.means.entry(job).or_insert(newest);
             means.wall_us += MEAN_WEIGHT * (newest.wall_us - means.wall_us);
             means.output_bytes += MEAN_WEIGHT * (newest.output_bytes - means.output_bytes);
@@ -139,7 +142,7 @@ impl Worker {
         if is_lent {
             self.return_waiting(network);
         }
-        self.balancers.hurry(now);
+        self.balancers.flush_at_once(now);
     }
 
     /// Frees a cancelled slot and requeues the tasks that it did not start.
@@ -209,7 +212,11 @@ impl Worker {
 
     /// Notifies the balancers of finished tasks. If enough work is waiting, batches the
     /// notifications, which is cheaper for both sides.
-    pub(super) fn tell_or_gather_freed(&mut self, now: Instant, network: &mut Vec<NetworkEffect>) {
+    pub(super) fn send_or_batch_completions(
+        &mut self,
+        now: Instant,
+        network: &mut Vec<NetworkEffect>,
+    ) {
         if self.freed.is_empty() {
             return;
         }
@@ -222,12 +229,12 @@ impl Worker {
         let may_wait =
             is_busy && now < due && self.stop_at.is_none() && self.membership.assignment != 0;
         if !may_wait {
-            self.tell_freed(network);
+            self.send_completions(network);
         }
     }
 
     /// Notifies the balancers of finished tasks immediately, so that they can dispatch more.
-    pub(super) fn tell_freed(&mut self, network: &mut Vec<NetworkEffect>) {
+    pub(super) fn send_completions(&mut self, network: &mut Vec<NetworkEffect>) {
         for (_, (busy_us, runs)) in std::mem::take(&mut self.freed) {
             let free = TaskFree {
                 worker_incarnation: self.setting.incarnation.0,

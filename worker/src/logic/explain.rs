@@ -3,7 +3,7 @@
 //!
 //! Only the slots know the stage of a running task, so the caller supplies it.
 
-use node::logic::explanations::Why;
+use node::logic::explanations::TaskReason;
 use proto::ids::{JobId, TaskIndex};
 use proto::status::{Reason, TaskState};
 
@@ -30,8 +30,8 @@ impl Worker {
         job: JobId,
         task: Option<TaskIndex>,
         stage: &dyn Fn(JobId, TaskIndex) -> Option<RunningStage>,
-    ) -> Vec<Why> {
-        let mut whys: Vec<Why> = Vec::new();
+    ) -> Vec<TaskReason> {
+        let mut whys: Vec<TaskReason> = Vec::new();
         let mut add = |reason: Reason, tasks: std::ops::Range<u64>, number: u64, text: String| {
             let asked = task.map_or(tasks.clone(), |task| {
                 tasks.start.max(task.0)..tasks.end.min(task.0.saturating_add(1))
@@ -45,7 +45,11 @@ impl Worker {
                     known.task_count += count;
                     known.first_task = known.first_task.min(asked.start);
                 }
-                None => whys.push(Why { number, text, ..Why::new(reason, asked.start, count) }),
+                None => whys.push(TaskReason {
+                    number,
+                    text,
+                    ..TaskReason::new(reason, asked.start, count)
+                }),
             }
         };
         // The inventory lists waiting tasks in start order, then running tasks, then finished ones.
@@ -93,7 +97,11 @@ impl Worker {
         if self.is_refusing() && !is_stopping {
             let (first, count) = task.map_or((0, 0), |task| (task.0, 1));
             let text = self.explain_results();
-            whys.push(Why { number: 1, text, ..Why::new(Reason::WorkersFull, first, count) });
+            whys.push(TaskReason {
+                number: 1,
+                text,
+                ..TaskReason::new(Reason::WorkersFull, first, count)
+            });
         }
         for why in &mut whys {
             why.subject = self.setting.node;

@@ -44,7 +44,7 @@ pub struct Started {
 
 /// All tasks that the worker holds.
 #[derive(Clone, Debug, Default)]
-pub struct Held {
+pub struct TaskInventory {
     waiting: VecDeque<WaitingRun>,
     /// The tasks of each slot.
     started: BTreeMap<u32, Started>,
@@ -65,7 +65,7 @@ pub(super) fn task_run(job: JobId, tasks: &Range<u64>, attempt: u64, state: u8) 
     }
 }
 
-/// Returns the keys in `Held::ended` for an attempt of a job, under any assignment.
+/// Returns the keys in `TaskInventory::ended` for an attempt of a job, under any assignment.
 fn under_any(job: JobId, attempt: u64) -> RangeInclusive<(JobId, u64, u64)> {
     (job, attempt, 0)..=(job, attempt, u64::MAX)
 }
@@ -75,7 +75,7 @@ pub(super) fn tasks_of(run: &TaskRun) -> Range<u64> {
     run.first_task..run.first_task.saturating_add(run.task_count)
 }
 
-impl Held {
+impl TaskInventory {
     /// Returns the number of waiting tasks.
     #[must_use]
     pub fn waiting_count(&self) -> u64 {
@@ -352,7 +352,7 @@ mod tests {
         fn unsettled_tasks_match_a_plain_array_model(
             steps in prop::collection::vec((0u64..60, 1u64..20, any::<bool>()), 1..40),
         ) {
-            let mut held = Held::default();
+            let mut held = TaskInventory::default();
             let mut plain = [false; 80];
             for (first, count, is_settled) in steps {
                 let tasks = first..first + count;

@@ -27,7 +27,7 @@ pub struct JobSpec {
 
 /// The reason why a dispatch cannot be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotAJob {
+pub enum InvalidJob {
     /// The program kind does not exist.
     ProgramKind(u8),
     /// The description cannot be decoded.
@@ -36,31 +36,31 @@ pub enum NotAJob {
     Invalid(String),
 }
 
-impl std::fmt::Display for NotAJob {
+impl std::fmt::Display for InvalidJob {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            NotAJob::ProgramKind(kind) => write!(f, "program kind {kind} does not exist"),
-            NotAJob::Description(error) => write!(f, "{error}"),
-            NotAJob::Invalid(text) => f.write_str(text),
+            InvalidJob::ProgramKind(kind) => write!(f, "program kind {kind} does not exist"),
+            InvalidJob::Description(error) => write!(f, "{error}"),
+            InvalidJob::Invalid(text) => f.write_str(text),
         }
     }
 }
 
-impl std::error::Error for NotAJob {}
+impl std::error::Error for InvalidJob {}
 
 impl JobSpec {
     /// Decodes the job of a dispatch.
     ///
     /// # Errors
-    /// Returns [`NotAJob`] if the program kind is unknown or the description is invalid.
+    /// Returns [`InvalidJob`] if the program kind is unknown or the description is invalid.
     pub fn of(
         request: &WorkerRequest,
         [program, input_files, description]: [&[u8]; 3],
-    ) -> Result<Arc<JobSpec>, NotAJob> {
+    ) -> Result<Arc<JobSpec>, InvalidJob> {
         ProgramKind::from_wire(request.program_kind)
-            .ok_or(NotAJob::ProgramKind(request.program_kind))?;
-        let full = FullDescription::decode(description).map_err(NotAJob::Description)?;
-        full.validate().map_err(|error| NotAJob::Invalid(error.to_string()))?;
+            .ok_or(InvalidJob::ProgramKind(request.program_kind))?;
+        let full = FullDescription::decode(description).map_err(InvalidJob::Description)?;
+        full.validate().map_err(|error| InvalidJob::Invalid(error.to_string()))?;
         let input_files = items_of::<WireUuid>(input_files).unwrap_or_default();
         Ok(Arc::new(JobSpec {
             job: request.job_uuid.into(),

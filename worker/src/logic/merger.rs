@@ -22,7 +22,7 @@ const GATHERED_BYTES: u64 = FOLDED_SEGMENT_BYTES - SEGMENT_INDEX_BYTES as u64;
 
 /// The reason why a merge failed.
 #[derive(Debug, thiserror::Error)]
-pub enum NotFolded {
+pub enum MergeError {
     /// The task was cancelled.
     #[error("it was cancelled")]
     Cancelled,
@@ -97,7 +97,7 @@ fn packed_bytes(outputs: &[Output]) -> usize {
 }
 
 /// The contents of the old segments, split into parts.
-pub struct Gathered<S> {
+pub struct SegmentMerger<S> {
     written: Written<S>,
     parts: Vec<SegmentSection>,
     /// The position of the current segment, and the number of parts before it.
@@ -106,10 +106,10 @@ pub struct Gathered<S> {
     limit: u64,
 }
 
-impl<S: Read + Write + Seek> Gathered<S> {
+impl<S: Read + Write + Seek> SegmentMerger<S> {
     /// Starts a merge with an empty spool.
-    pub fn new(file: S, job: JobId) -> io::Result<Gathered<S>> {
-        Ok(Gathered {
+    pub fn new(file: S, job: JobId) -> io::Result<SegmentMerger<S>> {
+        Ok(SegmentMerger {
             written: Written::new(file, job)?,
             parts: Vec::new(),
             segment: (0, 0),
@@ -162,7 +162,7 @@ impl<S: Read + Write + Seek> Gathered<S> {
     }
 
     /// Writes every task exactly once, in task order.
-    pub fn merge(self, to: S, is_cancelled: impl Fn() -> bool) -> Result<S, NotFolded> {
+    pub fn merge(self, to: S, is_cancelled: impl Fn() -> bool) -> Result<S, MergeError> {
         let mut parts = self.parts;
         parts.sort_by_key(|part| part.first_task);
         let mut parts = parts.into_iter().enumerate().peekable();
@@ -198,7 +198,7 @@ impl<S: Read + Write + Seek> Gathered<S> {
             packed.push(entry, outputs, bytes);
             if packed.bytes >= FOLDED_SECTION_BYTES {
                 if is_cancelled() {
-                    return Err(NotFolded::Cancelled);
+                    return Err(MergeError::Cancelled);
                 }
                 merged.write(&mut packed)?;
             }
@@ -214,7 +214,7 @@ struct Part {
 }
 
 impl Part {
-    fn read(from: &mut (impl Read + Seek), placed: &SegmentSection) -> Result<Part, NotFolded> {
+    fn read(from: &mut (impl Read + Seek), placed: &SegmentSection) -> Result<Part, MergeError> {
         let place = placed.bytes().ok_or(SegmentError::Index)?;
         let mut bytes = vec![0; (place.end - place.start) as usize];
         from.seek(SeekFrom::Start(place.start))?;
@@ -320,7 +320,7 @@ mod tests {
                 }
                 expected.insert(task_index, (attempt, outputs));
             }
-            let mut gathered = Gathered::new(file(), JOB).unwrap();
+            let mut gathered = SegmentMerger::new(file(), JOB).unwrap();
             for (position, (entries, outputs)) in segments.into_iter().enumerate() {
                 gathered.begin_segment(position as u64);
                 gathered.add(entries, outputs).unwrap();
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn merging_the_same_segments_gives_the_same_file() {
         let make = || {
-            let mut gathered = Gathered::new(file(), JOB).unwrap();
+            let mut gathered = SegmentMerger::new(file(), JOB).unwrap();
             for segment in 0..3 {
                 gathered.begin_segment(segment);
                 let entries: Vec<_> = (0..100).map(|n| entry(n * 3 + segment, 1)).collect();
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn of_a_duplicate_task_the_entry_with_outputs_is_kept() {
-        let mut gathered = Gathered::new(file(), JOB).unwrap();
+        let mut gathered = SegmentMerger::new(file(), JOB).unwrap();
         let outputs = vec![printed(b"text".to_vec())];
         let written = TaskOutputs { task_index: 4, attempt: 2, outputs: outputs.clone() };
         gathered.add(vec![entry(4, 3)], Vec::new()).unwrap();
@@ -363,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_segment_that_does_not_fit_is_left_out() {
-        let mut gathered = Gathered::new(file(), JOB).unwrap();
+        let mut gathered = SegmentMerger::new(file(), JOB).unwrap();
         gathered.add(vec![entry(4, 1)], Vec::new()).unwrap();
         assert_eq!(gathered.cut(), None);
         gathered.begin_segment(1);
@@ -379,13 +379,13 @@ mod tests {
 
     #[test]
     fn a_cancelled_merge_stops_early() {
-        let mut gathered = Gathered::new(file(), JOB).unwrap();
+        let mut gathered = SegmentMerger::new(file(), JOB).unwrap();
         let outputs = |task_index| TaskOutputs {
             task_index,
             attempt: 1,
             outputs: vec![printed(vec![0; 700_000])],
         };
         gathered.add((0..4).map(|n| entry(n, 1)).collect(), (0..4).map(outputs).collect()).unwrap();
-        assert!(matches!(gathered.merge(file(), || true), Err(NotFolded::Cancelled)));
+        assert!(matches!(gathered.merge(file(), || true), Err(MergeError::Cancelled)));
     }
 }

@@ -33,4 +33,4 @@ pub use self::deals::EXIT_NOT_STARTED;
 pub use self::execution::{PIECE, STALL};
 pub use self::explain::RunningStage;
 pub use self::storing::NewSegment;
-pub use self::worker::{CrashedTask, Effect, Event, Setting, TaskEnd, Worker};
+pub use self::worker::{CrashedTask, Effect, Event, TaskEnd, Worker, WorkerParams};

@@ -41,7 +41,7 @@ const CALL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long a worker must be idle before it packs the outputs of a job with many tasks. This is
 /// longer than the balancer needs to send more.
-const LULL: Duration = Duration::from_millis(50);
+const IDLE_DELAY: Duration = Duration::from_millis(50);
 
 /// The largest number of tasks for which a job may get one segment per task.
 const FEW: u64 = 64;
@@ -75,7 +75,7 @@ impl Written {
 
 /// The tasks that wait for a segment, and those in the segment being stored.
 #[derive(Clone, Debug, Default)]
-pub struct Packing {
+pub struct OutputPacker {
     waiting: VecDeque<Written>,
     waiting_bytes: usize,
     /// The outcomes to report once the segment being stored is durable. Empty if none is being
@@ -90,7 +90,7 @@ pub struct Packing {
     has_stored_call: bool,
 }
 
-impl Packing {
+impl OutputPacker {
     /// Adds a finished task.
     pub fn add(&mut self, written: Written) {
         self.waiting_bytes += written.bytes();
@@ -102,7 +102,7 @@ impl Packing {
     }
 
     /// Stops waiting for more tasks from now on, because the worker is shutting down.
-    pub fn hurry(&mut self) {
+    pub fn flush_at_once(&mut self) {
         self.is_urgent = true;
     }
 
@@ -124,7 +124,7 @@ impl Packing {
         self.waiting.len() + self.storing.len()
     }
 
-    /// Returns the next segment to store, if one is due. Call [`Packing::stored`] when it is
+    /// Returns the next segment to store, if one is due. Call [`OutputPacker::stored`] when it is
     /// durable.
     ///
     /// `idle_since` is set if no task is running or waiting.
@@ -207,12 +207,12 @@ impl Packing {
     /// Returns the time when the next segment is due, or `None` if it is due immediately.
     fn due(&self, idle_since: Option<Instant>) -> Option<Instant> {
         let is_of_many = |written: &Written| written.job_task_count > FEW;
-        let lull = if self.waiting.iter().any(is_of_many) { LULL } else { Duration::ZERO };
+        let lull = if self.waiting.iter().any(is_of_many) { IDLE_DELAY } else { Duration::ZERO };
         let interval = self.made_at? + self.call_interval.unwrap_or(INTERVAL);
         Some(idle_since.map_or(interval, |since| interval.min(since + lull)))
     }
 
-    /// Returns the time at which [`Packing::next_segment`] will have a segment if nothing else
+    /// Returns the time at which [`OutputPacker::next_segment`] will have a segment if nothing else
     /// happens.
     #[must_use]
     pub fn next_deadline(&self, idle_since: Option<Instant>) -> Option<Instant> {
@@ -262,8 +262,8 @@ mod tests {
         Written { outcome, outputs: vec![output], job_task_count: FEW, job_age: None }
     }
 
-    fn packing(all: impl IntoIterator<Item = Written>) -> Packing {
-        let mut packing = Packing::default();
+    fn packing(all: impl IntoIterator<Item = Written>) -> OutputPacker {
+        let mut packing = OutputPacker::default();
         all.into_iter().for_each(|written| packing.add(written));
         packing
     }
@@ -301,7 +301,7 @@ mod tests {
             "nobody else would fill it"
         );
         let mut stopping = packing.clone();
-        stopping.hurry();
+        stopping.flush_at_once();
         assert!(stopping.next_segment(now, None).is_some());
         packing.add(written(1, 2, 1, ENOUGH));
         let segment = packing.next_segment(now, None).unwrap();
@@ -320,9 +320,9 @@ mod tests {
         packing.stored(1);
         packing.add(of_many(1));
         assert_eq!(packing.next_segment(soon, Some(soon)), None, "more may be on the way");
-        assert_eq!(packing.next_deadline(Some(soon)), Some(soon + LULL));
+        assert_eq!(packing.next_deadline(Some(soon)), Some(soon + IDLE_DELAY));
         packing.add(of_many(2));
-        let segment = packing.next_segment(soon + LULL, Some(soon)).unwrap();
+        let segment = packing.next_segment(soon + IDLE_DELAY, Some(soon)).unwrap();
         assert_eq!(tasks(&segment).len(), 2);
     }
 

@@ -17,7 +17,7 @@ use proto::wire::bytes_of;
 use super::balancers::Membership;
 use super::held::{task_run, tasks_of};
 use super::results::Outcome;
-use super::storing::{SegmentKind, Stored};
+use super::storing::{SegmentKind, UploadResult};
 use super::worker::{Effect, Worker};
 
 /// How long a status frame may go unanswered before the worker tries another master. The death of a
@@ -61,7 +61,7 @@ impl Worker {
         let is_same = assignment == self.membership.assignment;
         if is_same && epoch > self.membership.epoch {
             self.membership.epoch = epoch;
-            self.balancers.hurry(now);
+            self.balancers.flush_at_once(now);
         }
         if is_same {
             // A stale reply from a lagging master would lead back to an older group.
@@ -243,11 +243,11 @@ impl Worker {
         loop {
             if let Some(stored) = self.storing.take_stored(now, network) {
                 match stored {
-                    Stored::Durable(SegmentKind::Accounting, stamp) => {
+                    UploadResult::Durable(SegmentKind::Accounting, stamp) => {
                         let segment = self.accounting.stored(stamp);
                         segment.into_iter().for_each(|segment| self.results.add_segment(segment));
                     }
-                    Stored::Durable(SegmentKind::Outputs, stamp) => {
+                    UploadResult::Durable(SegmentKind::Outputs, stamp) => {
                         // Segments of calls are already rate-limited, so their report need not
                         // wait.
                         self.last_frame =
@@ -255,7 +255,7 @@ impl Worker {
                         let outcomes = self.packing.stored(stamp);
                         outcomes.into_iter().for_each(|outcome| self.results.add(outcome));
                     }
-                    Stored::Failed(why) => effects.push(Effect::Warn(format!(
+                    UploadResult::Failed(why) => effects.push(Effect::Warn(format!(
                         "outputs of tasks are not stored yet; retrying: {why}"
                     ))),
                 }

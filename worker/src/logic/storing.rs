@@ -55,7 +55,7 @@ struct Pending {
 
 /// The result of an upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stored {
+pub(super) enum UploadResult {
     /// The segment is durable on all its replicas, with at least this stamp.
     Durable(SegmentKind, u64),
     /// The upload failed with this message and will be retried.
@@ -64,7 +64,7 @@ pub(super) enum Stored {
 
 /// The segments in flight and the links to the storage nodes.
 #[derive(Debug)]
-pub(super) struct Storing {
+pub(super) struct SegmentUploads {
     transfer: Transfer,
     /// At most one of each kind.
     pending: Vec<Pending>,
@@ -74,10 +74,10 @@ pub(super) struct Storing {
     ask_at: Option<Instant>,
 }
 
-impl Storing {
-    pub(super) fn new() -> Storing {
+impl SegmentUploads {
+    pub(super) fn new() -> SegmentUploads {
         let transfer = Transfer::new(LINKS);
-        Storing { transfer, pending: Vec::new(), trouble: None, ask_at: None }
+        SegmentUploads { transfer, pending: Vec::new(), trouble: None, ask_at: None }
     }
 
     /// Starts to upload a segment. No other segment of this kind may be in flight.
@@ -127,7 +127,7 @@ impl Storing {
         &mut self,
         now: Instant,
         network: &mut Vec<NetworkEffect>,
-    ) -> Option<Stored> {
+    ) -> Option<UploadResult> {
         while let Some(output) = self.transfer.next_output() {
             match output {
                 Output::FetchRing => self.ask_at = Some(now),
@@ -148,11 +148,11 @@ impl Storing {
                             let pending = &mut self.pending[at];
                             (pending.put, pending.again_at) = (None, now + REST);
                             self.trouble = Some(error.to_string());
-                            return Some(Stored::Failed(error.to_string()));
+                            return Some(UploadResult::Failed(error.to_string()));
                         }
                     };
                     self.trouble = None;
-                    return Some(Stored::Durable(self.pending.remove(at).kind, stamp));
+                    return Some(UploadResult::Durable(self.pending.remove(at).kind, stamp));
                 }
                 // This transfer only uploads.
                 Output::Opened { .. }

@@ -28,13 +28,15 @@ use proto::status::{Cause, ErrorCode, Order, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use self::bench::{ASSIGNMENT, AUXILIARY, Bench, Deal, EPOCH, JOB, PRIMARY, deal, heartbeats};
+use self::bench::{
+    ASSIGNMENT, AUXILIARY, Bench, Dispatch, EPOCH, JOB, PRIMARY, dispatch, heartbeats,
+};
 use super::held::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
 use super::packing::OUTPUT_BYTES;
 use super::reports::FRAME_PAUSE;
 use super::results::RESULT_BYTES;
-use super::worker::{HELD_RUNS, MASTER_LINK, STOP_PATIENCE};
+use super::worker::{HELD_RUNS, MASTER_LINK, STOP_TIMEOUT};
 use super::*;
 
 #[test]
@@ -48,7 +50,7 @@ fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
         assert_eq!(({ beats[0].assignment }, { beats[0].epoch }), (ASSIGNMENT, EPOCH));
         assert_eq!(({ beats[0].slot_count }, { beats[0].free_slot_count }), (2, 2));
     }
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[]);
     bench.pass(Duration::from_millis(500));
     let records = bench.sent::<WorkerHeartbeat>(PRIMARY);
@@ -89,21 +91,24 @@ fn an_older_epoch_is_refused_once_a_newer_one_was_seen() {
     // The barrier: the inventory is sent immediately, with the new epoch.
     let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(AUXILIARY));
     assert_eq!(beats.iter().map(|beat| beat.epoch).collect::<Vec<_>>(), [EPOCH + 1]);
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     let refusals = bench.sent::<ErrorReply>(PRIMARY);
     let refusal =
         Refusal::from_record(&Records::of(&refusals[0]).next().unwrap().unwrap()).unwrap();
     assert_eq!(refusal.code, ErrorCode::OldEpoch);
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
-    bench.hear(AUXILIARY, &Deal { epoch: EPOCH + 1, ..deal(0..5) }.record());
+    bench.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..5) }.record());
     assert_eq!(bench.started().len(), 2);
 }
 
 #[test]
 fn a_dispatch_for_another_incarnation_or_assignment_is_returned() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &Deal { incarnation: 6, ..deal(0..5) }.record());
-    bench.hear(PRIMARY, &Deal { assignment: ASSIGNMENT - 1, epoch: 99, ..deal(5..6) }.record());
+    bench.hear(PRIMARY, &Dispatch { incarnation: 6, ..dispatch(0..5) }.record());
+    bench.hear(
+        PRIMARY,
+        &Dispatch { assignment: ASSIGNMENT - 1, epoch: 99, ..dispatch(5..6) }.record(),
+    );
     let returned: Vec<_> =
         bench.runs::<TaskReturned>(PRIMARY).into_iter().map(|(tasks, ..)| tasks).collect();
     assert_eq!(returned, [0..5, 5..6]);
@@ -115,7 +120,7 @@ fn a_dispatch_for_another_incarnation_or_assignment_is_returned() {
     assert!(bench.started().is_empty());
     // A later assignment makes the worker register again.
     bench.sent::<NodeRegister>(MASTER_LINK);
-    bench.hear(PRIMARY, &Deal { assignment: ASSIGNMENT + 1, ..deal(6..7) }.record());
+    bench.hear(PRIMARY, &Dispatch { assignment: ASSIGNMENT + 1, ..dispatch(6..7) }.record());
     assert_eq!(bench.sent::<NodeRegister>(MASTER_LINK).len(), 1);
 }
 
@@ -123,20 +128,20 @@ fn a_dispatch_for_another_incarnation_or_assignment_is_returned() {
 fn invalid_dispatches_are_refused_and_duplicates_are_returned() {
     let mut bench = Bench::registered();
     for tasks in [5..5, 999_999..1_000_001] {
-        bench.hear(PRIMARY, &deal(tasks).record());
+        bench.hear(PRIMARY, &dispatch(tasks).record());
         assert_eq!(bench.sent::<ErrorReply>(PRIMARY).len(), 1);
     }
-    bench.hear(PRIMARY, &Deal { cpu_milli: 3_000, ..deal(0..1) }.record());
+    bench.hear(PRIMARY, &Dispatch { cpu_milli: 3_000, ..dispatch(0..1) }.record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1, "it needs more CPUs than there are");
-    bench.hear(PRIMARY, &deal(0..5).record());
-    bench.hear(PRIMARY, &deal(4..9).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
+    bench.hear(PRIMARY, &dispatch(4..9).record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
 }
 
 #[test]
 fn a_job_that_cannot_be_decoded_fails_and_is_reported() {
     let mut bench = Bench::registered();
-    let mut record = deal(3..9).record();
+    let mut record = dispatch(3..9).record();
     *record.last_mut().unwrap() ^= 0xff;
     let length = record.len();
     record[length - 8..].fill(0xff);
@@ -152,7 +157,7 @@ fn a_job_that_cannot_be_decoded_fails_and_is_reported() {
 #[test]
 fn only_unstarted_tasks_are_recalled() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..10).record());
+    bench.hear(PRIMARY, &dispatch(0..10).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
     let all = task_run(JOB, &(0..10), EPOCH << 32 | 1, 0);
     let recall =
@@ -167,7 +172,7 @@ fn only_unstarted_tasks_are_recalled() {
 #[test]
 fn a_kill_order_drops_waiting_tasks_and_cancels_running_ones() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..10).record());
+    bench.hear(PRIMARY, &dispatch(0..10).record());
     bench.started();
     let order = |tasks: Range<u64>| task_run(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
     bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
@@ -184,7 +189,7 @@ fn a_kill_order_drops_waiting_tasks_and_cancels_running_ones() {
 fn a_kill_order_from_an_old_epoch_is_ignored() {
     let mut bench = Bench::registered();
     bench.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
-    bench.hear(AUXILIARY, &Deal { epoch: EPOCH + 1, ..deal(0..10) }.record());
+    bench.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..10) }.record());
     bench.started();
     let order = task_run(JOB, &(0..10), EPOCH << 32 | 1, Order::Kill.to_wire());
     for epoch in [EPOCH, 0] {
@@ -200,11 +205,11 @@ fn a_kill_order_from_an_old_epoch_is_ignored() {
 /// Returns a worker whose two slots each have a piece of twenty short tasks.
 fn two_pieces() -> Bench {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.end(0, 1, TaskState::Done);
     bench.end(1, 1, TaskState::Done);
     bench.started();
-    bench.hear(PRIMARY, &Deal { attempt: 9, ..deal(100..140) }.record());
+    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(100..140) }.record());
     assert_eq!(bench.started(), [(0, 100..120), (1, 120..140)]);
     bench
 }
@@ -248,11 +253,11 @@ fn tasks_after_a_long_one_move_to_another_slot_or_are_returned() {
 #[test]
 fn runs_are_split_by_outcome_and_one_frame_is_in_flight() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.end(0, 1, TaskState::Done);
     assert_eq!(bench.frame(), (1, vec![(0..1, TaskState::Done.to_wire())]), "at once when idle");
     bench.end(1, 1, TaskState::Done);
-    bench.hear(PRIMARY, &Deal { attempt: 9, ..deal(100..140) }.record());
+    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(100..140) }.record());
     bench.end(0, 20, TaskState::Done);
     bench.end(1, 3, TaskState::Done);
     bench.end(1, 1, TaskState::Failed);
@@ -270,7 +275,7 @@ fn runs_are_split_by_outcome_and_one_frame_is_in_flight() {
 #[test]
 fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..1).record());
+    bench.hear(PRIMARY, &dispatch(0..1).record());
     bench.end(0, 1, TaskState::Done);
     let (number, runs) = bench.frame();
     bench.pass(Duration::from_millis(800));
@@ -298,7 +303,7 @@ fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
 #[test]
 fn a_busy_worker_batches_reports_and_an_idle_one_does_not_wait() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..3).record());
+    bench.hear(PRIMARY, &dispatch(0..3).record());
     bench.end(0, 1, TaskState::Done);
     let (number, _) = bench.frame();
     assert_eq!(number, 1, "nothing was reported lately");
@@ -318,7 +323,7 @@ fn a_busy_worker_batches_reports_and_an_idle_one_does_not_wait() {
 #[test]
 fn a_worker_waits_for_a_busy_master_and_follows_a_redirect() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..1).record());
+    bench.hear(PRIMARY, &dispatch(0..1).record());
     bench.end(0, 1, TaskState::Done);
     let (number, runs) = bench.frame();
     let mut refusal = Refusal::new(ErrorCode::Busy, WorkerStatus::TYPE, "too much at a time");
@@ -339,12 +344,12 @@ fn a_worker_waits_for_a_busy_master_and_follows_a_redirect() {
 #[test]
 fn verdicts_reach_the_balancer_before_the_next_inventory() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.end(0, 1, TaskState::Done);
     let (number, _) = bench.frame();
     bench.acknowledge(number, &[]);
     bench.end(1, 1, TaskState::Done);
-    bench.hear(PRIMARY, &Deal { attempt: 9, ..deal(10..30) }.record());
+    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(10..30) }.record());
     bench.end(0, 10, TaskState::Failed);
     let (number, _) = bench.frame();
     bench.acknowledge(number, &[]);
@@ -353,7 +358,7 @@ fn verdicts_reach_the_balancer_before_the_next_inventory() {
     assert_eq!(runs, [(10..20, TaskState::Failed.to_wire())]);
     bench.runs::<TaskSettled>(PRIMARY);
     bench.effects.clear();
-    bench.worker.balancers.hurry(bench.now);
+    bench.worker.balancers.flush_at_once(bench.now);
     bench.acknowledge(number, &[task_run(JOB, &(12..15), 9, Verdict::Again.to_wire())]);
     let to_primary = |effect: &Effect| match effect {
         Effect::Network(NetworkEffect::Send { to: Peer::Link(PRIMARY), record }) => Some(record[0]),
@@ -382,11 +387,11 @@ fn at_the_result_limit_a_worker_refuses_tasks_and_reports_it() {
     bench.fill_results();
     bench.tick();
     assert_eq!(heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
     // Accounting that is not stored counts like outcomes that are not acknowledged.
     bench.acknowledge(1, &[]);
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
     assert!(bench.worker.explain().contains("not acknowledged"));
 }
@@ -414,21 +419,21 @@ fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
     }
     bench.tick();
     assert_eq!(bench.started().len(), 2);
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
     bench.end(0, 1, TaskState::Done);
     bench.acknowledge(1, &[]);
     bench.end(1, 1, TaskState::Done);
     bench.pass(FRAME_PAUSE);
     bench.acknowledge(2, &[]);
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     assert!(bench.runs::<TaskReturned>(PRIMARY).is_empty());
 }
 
 #[test]
 fn a_stopping_worker_returns_waiting_tasks_and_exits_after_delivery() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..10).record());
+    bench.hear(PRIMARY, &dispatch(0..10).record());
     bench.sent::<WorkerHeartbeat>(PRIMARY);
     bench.handle(Event::Stop);
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
@@ -436,18 +441,18 @@ fn a_stopping_worker_returns_waiting_tasks_and_exits_after_delivery() {
     assert_eq!(heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 2);
     bench.end(0, 1, TaskState::Lost);
     bench.end(1, 1, TaskState::Lost);
-    bench.hear(PRIMARY, &Deal { attempt: 9, ..deal(20..21) }.record());
+    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(20..21) }.record());
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(20..21, 9, 0)]);
     assert!(!bench.worker.is_finished(bench.now));
     bench.acknowledge(1, &[task_run(JOB, &(0..1), EPOCH << 32 | 1, Verdict::Again.to_wire())]);
     bench.acknowledge(2, &[]);
     assert!(bench.worker.is_finished(bench.now));
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..1).record());
+    bench.hear(PRIMARY, &dispatch(0..1).record());
     bench.handle(Event::Stop);
     assert!(!bench.worker.is_finished(bench.now));
     assert!(
-        bench.worker.is_finished(bench.now + proto::description::DEFAULT_GRACE + STOP_PATIENCE),
+        bench.worker.is_finished(bench.now + proto::description::DEFAULT_GRACE + STOP_TIMEOUT),
         "not without end"
     );
 }
@@ -455,7 +460,7 @@ fn a_stopping_worker_returns_waiting_tasks_and_exits_after_delivery() {
 /// One step of a random scenario.
 #[derive(Clone, Debug)]
 enum Step {
-    Deal { first: u64, count: u64, is_old: bool },
+    Dispatch { first: u64, count: u64, is_old: bool },
     End { slot: u32, count: u64, state: TaskState, printed: usize },
     Store,
     GiveUp { slot: u32 },
@@ -473,7 +478,7 @@ fn step() -> impl Strategy<Value = Step> {
     let state = prop::sample::select(vec![TaskState::Done, TaskState::Failed, TaskState::Lost]);
     prop_oneof![
         5 => (0u64..300, 1u64..40, prop::bool::weighted(0.1))
-            .prop_map(|(first, count, is_old)| Step::Deal { first, count, is_old }),
+            .prop_map(|(first, count, is_old)| Step::Dispatch { first, count, is_old }),
         10 => (0u32..2, 1u64..20, state, prop::sample::select(vec![0, 0, 20, 400_000]))
             .prop_map(|(slot, count, state, printed)| Step::End { slot, count, state, printed }),
         4 => Just(Step::Store),
@@ -492,7 +497,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// The scripted cluster's view of every dispatched task, by task and attempt.
 #[derive(Default)]
 struct Known {
-    dealt: BTreeSet<(u64, u64)>,
+    dispatched: BTreeSet<(u64, u64)>,
     gone: BTreeSet<(u64, u64)>,
     busy: BTreeMap<u32, (Range<u64>, u64)>,
 }
@@ -503,12 +508,12 @@ fn live(steps: Vec<Step>) {
     let mut attempt = EPOCH << 32;
     for step in steps {
         match step {
-            Step::Deal { first, count, is_old } => {
+            Step::Dispatch { first, count, is_old } => {
                 attempt += 1;
                 let epoch = if is_old { EPOCH - 1 } else { EPOCH };
-                let dealt = Deal { attempt, epoch, ..deal(first..first + count) };
-                known.dealt.extend((first..first + count).map(|task| (task, attempt)));
-                bench.hear(PRIMARY, &dealt.record());
+                let dispatched = Dispatch { attempt, epoch, ..dispatch(first..first + count) };
+                known.dispatched.extend((first..first + count).map(|task| (task, attempt)));
+                bench.hear(PRIMARY, &dispatched.record());
             }
             Step::End { slot, count, state, printed } => {
                 let Some((tasks, _)) = known.busy.get_mut(&slot) else { continue };
@@ -598,7 +603,7 @@ fn live(steps: Vec<Step>) {
             .iter()
             .flat_map(|run| tasks_of(run).map(|task| (task, run.attempt)))
             .collect();
-        for task in known.dealt.difference(&known.gone) {
+        for task in known.dispatched.difference(&known.gone) {
             assert!(held.contains(task), "{task:?} was dealt and nobody was told that it is gone");
         }
     }
@@ -618,8 +623,8 @@ fn completions_are_batched_only_while_enough_tasks_wait() {
         runs.into_iter().map(|(tasks, ..)| tasks.end - tasks.start).sum()
     };
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..20).record());
-    bench.hear(PRIMARY, &Deal { attempt: EPOCH << 32 | 2, ..deal(20..1_020) }.record());
+    bench.hear(PRIMARY, &dispatch(0..20).record());
+    bench.hear(PRIMARY, &Dispatch { attempt: EPOCH << 32 | 2, ..dispatch(20..1_020) }.record());
     bench.end(0, 1, TaskState::Done);
     assert_eq!(freed(&mut bench), 0, "hundreds wait");
     bench.end(1, 1, TaskState::Done);
@@ -629,7 +634,7 @@ fn completions_are_batched_only_while_enough_tasks_wait() {
     assert_eq!(freed(&mut bench), 2, "what is gathered does not wait for more");
     // An incoming message flushes the earlier completions first.
     bench.end(0, 1, TaskState::Done);
-    bench.hear(PRIMARY, &Deal { attempt: EPOCH << 32 | 3, ..deal(2_000..2_001) }.record());
+    bench.hear(PRIMARY, &Dispatch { attempt: EPOCH << 32 | 3, ..dispatch(2_000..2_001) }.record());
     assert_eq!(freed(&mut bench), 1);
     // Once as many tasks have finished as are waiting, the worker needs more.
     let mut rounds = 0;
@@ -639,7 +644,7 @@ fn completions_are_batched_only_while_enough_tasks_wait() {
     }
     assert!(freed(&mut bench) > 0);
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.end(0, 1, TaskState::Done);
     assert_eq!(freed(&mut bench), 1, "nothing waits");
 }

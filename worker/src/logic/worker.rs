@@ -24,11 +24,11 @@ use super::accounting::Accounting;
 use super::balancers::{Balancers, Heartbeat, Membership};
 use super::capacity;
 use super::capacity::{Capacity, DeviceVariables, Offer};
-use super::held::Held;
+use super::held::TaskInventory;
 use super::job::JobSpec;
-use super::packing::{OUTPUT_BYTES, Packing};
+use super::packing::{OUTPUT_BYTES, OutputPacker};
 use super::results::{RESULT_BYTES, Results};
-use super::storing::Storing;
+use super::storing::SegmentUploads;
 
 /// The link to a master.
 pub(super) const MASTER_LINK: Link = Link(0);
@@ -40,11 +40,11 @@ pub(super) const HELD_RUNS: usize = 20_000;
 pub(super) const MEANS: usize = 20_000;
 
 /// How long a stopping worker tries to deliver its results after its last task has ended.
-pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fixed parameters of a worker.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct WorkerParams {
     /// The worker's UUID.
     pub node: NodeId,
     /// The number of times that the worker was started with its data folder.
@@ -192,7 +192,7 @@ pub enum Effect {
 
 /// The moving averages over a job's tasks, which predict its next task.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Means {
+pub(super) struct TaskAverages {
     /// The run time in microseconds.
     pub(super) wall_us: f64,
     /// The bytes that the outputs take in a segment.
@@ -204,17 +204,17 @@ pub(super) struct Means {
 /// The state of a worker.
 #[derive(Debug)]
 pub struct Worker {
-    pub(super) setting: Setting,
+    pub(super) setting: WorkerParams,
     pub(super) masters: Masters,
     /// The time of the next registration, or the timeout of the pending one.
     pub(super) register_due: Instant,
     pub(super) is_register_pending: bool,
     pub(super) membership: Membership,
     pub(super) balancers: Balancers,
-    pub(super) held: Held,
+    pub(super) held: TaskInventory,
     pub(super) capacity: Capacity,
     /// The averages of each job.
-    pub(super) means: BTreeMap<JobId, Means>,
+    pub(super) means: BTreeMap<JobId, TaskAverages>,
     pub(super) results: Results,
     /// The timeout of the frame in flight; `None` if a frame is yet to be sent.
     pub(super) frame_due: Option<Instant>,
@@ -225,8 +225,8 @@ pub struct Worker {
     /// The time when the last frame was built.
     pub(super) last_frame: Option<Instant>,
     pub(super) accounting: Accounting,
-    pub(super) packing: Packing,
-    pub(super) storing: Storing,
+    pub(super) packing: OutputPacker,
+    pub(super) storing: SegmentUploads,
     /// The finished tasks not yet reported to the balancers, by job, with their total run time.
     pub(super) freed: BTreeMap<JobId, (u64, Vec<TaskRun>)>,
     /// The deadline for reporting `freed`; `None` if it is empty.
@@ -249,9 +249,9 @@ pub struct Worker {
 impl Worker {
     /// Creates an unconnected worker. `random` adds jitter to its retries.
     #[must_use]
-    pub fn new(setting: Setting, random: Rng) -> Worker {
+    pub fn new(setting: WorkerParams, random: Rng) -> Worker {
         let masters = Masters::new(MASTER_LINK, setting.masters.clone(), random);
-        let Setting { slot_count, cpu_milli, memory_bytes, .. } = setting;
+        let WorkerParams { slot_count, cpu_milli, memory_bytes, .. } = setting;
         let capacity = Capacity::new(slot_count, cpu_milli, memory_bytes, setting.offer.clone());
         Worker {
             setting,
@@ -260,7 +260,7 @@ impl Worker {
             is_register_pending: false,
             membership: Membership::default(),
             balancers: Balancers::default(),
-            held: Held::default(),
+            held: TaskInventory::default(),
             capacity,
             means: BTreeMap::new(),
             results: Results::default(),
@@ -269,8 +269,8 @@ impl Worker {
             idle_since: None,
             last_frame: None,
             accounting: Accounting::default(),
-            packing: Packing::default(),
-            storing: Storing::new(),
+            packing: OutputPacker::default(),
+            storing: SegmentUploads::new(),
             freed: BTreeMap::new(),
             free_due: None,
             told_refusing: 0,
@@ -291,7 +291,7 @@ impl Worker {
         let mut network = Vec::new();
         if matches!(event, Event::Network(_)) {
             // The event may cause messages to balancers, and earlier completions must precede them.
-            self.tell_freed(&mut network);
+            self.send_completions(&mut network);
         }
         match event {
             Event::Network(event) => self.on_network(now, event, effects, &mut network),
@@ -308,9 +308,9 @@ impl Worker {
             Event::Stop => self.stop(now, effects, &mut network),
         }
         if !self.capacity.is_busy() {
-            self.stop_at = self.stop_at.map(|at| at.min(now + STOP_PATIENCE));
+            self.stop_at = self.stop_at.map(|at| at.min(now + STOP_TIMEOUT));
         }
-        self.tell_or_gather_freed(now, &mut network);
+        self.send_or_batch_completions(now, &mut network);
         self.tick_masters(now, &mut network);
         self.store_segments(now, effects, &mut network);
         // After `store_segments`, which frees memory for more outputs.
@@ -355,7 +355,7 @@ impl Worker {
 
     /// Returns the held tasks, for `explain` and telemetry.
     #[must_use]
-    pub fn held(&self) -> &Held {
+    pub fn held(&self) -> &TaskInventory {
         &self.held
     }
 
@@ -379,7 +379,7 @@ impl Worker {
 
     /// Returns true until the masters have acknowledged all tasks from [`Event::Crashed`].
     #[must_use]
-    pub fn owes_evidence(&self) -> bool {
+    pub fn has_unacknowledged_crashes(&self) -> bool {
         self.results.crash_count() > 0
     }
 
@@ -531,7 +531,7 @@ impl Worker {
         network: &mut Vec<NetworkEffect>,
     ) -> Result<(), RecordError> {
         match record.message_type() {
-            WorkerRequest::TYPE => self.on_deal(now, link, record, effects, network)?,
+            WorkerRequest::TYPE => self.on_dispatch(now, link, record, effects, network)?,
             WorkerHeartbeatReply::TYPE => {
                 let (reply, [runs]) = record.open::<WorkerHeartbeatReply, 1>()?;
                 self.balancers.answered(now, link, reply.last_deal);
@@ -548,7 +548,7 @@ impl Worker {
                 }
                 if is_news {
                     // The next inventory is the barrier: after it, older epochs are refused.
-                    self.balancers.hurry(now);
+                    self.balancers.flush_at_once(now);
                 }
             }
             TaskRecall::TYPE => {
@@ -603,7 +603,7 @@ impl Worker {
         let refusing = if self.stop_at.is_some() { 2 } else { u8::from(self.is_refusing()) };
         if refusing != self.told_refusing {
             self.told_refusing = refusing;
-            self.balancers.hurry(now);
+            self.balancers.flush_at_once(now);
         }
         let heartbeat = Heartbeat {
             incarnation: self.setting.incarnation,
@@ -620,7 +620,7 @@ impl Worker {
         };
         if self.balancers.next_deadline().is_some_and(|due| due <= now) {
             // The inventory shows these completions, so they must be sent first.
-            self.tell_freed(network);
+            self.send_completions(network);
         }
         self.balancers.tick(now, &heartbeat, &self.held, network);
     }

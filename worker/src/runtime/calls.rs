@@ -28,9 +28,9 @@ use self::run::Run;
 use self::state::Interpreter;
 use super::cancel::Cancel;
 use super::command::REST;
-use super::context::Equipment;
-use super::error::Obstacle;
-use super::task::{Ending, Following, Task};
+use super::context::RuntimeContext;
+use super::error::RunError;
+use super::task::{Ending, RemainingTasks, Task};
 use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
 
 /// Runs `task` and as many of the following tasks as the interpreter starts in time.
@@ -38,51 +38,51 @@ use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
 /// Returns the result of the last task and passes the others to `following`. `epoch` is the time of
 /// day at which the clock read zero.
 pub(super) fn execute(
-    equipment: &Equipment,
+    context: &RuntimeContext,
     (slot, epoch): (u32, Duration),
     (task, calls): (&Task<'_>, &Calls),
-    following: &mut dyn Following,
+    following: &mut dyn RemainingTasks,
     (cancel, wake): (&Cancel, std::io::Result<Arc<OwnedFd>>),
 ) -> TaskEnd {
-    let mut run = Run::new(equipment, slot, epoch, *task, following, cancel);
-    let ending = wake.map_err(Obstacle::from).and_then(|wake| {
-        let mut interpreter = warm_interpreter(equipment, task, calls, cancel, &wake)?;
+    let mut run = Run::new(context, slot, epoch, *task, following, cancel);
+    let ending = wake.map_err(RunError::from).and_then(|wake| {
+        let mut interpreter = warm_interpreter(context, task, calls, cancel, &wake)?;
         let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
-        if matches!(ending, Err(Obstacle::HelperDied)) {
-            equipment.spawner.kill_left_over(interpreter.folder().path())?;
+        if matches!(ending, Err(RunError::HelperDied)) {
+            context.spawner.kill_left_over(interpreter.folder().path())?;
         }
         if ending.is_ok() && interpreter.exit_code().is_none() {
-            equipment.interpreters.keep(equipment.clock.now(), interpreter);
+            context.interpreters.keep(context.clock.now(), interpreter);
         }
         ending
     });
     let ending = ending.unwrap_or_else(|obstacle| match obstacle {
-        Obstacle::Task(cause, reason) => not_started(cause, &reason),
-        Obstacle::Machine(cause, error) => {
+        RunError::Task(cause, reason) => not_started(cause, &reason),
+        RunError::Machine(cause, error) => {
             tracing::warn!(job = %task.spec.job, %error, "a call cannot run here");
-            cancel.wait(equipment.clock, equipment.clock.now() + REST);
+            cancel.wait(context.clock, context.clock.now() + REST);
             Ending::of(TaskState::Lost, 0, cause)
         }
-        Obstacle::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-        Obstacle::NoFolder(_) => unreachable!("calls start in a folder of the worker"),
-        Obstacle::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
+        RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+        RunError::NoFolder(_) => unreachable!("calls start in a folder of the worker"),
+        RunError::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
     });
     run.finish(ending)
 }
 
 /// Returns an idle interpreter with the job's environment, or starts a new one.
 fn warm_interpreter(
-    equipment: &Equipment,
+    context: &RuntimeContext,
     task: &Task<'_>,
     calls: &Calls,
     cancel: &Cancel,
     wake: &OwnedFd,
-) -> Result<Interpreter, Obstacle> {
+) -> Result<Interpreter, RunError> {
     if calls.language != PYTHON {
         let reason = format!("this worker cannot run calls in {:?}: upgrade it", calls.language);
-        return Err(Obstacle::Task(Cause::NotStarted, reason));
+        return Err(RunError::Task(Cause::NotStarted, reason));
     }
-    let (pool, environment) = (&equipment.interpreters, Environment::of(task, calls));
+    let (pool, environment) = (&context.interpreters, Environment::of(task, calls));
     pool.free_devices_for(task.devices, Some(&environment).filter(|_| !calls.is_fresh));
     while !calls.is_fresh
         && let Some(mut interpreter) = pool.take(&environment)
@@ -91,12 +91,12 @@ fn warm_interpreter(
             return Ok(interpreter);
         }
     }
-    if let Some((cause, reason)) = pool.refusal(equipment.clock.now(), &environment) {
-        return Err(Obstacle::Task(cause, reason));
+    if let Some((cause, reason)) = pool.refusal(context.clock.now(), &environment) {
+        return Err(RunError::Task(cause, reason));
     }
-    let started = Interpreter::start(equipment, &environment, cancel, wake);
-    if let Err(Obstacle::Task(cause, reason)) = &started {
-        pool.refuse(equipment.clock.now(), environment, *cause, reason.clone());
+    let started = Interpreter::start(context, &environment, cancel, wake);
+    if let Err(RunError::Task(cause, reason)) = &started {
+        pool.refuse(context.clock.now(), environment, *cause, reason.clone());
     }
     started
 }

@@ -14,7 +14,7 @@ use rustix::event::{EventfdFlags, eventfd};
 /// A cancellation token for a slot's tasks. The event loop sets it and the slot checks it.
 #[derive(Clone, Debug)]
 pub struct Cancel {
-    asked: Arc<Asked>,
+    asked: Arc<CancelFlag>,
     pub(super) slot: Thread,
     /// The lowest urgency that this clone treats as a cancellation.
     heeded: Urgency,
@@ -31,7 +31,7 @@ enum Urgency {
 }
 
 #[derive(Debug, Default)]
-struct Asked {
+struct CancelFlag {
     /// The highest [`Urgency`] so far; 0 for none.
     urgency: AtomicU8,
     /// The eventfd that the slot polls, if it does not simply park.
@@ -120,7 +120,7 @@ pub(super) struct Wake(Option<Arc<OwnedFd>>);
 
 impl Wake {
     /// Registers the eventfd with `cancel` and returns it. See [`Cancel::raise`].
-    pub(super) fn raised_by(&mut self, cancel: &Cancel) -> io::Result<Arc<OwnedFd>> {
+    pub(super) fn register_with(&mut self, cancel: &Cancel) -> io::Result<Arc<OwnedFd>> {
         let wake = match self.0.take() {
             Some(wake) => wake,
             None => Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),

@@ -15,23 +15,23 @@ use proto::time::{Duration, Instant};
 use rustix::event::Timespec;
 
 use super::cancel::{Cancel, Wake};
-use super::context::Equipment;
-use super::error::Obstacle;
+use super::context::RuntimeContext;
+use super::error::RunError;
 use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
 use super::memory::{Excess, Memory};
 use super::outputs;
-use super::own_inputs::OwnInputs;
+use super::own_inputs::PerTaskInputs;
 use super::stage::Stage;
 use super::task::{Ending, Runtime, Task};
-use super::untouched::Trace;
+use super::untouched::FolderChange;
 use crate::cgroup::Cgroup;
-use crate::inputs::placeholders::{Places, origin};
-use crate::inputs::{Missing, Prepared};
+use crate::inputs::placeholders::{PlaceholderValues, origin};
+use crate::inputs::{InputError, Prepared};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
 use crate::room;
 use crate::running::RunningTask;
-use crate::spawn::{Answer, Running, TellsStart};
+use crate::spawn::{Answer, ReportStart, Running};
 
 /// The interval between checks of a task's memory and output size.
 pub(super) const SAMPLE: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ pub(super) const EXIT_KILLED: i32 = -9;
 #[derive(Debug)]
 pub(super) struct CommandRuntime {
     clock: Clock,
-    equipment: Equipment,
+    context: RuntimeContext,
     /// A reusable folder that the last task left unchanged.
     spare: Option<TaskFolder>,
     wake: Wake,
@@ -59,20 +59,20 @@ pub(super) struct CommandRuntime {
 struct Ended {
     ending: Ending,
     /// True if it is certain that no process of the task remains.
-    is_alone: bool,
+    left_no_processes: bool,
     /// True if the disk was found full while the task ran.
     was_full: bool,
 }
 
 impl CommandRuntime {
-    pub(super) fn new(equipment: Equipment) -> CommandRuntime {
+    pub(super) fn new(context: RuntimeContext) -> CommandRuntime {
         let (spare, wake) = (None, Wake::default());
-        CommandRuntime { clock: equipment.clock, equipment, spare, wake }
+        CommandRuntime { clock: context.clock, context, spare, wake }
     }
 
     /// Returns a folder for a task: the spare one, or a new one.
     fn folder(&mut self, task: &Task<'_>) -> io::Result<TaskFolder> {
-        let spawner = &self.equipment.spawner;
+        let spawner = &self.context.spawner;
         if let Some(spare) = self.spare.take() {
             match spare.hand_on(spawner.folder(), task) {
                 Ok(folder) => return Ok(folder),
@@ -88,29 +88,29 @@ impl CommandRuntime {
         folder: &mut TaskFolder,
         (prepared, stage): (&Prepared, &mut Stage<'_>),
         cancel: &Cancel,
-    ) -> Result<Ended, Obstacle> {
-        let wake = self.wake.raised_by(cancel)?;
+    ) -> Result<Ended, RunError> {
+        let wake = self.wake.register_with(cancel)?;
         let failures = prepared.failure_count();
         let description = &task.spec.description;
         let origin = origin(description, task.index)?;
         let line = prepared.line(origin, cancel)?;
-        let places = &Places::new(description, &task.spec.options, origin, line)?;
-        let (view, equipment) = (prepared.view(), &self.equipment);
-        let own = view.map(|view| OwnInputs::find(view, (origin, places), folder, cancel));
+        let places = &PlaceholderValues::new(description, &task.spec.options, origin, line)?;
+        let (view, context) = (prepared.view(), &self.context);
+        let own = view.map(|view| PerTaskInputs::find(view, (origin, places), folder, cancel));
         let inputs =
             stage.set(task.spec, view, &own.transpose()?.unwrap_or_default(), folder, cancel)?;
         let start = stage.sources.start.clone().unwrap_or_else(|| folder.scratch());
         let command =
-            Invocation { task, places, folder, view, inputs, start, equipment }.command()?;
+            Invocation { task, places, folder, view, inputs, start, context }.command()?;
         // Dropped on every path, which also kills processes that left the task's process group.
-        let cgroup = self.equipment.spawner.cgroup(description.memory_bytes);
+        let cgroup = self.context.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let has_limit = task.spec.description.memory_bytes != 0;
-        let tells_start = if has_limit { TellsStart::Yes } else { TellsStart::No };
-        let mut running = self.equipment.spawner.spawn(command, entrance, tells_start)?;
+        let tells_start = if has_limit { ReportStart::Yes } else { ReportStart::No };
+        let mut running = self.context.spawner.spawn(command, entrance, tells_start)?;
         let ended = self.watch(task, folder, cancel, &mut running, &wake, cgroup.as_ref())?;
         drop((running, cgroup));
-        if let Err(error) = folder.unmark() {
+        if let Err(error) = folder.invalidate_pid_file() {
             // The task may have removed the file itself.
             tracing::debug!(%error, "cannot remove a task's pid file");
         }
@@ -132,7 +132,7 @@ impl CommandRuntime {
         if !is_its_own || prepared.view().is_none() {
             return ended;
         }
-        self.equipment.inputs.mend();
+        self.context.inputs.remount_if_broken();
         if prepared.failure_count() == failures {
             return ended;
         }
@@ -150,7 +150,7 @@ impl CommandRuntime {
         if !is_it || !ended.was_full {
             return ended;
         }
-        let is_own_fault = room::took_most(folder.path(), self.equipment.spawner.folder());
+        let is_own_fault = room::took_most(folder.path(), self.context.spawner.folder());
         tracing::warn!(job = %task.spec.job, task = %task.index, is_own_fault,
             "a task failed while the disk was full");
         let state = if is_own_fault { TaskState::Failed } else { TaskState::Lost };
@@ -158,8 +158,8 @@ impl CommandRuntime {
     }
 
     /// Appends a message about the process limit to the task's standard error.
-    fn explain_crowd(&self, folder: &mut TaskFolder) {
-        let Some(limit) = self.equipment.spawner.cgroups().crowds().limit() else { return };
+    fn explain_process_limit(&self, folder: &mut TaskFolder) {
+        let Some(limit) = self.context.spawner.cgroups().pids_cgroups().limit() else { return };
         let reason = format!(
             "the task started more than {limit} processes and threads, the most that its worker \
              lets one have at a time (task_processes)"
@@ -178,16 +178,17 @@ impl CommandRuntime {
         running: &mut Running,
         wake: &OwnedFd,
         cgroup: Option<&Cgroup>,
-    ) -> Result<Ended, Obstacle> {
+    ) -> Result<Ended, RunError> {
         let description = &task.spec.description;
         // The time limit starts after the inputs are prepared.
         let limit = description.time_limit.map(|limit| self.clock.now() + limit);
         let grace = task.spec.options.grace.unwrap_or(DEFAULT_GRACE);
         let (mut group, mut stopped, mut kill_at, mut given_up) =
             (None, None, None::<Instant>, None);
-        let (mut is_crowded, mut was_full) = (false, false);
-        let crowded =
-            |running: &Running| running.is_crowded() || cgroup.is_some_and(Cgroup::is_crowded);
+        let (mut hit_process_limit, mut was_full) = (false, false);
+        let crowded = |running: &Running| {
+            running.hit_process_limit() || cgroup.is_some_and(Cgroup::hit_process_limit)
+        };
         let mut memory = Memory::new(description.memory_bytes, cgroup);
         let mut sample_due = self.clock.now() + SAMPLE;
         loop {
@@ -196,11 +197,11 @@ impl CommandRuntime {
                 _ => sample_due,
             };
             // A cancellation before `wake` was registered did not signal it, so do not block.
-            let patience = match (cancel.is_cancelled(), stopped.is_none()) {
+            let timeout = match (cancel.is_cancelled(), stopped.is_none()) {
                 (true, true) => Duration::ZERO,
                 _ => until.since(self.clock.now()),
             };
-            match running.wait(timespec(patience), wake.as_fd())? {
+            match running.wait(timespec(timeout), wake.as_fd())? {
                 Some(Answer::Started { pid, .. }) => {
                     group = Some(pid);
                     continue;
@@ -209,18 +210,24 @@ impl CommandRuntime {
                 Some(Answer::NotStarted { .. })
                     if matches!(stopped, Some((_, Cause::Cancelled))) =>
                 {
-                    return Err(Obstacle::Cancelled);
+                    return Err(RunError::Cancelled);
                 }
                 Some(Answer::NotStarted { reason, is_of_machine, .. }) => {
                     let text = format!("the program cannot be started: {reason}");
                     return Err(match is_of_machine {
-                        true => Obstacle::Machine(Cause::NotStarted, io::Error::other(text)),
-                        false => Obstacle::Task(Cause::NotStarted, text),
+                        true => RunError::Machine(Cause::NotStarted, io::Error::other(text)),
+                        false => RunError::Task(Cause::NotStarted, text),
                     });
                 }
-                Some(Answer::Ended { exit_code, cpu_us, peak_memory_bytes, is_alone, .. }) => {
+                Some(Answer::Ended {
+                    exit_code,
+                    cpu_us,
+                    peak_memory_bytes,
+                    left_no_processes,
+                    ..
+                }) => {
                     memory.look(None);
-                    is_crowded |= crowded(running);
+                    hit_process_limit |= crowded(running);
                     if stopped.is_none() && TERMINATED.contains(&exit_code) {
                         // A batch system signals the worker and its tasks together.
                         cancel.wait(self.clock, self.clock.now() + SAMPLE.times(2));
@@ -234,7 +241,7 @@ impl CommandRuntime {
                         _ if memory.excess == Excess::Enforced => {
                             Ending::of(TaskState::Failed, EXIT_KILLED, Cause::MemoryLimit)
                         }
-                        _ if is_crowded => {
+                        _ if hit_process_limit => {
                             Ending::of(TaskState::Failed, EXIT_KILLED, Cause::ProcessLimit)
                         }
                         _ if exit_code < 0 => {
@@ -247,7 +254,7 @@ impl CommandRuntime {
                     let ending = Ending { cpu, peak_memory_bytes, ..ending };
                     // A successful task needs no disk check.
                     was_full |= exit_code != 0 && room::is_full(folder.path());
-                    return Ok(Ended { ending, is_alone, was_full });
+                    return Ok(Ended { ending, left_no_processes, was_full });
                 }
                 None => {
                     // Reset the eventfd. It may be unset, or still set from the previous piece.
@@ -261,7 +268,7 @@ impl CommandRuntime {
                 tracing::warn!(job = %task.spec.job, task = %task.index,
                     "a spawn helper does not end its task: it is killed");
                 running.kill_helper();
-                return Err(Obstacle::HelperDied);
+                return Err(RunError::HelperDied);
             }
             if sample_due <= now {
                 sample_due = now + SAMPLE;
@@ -269,16 +276,16 @@ impl CommandRuntime {
                     tracing::warn!(%error, "cannot limit a task's output");
                 }
                 memory.look(group);
-                is_crowded |= crowded(running);
+                hit_process_limit |= crowded(running);
                 was_full |= room::is_full(folder.path());
-                if !running.goes_on() {
+                if !running.resume_helper() {
                     tracing::warn!(job = %task.spec.job, task = %task.index,
                         "a spawn helper is stopped again and again: it is killed");
                     running.kill_helper();
-                    return Err(Obstacle::HelperDied);
+                    return Err(RunError::HelperDied);
                 }
             }
-            let excess = match (memory.excess, is_crowded) {
+            let excess = match (memory.excess, hit_process_limit) {
                 (Excess::None, false) => None,
                 (Excess::None, true) => Some(Cause::ProcessLimit),
                 _ => Some(Cause::MemoryLimit),
@@ -302,7 +309,7 @@ impl CommandRuntime {
                     now + if excess.is_some() { Duration::ZERO } else { cancel.grace(grace) };
                 if *kill_at.insert(kill_at.unwrap_or(latest).min(latest)) <= now {
                     running.kill();
-                    given_up = Some(now + self.equipment.spawner.patience());
+                    given_up = Some(now + self.context.spawner.timeout());
                     cgroup.into_iter().for_each(Cgroup::kill);
                 }
             }
@@ -327,7 +334,7 @@ impl Runtime for CommandRuntime {
                 return Ending::of(TaskState::Lost, 0, room::cause_of(&error));
             }
         };
-        let listed = self.equipment.running.begin(RunningTask {
+        let listed = self.context.running.begin(RunningTask {
             job: task.spec.job,
             task: task.index,
             attempt: task.attempt,
@@ -336,7 +343,7 @@ impl Runtime for CommandRuntime {
             stderr: folder.stderr(),
             progress: progress(&folder),
         });
-        let prepared = self.equipment.inputs.prepare(task.spec, cancel);
+        let prepared = self.context.inputs.prepare(task.spec, cancel);
         listed.is_at(RunningStage::Executed);
         let view = prepared.as_ref().ok().and_then(Prepared::view);
         // From here on, use the job merged with its stored description.
@@ -346,29 +353,29 @@ impl Runtime for CommandRuntime {
             // The stored description was unavailable when the runtime was chosen. The next attempt
             // gets the right runtime.
             Ok(_) if matches!(task.spec.description.runtime, RuntimeKind::Calls(_)) => {
-                Err(Missing::Trouble("the job's description came late".to_owned()).into())
+                Err(InputError::Trouble("the job's description came late".to_owned()).into())
             }
             Ok(prepared) => self.run(task, &mut folder, (prepared, &mut stage), cancel),
             Err(missing) => Err(missing.clone().into()),
         };
-        let is_alone = ended.as_ref().is_ok_and(|ended| ended.is_alone);
+        let left_no_processes = ended.as_ref().is_ok_and(|ended| ended.left_no_processes);
         let ending = match ended {
             Ok(ended) => {
                 if ended.ending.cause == Cause::ProcessLimit {
-                    self.explain_crowd(&mut folder);
+                    self.explain_process_limit(&mut folder);
                 }
                 if (ended.ending.state, ended.ending.cause) == (TaskState::Lost, Cause::DiskFull) {
                     cancel.wait(self.clock, self.clock.now() + REST);
                 }
                 ended.ending
             }
-            Err(Obstacle::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-            Err(Obstacle::NoFolder(path)) => {
+            Err(RunError::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+            Err(RunError::NoFolder(path)) => {
                 tracing::warn!(job = %task.spec.job, folder = %path.display(),
                     "this worker does not see the folder of --in-place, and leaves the job to others");
                 Ending::of(TaskState::Returned, 0, Cause::NotStarted)
             }
-            Err(Obstacle::Task(cause, reason)) => {
+            Err(RunError::Task(cause, reason)) => {
                 stage.sources.patterns = &[];
                 tracing::debug!(job = %task.spec.job, task = %task.index, reason,
                     "a task was not started");
@@ -377,25 +384,25 @@ impl Runtime for CommandRuntime {
                 }
                 Ending::of(TaskState::Failed, EXIT_NOT_STARTED, cause)
             }
-            Err(Obstacle::Machine(cause, error)) => {
+            Err(RunError::Machine(cause, error)) => {
                 tracing::warn!(job = %task.spec.job, task = %task.index, %error,
                     "a task cannot be executed here");
                 cancel.wait(self.clock, self.clock.now() + REST);
                 Ending::of(TaskState::Lost, 0, cause)
             }
-            Err(Obstacle::HelperDied) => {
-                if let Err(error) = self.equipment.spawner.kill_left_over(folder.path()) {
+            Err(RunError::HelperDied) => {
+                if let Err(error) = self.context.spawner.kill_left_over(folder.path()) {
                     tracing::warn!(%error, "a task keeps running without supervision");
                 }
                 Ending::of(TaskState::Lost, 0, Cause::CutOff)
             }
         };
         listed.is_at(RunningStage::Outputs);
-        let client = &self.equipment.client;
+        let client = &self.context.client;
         let was_lost = ending.state == TaskState::Lost;
-        let trace = folder.look(is_alone);
+        let trace = folder.look(left_no_processes);
         let ending = match trace {
-            Trace::Nothing if stage.sources.patterns.is_empty() => ending,
+            FolderChange::Nothing if stage.sources.patterns.is_empty() => ending,
             _ => outputs::gather(ending, &mut folder, &stage.sources, client, cancel),
         };
         if ending.state == TaskState::Lost && !was_lost {

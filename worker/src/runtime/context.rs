@@ -15,7 +15,7 @@ use crate::spawn::Spawner;
 
 /// The services that the runtimes of all slots share.
 #[derive(Clone, Debug)]
-pub struct Equipment {
+pub struct RuntimeContext {
     /// The worker's clock.
     pub clock: Clock,
     /// The idle interpreters. They must be dropped before the fields below.
@@ -38,7 +38,7 @@ pub struct Equipment {
     pub worker: (NodeId, Incarnation),
 }
 
-impl Equipment {
+impl RuntimeContext {
     /// Creates the shared services for a cluster with masters at these addresses.
     #[must_use]
     pub fn new(
@@ -47,13 +47,13 @@ impl Equipment {
         client: Arc<Client>,
         inputs: Inputs,
         masters: &[String],
-    ) -> Equipment {
+    ) -> RuntimeContext {
         let (running, cluster) = (Running::default(), masters.join(","));
         let worker = (NodeId(0), Incarnation(0));
         let program = std::env::current_exe().ok();
         let programs = program.and_then(|program| Some(program.parent()?.to_owned()));
         let interpreters = Pool::default();
-        Equipment {
+        RuntimeContext {
             clock,
             interpreters,
             programs,
@@ -69,7 +69,7 @@ impl Equipment {
 
     /// Sets the identity of the registered worker, in whose name merges are reported.
     #[must_use]
-    pub fn of_worker(self, node: NodeId, incarnation: Incarnation) -> Equipment {
-        Equipment { worker: (node, incarnation), ..self }
+    pub fn of_worker(self, node: NodeId, incarnation: Incarnation) -> RuntimeContext {
+        RuntimeContext { worker: (node, incarnation), ..self }
     }
 }

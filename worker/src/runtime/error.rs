@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use proto::status::Cause;
 
-use crate::inputs::Missing;
+use crate::inputs::InputError;
 use crate::room;
 use crate::spawn::HelperDied;
 
 /// The reason why a task did not run to completion, or is not known to have.
-pub(super) enum Obstacle {
+pub(super) enum RunError {
     /// The task is at fault. Carries a message for the user.
     Task(Cause, String),
     /// The machine or storage failed. Another attempt may succeed.
@@ -23,26 +23,26 @@ pub(super) enum Obstacle {
     HelperDied,
 }
 
-impl From<Missing> for Obstacle {
-    fn from(missing: Missing) -> Obstacle {
+impl From<InputError> for RunError {
+    fn from(missing: InputError) -> RunError {
         match missing {
-            Missing::Job(cause, reason) => Obstacle::Task(cause, reason),
-            Missing::Trouble(reason) => {
-                Obstacle::Machine(Cause::InputFailed, io::Error::other(reason))
+            InputError::Job(cause, reason) => RunError::Task(cause, reason),
+            InputError::Trouble(reason) => {
+                RunError::Machine(Cause::InputFailed, io::Error::other(reason))
             }
-            Missing::Cancelled => Obstacle::Cancelled,
+            InputError::Cancelled => RunError::Cancelled,
         }
     }
 }
 
-impl From<io::Error> for Obstacle {
-    fn from(error: io::Error) -> Obstacle {
-        Obstacle::Machine(room::cause_of(&error), error)
+impl From<io::Error> for RunError {
+    fn from(error: io::Error) -> RunError {
+        RunError::Machine(room::cause_of(&error), error)
     }
 }
 
-impl From<HelperDied> for Obstacle {
-    fn from(_: HelperDied) -> Obstacle {
-        Obstacle::HelperDied
+impl From<HelperDied> for RunError {
+    fn from(_: HelperDied) -> RunError {
+        RunError::HelperDied
     }
 }

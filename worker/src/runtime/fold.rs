@@ -14,7 +14,7 @@ use std::sync::Arc;
 use client::logic::answers::Answer;
 use client::logic::jobs::Request;
 use client::logic::session::CallFailure;
-use client::{Begun, Client, ClientError};
+use client::{Client, ClientError, PendingResult};
 use proto::description::Runtime as RuntimeKind;
 use proto::ids::{FileId, Incarnation, JobId, NodeId};
 use proto::status::{Cause, ErrorCode, TaskState};
@@ -23,14 +23,14 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use super::cancel::Cancel;
 use super::task::{Ending, Runtime, Task};
-use crate::logic::merger::{Gathered, NotFolded};
+use crate::logic::merger::{MergeError, SegmentMerger};
 
 /// The interval at which a wait checks whether the task was cancelled.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Merges segments.
 #[derive(Debug)]
-pub(super) struct FoldRuntime {
+pub(super) struct MergeRuntime {
     client: Arc<Client>,
     /// The worker that the merge is reported for. The masters accept the report from no other.
     worker: (NodeId, Incarnation),
@@ -38,13 +38,13 @@ pub(super) struct FoldRuntime {
     place: PathBuf,
 }
 
-impl FoldRuntime {
+impl MergeRuntime {
     pub(crate) fn new(
         client: Arc<Client>,
         worker: (NodeId, Incarnation),
         place: PathBuf,
-    ) -> FoldRuntime {
-        FoldRuntime { client, worker, place }
+    ) -> MergeRuntime {
+        MergeRuntime { client, worker, place }
     }
 
     /// Builds the request that reports a merge to the masters.
@@ -59,10 +59,10 @@ impl FoldRuntime {
         Request::Fold { job, fold, segment, segment_count, worker, incarnation, stored_round }
     }
 
-    fn fold(&self, job: JobId, fold: u64, cancel: &Cancel) -> Result<(), NotFolded> {
+    fn fold(&self, job: JobId, fold: u64, cancel: &Cancel) -> Result<(), MergeError> {
         tracing::info!(%job, fold, "segments are being folded");
         let mut sections = self.client.fold_sections(job, fold);
-        let mut gathered = Gathered::new(unnamed_file(&self.place)?, job)?;
+        let mut gathered = SegmentMerger::new(unnamed_file(&self.place)?, job)?;
         let segment_count = loop {
             let Some(section) = sections.next_section()? else { break sections.listed_count() };
             give_up(cancel)?;
@@ -98,7 +98,7 @@ impl FoldRuntime {
     ///
     /// The task's outcome would also do that, but it may be queued behind a status frame that waits
     /// for this very merge to make room.
-    fn came_to_nothing(&self, job: JobId, fold: u64, cancel: &Cancel) {
+    fn report_failed_merge(&self, job: JobId, fold: u64, cancel: &Cancel) {
         let request = self.request((job, fold), FileId(0), 0, 0);
         if let Err(error) = wait(self.client.begin(request), cancel) {
             let error = node::log::chain(&error);
@@ -107,7 +107,7 @@ impl FoldRuntime {
     }
 }
 
-impl Runtime for FoldRuntime {
+impl Runtime for MergeRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let RuntimeKind::Fold { job, fold } = task.spec.description.runtime else {
             unreachable!("whoever chooses the runtime goes by the description");
@@ -115,18 +115,18 @@ impl Runtime for FoldRuntime {
         ending(self.fold(job, fold, cancel), |error| {
             let error = node::log::chain(&error);
             tracing::warn!(%job, fold, %error, "segments are not folded; tried again later");
-            self.came_to_nothing(job, fold, cancel);
+            self.report_failed_merge(job, fold, cancel);
         })
     }
 }
 
 /// Converts the result of a merge into the task's ending. On failure, first calls `tell` to notify
 /// the masters.
-fn ending(result: Result<(), NotFolded>, tell: impl FnOnce(NotFolded)) -> Ending {
+fn ending(result: Result<(), MergeError>, tell: impl FnOnce(MergeError)) -> Ending {
     match result {
         Ok(()) => Ending::exit(0),
-        Err(NotFolded::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-        Err(NotFolded::Client(error)) if is_gone(&error) => Ending::exit(0),
+        Err(MergeError::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+        Err(MergeError::Client(error)) if is_gone(&error) => Ending::exit(0),
         Err(error) => {
             tell(error);
             Ending::exit(1)
@@ -140,11 +140,11 @@ fn is_gone(error: &ClientError) -> bool {
     matches!(code, ErrorCode::NotFound | ErrorCode::Forgotten)
 }
 
-pub(crate) fn give_up(cancel: &Cancel) -> Result<(), NotFolded> {
-    if cancel.is_cancelled() { Err(NotFolded::Cancelled) } else { Ok(()) }
+pub(crate) fn give_up(cancel: &Cancel) -> Result<(), MergeError> {
+    if cancel.is_cancelled() { Err(MergeError::Cancelled) } else { Ok(()) }
 }
 
-fn wait<T>(mut begun: Begun<T>, cancel: &Cancel) -> Result<T, NotFolded> {
+fn wait<T>(mut begun: PendingResult<T>, cancel: &Cancel) -> Result<T, MergeError> {
     loop {
         if let Some(result) = begun.wait_for(LOOK).map_err(ClientError::from)? {
             return Ok(result?);
@@ -180,10 +180,10 @@ mod tests {
     fn only_a_failed_merge_is_reported_as_abandoned() {
         let gone = CallFailure::Refused { code: ErrorCode::NotFound, text: String::new() };
         let results = [
-            (Err(NotFolded::Disk(io::ErrorKind::StorageFull.into())), true, 1),
-            (Err(NotFolded::Client(ClientError::Segment(SegmentError::NotASegment))), true, 1),
-            (Err(NotFolded::Client(ClientError::Call(gone))), false, 0),
-            (Err(NotFolded::Cancelled), false, 0),
+            (Err(MergeError::Disk(io::ErrorKind::StorageFull.into())), true, 1),
+            (Err(MergeError::Client(ClientError::Segment(SegmentError::NotASegment))), true, 1),
+            (Err(MergeError::Client(ClientError::Call(gone))), false, 0),
+            (Err(MergeError::Cancelled), false, 0),
             (Ok(()), false, 0),
         ];
         for (result, expected, exit_code) in results {

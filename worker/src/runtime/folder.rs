@@ -14,9 +14,9 @@ use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
 use super::streams::Stream;
 use super::task::Task;
-use super::untouched::{Trace, Untouched};
+use super::untouched::{FolderBaseline, FolderChange};
 use crate::logic::CrashedTask;
-use crate::spawn::processes::MARK;
+use crate::spawn::processes::PID_FILE;
 use crate::spawn::{Spawner, TaskUser};
 
 /// Like `PRIVATE`, but others may traverse the folder.
@@ -33,7 +33,7 @@ pub(super) struct TaskFolder {
     /// Standard output and standard error.
     streams: [Stream; 2],
     /// The state of the folder when it was created.
-    untouched: Untouched,
+    untouched: FolderBaseline,
 }
 
 impl TaskFolder {
@@ -65,7 +65,7 @@ impl TaskFolder {
         let inner = ["inputs", "scratch", "scratch/outputs", "told"].map(|name| path.join(name));
         inner.iter().try_for_each(fs::create_dir)?;
         DirBuilder::new().mode(PRIVATE).create(&temporary.0)?;
-        let files = ["stdout", "stderr", MARK].map(|name| path.join(name));
+        let files = ["stdout", "stderr", PID_FILE].map(|name| path.join(name));
         for file in &files {
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
         }
@@ -74,7 +74,7 @@ impl TaskFolder {
                 std::os::unix::fs::chown(path, Some(uid), Some(gid))?;
             }
         }
-        let untouched = Untouched::of(&path, &temporary.0)?;
+        let untouched = FolderBaseline::of(&path, &temporary.0)?;
         Ok(TaskFolder { path, user, temporary, streams: Default::default(), untouched })
     }
 
@@ -104,8 +104,8 @@ impl TaskFolder {
 
     /// Records that no task runs here, so that a later crash of the worker is not blamed on the
     /// task.
-    pub(super) fn unmark(&self) -> io::Result<()> {
-        self.untouched.unmark()
+    pub(super) fn invalidate_pid_file(&self) -> io::Result<()> {
+        self.untouched.invalidate_pid_file()
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -189,17 +189,17 @@ impl TaskFolder {
 
     /// Returns how the task changed the folder. Assumes a change if a process of the task may
     /// remain or if the check fails.
-    pub(super) fn look(&mut self, is_alone: bool) -> Trace {
-        match is_alone {
-            true => self.untouched.look(&self.path).unwrap_or(Trace::Changed),
-            false => Trace::Changed,
+    pub(super) fn look(&mut self, left_no_processes: bool) -> FolderChange {
+        match left_no_processes {
+            true => self.untouched.look(&self.path).unwrap_or(FolderChange::Changed),
+            false => FolderChange::Changed,
         }
     }
 
     /// Cleans up after the outputs were collected. Returns the folder for reuse if only the streams
     /// changed, and otherwise removes it.
-    pub(super) fn clear(mut self, trace: Trace) -> io::Result<Option<TaskFolder>> {
-        if trace != Trace::Changed && self.untouched.clear_streams().unwrap_or(false) {
+    pub(super) fn clear(mut self, trace: FolderChange) -> io::Result<Option<TaskFolder>> {
+        if trace != FolderChange::Changed && self.untouched.clear_streams().unwrap_or(false) {
             self.forget_cuts();
             return Ok(Some(self));
         }
@@ -209,7 +209,7 @@ impl TaskFolder {
 
     /// Truncates long streams and moves the folder of a finished task to `kept`.
     pub(super) fn keep(mut self) -> io::Result<()> {
-        fs::remove_file(self.path.join(MARK))?;
+        fs::remove_file(self.path.join(PID_FILE))?;
         self.join_streams()?;
         remove_folder(self.temporary())?;
         let (Some(tasks), Some(name)) = (self.path.parent(), self.path.file_name()) else {

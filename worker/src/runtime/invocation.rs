@@ -15,14 +15,14 @@ use proto::description::{
 use proto::limits::ARGUMENT_BYTES;
 use proto::status::Cause;
 
-use super::context::Equipment;
+use super::context::RuntimeContext;
 use super::folder::TaskFolder;
 use super::programs::look_up;
 use super::task::Task;
-use crate::inputs::placeholders::Places;
-use crate::inputs::{Missing, View};
+use crate::inputs::placeholders::PlaceholderValues;
+use crate::inputs::{InputError, JobInputs};
 use crate::spawn::Command;
-use crate::spawn::processes::{MARK, OUTPUTS_VARIABLE};
+use crate::spawn::processes::{OUTPUTS_VARIABLE, PID_FILE};
 
 /// The environment variables that tasks inherit from the worker.
 const INHERITED: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
@@ -35,20 +35,20 @@ const ARGUMENTS_BYTES: usize = 6 << 20;
 /// The parts of a command that differ between tasks or workers.
 pub(super) struct Invocation<'a> {
     pub(crate) task: &'a Task<'a>,
-    pub(crate) places: &'a Places,
+    pub(crate) places: &'a PlaceholderValues,
     pub(super) folder: &'a TaskFolder,
     /// The data fetched for the job; `None` if the job needs none.
-    pub(super) view: Option<&'a View>,
+    pub(super) view: Option<&'a JobInputs>,
     /// The folder that the task sees as `$REMUDA_INPUTS`.
     pub(super) inputs: PathBuf,
     /// The task's working folder.
     pub(super) start: PathBuf,
-    pub(super) equipment: &'a Equipment,
+    pub(super) context: &'a RuntimeContext,
 }
 
 impl Invocation<'_> {
     /// Builds the command to start.
-    pub(super) fn command(&self) -> Result<Command, Missing> {
+    pub(super) fn command(&self) -> Result<Command, InputError> {
         let RuntimeKind::Command { program, arguments } = &self.task.spec.description.runtime
         else {
             unreachable!("whoever chooses the runtime goes by the description");
@@ -78,14 +78,14 @@ impl Invocation<'_> {
             let argument = self.places.fill(argument, room).ok_or_else(|| {
                 let text = "with {line} and {index} put in, the arguments take more than 6 MiB, \
                             which is more than Linux takes";
-                Missing::Job(Cause::NotStarted, text.to_owned())
+                InputError::Job(Cause::NotStarted, text.to_owned())
             })?;
             if argument.len() > ARGUMENT_BYTES {
                 let (number, bytes) = (filled.len() + 1, argument.len());
                 let text = format!(
                     "argument {number} has {bytes} bytes, and Linux takes {ARGUMENT_BYTES}"
                 );
-                return Err(Missing::Job(Cause::NotStarted, text));
+                return Err(InputError::Job(Cause::NotStarted, text));
             }
             room -= argument.len();
             filled.push(argument);
@@ -105,7 +105,7 @@ impl Invocation<'_> {
 
     /// Returns the environment. Remuda's variables override the job's, which override the worker's.
     fn environment(&self) -> BTreeMap<OsString, OsString> {
-        let own = shared_environment(self.folder, self.equipment).into_iter();
+        let own = shared_environment(self.folder, self.context).into_iter();
         let jobs = &self.task.spec.description.environment;
         let jobs = jobs.iter().map(|(name, value)| (name.into(), value.into()));
         let bytes = self.task.spec.options.byte_variables.iter();
@@ -137,15 +137,15 @@ impl Invocation<'_> {
 /// Remuda's.
 pub(super) fn shared_environment(
     folder: &TaskFolder,
-    equipment: &Equipment,
+    context: &RuntimeContext,
 ) -> BTreeMap<OsString, OsString> {
-    let mut variables: BTreeMap<&str, OsString> = equipment.account.iter().cloned().collect();
+    let mut variables: BTreeMap<&str, OsString> = context.account.iter().cloned().collect();
     variables.extend([("PATH", "/usr/local/bin:/usr/bin:/bin".into()), ("LANG", "C.UTF-8".into())]);
     variables
         .extend(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     variables.entry("PATH").and_modify(|path| {
         // Put the folder of `remuda` last in the `PATH`.
-        let folders = std::env::split_paths(path).chain(equipment.programs.clone());
+        let folders = std::env::split_paths(path).chain(context.programs.clone());
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
     if folder.user().is_some() {
@@ -157,7 +157,7 @@ pub(super) fn shared_environment(
         (OUTPUTS_VARIABLE, folder.outputs().into()),
         ("REMUDA_PROGRESS", progress(folder).into()),
     ];
-    let cluster = Some(&equipment.cluster).filter(|it| !it.is_empty());
+    let cluster = Some(&context.cluster).filter(|it| !it.is_empty());
     let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
     variables
         .into_iter()
@@ -184,7 +184,7 @@ pub(super) fn command_in(
         umask: DEFAULT_UMASK,
         stdout: into_bytes(folder.stdout()),
         stderr: into_bytes(folder.stderr()),
-        mark: into_bytes(folder.path().join(MARK)),
+        pid_file: into_bytes(folder.path().join(PID_FILE)),
     }
 }
 

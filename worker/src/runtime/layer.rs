@@ -13,7 +13,7 @@ use mount::Overlay;
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
-use super::own_inputs::OwnInputs;
+use super::own_inputs::PerTaskInputs;
 use crate::spawn::TaskUser;
 
 /// The permissions that the owner of a copy always gets on its folders.
@@ -25,11 +25,11 @@ const OWN_FILE: u32 = 0o600;
 /// The writable inputs of one task. Dropping this unmounts the overlay; a copy stays in the task's
 /// folder.
 #[derive(Debug)]
-pub(super) struct Layer {
+pub(super) struct WritableInputs {
     _overlay: Option<Overlay>,
 }
 
-impl Layer {
+impl WritableInputs {
     /// Provides writable inputs in the task's `inputs` folder: the common inputs and copies of its
     /// own.
     ///
@@ -38,21 +38,21 @@ impl Layer {
     /// [`io::ErrorKind::Interrupted`] if the task is cancelled.
     pub(super) fn over(
         inputs: &Path,
-        own: &OwnInputs,
+        own: &PerTaskInputs,
         folder: &TaskFolder,
         cancel: &Cancel,
-    ) -> io::Result<Layer> {
-        Layer::at(&folder.inputs(), inputs, own, folder, cancel)
+    ) -> io::Result<WritableInputs> {
+        WritableInputs::at(&folder.inputs(), inputs, own, folder, cancel)
     }
 
-    /// Like [`Layer::over`], but at the empty folder `at`. A task has at most one layer.
+    /// Like [`WritableInputs::over`], but at the empty folder `at`. A task has at most one layer.
     pub(super) fn at(
         at: &Path,
         inputs: &Path,
-        own: &OwnInputs,
+        own: &PerTaskInputs,
         folder: &TaskFolder,
         cancel: &Cancel,
-    ) -> io::Result<Layer> {
+    ) -> io::Result<WritableInputs> {
         let user = folder.user();
         // Only the worker may enter this folder, or another task of the same user could plant links
         // in it.
@@ -77,14 +77,14 @@ impl Layer {
         let owner = user.map_or(rustix::process::geteuid().as_raw(), |user| user.uid);
         if fs::metadata(inputs)?.uid() == owner {
             match Overlay::mount(inputs, &upper, &work, at) {
-                Ok(overlay) => return Ok(Layer { _overlay: Some(overlay) }),
+                Ok(overlay) => return Ok(WritableInputs { _overlay: Some(overlay) }),
                 Err(error) => tracing::debug!(%error, "inputs are copied: no layer lies over them"),
             }
         }
         copy_all(inputs, &upper, user, cancel)?;
         fs::remove_dir(at)?;
         fs::rename(&upper, at)?;
-        Ok(Layer { _overlay: None })
+        Ok(WritableInputs { _overlay: None })
     }
 }
 
@@ -156,8 +156,8 @@ mod tests {
             TaskFolder::make_for(user, place.path().join(index.to_string()), &temporary).unwrap()
         };
         let folder = make(0);
-        let none = OwnInputs::default();
-        let layer = Layer::over(&inputs, &none, &folder, &cancel).unwrap();
+        let none = PerTaskInputs::default();
+        let layer = WritableInputs::over(&inputs, &none, &folder, &cancel).unwrap();
         assert!(layer._overlay.is_none());
         let copied = folder.inputs().join("closed/file");
         assert_eq!(fs::read(folder.inputs().join("link")).unwrap(), b"stored");
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(fs::read(inputs.join("closed/file")).unwrap(), b"stored");
 
         cancel.cancel();
-        let refused = Layer::over(&inputs, &none, &make(1), &cancel).unwrap_err();
+        let refused = WritableInputs::over(&inputs, &none, &make(1), &cancel).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::Interrupted);
         fs::set_permissions(inputs.join("closed"), Permissions::from_mode(0o755)).unwrap();
     }

@@ -138,7 +138,7 @@ impl<'a> Listing<'a> {
 
     /// Records an unreadable output as a loss if the task is at fault, because it removed a
     /// permission or still changes the output. Returns any other error.
-    pub(super) fn excuse(&mut self, name: &[u8], error: io::Error) -> io::Result<()> {
+    pub(super) fn record_unreadable(&mut self, name: &[u8], error: io::Error) -> io::Result<()> {
         let own_faults =
             [libc::EACCES, libc::EPERM, libc::ENOENT, libc::ENOTDIR, libc::ELOOP, libc::ENXIO];
         if !error.raw_os_error().is_some_and(|code| own_faults.contains(&code)) {
@@ -160,7 +160,7 @@ impl<'a> Listing<'a> {
         let root = match first {
             Ok(root) => root,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return self.excuse(b"folder", error),
+            Err(error) => return self.record_unreadable(b"folder", error),
         };
         let mut open = vec![Visit {
             root,
@@ -179,7 +179,8 @@ impl<'a> Listing<'a> {
                 ));
                 break;
             }
-            self.add_folder(&visit, &mut open).or_else(|error| self.excuse(&visit.name, error))?;
+            self.add_folder(&visit, &mut open)
+                .or_else(|error| self.record_unreadable(&visit.name, error))?;
         }
         Ok(())
     }
@@ -211,7 +212,7 @@ impl<'a> Listing<'a> {
                 links: visit.links.clone(),
             };
             self.add(folder.as_fd(), part, inner, open)
-                .or_else(|error| self.excuse(&name, error))?;
+                .or_else(|error| self.record_unreadable(&name, error))?;
         }
         if before == self.listed.len() + open.len()
             && visit.kept_above.is_some()
@@ -248,7 +249,7 @@ impl<'a> Listing<'a> {
             FileType::Symlink => {
                 let target = readlinkat(above, OsStr::from_bytes(part), Vec::new())?.into_bytes();
                 if target.len() > LINK_TARGET_BYTES
-                    || (!self.travels(&visit, &target) && self.follow(&visit, open)?)
+                    || (!self.is_internal_link(&visit, &target) && self.follow(&visit, open)?)
                 {
                     return Ok(());
                 }
@@ -268,7 +269,7 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns true if a link is relative and its target is also an output.
-    fn travels(&self, link: &Visit, target: &[u8]) -> bool {
+    fn is_internal_link(&self, link: &Visit, target: &[u8]) -> bool {
         let mut parts: Vec<&[u8]> = link.name.split(|it| *it == b'/').collect();
         let floor = parts.len().saturating_sub(link.kept_above.unwrap_or(0));
         parts.pop();

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::logic::jobs::Request;
-use client::{Client, ClientError, Referred};
+use client::{Client, ClientError, ReferencedBlocks};
 use proto::description::Runtime as RuntimeKind;
 use proto::ids::{FileId, Incarnation, LogIndex, NodeId};
 use proto::mark::{MarkWriter, prefix};
@@ -29,7 +29,7 @@ const RUN_PREFIXES: usize = 1 << 21;
 
 /// Builds live sets.
 #[derive(Debug)]
-pub(super) struct MarkRuntime {
+pub(super) struct LiveSetRuntime {
     client: Arc<Client>,
     /// The worker that the live set is reported for.
     worker: (NodeId, Incarnation),
@@ -39,7 +39,7 @@ pub(super) struct MarkRuntime {
 
 /// The reason why a live set was not built.
 #[derive(Debug, thiserror::Error)]
-enum NotMarked {
+enum LiveSetError {
     /// The task was cancelled.
     #[error("it was cancelled")]
     Cancelled,
@@ -51,25 +51,25 @@ enum NotMarked {
     Disk(#[from] io::Error),
 }
 
-impl MarkRuntime {
+impl LiveSetRuntime {
     pub(super) fn new(
         client: Arc<Client>,
         worker: (NodeId, Incarnation),
         place: PathBuf,
-    ) -> MarkRuntime {
-        MarkRuntime { client, worker, place }
+    ) -> LiveSetRuntime {
+        LiveSetRuntime { client, worker, place }
     }
 
-    fn mark(&self, round: u64, cancel: &Cancel) -> Result<(), NotMarked> {
-        let mut marks = Marks::new(self.place.clone());
+    fn mark(&self, round: u64, cancel: &Cancel) -> Result<(), LiveSetError> {
+        let mut marks = PrefixSorter::new(self.place.clone());
         let mut visit = |block| marks.add(prefix(block));
-        let mut referred = Referred::new(&self.client, &mut visit);
+        let mut referred = ReferencedBlocks::new(&self.client, &mut visit);
         let (mut known, mut index) = (0, LogIndex(0));
         loop {
             let page = self.client.roots(round, known, index)?;
             for root in &page.roots {
                 if cancel.is_cancelled() {
-                    return Err(NotMarked::Cancelled);
+                    return Err(LiveSetError::Cancelled);
                 }
                 referred.walk(root)?;
             }
@@ -82,7 +82,7 @@ impl MarkRuntime {
         let mut pages: Vec<FileId> = Vec::new();
         let count = marks.write(&mut |page| {
             pages.push(self.client.put_bytes(page)?);
-            if cancel.is_cancelled() { Err(NotMarked::Cancelled) } else { Ok(()) }
+            if cancel.is_cancelled() { Err(LiveSetError::Cancelled) } else { Ok(()) }
         })?;
         let (worker, incarnation) = self.worker;
         let mark = Request::Mark { round, pages, worker, incarnation };
@@ -92,14 +92,14 @@ impl MarkRuntime {
     }
 }
 
-impl Runtime for MarkRuntime {
+impl Runtime for LiveSetRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let RuntimeKind::Mark { round } = task.spec.description.runtime else {
             unreachable!("whoever chooses the runtime goes by the description");
         };
         match self.mark(round, cancel) {
             Ok(()) => Ending::exit(0),
-            Err(NotMarked::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
+            Err(LiveSetError::Cancelled) => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
             Err(error) => {
                 let error = node::log::chain(&error);
                 tracing::warn!(round, %error, "a sweep round has no mark; tried again later");
@@ -110,7 +110,7 @@ impl Runtime for MarkRuntime {
 }
 
 /// An external sorter for block prefixes.
-struct Marks {
+struct PrefixSorter {
     place: PathBuf,
     /// The prefixes in memory.
     newest: Vec<u64>,
@@ -120,9 +120,9 @@ struct Marks {
     failure: Option<io::Error>,
 }
 
-impl Marks {
-    fn new(place: PathBuf) -> Marks {
-        Marks { place, newest: Vec::new(), runs: Vec::new(), failure: None }
+impl PrefixSorter {
+    fn new(place: PathBuf) -> PrefixSorter {
+        PrefixSorter { place, newest: Vec::new(), runs: Vec::new(), failure: None }
     }
 
     fn add(&mut self, prefix: u64) {
@@ -159,8 +159,8 @@ impl Marks {
     /// prefixes.
     fn write(
         mut self,
-        each: &mut dyn FnMut(Vec<u8>) -> Result<(), NotMarked>,
-    ) -> Result<u64, NotMarked> {
+        each: &mut dyn FnMut(Vec<u8>) -> Result<(), LiveSetError>,
+    ) -> Result<u64, LiveSetError> {
         if let Some(error) = self.failure.take() {
             return Err(error.into());
         }
@@ -221,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    fn pages(marks: Marks) -> (Vec<Vec<u8>>, u64) {
+    fn pages(marks: PrefixSorter) -> (Vec<Vec<u8>>, u64) {
         let mut pages = Vec::new();
         let count = marks.write(&mut |page| {
             pages.push(page);
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn prefixes_are_merged_from_runs_without_duplicates() {
-        let mut marks = Marks::new(std::env::temp_dir());
+        let mut marks = PrefixSorter::new(std::env::temp_dir());
         let mut rng = fastrand::Rng::with_seed(7);
         let mut wanted = BTreeSet::new();
         for _ in 0..4 {
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn an_empty_live_set_is_one_empty_page() {
-        let (pages, count) = pages(Marks::new(std::env::temp_dir()));
+        let (pages, count) = pages(PrefixSorter::new(std::env::temp_dir()));
         assert_eq!((pages.len(), count), (1, 0));
         assert!(!MarkPage::read(&pages[0]).unwrap().has(0));
     }

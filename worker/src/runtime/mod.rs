@@ -37,10 +37,10 @@ mod untouched;
 
 pub use self::calls::Pool;
 pub use self::cancel::Cancel;
-pub use self::context::Equipment;
+pub use self::context::RuntimeContext;
 pub(crate) use self::folder_names::{name_of, task_of};
 pub(crate) use self::removal::remove_folder;
 pub use self::runtimes::Runtimes;
 pub(crate) use self::streams::END_BYTES;
-pub use self::task::{Ending, Following, Runtime, Task};
+pub use self::task::{Ending, RemainingTasks, Runtime, Task};
 pub(crate) use self::temporary::TemporaryFolders;

@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
 use client::logic::transfer::{PutReport, TransferError};
-use client::{Begun, Client, ClientError};
+use client::{Client, ClientError, PendingResult};
 use proto::description::RESULT_OUTPUT;
 use proto::limits::{OUTPUTS_PER_TASK, PACKED_OUTPUT_BYTES, PACKED_TASK_BYTES};
 use proto::segment::{Output, OutputContent, OutputEntry, TREE_OUTPUT};
@@ -40,7 +40,7 @@ const ROOM: usize = PACKED_TASK_BYTES - 4 * (size_of::<OutputEntry>() + TREE_OUT
 
 /// The reason why an output was not collected.
 #[derive(Debug)]
-enum NotGathered {
+enum OutputError {
     /// The task is at fault. Carries a message for the user.
     Task(String),
     /// The machine or storage failed. Another attempt may succeed.
@@ -48,11 +48,11 @@ enum NotGathered {
     Cancelled,
 }
 
-impl From<io::Error> for NotGathered {
-    fn from(error: io::Error) -> NotGathered {
+impl From<io::Error> for OutputError {
+    fn from(error: io::Error) -> OutputError {
         match error.kind() {
-            io::ErrorKind::Interrupted => NotGathered::Cancelled,
-            _ => NotGathered::Machine(error.to_string()),
+            io::ErrorKind::Interrupted => OutputError::Cancelled,
+            _ => OutputError::Machine(error.to_string()),
         }
     }
 }
@@ -81,10 +81,10 @@ pub(super) fn gather(
             ..ending
         }),
         Ok(_) => gathering.add_to(&ending),
-        Err(NotGathered::Cancelled) => {
+        Err(OutputError::Cancelled) => {
             streams_only(Ending::of(TaskState::Lost, 0, Cause::Cancelled), folder, client, cancel)
         }
-        Err(NotGathered::Task(why)) => {
+        Err(OutputError::Task(why)) => {
             // The task may have replaced its standard error file.
             let _ = folder.explain(&why);
             let ending = match ending.state {
@@ -95,7 +95,7 @@ pub(super) fn gather(
             };
             streams_only(ending, folder, client, cancel)
         }
-        Err(NotGathered::Machine(why)) => {
+        Err(OutputError::Machine(why)) => {
             tracing::warn!(folder = %folder.path().display(), why,
                 "cannot keep a task's outputs; the attempt is lost");
             Ending::of(TaskState::Lost, 0, Cause::OutputFailed)
@@ -119,9 +119,9 @@ fn streams_only(
 }
 
 /// A file that is being uploaded.
-struct UnderWay {
+struct Upload {
     name: Vec<u8>,
-    begun: Begun<PutReport>,
+    begun: PendingResult<PutReport>,
     /// Keeps the file open while the upload reads it.
     _file: File,
 }
@@ -136,7 +136,7 @@ struct Gathering<'a> {
     stored_round: u64,
     /// Bytes that may still be packed.
     room: usize,
-    under_way: VecDeque<UnderWay>,
+    under_way: VecDeque<Upload>,
 }
 
 impl<'a> Gathering<'a> {
@@ -155,7 +155,7 @@ impl<'a> Gathering<'a> {
         folder: &mut TaskFolder,
         sources: &Sources<'_>,
         is_done: bool,
-    ) -> Result<bool, NotGathered> {
+    ) -> Result<bool, OutputError> {
         let mut listing = Listing::of(folder, sources, self.cancel)?;
         let listed = std::mem::take(&mut listing.listed);
         let names: usize = listed.iter().map(packed_bytes).sum();
@@ -197,7 +197,7 @@ impl<'a> Gathering<'a> {
         &mut self,
         Listed { name, mode, kind }: Listed,
         listing: &mut Listing<'_>,
-    ) -> Result<(), NotGathered> {
+    ) -> Result<(), OutputError> {
         let (kind, content) = match kind {
             Kind::Link(target) => (OutputKind::Link, OutputContent::Packed(target)),
             Kind::Folder => (OutputKind::Folder, OutputContent::Packed(Vec::new())),
@@ -206,10 +206,10 @@ impl<'a> Gathering<'a> {
                 let owner = self.user.filter(|_| !root.is_input);
                 let file = match open_inside(root.open.as_fd(), &path, OFlags::empty()) {
                     Ok(file) => file,
-                    Err(error) => return Ok(listing.excuse(&name, error)?),
+                    Err(error) => return Ok(listing.record_unreadable(&name, error)?),
                 };
                 match self.content(file.into(), &name, owner) {
-                    Err(NotGathered::Task(note)) => {
+                    Err(OutputError::Task(note)) => {
                         listing.lose(note);
                         return Ok(());
                     }
@@ -223,7 +223,7 @@ impl<'a> Gathering<'a> {
 
     /// Replaces the outputs with a tree. The result of a call stays outside, because its reader
     /// expects it in the list.
-    fn store_as_tree(&mut self) -> Result<(), NotGathered> {
+    fn store_as_tree(&mut self) -> Result<(), OutputError> {
         self.finish()?;
         let failed = |error| not_stored(b"the folder of outputs", &error);
         self.stored_round = self.stored_round.min(self.client.sweep_round().map_err(failed)?);
@@ -238,7 +238,7 @@ impl<'a> Gathering<'a> {
     }
 
     /// Starts to collect the streams. Returns false if the task replaced one with something else.
-    fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, NotGathered> {
+    fn begin_streams(&mut self, folder: &mut TaskFolder) -> Result<bool, OutputError> {
         let was_cut = folder.join_streams()?;
         let Ok(root) = open_root(folder.path()) else { return Ok(false) };
         let mut has_all = true;
@@ -247,14 +247,14 @@ impl<'a> Gathering<'a> {
             let content = match open_inside(root.as_fd(), name, OFlags::empty()) {
                 Ok(file) => self.content(file.into(), name, self.user),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => Err(NotGathered::Task(error.to_string())),
+                Err(error) => Err(OutputError::Task(error.to_string())),
             };
             match content {
                 Ok(OutputContent::Packed(bytes)) if bytes.is_empty() => {}
                 Ok(content) => {
                     self.outputs.push(Output { kind, name: Vec::new(), mode: 0, is_cut, content })
                 }
-                Err(NotGathered::Task(_)) => has_all = false,
+                Err(OutputError::Task(_)) => has_all = false,
                 Err(other) => return Err(other),
             }
         }
@@ -267,13 +267,13 @@ impl<'a> Gathering<'a> {
         file: File,
         name: &[u8],
         owner: Option<TaskUser>,
-    ) -> Result<OutputContent, NotGathered> {
+    ) -> Result<OutputContent, OutputError> {
         if self.cancel.is_cancelled() {
-            return Err(NotGathered::Cancelled);
+            return Err(OutputError::Cancelled);
         }
         let found = fstat(&file).map_err(io::Error::from)?;
         if FileType::from_raw_mode(found.st_mode) != FileType::RegularFile {
-            return Err(NotGathered::Task(format!(
+            return Err(OutputError::Task(format!(
                 "the output {} is no longer a file",
                 shown(name)
             )));
@@ -281,7 +281,7 @@ impl<'a> Gathering<'a> {
         // Some systems let a task make a hard link to a file that it may not read.
         if owner.is_some_and(|user| user.uid != found.st_uid) {
             let text = format!("the output {} belongs to another user than the task", shown(name));
-            return Err(NotGathered::Task(text));
+            return Err(OutputError::Task(text));
         }
         let room = self.room.min(PACKED_OUTPUT_BYTES);
         if u64::try_from(found.st_size).is_ok_and(|length| length <= room as u64) {
@@ -300,20 +300,20 @@ impl<'a> Gathering<'a> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let begun = self.client.begin_put_file(Path::new(&path));
         let (stored, length, begun) = begun.map_err(|error| not_stored(name, &error))?;
-        self.under_way.push_back(UnderWay { name: name.to_vec(), begun, _file: file });
+        self.under_way.push_back(Upload { name: name.to_vec(), begun, _file: file });
         Ok(OutputContent::File { file: stored, length })
     }
 
     /// Waits until all uploads are durable.
-    fn finish(&mut self) -> Result<(), NotGathered> {
+    fn finish(&mut self) -> Result<(), OutputError> {
         while !self.under_way.is_empty() {
             self.finish_first()?;
         }
         Ok(())
     }
 
-    fn finish_first(&mut self) -> Result<(), NotGathered> {
-        let Some(UnderWay { name, mut begun, _file }) = self.under_way.pop_front() else {
+    fn finish_first(&mut self) -> Result<(), OutputError> {
+        let Some(Upload { name, mut begun, _file }) = self.under_way.pop_front() else {
             return Ok(());
         };
         // Both the client and a cancellation wake a parked thread.
@@ -325,14 +325,14 @@ impl<'a> Gathering<'a> {
                 // The file is already in the list of outputs, so a note about its loss would not be
                 // enough.
                 let stored = stored.map_err(|error| match not_stored(&name, &error) {
-                    NotGathered::Task(why) => NotGathered::Machine(why),
+                    OutputError::Task(why) => OutputError::Machine(why),
                     other => other,
                 })?;
                 self.stored_round = self.stored_round.min(stored.stamp);
                 return Ok(());
             }
             if self.cancel.is_cancelled() {
-                return Err(NotGathered::Cancelled);
+                return Err(OutputError::Cancelled);
             }
             std::thread::park();
         }
@@ -353,14 +353,14 @@ fn packed_bytes(listed: &Listed) -> usize {
     size_of::<OutputEntry>() + listed.name.len() + target
 }
 
-fn not_stored(name: &[u8], error: &ClientError) -> NotGathered {
+fn not_stored(name: &[u8], error: &ClientError) -> OutputError {
     let text = format!("cannot store {}: {error}", shown(name));
     match error {
         ClientError::TooLong(_)
         | ClientError::Tree(_)
         | ClientError::Transfer(
             TransferError::Source { .. } | TransferError::SourceChanged { .. },
-        ) => NotGathered::Task(text),
-        _ => NotGathered::Machine(text),
+        ) => OutputError::Task(text),
+        _ => OutputError::Machine(text),
     }
 }

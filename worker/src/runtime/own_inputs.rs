@@ -12,24 +12,24 @@ use proto::ids::TaskIndex;
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
-use crate::inputs::placeholders::{PATH_BYTES, Places};
-use crate::inputs::{Missing, View};
+use crate::inputs::placeholders::{PATH_BYTES, PlaceholderValues};
+use crate::inputs::{InputError, JobInputs};
 
 /// The mode of a folder that all may read and none may write.
 const READABLE_FOLDER: u32 = 0o555;
 
 /// The name and local path of each per-task input of one task.
 #[derive(Debug, Default)]
-pub(super) struct OwnInputs(Vec<(String, PathBuf)>);
+pub(super) struct PerTaskInputs(Vec<(String, PathBuf)>);
 
-impl OwnInputs {
+impl PerTaskInputs {
     /// Finds a task's inputs. Those that are not mounted are fetched into the task's folder.
     pub(super) fn find(
-        view: &View,
-        (origin, places): (TaskIndex, &Places),
+        view: &JobInputs,
+        (origin, places): (TaskIndex, &PlaceholderValues),
         folder: &TaskFolder,
         cancel: &Cancel,
-    ) -> Result<OwnInputs, Missing> {
+    ) -> Result<PerTaskInputs, InputError> {
         let inputs = view.spec.description.inputs.iter().filter(|input| !input.entry.is_empty());
         let find = |(number, input): (usize, &proto::description::Input)| {
             // An overlong path cannot exist. Use the pattern itself, which fails as "not found".
@@ -41,7 +41,7 @@ impl OwnInputs {
         let results = view.results.iter().enumerate().map(|(number, results)| {
             results.for_task(origin, places, &folder.path().join(format!("results-{number}")))
         });
-        inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(OwnInputs)
+        inputs.enumerate().map(find).chain(results).collect::<Result<_, _>>().map(PerTaskInputs)
     }
 
     /// Returns the name and path of each input.
@@ -51,7 +51,7 @@ impl OwnInputs {
 
     /// Returns the folder with both the common and the per-task inputs. Without per-task inputs
     /// this is the common folder, and otherwise a new folder of links.
-    pub(super) fn beside(&self, view: &View, folder: &TaskFolder) -> io::Result<PathBuf> {
+    pub(super) fn beside(&self, view: &JobInputs, folder: &TaskFolder) -> io::Result<PathBuf> {
         if self.0.is_empty() {
             return Ok(view.inputs.clone());
         }

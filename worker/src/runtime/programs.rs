@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use proto::status::Cause;
 
-use crate::inputs::Missing;
+use crate::inputs::InputError;
 
 /// Resolves a program, given as a path or as a name to look up in `path`.
-pub(super) fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, Missing> {
+pub(super) fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf, InputError> {
     let name = OsStr::from_bytes(program);
     if program.contains(&b'/') {
         return Ok(name.into());
@@ -23,7 +23,7 @@ pub(super) fn look_up(program: &[u8], path: Option<&OsString>) -> Result<PathBuf
              uploaded with the job where it is given with a slash: ./{}",
             name.display()
         );
-        Missing::Job(Cause::NotStarted, text)
+        InputError::Job(Cause::NotStarted, text)
     })
 }
 

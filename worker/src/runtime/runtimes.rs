@@ -6,36 +6,36 @@ use proto::time::Duration;
 use super::calls;
 use super::cancel::{Cancel, Wake};
 use super::command::CommandRuntime;
-use super::context::Equipment;
-use super::fold::FoldRuntime;
-use super::mark::MarkRuntime;
+use super::context::RuntimeContext;
+use super::fold::MergeRuntime;
+use super::mark::LiveSetRuntime;
 use super::noop::NoopRuntime;
-use super::task::{Following, Runtime, Task};
+use super::task::{RemainingTasks, Runtime, Task};
 use crate::inputs::Prepared;
 use crate::logic::TaskEnd;
 
 /// The runtimes of one slot.
 #[derive(Debug)]
 pub struct Runtimes {
-    pub(super) equipment: Equipment,
+    pub(super) context: RuntimeContext,
     pub(super) wake: Wake,
     command: CommandRuntime,
     noop: NoopRuntime,
-    pub(super) fold: FoldRuntime,
-    pub(super) mark: MarkRuntime,
+    pub(super) fold: MergeRuntime,
+    pub(super) mark: LiveSetRuntime,
 }
 
 impl Runtimes {
     /// Creates one runtime of each kind.
     #[must_use]
-    pub fn new(equipment: Equipment) -> Runtimes {
-        let clock = equipment.clock;
-        let place = equipment.spawner.folder().to_owned();
-        let fold = FoldRuntime::new(equipment.client.clone(), equipment.worker, place.clone());
-        let mark = MarkRuntime::new(equipment.client.clone(), equipment.worker, place);
-        let command = CommandRuntime::new(equipment.clone());
+    pub fn new(context: RuntimeContext) -> Runtimes {
+        let clock = context.clock;
+        let place = context.spawner.folder().to_owned();
+        let fold = MergeRuntime::new(context.client.clone(), context.worker, place.clone());
+        let mark = LiveSetRuntime::new(context.client.clone(), context.worker, place);
+        let command = CommandRuntime::new(context.clone());
         Runtimes {
-            equipment,
+            context,
             wake: Wake::default(),
             command,
             noop: NoopRuntime::new(clock),
@@ -61,19 +61,19 @@ impl Runtimes {
         task: Task<'_>,
         epoch: Duration,
         cancel: &Cancel,
-        following: &mut dyn Following,
+        following: &mut dyn RemainingTasks,
     ) -> TaskEnd {
         // If the description is stored, only its file names the runtime.
         let is_stored = matches!(task.spec.description.runtime, RuntimeKind::Stored { .. });
         let prepared =
-            is_stored.then(|| self.equipment.inputs.prepare(task.spec, cancel).ok()).flatten();
+            is_stored.then(|| self.context.inputs.prepare(task.spec, cancel).ok()).flatten();
         let spec = prepared.as_ref().and_then(Prepared::view).map_or(task.spec, |view| &view.spec);
         let RuntimeKind::Calls(calls) = &spec.description.runtime else {
             return self.execute(slot, task, epoch, cancel);
         };
-        let task = Task { spec, started: self.equipment.clock.now(), ..task };
-        let wake = self.wake.raised_by(cancel);
-        calls::execute(&self.equipment, (slot, epoch), (&task, calls), following, (cancel, wake))
+        let task = Task { spec, started: self.context.clock.now(), ..task };
+        let wake = self.wake.register_with(cancel);
+        calls::execute(&self.context, (slot, epoch), (&task, calls), following, (cancel, wake))
     }
 
     /// Executes a task and measures its times. `epoch` is the time of day at which the clock read
@@ -85,11 +85,11 @@ impl Runtimes {
         epoch: Duration,
         cancel: &Cancel,
     ) -> TaskEnd {
-        self.equipment.interpreters.free_devices(task.devices);
-        let started = self.equipment.clock.now();
+        self.context.interpreters.free_devices(task.devices);
+        let started = self.context.clock.now();
         let task = Task { started, ..task };
         let ending = self.of(&task.spec.description.runtime).execute(&task, cancel);
-        let wall = self.equipment.clock.now().since(started);
+        let wall = self.context.clock.now().since(started);
         ending.at(slot, task.index, epoch.as_micros().saturating_add(started.0), wall)
     }
 }

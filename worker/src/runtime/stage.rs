@@ -9,19 +9,19 @@ use proto::description::{STDIN_INPUT, Start, WORKDIR_INPUT};
 use proto::status::Cause;
 
 use super::cancel::Cancel;
-use super::error::Obstacle;
+use super::error::RunError;
 use super::folder::TaskFolder;
-use super::layer::Layer;
+use super::layer::WritableInputs;
 use super::listing::Sources;
-use super::own_inputs::OwnInputs;
-use crate::inputs::View;
+use super::own_inputs::PerTaskInputs;
+use crate::inputs::JobInputs;
 use crate::logic::job::JobSpec;
 
 /// The folders of one task. They must exist until its outputs are collected.
 #[derive(Debug)]
 pub(super) struct Stage<'a> {
     pub(super) sources: Sources<'a>,
-    layer: Option<Layer>,
+    layer: Option<WritableInputs>,
 }
 
 impl<'a> Stage<'a> {
@@ -33,20 +33,21 @@ impl<'a> Stage<'a> {
     pub(super) fn set(
         &mut self,
         spec: &JobSpec,
-        view: Option<&View>,
-        own: &OwnInputs,
+        view: Option<&JobInputs>,
+        own: &PerTaskInputs,
         folder: &TaskFolder,
         cancel: &Cancel,
-    ) -> Result<PathBuf, Obstacle> {
+    ) -> Result<PathBuf, RunError> {
         let interrupted = |error: io::Error| match error.kind() {
-            io::ErrorKind::Interrupted => Obstacle::Cancelled,
+            io::ErrorKind::Interrupted => RunError::Cancelled,
             _ => error.into(),
         };
         let mut inputs = folder.inputs();
         match view {
             Some(view) if spec.description.writable_inputs => {
-                self.layer =
-                    Some(Layer::over(&view.inputs, own, folder, cancel).map_err(interrupted)?);
+                self.layer = Some(
+                    WritableInputs::over(&view.inputs, own, folder, cancel).map_err(interrupted)?,
+                );
             }
             Some(view) => {
                 inputs = own.beside(view, folder)?;
@@ -56,7 +57,7 @@ impl<'a> Stage<'a> {
             None => {}
         }
         if spec.options.has_stdin && inputs.join(STDIN_INPUT).is_dir() {
-            return Err(Obstacle::Task(
+            return Err(RunError::Task(
                 Cause::InputFailed,
                 "--stdin names a folder, not a file".into(),
             ));
@@ -69,18 +70,19 @@ impl<'a> Stage<'a> {
                 } else {
                     let (from, at) = (view.inputs.join(WORKDIR_INPUT), folder.path().join("work"));
                     fs::create_dir(&at)?;
-                    let layer = Layer::at(&at, &from, &OwnInputs::default(), folder, cancel);
+                    let layer =
+                        WritableInputs::at(&at, &from, &PerTaskInputs::default(), folder, cancel);
                     self.layer = Some(layer.map_err(interrupted)?);
                     Some(at)
                 }
             }
             (Start::Workdir, _) => {
-                return Err(Obstacle::Task(Cause::InputFailed, "--workdir names no folder".into()));
+                return Err(RunError::Task(Cause::InputFailed, "--workdir names no folder".into()));
             }
             (Start::InPlace(path), _) => {
                 let path = PathBuf::from(OsStr::from_bytes(path));
                 let found = path.canonicalize().ok().filter(|it| it.is_dir());
-                let found = found.ok_or(Obstacle::NoFolder(path))?;
+                let found = found.ok_or(RunError::NoFolder(path))?;
                 if let Some(closed) =
                     folder.user().map(|user| user.closed(&found)).transpose()?.flatten()
                 {
@@ -88,7 +90,7 @@ impl<'a> Stage<'a> {
                         "tasks run as another user on this worker, who may not enter {}: use --workdir",
                         closed.display()
                     );
-                    return Err(Obstacle::Task(Cause::NotStarted, text));
+                    return Err(RunError::Task(Cause::NotStarted, text));
                 }
                 Some(found)
             }

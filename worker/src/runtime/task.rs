@@ -12,7 +12,7 @@ use crate::logic::TaskEnd;
 use crate::logic::job::JobSpec;
 
 /// The tasks of a piece after the current one, for a runtime that takes several at a time.
-pub trait Following {
+pub trait RemainingTasks {
     /// Claims all unstarted tasks and returns their number.
     fn claim(&mut self) -> u64;
     /// Gives back `tasks`, an unstarted suffix of the claimed tasks.

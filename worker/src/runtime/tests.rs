@@ -48,7 +48,7 @@ impl Bench {
     }
 
     fn runtimes(&self) -> Runtimes {
-        Runtimes::new(equipment(self.data.path(), &self.spawner))
+        Runtimes::new(context(self.data.path(), &self.spawner))
     }
 
     fn execute(&self, spec: &JobSpec, index: u64) -> TaskEnd {
@@ -104,11 +104,11 @@ fn helper_program() -> HelperProgram {
 }
 
 /// Returns the equipment for tests. Their tasks use no storage, so no address is contacted.
-fn equipment(data: &Path, spawner: &Spawner) -> Equipment {
+fn context(data: &Path, spawner: &Spawner) -> RuntimeContext {
     let (clock, client) = (Clock::start(), Arc::new(Client::connect(Vec::new()).unwrap()));
     let settings = WorkerConfig { inputs: InputsWay::Materialise, ..WorkerConfig::default() };
     let inputs = Inputs::open(data, Incarnation(1), &settings, clock, client.clone()).unwrap();
-    Equipment::new(clock, spawner.clone(), client, inputs, &["tcp://127.0.0.1:1".to_owned()])
+    RuntimeContext::new(clock, spawner.clone(), client, inputs, &["tcp://127.0.0.1:1".to_owned()])
 }
 
 fn job(program: Program, arguments: &[&str]) -> JobSpec {
@@ -414,7 +414,7 @@ fn predecessor_process() {
     let task =
         Task { spec: &spec, index: TaskIndex(0), attempt: 3, devices: &[], started: Instant(0) };
     let cancel = Cancel::new(std::thread::current());
-    Runtimes::new(equipment(Path::new(&data), &spawner)).execute(0, task, Duration::ZERO, &cancel);
+    Runtimes::new(context(Path::new(&data), &spawner)).execute(0, task, Duration::ZERO, &cancel);
 }
 
 #[test]
@@ -455,7 +455,7 @@ fn two_hundred_tasks_share_four_slots() {
         // The receiver may be gone while the slots are dropped.
         let _ = wake.send(());
     };
-    let mut slots = Slots::start(4, &equipment(bench.data.path(), &bench.spawner), wake).unwrap();
+    let mut slots = Slots::start(4, &context(bench.data.path(), &bench.spawner), wake).unwrap();
     let mut spec = shell("exit $((REMUDA_TASK % 3))");
     spec.description.keep_scratch = false;
     let spec = Arc::new(spec);

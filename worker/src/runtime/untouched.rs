@@ -16,7 +16,7 @@ use rustix::fs::{flistxattr, ftruncate};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::spawn::processes::{MARK, mark_bytes, unmark};
+use crate::spawn::processes::{PID_FILE, invalidate_pid_file, pid_file_bytes};
 
 /// The size of the buffer for listing a folder. It fits the expected entries.
 const LIST_BYTES: usize = 512;
@@ -24,7 +24,7 @@ const LIST_BYTES: usize = 512;
 /// An upper bound on the size of the extended attribute names of a new file.
 const ATTRIBUTES_BYTES: usize = 256;
 
-/// An upper bound on the disk space of a PID file on any file system, in the blocks of [`Room`].
+/// An upper bound on the disk space of a PID file on any file system, in the blocks of [`DiskUsage`].
 const MARK_BLOCKS: u64 = 2048;
 
 /// The age in nanoseconds after which a ctime is sure to differ from that of any later change. The
@@ -33,10 +33,10 @@ const SETTLED_NS: i128 = 100_000_000;
 
 /// An open file or folder with its original state.
 #[derive(Debug)]
-struct Known {
+struct WatchedEntry {
     open: OwnedFd,
-    was: Picture,
-    made: Room,
+    was: FileAttributes,
+    made: DiskUsage,
     /// The ctime at the last check that found it unchanged, if any later change would alter that
     /// ctime.
     settled: Option<Changed>,
@@ -68,7 +68,7 @@ fn now_ns() -> i128 {
 
 /// The changes to a task's folder after all its processes have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trace {
+pub(super) enum FolderChange {
     /// The folder is unchanged.
     Nothing,
     /// The task only wrote to its streams.
@@ -79,35 +79,35 @@ pub(super) enum Trace {
 
 /// The properties of a file or folder that must not change.
 #[derive(Debug, PartialEq, Eq)]
-struct Picture {
+struct FileAttributes {
     inode: u64,
     mode: u32,
     owner: (u32, u32),
     links: u64,
     /// The size, for folders only: a folder stays large after its files are removed. Files may be
     /// written to.
-    room: Option<Room>,
+    room: Option<DiskUsage>,
     /// The names of the extended attributes, including access control lists.
     attributes: Vec<u8>,
 }
 
 /// The size of a file or folder. A file may have blocks allocated beyond its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Room {
+struct DiskUsage {
     bytes: u64,
     /// The number of 512-byte blocks.
     blocks: u64,
 }
 
-impl Room {
-    fn of(found: &Stat) -> Room {
+impl DiskUsage {
+    fn of(found: &Stat) -> DiskUsage {
         let number = |it: i64| u64::try_from(it).unwrap_or(u64::MAX);
-        Room { bytes: number(found.st_size), blocks: number(found.st_blocks) }
+        DiskUsage { bytes: number(found.st_size), blocks: number(found.st_blocks) }
     }
 }
 
-impl Picture {
-    fn of(open: &OwnedFd, found: &Stat) -> io::Result<Picture> {
+impl FileAttributes {
+    fn of(open: &OwnedFd, found: &Stat) -> io::Result<FileAttributes> {
         let mut names = [0; ATTRIBUTES_BYTES];
         let length = match flistxattr(open, &mut names[..]) {
             Ok(length) => length,
@@ -115,72 +115,72 @@ impl Picture {
             Err(Errno::OPNOTSUPP) => 0,
             Err(error) => return Err(error.into()),
         };
-        Ok(Picture {
+        Ok(FileAttributes {
             inode: found.st_ino,
             mode: found.st_mode,
             owner: (found.st_uid, found.st_gid),
             links: found.st_nlink,
-            room: FileType::from_raw_mode(found.st_mode).is_dir().then(|| Room::of(found)),
+            room: FileType::from_raw_mode(found.st_mode).is_dir().then(|| DiskUsage::of(found)),
             attributes: names.get(..length).unwrap_or_default().to_vec(),
         })
     }
 }
 
-impl Known {
-    fn open(path: &Path, flags: OFlags) -> io::Result<Known> {
+impl WatchedEntry {
+    fn open(path: &Path, flags: OFlags) -> io::Result<WatchedEntry> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let open = openat(CWD, path, flags, Mode::empty())?;
         let found = fstat(&open)?;
-        let was = Picture::of(&open, &found)?;
-        Ok(Known { open, was, made: Room::of(&found), settled: None })
+        let was = FileAttributes::of(&open, &found)?;
+        Ok(WatchedEntry { open, was, made: DiskUsage::of(&found), settled: None })
     }
 
-    fn folder(path: &Path) -> io::Result<Known> {
-        Known::open(path, OFlags::RDONLY | OFlags::DIRECTORY)
+    fn folder(path: &Path) -> io::Result<WatchedEntry> {
+        WatchedEntry::open(path, OFlags::RDONLY | OFlags::DIRECTORY)
     }
 
-    fn file(path: &Path) -> io::Result<Known> {
-        Known::open(path, OFlags::WRONLY | OFlags::NONBLOCK)
+    fn file(path: &Path) -> io::Result<WatchedEntry> {
+        WatchedEntry::open(path, OFlags::WRONLY | OFlags::NONBLOCK)
     }
 
     /// Returns true if nothing changed, apart from the content of a file.
     fn is_same(&self, found: &Stat) -> io::Result<bool> {
-        Ok(Picture::of(&self.open, found)? == self.was)
+        Ok(FileAttributes::of(&self.open, found)? == self.was)
     }
 
     /// Returns the size of a file, or `None` if anything but its content changed.
-    fn room(&self) -> io::Result<Option<Room>> {
+    fn room(&self) -> io::Result<Option<DiskUsage>> {
         let found = fstat(&self.open)?;
-        Ok(self.is_same(&found)?.then(|| Room::of(&found)))
+        Ok(self.is_same(&found)?.then(|| DiskUsage::of(&found)))
     }
 
     /// Returns how an initially empty file changed. Skips the full check if the ctime is the same
     /// as at the last one.
-    fn look(&mut self) -> io::Result<Trace> {
+    fn look(&mut self) -> io::Result<FolderChange> {
         let now = now_ns();
         let found = fstat(&self.open)?;
         let changed = Changed::of(&found);
         if self.settled == Some(changed) {
-            return Ok(Trace::Nothing);
+            return Ok(FolderChange::Nothing);
         }
         if !self.is_same(&found)? {
-            return Ok(Trace::Changed);
+            return Ok(FolderChange::Changed);
         }
-        if Room::of(&found) != self.made {
-            return Ok(Trace::Printed);
+        if DiskUsage::of(&found) != self.made {
+            return Ok(FolderChange::Printed);
         }
         self.settled = changed.settled(now);
-        Ok(Trace::Nothing)
+        Ok(FolderChange::Nothing)
     }
 
     /// Truncates a file. Returns false if it stays larger than it was at creation: not every file
     /// system frees blocks beyond the end.
     fn clear(&self) -> io::Result<bool> {
-        if Room::of(&fstat(&self.open)?) == self.made {
+        if DiskUsage::of(&fstat(&self.open)?) == self.made {
             return Ok(true);
         }
         ftruncate(&self.open, 0)?;
-        Ok(Room::of(&fstat(&self.open)?) == self.made)
+        Ok(DiskUsage::of(&fstat(&self.open)?) == self.made)
     }
 
     /// Returns true if a folder is unchanged and has exactly these entries. Skips the full check if
@@ -216,53 +216,53 @@ impl Known {
 
 /// The original state of everything in a task's folder.
 #[derive(Debug)]
-pub(super) struct Untouched {
+pub(super) struct FolderBaseline {
     /// The device that the folder is on.
     device: u64,
-    root: Known,
-    inputs: Known,
-    scratch: Known,
-    outputs: Known,
-    told: Known,
-    temporary: Known,
-    stdout: Known,
-    stderr: Known,
-    mark: Known,
+    root: WatchedEntry,
+    inputs: WatchedEntry,
+    scratch: WatchedEntry,
+    outputs: WatchedEntry,
+    told: WatchedEntry,
+    temporary: WatchedEntry,
+    stdout: WatchedEntry,
+    stderr: WatchedEntry,
+    mark: WatchedEntry,
 }
 
-impl Untouched {
+impl FolderBaseline {
     /// Records the state of a new folder in which nothing has run yet.
-    pub(super) fn of(path: &Path, temporary: &Path) -> io::Result<Untouched> {
-        let root = Known::folder(path)?;
-        Ok(Untouched {
+    pub(super) fn of(path: &Path, temporary: &Path) -> io::Result<FolderBaseline> {
+        let root = WatchedEntry::folder(path)?;
+        Ok(FolderBaseline {
             device: fstat(&root.open)?.st_dev,
             root,
-            inputs: Known::folder(&path.join("inputs"))?,
-            scratch: Known::folder(&path.join("scratch"))?,
-            outputs: Known::folder(&path.join("scratch/outputs"))?,
-            told: Known::folder(&path.join("told"))?,
-            temporary: Known::folder(temporary)?,
-            stdout: Known::file(&path.join("stdout"))?,
-            stderr: Known::file(&path.join("stderr"))?,
-            mark: Known::file(&path.join(MARK))?,
+            inputs: WatchedEntry::folder(&path.join("inputs"))?,
+            scratch: WatchedEntry::folder(&path.join("scratch"))?,
+            outputs: WatchedEntry::folder(&path.join("scratch/outputs"))?,
+            told: WatchedEntry::folder(&path.join("told"))?,
+            temporary: WatchedEntry::folder(temporary)?,
+            stdout: WatchedEntry::file(&path.join("stdout"))?,
+            stderr: WatchedEntry::file(&path.join("stderr"))?,
+            mark: WatchedEntry::file(&path.join(PID_FILE))?,
         })
     }
 
     /// Invalidates the PID file.
-    pub(super) fn unmark(&self) -> io::Result<()> {
-        unmark(&self.mark.open)
+    pub(super) fn invalidate_pid_file(&self) -> io::Result<()> {
+        invalidate_pid_file(&self.mark.open)
     }
 
     /// Returns how the task changed the folder at `path`.
     ///
     /// # Errors
     /// Fails if a system call fails. The state is then unknown.
-    pub(super) fn look(&mut self, path: &Path) -> io::Result<Trace> {
+    pub(super) fn look(&mut self, path: &Path) -> io::Result<FolderChange> {
         let here = lstat(path)?;
         if here.st_ino != self.root.was.inode || here.st_dev != self.device {
             // A task that runs as the worker's user can move its folder and put another in its
             // place.
-            return Ok(Trace::Changed);
+            return Ok(FolderChange::Changed);
         }
         let root = [
             ("inputs", self.inputs.was.inode),
@@ -270,10 +270,11 @@ impl Untouched {
             ("told", self.told.was.inode),
             ("stdout", self.stdout.was.inode),
             ("stderr", self.stderr.was.inode),
-            (MARK, self.mark.was.inode),
+            (PID_FILE, self.mark.was.inode),
         ];
         // The next task's PID is written over this file, and must cover all of it.
-        let is_short = |room: Room| room.bytes <= mark_bytes() && room.blocks <= MARK_BLOCKS;
+        let is_short =
+            |room: DiskUsage| room.bytes <= pid_file_bytes() && room.blocks <= MARK_BLOCKS;
         let is_as_it_was = self.root.has_only(&root)?
             && self.scratch.has_only(&[("outputs", self.outputs.was.inode)])?
             && self.outputs.has_only(&[])?
@@ -282,12 +283,12 @@ impl Untouched {
             && self.temporary.has_only(&[])?
             && self.mark.room()?.is_some_and(is_short);
         if !is_as_it_was {
-            return Ok(Trace::Changed);
+            return Ok(FolderChange::Changed);
         }
         Ok(match (self.stdout.look()?, self.stderr.look()?) {
-            (Trace::Nothing, Trace::Nothing) => Trace::Nothing,
-            (Trace::Changed, _) | (_, Trace::Changed) => Trace::Changed,
-            _ => Trace::Printed,
+            (FolderChange::Nothing, FolderChange::Nothing) => FolderChange::Nothing,
+            (FolderChange::Changed, _) | (_, FolderChange::Changed) => FolderChange::Changed,
+            _ => FolderChange::Printed,
         })
     }
 
@@ -309,21 +310,21 @@ mod tests {
 
     use super::*;
 
-    fn made() -> (tempfile::TempDir, Untouched) {
+    fn made() -> (tempfile::TempDir, FolderBaseline) {
         let folder = tempfile::tempdir().unwrap();
         for name in ["inputs", "scratch", "scratch/outputs", "told"] {
             fs::create_dir(folder.path().join(name)).unwrap();
         }
-        for name in ["stdout", "stderr", MARK] {
+        for name in ["stdout", "stderr", PID_FILE] {
             fs::write(folder.path().join(name), "").unwrap();
         }
-        let untouched = Untouched::of(folder.path(), &folder.path().join("told")).unwrap();
+        let untouched = FolderBaseline::of(folder.path(), &folder.path().join("told")).unwrap();
         (folder, untouched)
     }
 
     /// Returns true if the folder can be reused.
-    fn renew(untouched: &mut Untouched, path: &Path) -> bool {
-        untouched.look(path).unwrap() != Trace::Changed && untouched.clear_streams().unwrap()
+    fn renew(untouched: &mut FolderBaseline, path: &Path) -> bool {
+        untouched.look(path).unwrap() != FolderChange::Changed && untouched.clear_streams().unwrap()
     }
 
     /// Waits until the last changes are old enough to be distinguished from later ones.
@@ -338,12 +339,12 @@ mod tests {
     fn printed_output_is_truncated_and_the_folder_is_reusable() {
         let (folder, mut untouched) = made();
         for _ in 0..3 {
-            assert_eq!(untouched.look(folder.path()).unwrap(), Trace::Nothing);
+            assert_eq!(untouched.look(folder.path()).unwrap(), FolderChange::Nothing);
             fs::write(folder.path().join("stdout"), "printed").unwrap();
-            assert_eq!(untouched.look(folder.path()).unwrap(), Trace::Printed);
+            assert_eq!(untouched.look(folder.path()).unwrap(), FolderChange::Printed);
             assert!(untouched.clear_streams().unwrap());
             assert_eq!(fs::read(folder.path().join("stdout")).unwrap(), b"");
-            fs::write(folder.path().join(MARK), "1 2 3").unwrap();
+            fs::write(folder.path().join(PID_FILE), "1 2 3").unwrap();
         }
     }
 
@@ -382,11 +383,11 @@ mod tests {
                 let (folder, mut untouched) = made();
                 if is_settled {
                     settle();
-                    assert_eq!(untouched.look(folder.path()).unwrap(), Trace::Nothing);
+                    assert_eq!(untouched.look(folder.path()).unwrap(), FolderChange::Nothing);
                     assert!(
                         untouched.outputs.settled.is_some() && untouched.stdout.settled.is_some()
                     );
-                    assert_eq!(untouched.look(folder.path()).unwrap(), Trace::Nothing);
+                    assert_eq!(untouched.look(folder.path()).unwrap(), FolderChange::Nothing);
                 }
                 change(folder.path());
                 assert!(!renew(&mut untouched, folder.path()), "{what}");
@@ -405,7 +406,7 @@ mod tests {
             assert!(!is_handed_on || file.metadata().unwrap().blocks() == 0, "{name}");
         }
         let (folder, mut untouched) = made();
-        let mark = fs::File::options().write(true).open(folder.path().join(MARK)).unwrap();
+        let mark = fs::File::options().write(true).open(folder.path().join(PID_FILE)).unwrap();
         fallocate(&mark, FallocateFlags::KEEP_SIZE, 0, 16 << 20).unwrap();
         assert!(!renew(&mut untouched, folder.path()));
         let (folder, mut untouched) = made();
@@ -422,11 +423,11 @@ mod tests {
     #[test]
     fn a_folder_with_a_lengthened_pid_file_is_not_reused() {
         let (folder, mut untouched) = made();
-        let mut text = vec![b'1'; usize::try_from(mark_bytes()).unwrap()];
-        fs::write(folder.path().join(MARK), &text).unwrap();
+        let mut text = vec![b'1'; usize::try_from(pid_file_bytes()).unwrap()];
+        fs::write(folder.path().join(PID_FILE), &text).unwrap();
         assert!(renew(&mut untouched, folder.path()));
         text.push(b'1');
-        fs::write(folder.path().join(MARK), &text).unwrap();
+        fs::write(folder.path().join(PID_FILE), &text).unwrap();
         assert!(!renew(&mut untouched, folder.path()));
     }
 
@@ -438,12 +439,12 @@ mod tests {
             for name in ["", "inputs", "scratch", "scratch/outputs", "told"] {
                 fs::create_dir(path.join(name)).unwrap();
             }
-            for name in ["stdout", "stderr", MARK] {
+            for name in ["stdout", "stderr", PID_FILE] {
                 fs::write(path.join(name), "").unwrap();
             }
         };
         made();
-        let mut untouched = Untouched::of(&path, &path.join("told")).unwrap();
+        let mut untouched = FolderBaseline::of(&path, &path.join("told")).unwrap();
         assert!(renew(&mut untouched, &path));
         fs::rename(&path, other).unwrap();
         made();

@@ -22,7 +22,7 @@ use super::user::TaskUser;
 
 /// The name of the PID file in a task's folder. A helper's PID file has this name plus a number,
 /// and is in the folder of all tasks.
-pub(crate) const MARK: &str = "process";
+pub(crate) const PID_FILE: &str = "process";
 
 /// An upper bound on the size of a PID file.
 const MARK_BYTES: u64 = 256;
@@ -30,10 +30,10 @@ const MARK_BYTES: u64 = 256;
 /// The environment variable that every task has and that names a path in its folder.
 pub(crate) const OUTPUTS_VARIABLE: &str = "REMUDA_OUTPUTS";
 
-/// The number of attempts to kill processes. Each waits up to [`PATIENCE`] for one to exit.
+/// The number of attempts to kill processes. Each waits up to [`TIMEOUT`] for one to exit.
 const ROUNDS: usize = 50;
 
-const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+const TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
 /// A process as described by `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ fn boot() -> &'static str {
 }
 
 /// Returns the fixed length of a PID file.
-pub(crate) fn mark_bytes() -> u64 {
+pub(crate) fn pid_file_bytes() -> u64 {
     // The fields and their separators.
     (10 + 1 + 20 + 1 + 20 + 1 + boot().len() + 1) as u64
 }
@@ -119,22 +119,22 @@ pub(super) fn ticks() -> u64 {
 /// The fields are the process ID, the earliest and latest start tick, and the boot ID. Reading the
 /// exact tick would cost one more `/proc` file per task. The length is fixed, so that a new content
 /// can overwrite an old one.
-pub(super) fn mark(pid: Pid, first: u64) -> String {
+pub(super) fn pid_file(pid: Pid, first: u64) -> String {
     format!("{:010} {first:020} {:020} {}\n", pid.as_raw_nonzero(), ticks(), boot())
 }
 
 /// Invalidates a PID file.
-pub(crate) fn unmark(mark: impl AsFd) -> io::Result<()> {
+pub(crate) fn invalidate_pid_file(pid_file: impl AsFd) -> io::Result<()> {
     // One byte is enough: the first field no longer parses as a process ID.
-    rustix::io::pwrite(mark, b"x", 0)?;
+    rustix::io::pwrite(pid_file, b"x", 0)?;
     Ok(())
 }
 
 /// Reads a PID file, or returns an empty string. A task may have enlarged the file or replaced it
 /// with a pipe, so the read is bounded and does not block.
-fn text_of_mark(mark: &Path) -> String {
+fn read_pid_file(pid_file: &Path) -> String {
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let file = File::options().read(true).custom_flags(flags).open(mark);
+    let file = File::options().read(true).custom_flags(flags).open(pid_file);
     let mut text = String::new();
     let read = file.and_then(|file| file.take(MARK_BYTES).read_to_string(&mut text));
     if read.is_ok() { text } else { String::new() }
@@ -152,7 +152,7 @@ fn told(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
 /// Returns the process that a PID file names, if it is still running. A task could have forged the
 /// file, so if tasks have a separate user, the process must belong to that user.
 fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
-    let (pid, starts) = told(&text_of_mark(mark_file))?;
+    let (pid, starts) = told(&read_pid_file(mark_file))?;
     let process = Process::read(pid).filter(|process| !process.is_ended)?;
     let is_theirs = user.is_none_or(|user| user_of(pid) == Some(user.uid));
     (is_theirs && starts.contains(&process.start)).then_some(process)
@@ -162,7 +162,7 @@ fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
 /// running when the worker died. After a reboot this returns false, so that a task is not blamed
 /// for a machine failure.
 pub(super) fn was_running(folder: &Path) -> bool {
-    told(&text_of_mark(&folder.join(MARK))).is_some()
+    told(&read_pid_file(&folder.join(PID_FILE))).is_some()
 }
 
 /// Returns the user ID of a process.
@@ -196,7 +196,7 @@ pub(super) fn kill_children() -> io::Result<()> {
     }
     let first = children.iter().find(|child| !child.is_ended);
     if let Some(Ok(ending)) = first.map(|child| pidfd_open(child.pid, PidfdFlags::empty())) {
-        let _ = poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&PATIENCE));
+        let _ = poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT));
     }
     Ok(())
 }
@@ -235,7 +235,7 @@ pub(super) fn kill_left_over(
             }
         }
         if let Ok(ending) = ending {
-            let _ = poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&PATIENCE));
+            let _ = poll(&mut [PollFd::new(&ending, PollFlags::IN)], Some(&TIMEOUT));
         }
     }
     let text = format!("processes that were started below {} do not end", folder.display());
@@ -251,37 +251,42 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let own = rustix::process::getpid();
         let start = Process::read(own).unwrap().start;
-        let text = mark(own, start);
-        assert_eq!(text.len() as u64, mark_bytes());
-        std::fs::write(folder.path().join(MARK), &text).unwrap();
-        assert_eq!(marked(&folder.path().join(MARK), None).unwrap().pid, own);
+        let text = pid_file(own, start);
+        assert_eq!(text.len() as u64, pid_file_bytes());
+        std::fs::write(folder.path().join(PID_FILE), &text).unwrap();
+        assert_eq!(marked(&folder.path().join(PID_FILE), None).unwrap().pid, own);
         let uid = rustix::process::getuid().as_raw();
-        let of = |uid| marked(&folder.path().join(MARK), Some(TaskUser { uid, gid: 0 }));
+        let of = |uid| marked(&folder.path().join(PID_FILE), Some(TaskUser { uid, gid: 0 }));
         assert!(of(uid).is_some() && of(uid + 1).is_none());
         assert!(was_running(folder.path()));
-        let later = mark(own, start + 1);
+        let later = pid_file(own, start + 1);
         let earlier = text.replace(&text[32..52], &format!("{:020}", start - 1));
         for other in [&later, &earlier, "", "1", "x y z", &text[..text.len() - 3]] {
-            std::fs::write(folder.path().join(MARK), other).unwrap();
-            assert!(marked(&folder.path().join(MARK), None).is_none(), "{other:?}");
+            std::fs::write(folder.path().join(PID_FILE), other).unwrap();
+            assert!(marked(&folder.path().join(PID_FILE), None).is_none(), "{other:?}");
         }
         for (text, was) in [(later.as_str(), true), ("", false), (&text[..text.len() - 1], false)] {
-            std::fs::write(folder.path().join(MARK), text).unwrap();
+            std::fs::write(folder.path().join(PID_FILE), text).unwrap();
             assert_eq!(was_running(folder.path()), was, "{text:?}");
         }
-        std::fs::write(folder.path().join(MARK), "7 9 9 another-boot\n").unwrap();
+        std::fs::write(folder.path().join(PID_FILE), "7 9 9 another-boot\n").unwrap();
         assert!(!was_running(folder.path()));
-        let large = File::create(folder.path().join(MARK)).unwrap();
+        let large = File::create(folder.path().join(PID_FILE)).unwrap();
         large.set_len(1 << 40).unwrap();
-        assert!(!was_running(folder.path()) && marked(&folder.path().join(MARK), None).is_none());
-        std::fs::write(folder.path().join(MARK), &text).unwrap();
-        unmark(File::options().write(true).open(folder.path().join(MARK)).unwrap()).unwrap();
+        assert!(
+            !was_running(folder.path()) && marked(&folder.path().join(PID_FILE), None).is_none()
+        );
+        std::fs::write(folder.path().join(PID_FILE), &text).unwrap();
+        invalidate_pid_file(
+            File::options().write(true).open(folder.path().join(PID_FILE)).unwrap(),
+        )
+        .unwrap();
         assert!(!was_running(folder.path()));
-        std::fs::write(folder.path().join(MARK), &text).unwrap();
+        std::fs::write(folder.path().join(PID_FILE), &text).unwrap();
         assert!(was_running(folder.path()));
-        std::fs::remove_file(folder.path().join(MARK)).unwrap();
+        std::fs::remove_file(folder.path().join(PID_FILE)).unwrap();
         let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
-        rustix::fs::mkfifoat(rustix::fs::CWD, folder.path().join(MARK), mode).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, folder.path().join(PID_FILE), mode).unwrap();
         assert!(!was_running(folder.path()));
     }
 
@@ -289,7 +294,7 @@ mod tests {
     fn a_pid_file_covers_the_start_time_that_the_kernel_reports() {
         let first = ticks();
         let mut child = std::process::Command::new("/bin/sleep").arg("60").spawn().unwrap();
-        let text = mark(Pid::from_child(&child), first);
+        let text = pid_file(Pid::from_child(&child), first);
         let start = Process::read(Pid::from_child(&child)).unwrap().start;
         child.kill().unwrap();
         child.wait().unwrap();

@@ -340,10 +340,10 @@ impl Helper {
 
     fn ended(&mut self, child: &Child, usage: &Usage) -> io::Result<()> {
         self.is_terminating = false;
-        let is_alone = self.is_reaper && end_rest();
+        let left_no_processes = self.is_reaper && end_rest();
         let &Usage { exit_code, cpu_us, peak_memory_bytes } = usage;
         let id = child.id;
-        self.answer(&Answer::Ended { id, exit_code, cpu_us, peak_memory_bytes, is_alone })
+        self.answer(&Answer::Ended { id, exit_code, cpu_us, peak_memory_bytes, left_no_processes })
     }
 
     fn spawn(
@@ -441,12 +441,12 @@ fn start(id: u64, command: &Command, stdin: &File, entrance: Option<OwnedFd>) ->
     let pid = Pid::from_child(&child);
     let marked = || {
         // Overwrite the PID file of the previous task, which has the same length.
-        let mark = OpenOptions::new()
+        let pid_file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
-            .open(OsStr::from_bytes(&command.mark));
-        mark?.write_all(processes::mark(pid, first).as_bytes())?;
+            .open(OsStr::from_bytes(&command.pid_file));
+        pid_file?.write_all(processes::pid_file(pid, first).as_bytes())?;
         Ok(pidfd_open(pid, PidfdFlags::empty())?)
     };
     marked().map(|ending| Child { id, pid, ending }).inspect_err(|_: &io::Error| {
@@ -512,7 +512,7 @@ mod tests {
             folder: place(""),
             stdout: place("stdout"),
             stderr: place("stderr"),
-            mark: place("process"),
+            pid_file: place("process"),
         };
         let nothing = File::open("/dev/null").unwrap();
         let refused = |command: &Command| match start(0, command, &nothing, None) {
@@ -520,7 +520,7 @@ mod tests {
             Err(error) => is_of_machine(&error),
         };
         // On a full disk, files can still be created but not written to.
-        assert!(refused(&Command { mark: b"/dev/full".to_vec(), ..whole.clone() }));
+        assert!(refused(&Command { pid_file: b"/dev/full".to_vec(), ..whole.clone() }));
         assert!(!refused(&Command { program: b"/absent".to_vec(), ..whole.clone() }));
         let arguments = vec![vec![b'x'; 1 << 20]];
         assert!(!refused(&Command { arguments, ..whole.clone() }));

@@ -73,7 +73,7 @@ pub(crate) struct Command {
     /// The file that standard error is appended to.
     pub(crate) stderr: Vec<u8>,
     /// The PID file that identifies the process to a later incarnation.
-    pub(crate) mark: Vec<u8>,
+    pub(crate) pid_file: Vec<u8>,
 }
 
 /// An answer from the helper.
@@ -106,7 +106,7 @@ pub(crate) enum Answer {
         /// The highest peak resident memory of any one of those processes.
         peak_memory_bytes: u64,
         /// True if it is certain that no descendant of the process remains.
-        is_alone: bool,
+        left_no_processes: bool,
     },
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the balancer's explanations for unfinished tasks.
 
-use node::logic::explanations::Why;
+use node::logic::explanations::TaskReason;
 use proto::ids::TaskIndex;
 use proto::messages::job::{ExplainQuery, ExplainReply, Explanation as Told};
 use proto::messages::node::FeedItem;
@@ -14,7 +14,8 @@ impl Scene {
     /// Returns each reason with its first task, task count, subject and number.
     fn why(&self, job: JobId, task: Option<u64>) -> Vec<(Wire, u64, u64, u128, u64)> {
         let whys = self.balancer.explain_tasks(self.now, job, task.map(TaskIndex));
-        let shown = |it: Why| (it.reason, it.first_task, it.task_count, it.subject.0, it.number);
+        let shown =
+            |it: TaskReason| (it.reason, it.first_task, it.task_count, it.subject.0, it.number);
         whys.into_iter().map(shown).collect()
     }
 
@@ -43,7 +44,7 @@ fn a_job_is_explained_by_its_obstacles_and_its_dispatched_tasks() {
     scene.feed(10, &[grant(JOB, 6, 0..5)], &[job_record(5)]);
     assert_eq!(scene.why(JOB, None), [(Wire::NoWorker, 0, 5, 0, 0)]);
     scene.heartbeat(&worker, 2, 0, &[]);
-    let attempt = scene.deals()[0].attempt;
+    let attempt = scene.dispatches()[0].attempt;
     let node = worker.node.0;
     let waiting = (Wire::SlotsBusy, 2, 3, 0, 2);
     assert_eq!(scene.why(JOB, None), [waiting, (Wire::AtWorker, 0, 2, node, 0)]);

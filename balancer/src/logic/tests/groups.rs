@@ -54,7 +54,7 @@ fn heir() -> (Scene, Sender) {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 4, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..2)], &[job_record(100)]);
-    assert_eq!(tasks_of(&scene.deals()), [(0, 2)]);
+    assert_eq!(tasks_of(&scene.dispatches()), [(0, 2)]);
     scene.feed_index = 20;
     scene.feed(20, &[moved(JOB, 20, 50..54)], &[job_record(100)]);
     (scene, worker)
@@ -72,25 +72,25 @@ impl Scene {
 #[test]
 fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
     let (mut scene, worker) = heir();
-    assert!(scene.deals().is_empty(), "whoever has it may list it");
+    assert!(scene.dispatches().is_empty(), "whoever has it may list it");
     let place = scene.explain(JOB, 50);
     assert_eq!(place, Some(Reason::TakingOver), "{place:?}");
     // Ordinary grants are still dispatched in the meantime.
     scene.feed(21, &[grant(OTHER, 21, 0..1)], &[job_record(1)]);
-    assert_eq!(tasks_of(&scene.deals()), [(0, 1)]);
+    assert_eq!(tasks_of(&scene.dispatches()), [(0, 1)]);
     let own = [run(JOB, 0..2, 3 << 32 | 1), run(OTHER, 0..1, 3 << 32 | 1)];
     scene.wait_beating(2_500, &worker, &own, &[]);
-    assert!(scene.to_masters::<RunsLost>().is_none() && scene.deals().is_empty());
+    assert!(scene.to_masters::<RunsLost>().is_none() && scene.dispatches().is_empty());
     scene.wait_beating(1_000, &worker, &own, &[]);
     let (request, question, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     assert_eq!(({ question.epoch }, proto::ids::NodeId::from(question.worker_uuid).0), (3, 0));
     let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count, it.state)).collect();
     assert_eq!(asked, [(50, 4, TaskState::Returned.to_wire())]);
     // All tasks but one already have an outcome.
-    scene.fates(request, &[run(JOB, 52..53, 0)]);
-    let deals = scene.deals();
-    assert_eq!(tasks_of(&deals), [(52, 53)]);
-    assert_eq!(deals[0].attempt >> 32, MOVE, "higher than every attempt of the lost group");
+    scene.outcomes(request, &[run(JOB, 52..53, 0)]);
+    let dispatches = scene.dispatches();
+    assert_eq!(tasks_of(&dispatches), [(52, 53)]);
+    assert_eq!(dispatches[0].attempt >> 32, MOVE, "higher than every attempt of the lost group");
     assert_eq!(scene.explain(JOB, 50), Some(Reason::Finished));
 }
 
@@ -106,12 +106,14 @@ fn listed_tasks_of_a_moved_range_are_adopted_and_not_dispatched() {
         scene.wait_beating(500, &worker, &own, &[]);
     }
     let place = scene.balancer.tasks().job(JOB).unwrap().place(51);
-    assert!(matches!(place, crate::logic::job_tasks::Place::Dealt(run) if run.attempt == OLD));
+    assert!(
+        matches!(place, crate::logic::job_tasks::TaskStatus::Dispatched(run) if run.attempt == OLD)
+    );
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     let asked: Vec<_> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(50, 1), (53, 1)]);
-    scene.fates(request, &[]);
-    assert!(scene.orders(&moved_here).is_empty() && scene.deals().is_empty());
+    scene.outcomes(request, &[]);
+    assert!(scene.orders(&moved_here).is_empty() && scene.dispatches().is_empty());
     scene.settled(&moved_here, &running, Verdict::Final);
     assert_eq!(scene.explain(JOB, 51), Some(Reason::Finished));
     // A worker that was cut off lists a task that has an outcome by now, and gets a kill order.
@@ -126,26 +128,30 @@ fn a_moved_range_next_to_a_granted_one_has_its_own_attempt_numbers() {
     let (mut scene, worker) = heir();
     scene.feed(22, &[grant(JOB, 22, 54..60)], &[job_record(100)]);
     let own = [run(JOB, 0..2, 3 << 32 | 1), run(JOB, 54..56, 3 << 32 | 1)];
-    assert_eq!(tasks_of(&scene.deals()), [(54, 56)]);
+    assert_eq!(tasks_of(&scene.dispatches()), [(54, 56)]);
     scene.wait_beating(3_500, &worker, &own, &[]);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.fates(request, &runs);
+    scene.outcomes(request, &runs);
     scene.free(&worker, 40, &own);
-    let deals = scene.deals();
-    let numbers: Vec<_> = deals.iter().map(|it| (it.tasks.clone(), it.attempt >> 32)).collect();
+    let dispatches = scene.dispatches();
+    let numbers: Vec<_> =
+        dispatches.iter().map(|it| (it.tasks.clone(), it.attempt >> 32)).collect();
     assert_eq!(numbers, [(50..54, MOVE), (56..60, 3)]);
     // A later epoch is higher than the move number, and so are its attempts.
-    scene.settled(&worker, &[run(JOB, 50..54, deals[0].attempt)], Verdict::Again);
-    let again = scene.deals().remove(0);
-    assert!(again.tasks.start == 50 && again.attempt > deals[0].attempt);
+    scene.settled(&worker, &[run(JOB, 50..54, dispatches[0].attempt)], Verdict::Again);
+    let again = scene.dispatches().remove(0);
+    assert!(again.tasks.start == 50 && again.attempt > dispatches[0].attempt);
     scene.settled(&worker, &[run(JOB, 50..54, again.attempt)], Verdict::Again);
-    scene.deals();
+    scene.dispatches();
     scene.lease_of(5);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     scene.heartbeat(&worker, 4, 9, &[]);
-    scene.fates(request, &runs);
-    let deals = scene.deals();
-    assert!(!deals.is_empty() && deals.iter().all(|it| it.attempt >> 32 == 5), "{deals:?}");
+    scene.outcomes(request, &runs);
+    let dispatches = scene.dispatches();
+    assert!(
+        !dispatches.is_empty() && dispatches.iter().all(|it| it.attempt >> 32 == 5),
+        "{dispatches:?}"
+    );
 }
 
 #[test]
@@ -164,12 +170,12 @@ fn grace_periods_of_a_takeover_and_a_move_end_independently() {
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
     assert!(runs.iter().any(|it| JobId::from(it.job_uuid) == JOB && it.first_task == 50));
     assert!(!runs.iter().any(|it| JobId::from(it.job_uuid) == OTHER && it.first_task == 1));
-    scene.fates(request, &[]);
+    scene.outcomes(request, &[]);
     scene.wait_beating(1_500, &worker, &own, &[]);
     let mut asked = Vec::new();
     while let Some((request, _, runs)) = scene.asked_with_runs::<RunsLost>() {
         asked.extend(runs.iter().map(|it| (JobId::from(it.job_uuid), { it.first_task })));
-        scene.fates(request, &[]);
+        scene.outcomes(request, &[]);
     }
     assert!(asked.contains(&(OTHER, 1)), "{asked:?}");
 }
@@ -184,7 +190,7 @@ fn the_auxiliary_assumes_that_a_moved_range_was_dispatched() {
     scene.heartbeat(&worker, 4, 0, &[]);
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 5, 10);
     scene.wait_renewing(Duration::from_millis(300));
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert_eq!(scene.explain(JOB, 999), Some(Reason::TakingOver));
 }
 
@@ -196,17 +202,17 @@ fn runs_of_other_groups_occupy_slots_and_are_left_alone() {
     let beat = scene.beat(&worker, 4);
     scene.heartbeat_with(&worker, beat, &[], &foreign);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("both jobs are unknown");
-    scene.fates(request, &runs);
+    scene.outcomes(request, &runs);
     scene.feed(10, &[grant(JOB, 6, 0..5)], &[job_record(100)]);
     let beat = scene.beat(&worker, 4);
     scene.heartbeat_with(&worker, beat, &[], &foreign);
     assert!(scene.orders(&worker).is_empty(), "they are not of this group's");
-    let deals = scene.deals();
-    assert_eq!(tasks_of(&deals), [(0, 1)], "three of four slots are taken");
+    let dispatches = scene.dispatches();
+    assert_eq!(tasks_of(&dispatches), [(0, 1)], "three of four slots are taken");
     assert_eq!(scene.explain(JOB, 7), None);
     // A foreign task ends and frees its slot.
     scene.free(&worker, 10, &[run(OTHER, 0..1, OLD)]);
-    assert_eq!(tasks_of(&scene.deals()), [(1, 2)]);
+    assert_eq!(tasks_of(&scene.dispatches()), [(1, 2)]);
     // The balancer does not query the foreign runs when the worker becomes unresponsive.
     scene.wait_renewing(Duration::from_millis(3_500));
     let (_, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
@@ -255,7 +261,7 @@ fn runs_of_a_job_that_ended_before_this_balancer_knew_of_them_are_killed() {
     let (request, asked) = scene.questions().expect("nobody else could say it");
     assert_eq!(asked, [(7, 2), (0, 3)]);
     // One task of the other job got its outcome elsewhere.
-    scene.fates(request, &[run(OTHER, 1..3, OLD)]);
+    scene.outcomes(request, &[run(OTHER, 1..3, OLD)]);
     for _ in 0..2 {
         assert_eq!(scene.kills(&worker, &foreign), [JOB, OTHER], "until it lists them no more");
     }
@@ -276,14 +282,14 @@ fn foreign_runs_are_queried_again_after_the_feed_is_reread() {
     let foreign = [run(JOB, 7..9, OLD)];
     scene.kills(&worker, &foreign);
     let (request, _) = scene.questions().expect("a question");
-    scene.fates(request, &foreign);
+    scene.outcomes(request, &foreign);
     assert_eq!(scene.kills(&worker, &foreign), []);
     assert_eq!(scene.questions(), None);
     let (request, _) = scene.pull();
     scene.batch(request, 20, 1, None, &[], &[]);
     assert_eq!(scene.kills(&worker, &foreign), []);
     let (request, _) = scene.questions().expect("the same question");
-    scene.fates(request, &[]);
+    scene.outcomes(request, &[]);
     assert_eq!(scene.kills(&worker, &foreign), [JOB]);
 }
 
@@ -297,7 +303,7 @@ fn an_auxiliary_queries_foreign_runs_only_after_promotion() {
     (scene.is_primary, scene.epoch) = (1, 5);
     scene.wait_renewing(Duration::from_millis(300));
     let (request, _) = scene.questions().expect("a question");
-    scene.fates(request, &[]);
+    scene.outcomes(request, &[]);
     assert_eq!(scene.kills(&worker, &foreign), [JOB]);
 }
 
@@ -316,14 +322,14 @@ fn a_worker_that_moved_away_finishes_its_tasks_and_gets_no_more() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
-    let deal = scene.deals().remove(0);
-    let held = [run(JOB, deal.tasks.clone(), deal.attempt)];
+    let dispatch = scene.dispatches().remove(0);
+    let held = [run(JOB, dispatch.tasks.clone(), dispatch.attempt)];
     let beat = WorkerHeartbeat { refusing: 3, deal_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((1, 7, 1)), "it hears what it must kill");
     assert_eq!((scene.balancer.worker_count(), scene.balancer.reachable_count()), (0, 0));
     scene.free(&worker, 20, &held);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert!(scene.to_masters::<RunsLost>().is_none());
     scene.settled(&worker, &held, Verdict::Final);
     scene.wait_renewing(Duration::from_millis(3_500));
@@ -340,7 +346,7 @@ fn a_worker_of_another_group_is_not_counted_and_gets_no_epoch() {
     scene.heartbeat_with(&worker, beat, &[run(JOB, 0..1, OLD)], &[]);
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 0)));
     assert_eq!((scene.balancer.worker_count(), scene.balancer.slot_count()), (0, 0));
-    assert!(scene.deals().is_empty() && scene.orders(&worker).is_empty());
+    assert!(scene.dispatches().is_empty() && scene.orders(&worker).is_empty());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::NoWorker));
 }
 
@@ -350,13 +356,13 @@ fn a_seat_in_another_group_resets_the_state() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..10)], &[job_record(10)]);
-    let deal = scene.deals().remove(0);
+    let dispatch = scene.dispatches().remove(0);
     // The group was lost while the balancer was stalled.
     scene.wait(Duration::from_millis(250));
     let (request, _) = scene.to_masters::<LeaseRenew>().expect("a renewal");
     scene.refuse_request(request, ErrorCode::OldEpoch, "");
     assert!(scene.to_masters::<NodeRegister>().is_some());
-    scene.seat((40, 2), 9, 1);
+    scene.role((40, 2), 9, 1);
     assert_eq!(scene.balancer.group(), Some((2, proto::ids::Epoch(9))));
     assert!(!scene.balancer.is_primary(scene.now), "the lease of the group before is void");
     assert_eq!(scene.balancer.tasks().jobs().count(), 0);
@@ -366,28 +372,31 @@ fn a_seat_in_another_group_resets_the_state() {
     scene.batch(request, 41, 1, None, &[], &[]);
     // The worker does not know yet that it was moved. It gets no tasks and no epoch of another
     // group.
-    let held = [run(JOB, deal.tasks.clone(), deal.attempt)];
+    let held = [run(JOB, dispatch.tasks.clone(), dispatch.attempt)];
     let beat = WorkerHeartbeat { deal_echo: 1, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &held, &[]);
     assert_eq!(scene.answer_to(&worker), Some((0, 0, 1)));
-    assert!(scene.orders(&worker).is_empty() && scene.deals().is_empty());
+    assert!(scene.orders(&worker).is_empty() && scene.dispatches().is_empty());
     // A worker of the new group gets tasks. Dispatch numbers continue on the same connection.
     scene.feed(42, &[grant(OTHER, 42, 0..3)], &[job_record(3)]);
     let beat = WorkerHeartbeat { group: 2, assignment: 43, ..scene.beat(&worker, 2) };
     scene.heartbeat_with(&worker, beat, &[], &held);
-    assert!(scene.deals().is_empty(), "both slots are taken");
+    assert!(scene.dispatches().is_empty(), "both slots are taken");
     scene.free(&worker, 20, &held);
-    let deals = scene.deals();
-    assert_eq!((deals[0].job, deals[0].number, deals[0].attempt), (OTHER, 2, 9 << 32 | 1));
+    let dispatches = scene.dispatches();
+    assert_eq!(
+        (dispatches[0].job, dispatches[0].number, dispatches[0].attempt),
+        (OTHER, 2, 9 << 32 | 1)
+    );
 }
 
 #[test]
 fn an_older_seat_from_a_lagging_master_is_ignored() {
     let mut scene = Scene::primary(1);
     scene.connect();
-    scene.seat((40, 2), 9, 1);
+    scene.role((40, 2), 9, 1);
     scene.connect();
-    scene.seat((5, 1), 1, 1);
+    scene.role((5, 1), 1, 1);
     assert_eq!(scene.balancer.group(), Some((2, proto::ids::Epoch(9))));
     let (_, pull) = scene.to_masters::<FeedPull>().expect("a pull");
     assert_eq!({ pull.group }, 2);

@@ -60,9 +60,9 @@ impl Scene {
 
     /// Returns the first task, task count and worker of each dispatch, sorted.
     fn placed(&mut self) -> Vec<(u64, u64, u128)> {
-        let deals = self.deals();
-        let shown = |it: &Turn| (it.tasks.start, it.count(), it.worker.0 - 0x10);
-        let mut placed: Vec<_> = deals.iter().map(shown).collect();
+        let dispatches = self.dispatches();
+        let shown = |it: &SentDispatch| (it.tasks.start, it.count(), it.worker.0 - 0x10);
+        let mut placed: Vec<_> = dispatches.iter().map(shown).collect();
         placed.sort_unstable();
         placed
     }
@@ -78,7 +78,7 @@ fn tasks_go_to_their_inputs_and_the_rest_to_any_free_worker() {
     let mut scene = Scene::primary(1);
     let workers = scene.on_machines(3);
     scene.feed(10, &[grant(JOB, 6, 0..5)], &[reading_job(5)]);
-    assert_eq!(scene.deals(), []);
+    assert_eq!(scene.dispatches(), []);
     let (asked, first, count) = scene.question().expect("a worker is asked");
     assert_eq!((first, count), (0, 5));
     let asked = workers.iter().find(|it| it.peer == asked).expect("one of them");
@@ -89,7 +89,7 @@ fn tasks_go_to_their_inputs_and_the_rest_to_any_free_worker() {
     assert_eq!(scene.reasons(3), [Wire::AtWorker, Wire::FarFromInputs]);
     assert_eq!(scene.reasons(0), [Wire::AtWorker]);
     let counters = scene.balancer.counters();
-    assert_eq!((counters.dealt, counters.dealt_near, counters.dealt_far), (5, 3, 1));
+    assert_eq!((counters.dispatched, counters.dispatched_near, counters.dispatched_far), (5, 3, 1));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn no_slot_waits_long_for_a_locality_reply() {
     scene.wait(Duration::from_millis(99));
     assert_eq!(scene.placed(), []);
     scene.wait(Duration::from_millis(1));
-    assert_eq!(scene.deals().iter().map(Turn::count).sum::<u64>(), 2);
+    assert_eq!(scene.dispatches().iter().map(SentDispatch::count).sum::<u64>(), 2);
 }
 
 #[test]
@@ -123,8 +123,8 @@ pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
     let asked = workers.iter().find(|it| it.peer == asked).expect("one of them");
     let near: Vec<_> = (0..window).map(|task| (u128::from(task % machines) + 1, task, 1)).collect();
     scene.answers(asked, window, if is_near { &near } else { &[] });
-    let dealt = scene.deals();
-    let ended: Vec<(Sender, Vec<u8>)> = dealt
+    let dispatched = scene.dispatches();
+    let ended: Vec<(Sender, Vec<u8>)> = dispatched
         .iter()
         .map(|turn| {
             let runs = [run(JOB, turn.tasks.clone(), turn.attempt)];
@@ -140,6 +140,6 @@ pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
         scene.balancer.handle(scene.now, event, &mut scene.effects);
     }
     let time = clock.now();
-    assert!(scene.deals().len() >= ended.len(), "each end brings a deal");
+    assert!(scene.dispatches().len() >= ended.len(), "each end brings a deal");
     time.0 as f64 / ended.len() as f64
 }

@@ -26,7 +26,7 @@ use proto::status::{ErrorCode, Order, Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::scene::{Door, ended, grant, job_record, master, read, run, runs_in, setting};
+use super::scene::{Acceptor, ended, grant, job_record, master, read, run, runs_in, setting};
 use crate::logic::balancer::{Balancer, Counters, Event, MASTER_LINK};
 
 const JOB: JobId = JobId(0x0b);
@@ -114,7 +114,7 @@ struct World {
     now: Instant,
     balancer: Balancer,
     effects: Vec<NetworkEffect>,
-    door: Door,
+    door: Acceptor,
     incarnation: u64,
     epoch: u64,
     registered: u64,
@@ -143,7 +143,7 @@ impl World {
             now: Instant(1_000_000),
             balancer: Balancer::new(setting(1), Rng::with_seed(5)),
             effects: Vec::new(),
-            door: Door::new(),
+            door: Acceptor::new(),
             incarnation: 1,
             epoch: 0,
             registered: 0,
@@ -188,15 +188,15 @@ impl World {
 
     /// Checks a record at the moment when the balancer sends it.
     fn check_sent(&mut self, record: &[u8]) {
-        if let Some((_, deal)) = read::<WorkerRequest>(record) {
-            for task in deal.first_task..deal.first_task + deal.task_count {
+        if let Some((_, dispatch)) = read::<WorkerRequest>(record) {
+            for task in dispatch.first_task..dispatch.first_task + dispatch.task_count {
                 let earlier = self.attempts.entry(task).or_default();
                 assert!(
-                    earlier.iter().all(|&earlier| earlier < deal.attempt),
+                    earlier.iter().all(|&earlier| earlier < dispatch.attempt),
                     "task {task} is dealt as attempt {} after {earlier:?}",
-                    { deal.attempt }
+                    { dispatch.attempt }
                 );
-                earlier.push(deal.attempt);
+                earlier.push(dispatch.attempt);
             }
         }
         if record[0] == WorkerHeartbeatReply::TYPE {
@@ -377,18 +377,18 @@ impl World {
     fn worker_reads(&mut self, at: usize) {
         let worker = &mut self.workers[at];
         let Some(record) = worker.inbox.pop_front() else { return };
-        if let Some((_, deal)) = read::<WorkerRequest>(&record) {
-            if deal.epoch < worker.epoch {
+        if let Some((_, dispatch)) = read::<WorkerRequest>(&record) {
+            if dispatch.epoch < worker.epoch {
                 let refusal =
                     ErrorReply { code: ErrorCode::OldEpoch.to_wire(), ..ErrorReply::default() };
                 return worker.say(encode(&refusal, &[b"", b""]));
             }
-            worker.epoch = deal.epoch;
-            let tasks = deal.first_task..deal.first_task + deal.task_count;
-            if deal.worker_incarnation == worker.incarnation {
-                worker.waiting.extend(tasks.map(|task| (task, deal.attempt)));
+            worker.epoch = dispatch.epoch;
+            let tasks = dispatch.first_task..dispatch.first_task + dispatch.task_count;
+            if dispatch.worker_incarnation == worker.incarnation {
+                worker.waiting.extend(tasks.map(|task| (task, dispatch.attempt)));
             } else {
-                let returned = run(JOB, tasks, deal.attempt);
+                let returned = run(JOB, tasks, dispatch.attempt);
                 worker.say(encode(&TaskReturned::default(), &[bytes_of(&[returned])]));
             }
         } else if let Some((_, reply)) = read::<WorkerHeartbeatReply>(&record) {
@@ -628,7 +628,7 @@ fn without_faults_each_task_is_dispatched_once() {
     assert_eq!(world.attempts.len(), TASKS as usize);
     // Only tasks that were recalled for an idle worker are dispatched again.
     let recalled = world.balancer.counters().requeued;
-    let dealt: u64 = world.attempts.values().map(|attempts| attempts.len() as u64).sum();
-    assert_eq!(dealt, TASKS + recalled);
+    let dispatched: u64 = world.attempts.values().map(|attempts| attempts.len() as u64).sum();
+    assert_eq!(dispatched, TASKS + recalled);
     assert_eq!(world.balancer.counters().asked, 0);
 }

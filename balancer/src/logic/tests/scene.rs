@@ -25,7 +25,7 @@ use proto::status::{ErrorCode, FeedKind, Role, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use crate::logic::balancer::{Balancer, Event, MASTER_LINK, Setting};
+use crate::logic::balancer::{Balancer, BalancerParams, Event, MASTER_LINK};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 
@@ -33,7 +33,7 @@ const BALANCER: NodeId = NodeId(0xba);
 
 /// A dispatch as a worker receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Turn {
+pub(super) struct SentDispatch {
     pub(super) worker: NodeId,
     pub(super) job: JobId,
     pub(super) tasks: Range<u64>,
@@ -41,15 +41,15 @@ pub(super) struct Turn {
     pub(super) number: u64,
 }
 
-impl Turn {
+impl SentDispatch {
     pub(super) fn count(&self) -> u64 {
         self.tasks.end - self.tasks.start
     }
 }
 
 /// Returns the start and end of each dispatch's task range.
-pub(super) fn tasks_of(deals: &[Turn]) -> Vec<(u64, u64)> {
-    deals.iter().map(|deal| (deal.tasks.start, deal.tasks.end)).collect()
+pub(super) fn tasks_of(dispatches: &[SentDispatch]) -> Vec<(u64, u64)> {
+    dispatches.iter().map(|dispatch| (dispatch.tasks.start, dispatch.tasks.end)).collect()
 }
 
 /// Decodes a record and its request ID, if the record has type `T`.
@@ -109,8 +109,8 @@ pub(super) fn wide_job_record(task_count: u64, cpu_milli: u32) -> Vec<u8> {
     encode(&submit, &[b"#!/bin/true", b"", &description.encode().unwrap()])
 }
 
-pub(super) fn setting(incarnation: u64) -> Setting {
-    Setting {
+pub(super) fn setting(incarnation: u64) -> BalancerParams {
+    BalancerParams {
         node: BALANCER,
         incarnation: Incarnation(incarnation),
         masters: vec!["tcp://10.0.0.1:1".into(), "tcp://10.0.0.2:1".into()],
@@ -131,16 +131,16 @@ pub(super) fn master() -> Sender {
 
 /// A source of handles for inbound connections, which tests cannot construct directly.
 #[derive(Debug)]
-pub(super) struct Door {
+pub(super) struct Acceptor {
     sessions: Sessions,
     opened: u64,
     nodes: BTreeMap<Peer, NodeId>,
 }
 
-impl Door {
-    pub(super) fn new() -> Door {
+impl Acceptor {
+    pub(super) fn new() -> Acceptor {
         let sessions = Sessions::new(identity(BALANCER, Role::Balancer, 1), NetworkLimits::NODE);
-        Door { sessions, opened: 0, nodes: BTreeMap::new() }
+        Acceptor { sessions, opened: 0, nodes: BTreeMap::new() }
     }
 
     /// Opens a new connection from a node.
@@ -195,7 +195,7 @@ pub(super) struct Scene {
     pub(super) feed_index: u64,
     /// The group's worker count in the log, or 0 if the leader reports none.
     pub(super) worker_count: u64,
-    door: Door,
+    door: Acceptor,
 }
 
 impl Scene {
@@ -208,23 +208,23 @@ impl Scene {
             is_primary: 1,
             feed_index: 5,
             worker_count: 0,
-            door: Door::new(),
+            door: Acceptor::new(),
         }
     }
 
     /// Returns a primary that has read an empty feed.
     pub(super) fn primary(epoch: u64) -> Scene {
-        let scene = Scene::seated(epoch, 1);
+        let scene = Scene::with_role(epoch, 1);
         assert!(scene.balancer.is_primary(scene.now));
         scene
     }
 
     /// Returns an auxiliary that has read an empty feed.
     pub(super) fn auxiliary() -> Scene {
-        Scene::seated(1, 0)
+        Scene::with_role(1, 0)
     }
 
-    fn seated(epoch: u64, is_primary: u8) -> Scene {
+    fn with_role(epoch: u64, is_primary: u8) -> Scene {
         let mut scene = Scene::new();
         scene.connect();
         scene.register(epoch, is_primary);
@@ -297,11 +297,11 @@ impl Scene {
     }
 
     pub(super) fn register(&mut self, epoch: u64, is_primary: u8) {
-        self.seat((5, 1), epoch, is_primary);
+        self.role((5, 1), epoch, is_primary);
     }
 
     /// Answers the registration with a seat's log index and group.
-    pub(super) fn seat(&mut self, (index, group): (u64, u64), epoch: u64, is_primary: u8) {
+    pub(super) fn role(&mut self, (index, group): (u64, u64), epoch: u64, is_primary: u8) {
         let (request, register) = self.to_masters::<NodeRegister>().expect("a registration");
         assert_eq!(register.role, Role::Balancer.to_wire());
         self.effects.clear();
@@ -375,7 +375,7 @@ impl Scene {
     }
 
     /// Answers an outcome query. The runs in `again` have no outcome.
-    pub(super) fn fates(&mut self, request: RequestId, again: &[TaskRun]) {
+    pub(super) fn outcomes(&mut self, request: RequestId, again: &[TaskRun]) {
         self.forget::<proto::messages::node::RunsLost>();
         self.master_says(encode(&RunsUnfinished::default(), &[bytes_of(again)]), request);
     }
@@ -486,17 +486,17 @@ impl Scene {
     }
 
     /// Returns the dispatches since the last call.
-    pub(super) fn deals(&mut self) -> Vec<Turn> {
+    pub(super) fn dispatches(&mut self) -> Vec<SentDispatch> {
         let turn = |record: &Vec<u8>| {
             let (_, request) = read::<WorkerRequest>(record)?;
             Some((request.job_uuid, request))
         };
-        let mut deals = Vec::new();
+        let mut dispatches = Vec::new();
         for effect in &self.effects {
             let NetworkEffect::Send { to, record } = effect else { continue };
             let Some((job, request)) = turn(record) else { continue };
             let worker = self.door.node_of(*to);
-            deals.push(Turn {
+            dispatches.push(SentDispatch {
                 worker,
                 job: job.into(),
                 tasks: request.first_task..request.first_task + request.task_count,
@@ -505,7 +505,7 @@ impl Scene {
             });
         }
         self.forget::<WorkerRequest>();
-        deals
+        dispatches
     }
 
     /// Returns the orders sent to a worker since the last call.

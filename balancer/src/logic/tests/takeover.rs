@@ -45,15 +45,15 @@ fn a_new_primary_announces_its_epoch_and_dispatches_once_the_workers_have_answer
         _ => None,
     });
     assert_eq!(epochs.collect::<Vec<u64>>(), [2], "sent once, without a heartbeat");
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     scene.lists(&worker, 2, &held);
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a query");
     let asked: Vec<(u64, u64)> = runs.iter().map(|it| (it.first_task, it.task_count)).collect();
     assert_eq!(asked, [(0, 490), (491, TASKS - 491)]);
     // Only one of these tasks has no outcome.
-    scene.fates(request, &[run(JOB, 77..78, 0)]);
-    let deals = scene.deals();
-    assert_eq!((tasks_of(&deals), deals[0].attempt >> 32), (vec![(77, 78)], 2));
+    scene.outcomes(request, &[run(JOB, 77..78, 0)]);
+    let dispatches = scene.dispatches();
+    assert_eq!((tasks_of(&dispatches), dispatches[0].attempt >> 32), (vec![(77, 78)], 2));
     assert_eq!(scene.explain(JOB, 100), Some(Reason::Finished));
 }
 
@@ -166,7 +166,7 @@ fn a_second_promotion_in_one_epoch_puts_tasks_in_doubt_again() {
         (scene.is_primary, scene.epoch, scene.feed_index) = (1, 2, 10);
         scene.wait_renewing(Duration::from_millis(300));
         scene.feed(12, &[grant(OTHER, 12, 0..10)], &[job_record(10)]);
-        let deal = scene.deals().remove(0);
+        let dispatch = scene.dispatches().remove(0);
         scene.feed_index = 12;
         scene.is_primary = 0;
         if is_registered {
@@ -181,8 +181,8 @@ fn a_second_promotion_in_one_epoch_puts_tasks_in_doubt_again() {
         scene.is_primary = 1;
         scene.wait_renewing(Duration::from_millis(300));
         assert!(scene.balancer.is_primary(scene.now));
-        settle(&mut scene, &worker, &[run(OTHER, deal.tasks, deal.attempt)]);
-        assert!(scene.deals().is_empty(), "every task may have been dispatched before");
+        settle(&mut scene, &worker, &[run(OTHER, dispatch.tasks, dispatch.attempt)]);
+        assert!(scene.dispatches().is_empty(), "every task may have been dispatched before");
     }
 }
 
@@ -194,7 +194,7 @@ fn a_lagging_master_cannot_revoke_a_newer_seat() {
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 2, 10);
     scene.wait_renewing(Duration::from_millis(300));
     scene.feed(12, &[grant(OTHER, 12, 0..10)], &[job_record(10)]);
-    let deal = scene.deals().remove(0);
+    let dispatch = scene.dispatches().remove(0);
     scene.effects.clear();
     scene.connect();
     scene.register(1, 0);
@@ -202,8 +202,8 @@ fn a_lagging_master_cannot_revoke_a_newer_seat() {
     assert!(scene.balancer.is_primary(scene.now), "the lease of epoch 2 holds");
     scene.wait_renewing(Duration::from_millis(300));
     assert_eq!(scene.balancer.counters().promotions, 1);
-    settle(&mut scene, &worker, &[run(OTHER, deal.tasks, deal.attempt)]);
-    assert_eq!(scene.deals()[0].tasks.start, 2);
+    settle(&mut scene, &worker, &[run(OTHER, dispatch.tasks, dispatch.attempt)]);
+    assert_eq!(scene.dispatches()[0].tasks.start, 2);
 }
 
 #[test]
@@ -213,9 +213,9 @@ fn a_new_primary_holds_back_earlier_grants_only() {
     scene.heartbeat(&worker, 1, 0, &[]);
     (scene.is_primary, scene.epoch, scene.feed_index) = (1, 2, 10);
     scene.wait_renewing(Duration::from_millis(300));
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     scene.feed(12, &[grant(OTHER, 12, 0..1)], &[job_record(1)]);
-    assert_eq!(scene.deals().remove(0).job, OTHER, "nobody can have dealt what came later");
+    assert_eq!(scene.dispatches().remove(0).job, OTHER, "nobody can have dealt what came later");
 }
 
 #[test]
@@ -237,18 +237,22 @@ fn the_grace_period_begins_when_the_feed_has_been_read() {
     }
     let request = scene.pull().0;
     scene.batch(request, 10, 1, None, &[grant(JOB, 7, 0..4)], &[job_record(4)]);
-    assert!(scene.deals().is_empty(), "a predecessor dealt of it");
+    assert!(scene.dispatches().is_empty(), "a predecessor dealt of it");
     scene.wait_renewing(Duration::from_millis(500));
     scene.heartbeat(&worker, 4, 0, &held);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
     for _ in 0..6 {
         scene.wait_renewing(Duration::from_millis(500));
         scene.heartbeat(&worker, 4, 0, &held);
     }
     let (request, _, runs) = scene.asked_with_runs::<RunsLost>().expect("a question");
-    scene.fates(request, &runs);
-    assert_eq!(scene.deals().iter().map(|deal| deal.count()).sum::<u64>(), 2, "two slots");
+    scene.outcomes(request, &runs);
+    assert_eq!(
+        scene.dispatches().iter().map(|dispatch| dispatch.count()).sum::<u64>(),
+        2,
+        "two slots"
+    );
 }
 
 #[test]
@@ -262,13 +266,13 @@ fn a_complete_feed_from_a_lagging_master_puts_all_tasks_in_doubt() {
     let old = grant(OTHER, 6, 0..1);
     let newer = grant(JOB, 9, 0..1);
     scene.feed(10, &[old, newer], &[job_record(1)]);
-    assert_eq!(scene.deals().len(), 1);
+    assert_eq!(scene.dispatches().len(), 1);
     let request = scene.pull().0;
     scene.batch(request, 8, 1, None, &[old], &[job_record(1)]);
     scene.feed(10, &[newer], &[job_record(1)]);
     let other = scene.worker(2, 1);
     scene.heartbeat(&other, 4, 0, &[]);
-    assert!(scene.deals().is_empty(), "either may have been dealt a moment ago");
+    assert!(scene.dispatches().is_empty(), "either may have been dealt a moment ago");
 }
 
 #[test]
@@ -277,11 +281,11 @@ fn a_primary_that_resumes_after_a_stall_becomes_the_auxiliary() {
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 2, 0, &[]);
     scene.feed(10, &[grant(JOB, 6, 0..TASKS)], &[job_record(TASKS)]);
-    let deal = scene.deals().remove(0);
+    let dispatch = scene.dispatches().remove(0);
     // The primary was stalled, and its first event afterwards is a freed slot.
     scene.now += Duration::from_secs(10);
-    settle(&mut scene, &worker, &[run(JOB, deal.tasks, deal.attempt)]);
-    assert!(scene.deals().is_empty());
+    settle(&mut scene, &worker, &[run(JOB, dispatch.tasks, dispatch.attempt)]);
+    assert!(scene.dispatches().is_empty());
     (scene.is_primary, scene.epoch) = (0, 2);
     scene.wait_renewing(Duration::from_millis(300));
     assert!(!scene.balancer.is_primary(scene.now));
@@ -301,8 +305,8 @@ fn a_held_job_waits_for_its_release_and_priorities_can_change() {
     scene.feed(11, &[changed(OTHER, 11, 0, 1)], &[]);
     let worker = scene.worker(1, 1);
     scene.heartbeat(&worker, 1, 0, &[]);
-    assert!(scene.deals().is_empty());
+    assert!(scene.dispatches().is_empty());
     scene.feed(12, &[changed(JOB, 12, 0, 0), changed(OTHER, 12, 7, 0)], &[]);
-    let deals = scene.deals();
-    assert_eq!((deals.len(), deals[0].job), (1, OTHER), "the higher priority");
+    let dispatches = scene.dispatches();
+    assert_eq!((dispatches.len(), dispatches[0].job), (1, OTHER), "the higher priority");
 }

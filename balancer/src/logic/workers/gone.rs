@@ -6,7 +6,7 @@ use proto::ids::NodeId;
 use proto::messages::node::SilentWorker;
 use proto::time::{Duration, Instant};
 
-use super::{Standing, Telling, Worker, Workers};
+use super::{GoneReports, Worker, WorkerState, Workers};
 
 /// How long a worker must be unresponsive to count as gone. This is longer than a reboot takes.
 const GONE: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ const AT_ONCE: usize = 64;
 
 impl Workers {
     /// Returns the group's workers that are not gone, including unresponsive ones.
-    pub(in crate::logic) fn heard_lately(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+    pub(in crate::logic) fn recently_seen(&self, now: Instant) -> impl Iterator<Item = NodeId> {
         let is_lately = move |worker: &Worker| now < worker.heard_at + GONE;
         self.of_group().filter(move |(_, worker)| is_lately(worker)).map(|(node, _)| node)
     }
@@ -30,7 +30,7 @@ impl Workers {
             return Vec::new();
         }
         let is_gone = |(_, worker): &(NodeId, &Worker)| {
-            worker.standing == Standing::Silent && now >= worker.heard_at + GONE
+            worker.standing == WorkerState::Silent && now >= worker.heard_at + GONE
         };
         let gone = self.of_group().filter(is_gone).skip(self.telling.told).take(AT_ONCE);
         let gone: Vec<SilentWorker> = gone
@@ -40,7 +40,7 @@ impl Workers {
             })
             .collect();
         let told = if gone.len() == AT_ONCE { self.telling.told + AT_ONCE } else { 0 };
-        self.telling = Telling { due: now + INTERVAL, told };
+        self.telling = GoneReports { due: now + INTERVAL, told };
         gone
     }
 }
@@ -61,7 +61,7 @@ mod tests {
 
     /// Times out all unresponsive workers and returns those in the next report.
     fn gone(workers: &mut Workers, now: Instant) -> Vec<u128> {
-        while !workers.fall_silent(now).is_empty() {}
+        while !workers.expire_unresponsive(now).is_empty() {}
         let gone = workers.take_gone(now);
         assert!(gone.iter().all(|it| { it.incarnation } == 4));
         gone.iter().map(|it| NodeId::from(it.worker_uuid).0).collect()

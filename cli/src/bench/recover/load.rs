@@ -14,8 +14,8 @@ use proto::time::Duration;
 
 use crate::bench::cluster::BenchCluster;
 use crate::bench::noop::new_job;
-use crate::commands::connect::Asked;
-use crate::failure::{During, Failure};
+use crate::commands::connect::OrFail;
+use crate::failure::{Context, Failure};
 
 /// More tasks than can run in the hours that any number of kills takes.
 const TASKS: u64 = 10_000_000;
@@ -57,7 +57,7 @@ impl Load {
     /// Submits the job and waits for its first outcome.
     pub(super) fn begin(cluster: &BenchCluster) -> Result<Load, Failure> {
         let log = cluster.folder().join("load");
-        std::fs::write(&log, "").during(|| format!("write {}", log.display()))?;
+        std::fs::write(&log, "").context(|| format!("write {}", log.display()))?;
         let runtime = Runtime::Command {
             program: Program::Path("/bin/sh".into()),
             arguments: ["-c", SCRIPT].map(|it| it.as_bytes().to_vec()).to_vec(),
@@ -66,8 +66,8 @@ impl Load {
         description.environment = vec![("LOAD".into(), log.display().to_string())];
         let job = new_job()?;
         let submission =
-            Submission::new(job, &description, TASKS, Vec::new()).during(|| "submit".into())?;
-        cluster.client().submit(submission).asked()?;
+            Submission::new(job, &description, TASKS, Vec::new()).context(|| "submit".into())?;
+        cluster.client().submit(submission).or_fail()?;
         let load = Load { job, log, settled: 0 };
         while load.ended(cluster.client())? == 0 {
             std::thread::park_timeout(LOOK.to_std());
@@ -77,7 +77,7 @@ impl Load {
 
     /// Returns the number of tasks that have an outcome.
     pub(super) fn ended(&self, client: &Client) -> Result<u64, Failure> {
-        let it = client.status(JobSelector::Id(self.job)).asked()?;
+        let it = client.status(JobSelector::Id(self.job)).or_fail()?;
         if it.failed_count > 0 {
             return Err(Failure::failed("a task of the load failed"));
         }
@@ -86,7 +86,7 @@ impl Load {
 
     /// Returns the current progress.
     pub(super) fn moment(&mut self, client: &Client) -> Result<Moment, Failure> {
-        let log_bytes = self.log.metadata().during(|| "look at the load".into())?.len();
+        let log_bytes = self.log.metadata().context(|| "look at the load".into())?.len();
         let (open, end) = self.look(client, self.settled)?;
         self.settled = open.first().copied().unwrap_or(end);
         Ok(Moment { log_bytes, end, open })
@@ -98,7 +98,7 @@ impl Load {
         let newest = || Ok::<_, Failure>(self.begun(worker)?.last().copied());
         let before = newest()?;
         while newest()? == before {
-            if clock.now().0 > PATIENCE.0 {
+            if clock.now().0 > TIMEOUT.0 {
                 return Err(Failure::failed(format!("{worker} begins no more tasks")));
             }
             std::thread::park_timeout(LOOK.to_std());
@@ -109,10 +109,10 @@ impl Load {
     /// Returns the newest tasks that a worker started.
     fn begun(&self, worker: &str) -> Result<Vec<u64>, Failure> {
         let failed = || format!("read {}", self.log.display());
-        let file = std::fs::File::open(&self.log).during(failed)?;
-        let length = file.metadata().during(failed)?.len();
+        let file = std::fs::File::open(&self.log).context(failed)?;
+        let length = file.metadata().context(failed)?.len();
         let mut tail = vec![0; length.min(TAIL) as usize];
-        file.read_exact_at(&mut tail, length.saturating_sub(TAIL)).during(failed)?;
+        file.read_exact_at(&mut tail, length.saturating_sub(TAIL)).context(failed)?;
         let text = String::from_utf8_lossy(&tail);
         // The first line may be truncated.
         let lines = text.lines().skip(usize::from(length > TAIL));
@@ -148,7 +148,7 @@ impl Load {
         let (mut open, mut waiting) = (BTreeSet::new(), Vec::new());
         let (mut end, mut next) = (from, Some(from));
         while let Some(first) = next {
-            let page = client.outcomes(self.job, first, PAGE).asked()?;
+            let page = client.outcomes(self.job, first, PAGE).or_fail()?;
             for run in page.items {
                 if run.state == TaskState::Done {
                     end = run.tasks.end;
@@ -169,8 +169,8 @@ impl Load {
         cluster: &BenchCluster,
         moments: &[Moment],
     ) -> Result<Vec<u64>, Failure> {
-        cluster.client().cancel(self.job).asked()?;
-        let text = std::fs::read(&self.log).during(|| format!("read {}", self.log.display()))?;
+        cluster.client().cancel(self.job).or_fail()?;
+        let text = std::fs::read(&self.log).context(|| format!("read {}", self.log.display()))?;
         reruns(&text, moments)
     }
 }
@@ -209,7 +209,7 @@ fn reruns(log: &[u8], moments: &[Moment]) -> Result<Vec<u64>, Failure> {
 }
 
 /// A timeout that is longer than any recovery.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The polling interval.
 pub(super) const LOOK: Duration = Duration::from_millis(2);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use node::config::Override;
 use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
 
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 
 /// Returns an override that is attributed to `--cluster`.
 pub(super) fn setting(key: &str, value: String) -> Override {
@@ -25,7 +25,7 @@ impl TemporaryData {
         folder
             .prefix("remuda-worker-")
             .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        let folder = folder.tempdir().during(|| "create a data folder in $TMPDIR".into())?;
+        let folder = folder.tempdir().context(|| "create a data folder in $TMPDIR".into())?;
         Ok(TemporaryData(folder.keep()))
     }
 }

@@ -23,7 +23,7 @@ use super::layers::{claim_input, read_all, standard_input};
 use super::needed::Cluster;
 use super::{inputs, layers, notes};
 use crate::commands::source::tidy_path;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::{Limits, Submit};
 
 /// The maximum size of a list read from standard input or a pipe.
@@ -208,7 +208,7 @@ fn lines(flag: &str, path: &Path) -> Result<LinesFrom, Failure> {
         || path.starts_with("/proc/self/fd")
         || path == Path::new("/dev/stdin")
     {
-        let file = File::open(path).during(|| format!("open {}", path.display()))?;
+        let file = File::open(path).context(|| format!("open {}", path.display()))?;
         return read_all(file, flag, INPUT_BYTES).map(LinesFrom::Memory);
     }
     Ok(LinesFrom::Local(path.to_owned()))
@@ -282,7 +282,7 @@ fn set_inputs(
 /// Returns the current folder as the shell names it, because the target of a link such as `/home`
 /// differs between machines.
 fn current_folder() -> Result<PathBuf, Failure> {
-    let real = std::env::current_dir().during(|| "find the current folder".into())?;
+    let real = std::env::current_dir().context(|| "find the current folder".into())?;
     let named = std::env::var_os("PWD").map(PathBuf::from);
     Ok(named
         .filter(|it| it.is_absolute() && it.canonicalize().is_ok_and(|it| it == real))
@@ -351,8 +351,8 @@ fn look_up(program: &OsStr) -> Result<PathBuf, Failure> {
 /// Copies standard input into an anonymous temporary file.
 fn saved_input() -> Result<File, Failure> {
     let failed = || "save standard input in a temporary file".to_owned();
-    let mut file = tempfile::tempfile().during(failed)?;
-    std::io::copy(&mut claim_input("--stdin")?, &mut file).during(failed)?;
+    let mut file = tempfile::tempfile().context(failed)?;
+    std::io::copy(&mut claim_input("--stdin")?, &mut file).context(failed)?;
     Ok(file)
 }
 

@@ -10,7 +10,7 @@ use clap::{Args, FromArgMatches};
 use node::text;
 
 use super::inputs;
-use crate::failure::{During, Failure};
+use crate::failure::{Context, Failure};
 use crate::flags::{Limits, Submit};
 use crate::output;
 
@@ -177,7 +177,8 @@ pub(super) fn over(mut top: Submit, base: Submit) -> Submit {
         environment by variable, inputs by input, outputs by String::clone, registers by u64::clone,
         after by String::clone, after_any by String::clone);
     top.listing.json |= base.listing.json;
-    top.listing.place.cluster = top.listing.place.cluster.or(base.listing.place.cluster);
+    top.listing.cluster_args.cluster =
+        top.listing.cluster_args.cluster.or(base.listing.cluster_args.cluster);
     let (mut limits, below): (Limits, Limits) = (top.limits, base.limits);
     let name = |it: &(String, u64)| it.0.clone();
     merge!(limits, below: cpus mem time_limit time_request grace retries;; resources by name, at_most by name);
@@ -209,7 +210,7 @@ pub(super) fn read_all(from: impl Read, flag: &str, limit: u64) -> Result<Vec<u8
     let mut content = Vec::new();
     from.take(limit + 1)
         .read_to_end(&mut content)
-        .during(|| format!("read the input of {flag}"))?;
+        .context(|| format!("read the input of {flag}"))?;
     if content.len() as u64 > limit {
         return Err(Failure::usage(format!("the input of {flag} has more than {limit} bytes"))
             .hint("put it into a file and name that"));

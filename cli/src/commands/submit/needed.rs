@@ -4,10 +4,10 @@ use client::Client;
 use client::logic::jobs::JobSelector;
 use proto::ids::JobId;
 
-use crate::commands::connect::{Asked, connect};
+use crate::commands::connect::{OrFail, connect};
 use crate::commands::jobs::selector;
 use crate::failure::Failure;
-use crate::flags::Where;
+use crate::flags::ClusterArgs;
 
 /// The base of placeholder UUIDs. Until a job from a file is submitted, its UUID is this plus its
 /// position.
@@ -30,7 +30,7 @@ pub(super) struct Needed {
 /// The cluster, and the jobs of the file that is being read.
 #[derive(Debug)]
 pub(super) struct Cluster<'a> {
-    place: &'a Where,
+    cluster_args: &'a ClusterArgs,
     client: Option<Client>,
     /// The names of the file's jobs.
     pub(super) names: Vec<String>,
@@ -39,12 +39,12 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn new(place: &'a Where) -> Cluster<'a> {
-        Cluster { place, client: None, names: Vec::new(), above: 0 }
+    pub(super) fn new(cluster_args: &'a ClusterArgs) -> Cluster<'a> {
+        Cluster { cluster_args, client: None, names: Vec::new(), above: 0 }
     }
 
     pub(super) fn client(&mut self) -> Result<&mut Client, Failure> {
-        let client = self.client.take().map_or_else(|| connect(self.place), Ok)?;
+        let client = self.client.take().map_or_else(|| connect(self.cluster_args), Ok)?;
         Ok(self.client.insert(client))
     }
 
@@ -64,7 +64,7 @@ impl<'a> Cluster<'a> {
             )));
         }
         let client = self.client()?;
-        let found = client.status(selector(text)).asked()?;
+        let found = client.status(selector(text)).or_fail()?;
         let original = found.retry_of.filter(|it| client.status(JobSelector::Id(*it)).is_ok());
         Ok(Needed { job: found.job, original: original.unwrap_or(found.job) })
     }

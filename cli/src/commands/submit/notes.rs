@@ -7,7 +7,7 @@ use client::{CheckedDraft, LinesFrom, Tasks};
 use proto::description::WORKDIR_INPUT;
 
 use super::layers::start_of;
-use crate::commands::connect::Asked;
+use crate::commands::connect::OrFail;
 use crate::failure::Failure;
 use crate::flags::Submit;
 use crate::quantity::shown_bytes;
@@ -63,7 +63,7 @@ pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<Stri
         ));
     }
     if let Some(at) = draft.draft().inputs.iter().position(|it| it.name == WORKDIR_INPUT)
-        && let Some(size) = draft.survey().asked()?.inputs[at].filter(|it| it.bytes > LARGE_BYTES)
+        && let Some(size) = draft.survey().or_fail()?.inputs[at].filter(|it| it.bytes > LARGE_BYTES)
     {
         notes.push(format!(
             "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",

@@ -15,12 +15,12 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::WireUuid;
 
-use super::result::{Found, RegisterError};
+use super::result::{RegisterError, TaggedValue};
 use crate::logic::rings::RingAnswer;
 
 /// The time after which a request is resent, in case it was lost. It doubles with each attempt, up
 /// to [`DOUBLINGS`] times.
-const PATIENCE: Duration = Duration::from_millis(300);
+const TIMEOUT: Duration = Duration::from_millis(300);
 
 const DOUBLINGS: u32 = 4;
 
@@ -51,14 +51,14 @@ pub(super) enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     /// Reading the replicas. Holds the highest value so far.
-    Ask(Found),
+    Ask(TaggedValue),
     /// Storing this value. Its tag stays the same across retries and ring versions.
-    Store(Found),
+    Store(TaggedValue),
 }
 
 /// The progress of one replica in this round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Heard {
+enum ReplicaProgress {
     /// The request is due at this time.
     Due(Instant),
     /// The request was sent and will be resent at this time.
@@ -73,7 +73,7 @@ enum Heard {
 
 #[derive(Clone, Copy, Debug)]
 struct Replica {
-    heard: Heard,
+    heard: ReplicaProgress,
     attempts: u32,
 }
 
@@ -98,7 +98,7 @@ impl Operation {
         Operation {
             address,
             kind,
-            phase: Phase::Ask(Found::default()),
+            phase: Phase::Ask(TaggedValue::default()),
             round: 0,
             version: RingVersion(0),
             replicas: BTreeMap::new(),
@@ -114,21 +114,21 @@ impl Operation {
 
     /// Sets the replicas from the current ring. A new version discards all replies of the old
     /// replicas, but keeps the chosen tag.
-    pub(super) fn place(&mut self, now: Instant, place: Place, slow: &BTreeSet<NodeId>) {
+    pub(super) fn place(&mut self, now: Instant, place: RegisterReplicas, slow: &BTreeSet<NodeId>) {
         if place.version == self.version && !self.is_lost() {
             for replica in self.replicas.values_mut() {
-                if replica.heard == Heard::Stale {
+                if replica.heard == ReplicaProgress::Stale {
                     // Either the replica or the masters are behind.
-                    replica.heard = Heard::Due(now + REST);
+                    replica.heard = ReplicaProgress::Due(now + REST);
                 }
             }
             return;
         }
         self.version = place.version;
-        let new = Replica { heard: Heard::Due(now), attempts: 0 };
+        let new = Replica { heard: ReplicaProgress::Due(now), attempts: 0 };
         self.replicas = place.replicas.into_iter().map(|node| (node, new)).collect();
         if let Phase::Ask(highest) = &mut self.phase {
-            *highest = Found::default();
+            *highest = TaggedValue::default();
             self.spare(now, slow);
         }
         self.round += 1;
@@ -140,7 +140,7 @@ impl Operation {
         let spare_count = self.replicas.len().saturating_sub(majority(self.replicas.len()));
         let slow = self.replicas.iter_mut().filter(|(node, _)| slow.contains(node));
         for (_, replica) in slow.take(spare_count) {
-            replica.heard = Heard::Due(now + HEAD_START);
+            replica.heard = ReplicaProgress::Due(now + HEAD_START);
         }
     }
 
@@ -148,7 +148,7 @@ impl Operation {
     pub(super) fn note_slow(&self, slow: &mut BTreeSet<NodeId>) {
         for (node, replica) in &self.replicas {
             match replica.heard {
-                Heard::Has(_) => slow.remove(node),
+                ReplicaProgress::Has(_) => slow.remove(node),
                 _ => slow.insert(*node),
             };
         }
@@ -157,8 +157,8 @@ impl Operation {
     /// Returns the time of the next request or of the timeout.
     pub(super) fn deadline(&self) -> Instant {
         let due = |replica: &Replica| match replica.heard {
-            Heard::Due(at) | Heard::Asked(at) => Some(at),
-            Heard::Has(_) | Heard::Stale | Heard::Refused => None,
+            ReplicaProgress::Due(at) | ReplicaProgress::Asked(at) => Some(at),
+            ReplicaProgress::Has(_) | ReplicaProgress::Stale | ReplicaProgress::Refused => None,
         };
         self.replicas.values().filter_map(due).fold(self.until, Instant::min)
     }
@@ -169,12 +169,12 @@ impl Operation {
         let mut record = None;
         for (node, replica) in &mut self.replicas {
             match replica.heard {
-                Heard::Due(at) | Heard::Asked(at) if at <= now => {}
+                ReplicaProgress::Due(at) | ReplicaProgress::Asked(at) if at <= now => {}
                 _ => continue,
             }
-            let patience = PATIENCE.times(1 << replica.attempts.min(DOUBLINGS));
+            let timeout = TIMEOUT.times(1 << replica.attempts.min(DOUBLINGS));
             replica.attempts = replica.attempts.saturating_add(1);
-            replica.heard = Heard::Asked(now + patience);
+            replica.heard = ReplicaProgress::Asked(now + timeout);
             let of = (self.address, self.version, &self.kind);
             let record = record.get_or_insert_with(|| record_of(of, &self.phase));
             asks.push((*node, record.clone()));
@@ -185,8 +185,8 @@ impl Operation {
     /// Schedules a retry for a replica whose request failed or was lost.
     pub(super) fn failed(&mut self, node: NodeId, again: Instant, why: &str) {
         let Some(replica) = self.replicas.get_mut(&node) else { return };
-        if let Heard::Asked(_) = replica.heard {
-            replica.heard = Heard::Due(again);
+        if let ReplicaProgress::Asked(_) = replica.heard {
+            replica.heard = ReplicaProgress::Due(again);
             if !why.is_empty() {
                 self.why = format!("storage node {node}: {why}");
             }
@@ -196,30 +196,30 @@ impl Operation {
     /// Handles a replica's refusal. Returns true if the replica uses another ring version.
     pub(super) fn refused(&mut self, now: Instant, node: NodeId, refusal: &Refusal) -> bool {
         let Some(replica) = self.replicas.get_mut(&node) else { return false };
-        if let Heard::Has(_) = replica.heard {
+        if let ReplicaProgress::Has(_) = replica.heard {
             // The request was sent twice, and the replica has already replied.
             return false;
         }
         self.why = format!("storage node {node}: {}", refusal.text);
         let is_stale = refusal.code == ErrorCode::StaleRing;
         replica.heard = match refusal.code {
-            ErrorCode::StaleRing => Heard::Stale,
+            ErrorCode::StaleRing => ReplicaProgress::Stale,
             // A full disk will not be freed soon, so retries would only use up the timeout.
-            ErrorCode::DiskFull => Heard::Refused,
+            ErrorCode::DiskFull => ReplicaProgress::Refused,
             code if code.is_retryable() => {
-                Heard::Due(now + refusal.retry_after.clamp(REST, LONGEST_REST))
+                ReplicaProgress::Due(now + refusal.retry_after.clamp(REST, LONGEST_REST))
             }
-            _ => Heard::Refused,
+            _ => ReplicaProgress::Refused,
         };
         is_stale
     }
 
     /// Records a replica's reply in the read phase.
-    pub(super) fn take_value(&mut self, node: NodeId, found: Found) {
+    pub(super) fn take_value(&mut self, node: NodeId, found: TaggedValue) {
         if let Phase::Ask(highest) = &mut self.phase
             && let Some(replica) = self.replicas.get_mut(&node)
         {
-            replica.heard = Heard::Has(found.tag);
+            replica.heard = ReplicaProgress::Has(found.tag);
             if found.tag > highest.tag {
                 *highest = found;
             }
@@ -231,30 +231,30 @@ impl Operation {
         if let Phase::Store(stored) = &self.phase
             && let Some(replica) = self.replicas.get_mut(&node)
         {
-            replica.heard = Heard::Has(stored.tag);
+            replica.heard = ReplicaProgress::Has(stored.tag);
         }
     }
 
     /// Returns true if a reply with this ring version is valid for the operation.
-    pub(super) fn goes_by(&self, version: RingVersion) -> bool {
+    pub(super) fn accepts_version(&self, version: RingVersion) -> bool {
         version == self.version || self.kind == Kind::Local
     }
 
     /// Evaluates the replies so far. Returns the result, or `None` if the operation continues.
-    pub(super) fn decide(&mut self, now: Instant) -> Option<Result<Found, RegisterError>> {
+    pub(super) fn decide(&mut self, now: Instant) -> Option<Result<TaggedValue, RegisterError>> {
         let needed = majority(self.replicas.len());
-        let refusals = self.count(|heard| heard == Heard::Refused);
+        let refusals = self.count(|heard| heard == ReplicaProgress::Refused);
         if !self.is_lost() && self.replicas.len() - refusals < needed {
             return Some(Err(self.failure()));
         }
         match &self.phase {
             Phase::Store(stored) => {
-                let holders = self.count(|heard| heard == Heard::Has(stored.tag));
+                let holders = self.count(|heard| heard == ReplicaProgress::Has(stored.tag));
                 (holders >= needed).then(|| Ok(stored.clone()))
             }
             Phase::Ask(highest) => {
-                let answers = self.count(|heard| matches!(heard, Heard::Has(_)));
-                let holders = self.count(|heard| heard == Heard::Has(highest.tag));
+                let answers = self.count(|heard| matches!(heard, ReplicaProgress::Has(_)));
+                let holders = self.count(|heard| heard == ReplicaProgress::Has(highest.tag));
                 if answers < needed {
                     return None;
                 }
@@ -268,7 +268,11 @@ impl Operation {
     }
 
     /// Starts the second phase.
-    fn store(&mut self, now: Instant, highest: Found) -> Option<Result<Found, RegisterError>> {
+    fn store(
+        &mut self,
+        now: Instant,
+        highest: TaggedValue,
+    ) -> Option<Result<TaggedValue, RegisterError>> {
         let stored = match &mut self.kind {
             Kind::Read | Kind::Local => highest,
             Kind::Write { writer, number, value } => {
@@ -277,13 +281,13 @@ impl Operation {
                     return Some(Err(self.failure()));
                 };
                 let tag = Tag { sequence, writer: *writer, operation: *number };
-                Found { tag, value: std::mem::take(value) }
+                TaggedValue { tag, value: std::mem::take(value) }
             }
         };
         for replica in self.replicas.values_mut() {
             // A replica that reported this tag already has it durably.
-            if replica.heard != Heard::Has(stored.tag) {
-                *replica = Replica { heard: Heard::Due(now), attempts: 0 };
+            if replica.heard != ReplicaProgress::Has(stored.tag) {
+                *replica = Replica { heard: ReplicaProgress::Due(now), attempts: 0 };
             }
         }
         self.phase = Phase::Store(stored);
@@ -291,7 +295,7 @@ impl Operation {
         None
     }
 
-    fn count(&self, is_counted: impl Fn(Heard) -> bool) -> usize {
+    fn count(&self, is_counted: impl Fn(ReplicaProgress) -> bool) -> usize {
         self.replicas.values().filter(|replica| is_counted(replica.heard)).count()
     }
 
@@ -317,7 +321,7 @@ impl Operation {
     pub(super) fn check_invariants(&self) {
         if let Phase::Ask(highest) = &self.phase {
             let told = self.replicas.values().filter_map(|replica| match replica.heard {
-                Heard::Has(tag) => Some(tag),
+                ReplicaProgress::Has(tag) => Some(tag),
                 _ => None,
             });
             assert_eq!(
@@ -342,7 +346,7 @@ fn record_of((address, version, kind): (u64, RingVersion, &Kind), phase: &Phase)
             };
             encode(&read, &[])
         }
-        Phase::Store(Found { tag, value }) => {
+        Phase::Store(TaggedValue { tag, value }) => {
             let write = RegisterWrite {
                 register_address: address,
                 ring_version: version.0,
@@ -358,17 +362,19 @@ fn record_of((address, version, kind): (u64, RingVersion, &Kind), phase: &Phase)
 
 /// The replicas of a register in one ring version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RegisterReplicas {
     version: RingVersion,
     pub(super) replicas: Vec<NodeId>,
 }
 
-impl Place {
-    pub(super) fn of(known: &RingAnswer, address: u64) -> Place {
+impl RegisterReplicas {
+    pub(super) fn of(known: &RingAnswer, address: u64) -> RegisterReplicas {
         let part = part_of(address, part_count(&known.ring));
         match known.of_part(part) {
-            Some(ring) => Place { version: ring.version(), replicas: replicas(ring, part) },
-            None => Place { version: known.ring.version(), replicas: Vec::new() },
+            Some(ring) => {
+                RegisterReplicas { version: ring.version(), replicas: replicas(ring, part) }
+            }
+            None => RegisterReplicas { version: known.ring.version(), replicas: Vec::new() },
         }
     }
 }

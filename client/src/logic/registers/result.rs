@@ -11,14 +11,14 @@ pub(super) const OPERATIONS: usize = 4096;
 
 /// A value that was read or written, with its tag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct TaggedValue {
     /// The tag of the write that produced the value, or the default if there was no write.
     pub tag: Tag,
     /// The value.
     pub value: Vec<u8>,
 }
 
-impl Found {
+impl TaggedValue {
     /// Returns true if the register was ever written.
     #[must_use]
     pub fn is_written(&self) -> bool {

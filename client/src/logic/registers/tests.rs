@@ -15,7 +15,7 @@ use crate::logic::rings::{OlderVersion, RingAnswer};
 
 const REGISTER: u64 = 7;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn ring(version: u64, nodes: std::ops::RangeInclusive<u128>) -> Ring {
     let member = |n| Member { node: NodeId(n), store: StoreId(n), weight: 1, zone: 0 };
@@ -44,7 +44,7 @@ struct Table {
     view: RingView,
     now: Instant,
     /// The value of each replica.
-    durable: BTreeMap<NodeId, Found>,
+    durable: BTreeMap<NodeId, TaggedValue>,
     /// The unanswered requests.
     asked: Vec<Ask>,
 }
@@ -77,7 +77,7 @@ impl Table {
 
     fn begin_as_usual(&mut self, request: RegisterRequest) -> OperationId {
         let begun =
-            self.registers.begin(self.now, &mut self.view, REGISTER, request, PATIENCE).unwrap();
+            self.registers.begin(self.now, &mut self.view, REGISTER, request, TIMEOUT).unwrap();
         self.collect();
         begun
     }
@@ -145,7 +145,7 @@ impl Table {
             let writer = write.writer_uuid.value();
             let tag = Tag { sequence: write.sequence, writer, operation: write.operation };
             if tag > there.tag {
-                *there = Found { tag, value: value.to_vec() };
+                *there = TaggedValue { tag, value: value.to_vec() };
             }
             let written = RegisterWritten {
                 register_address: write.register_address,
@@ -165,7 +165,7 @@ impl Table {
     }
 
     /// Returns the result of an operation, or `None` while it is in progress.
-    fn ended(&mut self, operation: OperationId) -> Option<Result<Found, RegisterError>> {
+    fn ended(&mut self, operation: OperationId) -> Option<Result<TaggedValue, RegisterError>> {
         let ended = self.registers.next_ended()?;
         assert_eq!(ended.operation, operation);
         Some(ended.result)
@@ -241,7 +241,7 @@ fn an_unwritten_register_is_read_without_a_write_back() {
 fn a_read_writes_back_a_minority_value_before_returning_it() {
     let mut table = Table::new();
     let tag = Tag { sequence: 4, writer: 1, operation: 1 };
-    let interrupted = Found { tag, value: b"half".to_vec() };
+    let interrupted = TaggedValue { tag, value: b"half".to_vec() };
     table.durable.insert(NodeId(2), interrupted.clone());
     let read = table.read();
     table.answer(1);
@@ -258,7 +258,7 @@ fn a_read_writes_back_a_minority_value_before_returning_it() {
 fn a_write_exceeds_the_highest_tag_and_keeps_its_tag_on_retry() {
     let mut table = Table::new();
     let tag = Tag { sequence: 4, writer: u128::MAX, operation: 1 };
-    table.durable.insert(NodeId(2), Found { tag, value: b"old".to_vec() });
+    table.durable.insert(NodeId(2), TaggedValue { tag, value: b"old".to_vec() });
     table.write("first");
     table.answer(1);
     table.answer(3);
@@ -367,7 +367,7 @@ fn retrying_an_interrupted_write_does_not_undo_a_newer_write() {
 fn a_local_read_returns_the_replica_of_one_node() {
     let mut table = Table::new();
     let tag = Tag { sequence: 1, writer: 1, operation: 1 };
-    table.durable.insert(NodeId(2), Found { tag, value: b"here".to_vec() });
+    table.durable.insert(NodeId(2), TaggedValue { tag, value: b"here".to_vec() });
     let there = table.begin(RegisterRequest::Local(NodeId(2)));
     assert_eq!(table.asked.len(), 1);
     table.answer(2);
@@ -390,7 +390,7 @@ fn a_timeout_reports_whether_a_write_may_have_taken_effect() {
         table.asked.iter().filter(|ask| ask.key.operation == after).cloned().collect();
     table.answer_to(&second[0]);
     table.answer_to(&second[1]);
-    table.wait(PATIENCE);
+    table.wait(TIMEOUT);
     let ends: Vec<Ended> = std::iter::from_fn(|| table.registers.next_ended()).collect();
     let end = |id| ends.iter().find(|it| it.operation == id).unwrap().result.clone().unwrap_err();
     assert!(matches!(end(read), RegisterError::Unavailable { address: REGISTER, .. }));
@@ -403,7 +403,7 @@ fn a_timeout_reports_whether_a_write_may_have_taken_effect() {
     let mut alone = Table::of(None);
     let read = alone.read();
     assert!(alone.view.take_fetch(alone.now));
-    alone.wait(PATIENCE);
+    alone.wait(TIMEOUT);
     assert_eq!(alone.ended(read), Some(Err(RegisterError::NoRing)));
 }
 
@@ -434,7 +434,7 @@ fn values_over_the_limit_are_refused() {
     let mut table = Table::new();
     let mut begin = |length: usize| {
         let request = RegisterRequest::Write { writer: 9, value: vec![0; length] };
-        table.registers.begin(table.now, &mut table.view, REGISTER, request, PATIENCE)
+        table.registers.begin(table.now, &mut table.view, REGISTER, request, TIMEOUT)
     };
     assert!(begin(REGISTER_VALUE_BYTES).is_ok());
     let length = REGISTER_VALUE_BYTES + 1;

@@ -19,23 +19,23 @@ pub struct CallId(pub u64);
 
 /// The reason why a call was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotCalled {
+pub enum CallRejected {
     /// The window is full. Contains the request, which can be tried again after the next reply.
     Full(Box<Request>),
     /// The request is invalid, so no master would accept it.
     NotSendable(NotSendable),
 }
 
-impl fmt::Display for NotCalled {
+impl fmt::Display for CallRejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            NotCalled::Full(_) => f.write_str("too many requests are in flight"),
-            NotCalled::NotSendable(error) => error.fmt(f),
+            CallRejected::Full(_) => f.write_str("too many requests are in flight"),
+            CallRejected::NotSendable(error) => error.fmt(f),
         }
     }
 }
 
-impl std::error::Error for NotCalled {}
+impl std::error::Error for CallRejected {}
 
 /// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ pub struct Replied {
 pub(super) struct Pending {
     pub(super) exchange: Exchange,
     pub(super) began: Instant,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// The number under which the request is in flight, or `None` while it waits for a session.
     pub(super) number: Option<RequestId>,
     /// Position among the changing requests of this session.
@@ -119,11 +119,11 @@ pub(super) struct Pending {
 impl Pending {
     /// Returns the retry policy for the remaining time.
     pub(super) fn policy(&self, now: Instant) -> CallPolicy {
-        let left = (self.began + self.patience).since(now);
+        let left = (self.began + self.timeout).since(now);
         CallPolicy {
-            timeout: self.exchange.parked_for.unwrap_or_default() + ATTEMPT,
+            timeout: self.exchange.long_poll_timeout.unwrap_or_default() + ATTEMPT,
             attempts: u32::MAX,
-            patience: if self.patience == FOR_EVER { FOR_EVER } else { left },
+            total_timeout: if self.timeout == FOR_EVER { FOR_EVER } else { left },
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct Exchange {
     pub(super) rule: Rule,
     reply_type: u8,
     /// How long a master may hold a long poll before it replies.
-    pub(super) parked_for: Option<Duration>,
+    pub(super) long_poll_timeout: Option<Duration>,
     /// True if the reply must follow a read round, regardless of the index that this client has
     /// seen.
     is_fresh: bool,
@@ -35,19 +35,22 @@ pub struct Exchange {
 
 /// A complete reply.
 #[derive(Debug)]
-pub(super) enum Whole {
+pub(super) enum CompleteReply {
     Answer(Answer),
     /// The concatenated records, without `list_end`.
     Records(Vec<u8>),
 }
 
 impl Exchange {
-    /// Creates an exchange from an encoded request. With `parked_for`, the request is a long poll
+    /// Creates an exchange from an encoded request. With `long_poll_timeout`, the request is a long poll
     /// that a master may hold for that long, and it is retried without a time limit.
     ///
     /// # Errors
     /// [`NotSendable`] if the record is not a request of the catalogue or is too large.
-    pub fn new(record: Vec<u8>, parked_for: Option<Duration>) -> Result<Exchange, NotSendable> {
+    pub fn new(
+        record: Vec<u8>,
+        long_poll_timeout: Option<Duration>,
+    ) -> Result<Exchange, NotSendable> {
         let wrong = NotSendable { what: "the request" };
         let layout = Record::first(&record).map_err(|_| wrong)?.layout();
         let (rule, reply_type) =
@@ -57,7 +60,7 @@ impl Exchange {
             message_type: layout.message_type,
             rule,
             reply_type,
-            parked_for,
+            long_poll_timeout,
             is_fresh: false,
             face: None,
             records: Vec::new(),
@@ -74,7 +77,7 @@ impl Exchange {
     }
 
     pub(super) fn is_parked(&self) -> bool {
-        self.parked_for.is_some()
+        self.long_poll_timeout.is_some()
     }
 
     pub(super) fn is_repeatable(&self) -> bool {
@@ -99,9 +102,11 @@ impl Exchange {
     pub(super) fn take(
         &mut self,
         record: &Record<'_>,
-    ) -> Result<Option<(Whole, LogIndex)>, BadAnswer> {
+    ) -> Result<Option<(CompleteReply, LogIndex)>, BadAnswer> {
         if let Some(face) = &mut self.face {
-            return Ok(face.take(record)?.map(|(answer, index)| (Whole::Answer(answer), index)));
+            return Ok(face
+                .take(record)?
+                .map(|(answer, index)| (CompleteReply::Answer(answer), index)));
         }
         let message_type = record.message_type();
         if self.rule == Rule::List && message_type == ListEnd::TYPE {
@@ -123,7 +128,7 @@ impl Exchange {
             }
         }
         Ok(Some((
-            Whole::Records(std::mem::take(&mut self.records)),
+            CompleteReply::Records(std::mem::take(&mut self.records)),
             LogIndex(record.number("index")),
         )))
     }

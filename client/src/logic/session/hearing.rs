@@ -8,7 +8,7 @@ use proto::record::Record;
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
-use super::exchange::Whole;
+use super::exchange::CompleteReply;
 use super::{CallFailure, CallId, Ended, Opened, Pending, REISSUES, Replied, Session};
 use crate::logic::answers::BadAnswer;
 
@@ -31,16 +31,16 @@ impl Session {
             }
             // Switch to the masters and resend the requests there, under the same numbers.
             let mut removed = Vec::new();
-            self.calls.remove_line(self.link, &mut self.effects, &mut removed);
+            self.calls.remove_endpoint(self.link, &mut self.effects, &mut removed);
             self.masters = masters;
-            self.calls.set_line(self.link, self.masters.clone());
+            self.calls.set_endpoint(self.link, self.masters.clone());
             failed.extend(removed);
             return;
         }
         self.resets_before = self.calls.counters().reset;
         if !masters.is_empty() {
             self.masters = masters;
-            self.calls.set_line(self.link, self.masters.clone());
+            self.calls.set_endpoint(self.link, self.masters.clone());
         }
         // The new connection repeats any partial replies from the old one.
         for pending in self.pending.values_mut() {
@@ -64,13 +64,13 @@ impl Session {
             self.last_probe = now;
             self.calls.answered(number);
             if self.opened.is_none() {
-                self.pass_over();
+                self.try_next_address();
             }
             return;
         }
-        if self.scouting.probe == Some(number) {
+        if self.hedge.probe == Some(number) {
             // The node is alive but knows no masters.
-            self.end_scout(&mut Vec::new());
+            self.cancel_hedge(&mut Vec::new());
         }
         let Some(&call) = self.numbers.get(&number) else {
             self.calls.answered(number);
@@ -120,14 +120,14 @@ impl Session {
 
     pub(super) fn take_failed(&mut self, now: Instant, failed: Vec<FailedCall>) {
         for FailedCall { request: number, error } in failed {
-            if self.scouting.probe == Some(number) {
+            if self.hedge.probe == Some(number) {
                 // The first connection may still succeed.
-                self.end_scout(&mut Vec::new());
+                self.cancel_hedge(&mut Vec::new());
                 continue;
             }
-            if self.probe == Some(number) && self.is_scouting() {
+            if self.probe == Some(number) && self.is_hedging() {
                 // The second address decides.
-                self.follow_scout(&mut Vec::new());
+                self.switch_to_hedge(&mut Vec::new());
                 continue;
             }
             if self.probe == Some(number) {
@@ -222,7 +222,7 @@ impl Session {
         &mut self,
         now: Instant,
         call: CallId,
-        result: impl FnOnce(Duration) -> Result<Whole, CallFailure>,
+        result: impl FnOnce(Duration) -> Result<CompleteReply, CallFailure>,
     ) {
         let Some(pending) = self.pending.remove(&call) else {
             return;
@@ -242,11 +242,13 @@ impl Session {
         &mut self,
         call: CallId,
         pending: &Pending,
-        result: Result<Whole, CallFailure>,
+        result: Result<CompleteReply, CallFailure>,
     ) {
         match result {
-            Ok(Whole::Answer(answer)) => self.ended.push_back(Ended { call, result: Ok(answer) }),
-            Ok(Whole::Records(bytes)) => {
+            Ok(CompleteReply::Answer(answer)) => {
+                self.ended.push_back(Ended { call, result: Ok(answer) })
+            }
+            Ok(CompleteReply::Records(bytes)) => {
                 self.replied.push_back(Replied { call, result: Ok(bytes) })
             }
             Err(failure) if pending.exchange.face.is_some() => {

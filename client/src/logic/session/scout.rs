@@ -15,23 +15,23 @@ use super::{Session, lines};
 
 /// The delay before the second address is tried. It is longer than an intercontinental connection
 /// takes, and too short for a user to notice.
-pub(super) const SCOUT_AFTER: Duration = Duration::from_millis(150);
+pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
 impl Session {
     /// Schedules the second attempt, after a probe was sent to open the session.
-    pub(super) fn scout_later(&mut self, now: Instant) {
-        if self.opened.is_none() && self.scouting.probe.is_none() {
-            self.scouting.due = Some(now + SCOUT_AFTER);
+    pub(super) fn schedule_hedge(&mut self, now: Instant) {
+        if self.opened.is_none() && self.hedge.probe.is_none() {
+            self.hedge.due = Some(now + HEDGE_DELAY);
         }
     }
 
     /// Probes a second address if the first has not responded in time. The two links use disjoint
     /// addresses, because no node may be connected twice.
     pub(super) fn scout(&mut self, now: Instant) {
-        if self.scouting.due.is_none_or(|due| now < due) {
+        if self.hedge.due.is_none_or(|due| now < due) {
             return;
         }
-        self.scouting.due = None;
+        self.hedge.due = None;
         if self.opened.is_some() || self.probe.is_none() {
             return;
         }
@@ -45,60 +45,61 @@ impl Session {
         if all.is_empty() {
             return;
         }
-        self.calls.set_line(self.link, vec![first]);
-        self.calls.set_line(self.scouting.link, all);
+        self.calls.set_endpoint(self.link, vec![first]);
+        self.calls.set_endpoint(self.hedge.link, all);
         let number = self.next_number();
-        let policy = CallPolicy { timeout: PROBE_ATTEMPT, attempts: u32::MAX, patience: FOR_EVER };
+        let policy =
+            CallPolicy { timeout: PROBE_ATTEMPT, attempts: u32::MAX, total_timeout: FOR_EVER };
         let record = encode(&Ping::default(), &[]);
-        let link = self.scouting.link;
+        let link = self.hedge.link;
         let called = self.calls.call(now, number, link, record, policy, &mut self.effects);
-        self.scouting.probe = Some(number);
+        self.hedge.probe = Some(number);
         if called.is_err() {
-            self.end_scout(&mut Vec::new());
+            self.cancel_hedge(&mut Vec::new());
         }
     }
 
     /// Moves on from a live node that named no masters. Probes the next address at once, or after a
     /// pause if all addresses were tried.
-    pub(super) fn pass_over(&mut self) {
-        self.scouting.passed_over += 1;
-        if self.is_scouting() {
-            self.follow_scout(&mut Vec::new());
+    pub(super) fn try_next_address(&mut self) {
+        self.hedge.passed_over += 1;
+        if self.is_hedging() {
+            self.switch_to_hedge(&mut Vec::new());
             return;
         }
         let mut all = lines(&self.masters, &self.addresses);
-        if self.scouting.passed_over >= all.len() {
-            self.scouting.passed_over = 0;
-            self.scouting.is_resting = true;
+        if self.hedge.passed_over >= all.len() {
+            self.hedge.passed_over = 0;
+            self.hedge.is_resting = true;
         }
         let address = self.calls.address(self.link);
         let at = all.iter().position(|it| Some(it) == address.as_ref()).map_or(0, |at| at + 1);
         all.rotate_left(at);
         // Close the connection even if this is the only address: the next `hello` may name masters.
         // Only the probe was in flight.
-        self.calls.remove_line(self.link, &mut self.effects, &mut Vec::new());
-        self.calls.set_line(self.link, all);
+        self.calls.remove_endpoint(self.link, &mut self.effects, &mut Vec::new());
+        self.calls.set_endpoint(self.link, all);
     }
 
     /// Moves the session to the second address.
-    pub(super) fn follow_scout(&mut self, failed: &mut Vec<FailedCall>) {
-        std::mem::swap(&mut self.link, &mut self.scouting.link);
-        self.probe = self.scouting.probe;
-        self.end_scout(failed);
+    pub(super) fn switch_to_hedge(&mut self, failed: &mut Vec<FailedCall>) {
+        std::mem::swap(&mut self.link, &mut self.hedge.link);
+        self.probe = self.hedge.probe;
+        self.cancel_hedge(failed);
     }
 
     /// Stops the second connection attempt.
-    pub(super) fn end_scout(&mut self, failed: &mut Vec<FailedCall>) {
-        self.scouting.due = None;
-        if self.scouting.probe.take().is_none() {
+    pub(super) fn cancel_hedge(&mut self, failed: &mut Vec<FailedCall>) {
+        self.hedge.due = None;
+        if self.hedge.probe.take().is_none() {
             return;
         }
-        self.calls.remove_line(self.scouting.link, &mut self.effects, failed);
-        self.calls.set_line(self.link, lines(&self.masters, &self.addresses));
+        self.calls.remove_endpoint(self.hedge.link, &mut self.effects, failed);
+        self.calls.set_endpoint(self.link, lines(&self.masters, &self.addresses));
     }
 
-    pub(super) fn is_scouting(&self) -> bool {
-        self.scouting.probe.is_some()
+    pub(super) fn is_hedging(&self) -> bool {
+        self.hedge.probe.is_some()
     }
 }
 
@@ -118,7 +119,7 @@ mod tests {
     use node::logic::network::Link;
 
     const LINKS: [Link; 2] = [Link(3), Link(4)];
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
     const START: Instant = Instant(1_000_000);
 
     /// A session with one pending request, and a record of its effects.
@@ -136,7 +137,7 @@ mod tests {
             let (open, sent) = (BTreeMap::new(), Vec::new());
             let mut scene = Scene { session, now: START, open, sent };
             let mut effects = Vec::new();
-            scene.session.call(START, Request::Nodes, PATIENCE, &mut effects).unwrap();
+            scene.session.call(START, Request::Nodes, TIMEOUT, &mut effects).unwrap();
             scene.perform(effects);
             scene
         }
@@ -164,7 +165,7 @@ mod tests {
         /// Advances time to the next deadline.
         fn step(&mut self) {
             self.now = self.now.max(self.session.next_deadline().expect("something to do"));
-            assert!(self.now < START + PATIENCE, "it never happens");
+            assert!(self.now < START + TIMEOUT, "it never happens");
             let mut effects = Vec::new();
             self.session.tick(self.now, &mut effects);
             self.perform(effects);
@@ -207,7 +208,7 @@ mod tests {
     fn a_dead_first_master_causes_only_a_short_delay() {
         let mut scene = Scene::new(&["dead", "alive", "other"]);
         scene.wait_for(2);
-        assert_eq!(scene.now.since(START), SCOUT_AFTER);
+        assert_eq!(scene.now.since(START), HEDGE_DELAY);
         assert_eq!(scene.open[&LINKS[1]], "alive");
         assert_eq!(scene.sent, [(LINKS[0], Ping::TYPE), (LINKS[1], Ping::TYPE)]);
         scene.connected(LINKS[1], Role::Master, "alive,other,dead");
@@ -255,7 +256,7 @@ mod tests {
         assert_eq!(scene.open[&LINKS[0]], "dead");
         let began = scene.now;
         scene.wait_for(2);
-        assert_eq!((scene.now.since(began), &*scene.open[&LINKS[1]]), (SCOUT_AFTER, "alive"));
+        assert_eq!((scene.now.since(began), &*scene.open[&LINKS[1]]), (HEDGE_DELAY, "alive"));
     }
 
     #[test]
@@ -268,6 +269,6 @@ mod tests {
         let mut scene = Scene::new(&["quick", "other"]);
         scene.connected(LINKS[0], Role::Master, "quick,other");
         assert_eq!((scene.open.len(), scene.asked()), (1, vec![LINKS[0]]));
-        assert_eq!(scene.session.scouting.due, None);
+        assert_eq!(scene.session.hedge.due, None);
     }
 }

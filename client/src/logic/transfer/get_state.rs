@@ -46,7 +46,7 @@ pub(super) struct Fetch {
     /// True if the block may exist only on nodes that were removed as unresponsive.
     pub(super) is_away: bool,
     /// True if all nodes have denied having the block, and the owners are being queried again.
-    pub(super) is_second_look: bool,
+    pub(super) is_rechecking_owners: bool,
     /// The time of the first failure, if any.
     pub(super) failing_since: Option<Instant>,
     pub(super) is_resting: bool,

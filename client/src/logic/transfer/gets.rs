@@ -19,8 +19,8 @@ use proto::time::Instant;
 
 use super::get_state::{Expected, Fetch, Get, HEAD, Target, Tried};
 use super::ids::{FetchKey, GetId};
-use super::nodes::Asked;
-use super::{BlockFile, Output, REST, Transfer, TransferError, wrong_bytes};
+use super::nodes::NodeRequest;
+use super::{BlockFile, Output, RETRY_DELAY, Transfer, TransferError, wrong_bytes};
 
 /// The maximum number of requested but unconsumed bytes per file. Eight blocks is an estimate that
 /// lets several nodes send at once.
@@ -81,7 +81,7 @@ impl Transfer {
             owner_count: 0,
             needed_count: 0,
             is_away: false,
-            is_second_look: false,
+            is_rechecking_owners: false,
             failing_since: None,
             is_resting: false,
         };
@@ -99,7 +99,7 @@ impl Transfer {
         };
         fetch.is_resting = false;
         self.gets.without_ring.remove(&key);
-        fetch.is_second_look = false;
+        fetch.is_rechecking_owners = false;
         let Some(places) = self.view.places(fetch.block) else {
             self.view.want_newer_than(self.view.version());
             fetch.places.clear();
@@ -130,7 +130,7 @@ impl Transfer {
             let open = fetch.places.iter().take(count).enumerate();
             let open = open.filter(|(_, (_, tried))| *tried == Tried::No);
             let Some((at, &(node, _))) = open.min_by_key(rank) else {
-                return self.rest_get(now, key, why);
+                return self.retry_or_fail_get(now, key, why);
             };
             let address = self.view.address(node).map(str::to_owned);
             let is_reached =
@@ -151,7 +151,7 @@ impl Transfer {
     ///
     /// A block is certainly missing only if its owners deny having it after all other nodes did. It
     /// may have moved from a node that was queried late to one that was queried early.
-    fn rest_get(&mut self, now: Instant, key: FetchKey, why: &str) {
+    fn retry_or_fail_get(&mut self, now: Instant, key: FetchKey, why: &str) {
         let Some(fetch) = self.gets.fetches.get_mut(&key) else {
             return;
         };
@@ -160,8 +160,8 @@ impl Transfer {
         }
         let block = fetch.block;
         let all_answered = fetch.needed().all(|tried| tried == Tried::NotFound);
-        if all_answered && !fetch.is_second_look && fetch.owner_count > 0 {
-            fetch.is_second_look = true;
+        if all_answered && !fetch.is_rechecking_owners && fetch.owner_count > 0 {
+            fetch.is_rechecking_owners = true;
             for place in fetch.places.iter_mut().take(fetch.owner_count) {
                 place.1 = Tried::No;
             }
@@ -172,7 +172,7 @@ impl Transfer {
             if let Some(fetch) = self.gets.fetches.get_mut(&key) {
                 fetch.is_resting = true;
             }
-            self.gets.resting.insert((now + REST, key));
+            self.gets.resting.insert((now + RETRY_DELAY, key));
             self.view.want_refresh(now);
         }
     }
@@ -194,7 +194,7 @@ impl Transfer {
 
     /// Records a failure for the fetches that wait for the ring, after the masters did not provide
     /// it.
-    pub(super) fn gets_miss_the_ring(&mut self, now: Instant) {
+    pub(super) fn record_ring_failure_for_gets(&mut self, now: Instant) {
         for key in self.gets.without_ring.clone() {
             self.gives_up_get(now, key, "the masters do not tell the ring");
         }
@@ -318,7 +318,7 @@ impl Transfer {
                 is_beside: u8::from(is_beside),
                 ..Default::default()
             };
-            if let Some(request) = self.nodes.book(now, node, Asked::Get(key), fetch.length) {
+            if let Some(request) = self.nodes.book(now, node, NodeRequest::Get(key), fetch.length) {
                 self.nodes.send(now, node, request, encode(&get, &[]));
             }
         }
@@ -431,9 +431,9 @@ impl Transfer {
             Expected::Either => recognise(block, &content).map(|(kind, _)| kind),
         };
         match proven {
-            Ok(kind) => self.take_proven(key, kind, content),
+            Ok(kind) => self.take_verified(key, kind, content),
             Err(wrong) => {
-                self.complain(node, block);
+                self.request_verification(node, block);
                 self.get_failed(now, node, key, &wrong_bytes(wrong));
             }
         }
@@ -442,7 +442,7 @@ impl Transfer {
     /// Makes a node that sent wrong bytes check its replica. A node does not verify a large block
     /// that is requested whole, but a request for a piece makes it verify and repair the block. The
     /// reply is ignored.
-    fn complain(&mut self, node: NodeId, block: BlockId) {
+    fn request_verification(&mut self, node: NodeId, block: BlockId) {
         let piece = BlockGet {
             block_uuid: block.to_wire(),
             ring_version: self.view.version().0,
@@ -452,7 +452,7 @@ impl Transfer {
         self.nodes.tell(node, encode(&piece, &[]));
     }
 
-    fn take_proven(&mut self, key: FetchKey, kind: BlockKind, content: Cow<'_, [u8]>) {
+    fn take_verified(&mut self, key: FetchKey, kind: BlockKind, content: Cow<'_, [u8]>) {
         let id = key.get;
         self.end_fetch(key);
         let Some(get) = self.gets.gets.get_mut(&id) else {

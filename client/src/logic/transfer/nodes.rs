@@ -28,9 +28,9 @@ const FIRST_GETS: usize = 64;
 
 /// How long a node that reports `unavailable` is retried, which is enough for it to learn a newer
 /// ring. After that it is considered cut off, and another node takes its place.
-const UNWILLING_PATIENCE: Duration = Duration::from_secs(1);
+const UNWILLING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time without such a report after which a node gets the full [`UNWILLING_PATIENCE`] again.
+/// The time without such a report after which a node gets the full [`UNWILLING_TIMEOUT`] again.
 const UNWILLING_FORGOTTEN: Duration = Duration::from_secs(5);
 
 /// The smallest size to which `busy` replies can shrink a window.
@@ -39,23 +39,23 @@ const SMALL_WINDOW: usize = 16;
 /// The time without a reply after which a block is requested from another node too. Late replies
 /// are still accepted, so slow links keep working. The goal is that reads resume within half a
 /// second after a node dies.
-const GET_PATIENCE: Duration = Duration::from_millis(300);
+const GET_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The time after which a late fetch is abandoned.
 const GET_LOST: Duration = Duration::from_secs(30);
 
 /// The time without a reply to a put after which a node counts as dead.
-const PUT_PATIENCE: Duration = Duration::from_secs(3);
+const PUT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The extra timeout per mebibyte in flight to the node, so that 4 MiB/s counts as slow, not dead.
-const PUT_PATIENCE_PER_MIB: Duration = Duration::from_millis(250);
+const PUT_TIMEOUT_PER_MIB: Duration = Duration::from_millis(250);
 
 /// The time after which an unacknowledged put to a responsive node counts as lost.
 const PUT_LOST: Duration = Duration::from_secs(60);
 
 /// The initial and the maximum time for which a dead node is skipped. The time doubles with each
 /// consecutive failure.
-const LEFT_ALONE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const DEAD_NODE_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// The time after which an idle link is closed. Otherwise every worker would keep a link to every
 /// storage node. Reopening costs a round trip.
@@ -63,7 +63,7 @@ const IDLE: Duration = Duration::from_secs(60);
 
 /// A request to a storage node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum NodeRequest {
     /// Report which of these blocks the node has.
     Query(Vec<BlockKey>),
     /// Store a block.
@@ -77,7 +77,7 @@ pub(super) enum Asked {
 /// A request that a node has not answered.
 #[derive(Clone, Debug)]
 pub(super) struct InFlight {
-    pub(super) asked: Asked,
+    pub(super) asked: NodeRequest,
     bytes: u64,
     since: Instant,
     /// The ring version that the request uses.
@@ -188,13 +188,13 @@ impl Node {
 
     fn put_deadline(&self) -> Option<Instant> {
         let since = Node::first(&self.puts)?;
-        let patience = PUT_PATIENCE + PUT_PATIENCE_PER_MIB.times(self.bytes >> 20);
-        Some((since.max(self.last_heard) + patience).min(since + PUT_LOST))
+        let timeout = PUT_TIMEOUT + PUT_TIMEOUT_PER_MIB.times(self.bytes >> 20);
+        Some((since.max(self.last_heard) + timeout).min(since + PUT_LOST))
     }
 
     fn get_deadline(&self) -> Option<Instant> {
         let since = Node::first(&self.gets)?;
-        Some(since.max(self.last_heard) + GET_PATIENCE)
+        Some(since.max(self.last_heard) + GET_TIMEOUT)
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
@@ -207,17 +207,17 @@ impl Node {
         Node::first(&self.late_gets).map(|since| since + GET_LOST)
     }
 
-    fn window(&mut self, asked: &Asked) -> &mut usize {
+    fn window(&mut self, asked: &NodeRequest) -> &mut usize {
         match asked {
-            Asked::Get(_) | Asked::Register(_) => &mut self.get_window,
-            Asked::Query(_) | Asked::Put(_) => &mut self.put_window,
+            NodeRequest::Get(_) | NodeRequest::Register(_) => &mut self.get_window,
+            NodeRequest::Query(_) | NodeRequest::Put(_) => &mut self.put_window,
         }
     }
 
-    fn requests(&mut self, asked: &Asked) -> &mut BTreeMap<RequestId, InFlight> {
+    fn requests(&mut self, asked: &NodeRequest) -> &mut BTreeMap<RequestId, InFlight> {
         match asked {
-            Asked::Get(_) | Asked::Register(_) => &mut self.gets,
-            Asked::Query(_) | Asked::Put(_) => &mut self.puts,
+            NodeRequest::Get(_) | NodeRequest::Register(_) => &mut self.gets,
+            NodeRequest::Query(_) | NodeRequest::Put(_) => &mut self.puts,
         }
     }
 }
@@ -226,9 +226,9 @@ impl Node {
 #[derive(Debug)]
 pub(super) enum Overdue {
     /// The node counts as dead. Holds all of its queued and in-flight requests.
-    Dead(NodeId, Vec<Asked>),
+    Dead(NodeId, Vec<NodeRequest>),
     /// These requests are late, but the node may be alive.
-    Late(NodeId, Vec<Asked>),
+    Late(NodeId, Vec<NodeRequest>),
 }
 
 /// The recently used nodes, by UUID.
@@ -357,7 +357,7 @@ impl Nodes {
         &mut self,
         now: Instant,
         node: NodeId,
-        asked: Asked,
+        asked: NodeRequest,
         bytes: u64,
     ) -> Option<RequestId> {
         let state = self.nodes.get_mut(&node)?;
@@ -365,7 +365,7 @@ impl Nodes {
         let request = RequestId(self.last_request);
         state.bytes += bytes;
         state.last_asked = now;
-        if let Asked::Query(_) = asked {
+        if let NodeRequest::Query(_) = asked {
             state.query_in_flight = Some(request);
         }
         let requests = state.requests(&asked);
@@ -415,7 +415,7 @@ impl Nodes {
         now: Instant,
         node: NodeId,
         request: RequestId,
-    ) -> Option<Asked> {
+    ) -> Option<NodeRequest> {
         self.heard(now, node);
         let asked = self.forget(node, request);
         if let (Some(state), Some(asked)) = (self.nodes.get_mut(&node), &asked) {
@@ -436,7 +436,7 @@ impl Nodes {
     }
 
     /// Removes a request without a reply.
-    pub(super) fn forget(&mut self, node: NodeId, request: RequestId) -> Option<Asked> {
+    pub(super) fn forget(&mut self, node: NodeId, request: RequestId) -> Option<NodeRequest> {
         let state = self.nodes.get_mut(&node)?;
         let in_flight = state.puts.remove(&request);
         let in_flight = in_flight.or_else(|| state.gets.remove(&request));
@@ -449,7 +449,7 @@ impl Nodes {
     }
 
     /// Handles a `busy` reply: pauses the node and halves its window.
-    pub(super) fn hold(&mut self, now: Instant, node: NodeId, asked: &Asked, until: Instant) {
+    pub(super) fn hold(&mut self, now: Instant, node: NodeId, asked: &NodeRequest, until: Instant) {
         if let Some(state) = self.nodes.get_mut(&node) {
             // One overfull window causes many `busy` replies, so halve it only once.
             if !state.is_held(now) {
@@ -461,7 +461,7 @@ impl Nodes {
     }
 
     /// Records an `unavailable` reply. Returns true if the node should still be retried.
-    pub(super) fn has_patience(&mut self, now: Instant, node: NodeId) -> bool {
+    pub(super) fn should_retry_unavailable(&mut self, now: Instant, node: NodeId) -> bool {
         let Some(state) = self.nodes.get_mut(&node) else {
             return false;
         };
@@ -470,11 +470,11 @@ impl Nodes {
             _ => now,
         };
         state.unwilling = Some((since, now));
-        now < since + UNWILLING_PATIENCE
+        now < since + UNWILLING_TIMEOUT
     }
 
     /// Clears the record of `unavailable` replies after a successful put or query.
-    pub(super) fn took_on(&mut self, node: NodeId) {
+    pub(super) fn clear_unavailable(&mut self, node: NodeId) {
         if let Some(state) = self.nodes.get_mut(&node) {
             state.unwilling = None;
         }
@@ -508,11 +508,11 @@ impl Nodes {
     }
 
     /// Marks a node as dead, closes its link, and returns all of its requests.
-    pub(super) fn declare_down(&mut self, now: Instant, node: NodeId) -> Vec<Asked> {
+    pub(super) fn declare_down(&mut self, now: Instant, node: NodeId) -> Vec<NodeRequest> {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
         };
-        let alone = LEFT_ALONE.0.times(1 << state.failures.min(5)).min(LEFT_ALONE.1);
+        let alone = DEAD_NODE_BACKOFF.0.times(1 << state.failures.min(5)).min(DEAD_NODE_BACKOFF.1);
         state.failures = state.failures.saturating_add(1);
         state.down_until = Some(now + alone);
         state.is_suspect = true;
@@ -524,22 +524,22 @@ impl Nodes {
     }
 
     /// Removes and returns all queued and in-flight requests of a node.
-    pub(super) fn take_all(&mut self, node: NodeId) -> Vec<Asked> {
+    pub(super) fn take_all(&mut self, node: NodeId) -> Vec<NodeRequest> {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
         };
         state.bytes = 0;
         state.query_in_flight = None;
-        let mut all: Vec<Asked> = std::mem::take(&mut state.puts)
+        let mut all: Vec<NodeRequest> = std::mem::take(&mut state.puts)
             .into_values()
             .chain(std::mem::take(&mut state.gets).into_values())
             .chain(std::mem::take(&mut state.late_gets).into_values())
             .map(|request| request.asked)
             .collect();
         if !state.to_query.is_empty() {
-            all.push(Asked::Query(state.to_query.drain(..).collect()));
+            all.push(NodeRequest::Query(state.to_query.drain(..).collect()));
         }
-        all.extend(state.to_get.drain(..).map(Asked::Get));
+        all.extend(state.to_get.drain(..).map(NodeRequest::Get));
         all
     }
 

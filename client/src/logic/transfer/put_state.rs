@@ -78,7 +78,7 @@ pub(super) const ACTIVE_BLOCKS: usize = 16_384;
 
 /// The state of a block at one node that should hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PlaceState {
+pub(super) enum ReplicaState {
     /// A query whether the node has the block is pending.
     Asked,
     /// The node lacks the block.
@@ -94,11 +94,11 @@ pub(super) enum PlaceState {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ReplicaTarget {
     pub(super) node: NodeId,
     /// The dead owner for which this node takes a hand-off, or nil if the node is an owner.
     pub(super) hand_off: NodeId,
-    pub(super) state: PlaceState,
+    pub(super) state: ReplicaState,
 }
 
 /// A block that is being queried or sent.
@@ -106,7 +106,7 @@ pub(super) struct Place {
 pub(super) struct ActiveBlock {
     pub(super) source: SourceBlock,
     pub(super) terms: PutTerms,
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<ReplicaTarget>,
     /// The remaining nodes for a hand-off, with the preferred node last.
     pub(super) spare: Vec<NodeId>,
     pub(super) replicas: usize,
@@ -119,7 +119,7 @@ pub(super) struct ActiveBlock {
 }
 
 impl ActiveBlock {
-    pub(super) fn count(&self, is: impl Fn(PlaceState) -> bool) -> usize {
+    pub(super) fn count(&self, is: impl Fn(ReplicaState) -> bool) -> usize {
         self.places.iter().filter(|place| is(place.state)).count()
     }
 
@@ -128,7 +128,7 @@ impl ActiveBlock {
         self.stamp = Some(self.stamp.map_or(stamp, |lowest| lowest.min(stamp)));
     }
 
-    pub(super) fn place(&mut self, node: NodeId) -> Option<&mut Place> {
+    pub(super) fn place(&mut self, node: NodeId) -> Option<&mut ReplicaTarget> {
         self.places.iter_mut().rev().find(|place| place.node == node)
     }
 }
@@ -175,7 +175,7 @@ impl Puts {
         for (key, block) in &self.active {
             let put = self.puts.get(&key.put);
             assert!(put.is_some_and(|put| key.index < put.next), "{key:?} belongs to a put");
-            let live = block.count(|state| state != PlaceState::Failed);
+            let live = block.count(|state| state != ReplicaState::Failed);
             let is_bounded = live <= block.replicas || block.terms.is_only_found;
             assert!(is_bounded, "{key:?} is on its way to too many nodes");
             let waits = self.without_ring.contains(key)

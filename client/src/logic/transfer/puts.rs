@@ -14,18 +14,18 @@ use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of};
 
 use super::ids::{BlockKey, PutId};
-use super::nodes::Asked;
+use super::nodes::NodeRequest;
 use super::put_state::{
-    ACTIVE_BLOCKS, ActiveBlock, Place, PlaceState, Put, PutReport, PutTerms, SourceBlock,
+    ACTIVE_BLOCKS, ActiveBlock, Put, PutReport, PutTerms, ReplicaState, ReplicaTarget, SourceBlock,
 };
-use super::{Output, REST, Transfer, TransferError};
+use super::{Output, RETRY_DELAY, Transfer, TransferError};
 
 /// The maximum number of blocks per query, which is 64 KiB of UUIDs.
 const QUERY_BLOCKS: usize = 4096;
 
 /// How many blocks without room on their nodes are skipped in search of a block that fits. This
 /// keeps one slow node from delaying blocks for other nodes.
-const LOOKED_AT: usize = 64;
+const SCAN_LIMIT: usize = 64;
 
 impl Transfer {
     pub(super) fn begin_put(&mut self, put: PutId, blocks: Vec<SourceBlock>, terms: PutTerms) {
@@ -113,7 +113,7 @@ impl Transfer {
                 "the ring has {} storage nodes, but {replicas} replicas were requested",
                 placement.owners.len()
             );
-            self.rest_put(now, key, &why);
+            self.retry_or_fail_put(now, key, &why);
             return;
         }
         for owner in placement.owners {
@@ -129,9 +129,9 @@ impl Transfer {
         let address = self.view.address(node).map(str::to_owned);
         let is_reached =
             !is_down && address.is_some_and(|address| self.nodes.reach(node, &address).is_some());
-        let state = if is_reached { PlaceState::Asked } else { PlaceState::Failed };
+        let state = if is_reached { ReplicaState::Asked } else { ReplicaState::Failed };
         if let Some(block) = self.puts.active.get_mut(&key) {
-            block.places.push(Place { node, hand_off, state });
+            block.places.push(ReplicaTarget { node, hand_off, state });
             if is_reached {
                 self.nodes.queue_query(node, key);
             }
@@ -145,7 +145,7 @@ impl Transfer {
         self.puts.without_ring.remove(&key);
         if let Some(block) = self.puts.active.get_mut(&key) {
             for place in block.places.drain(..) {
-                if let PlaceState::Reading(request) = place.state {
+                if let ReplicaState::Reading(request) = place.state {
                     self.nodes.forget(place.node, request);
                 }
             }
@@ -161,30 +161,30 @@ impl Transfer {
             let Some(block) = self.puts.active.get_mut(&key) else {
                 return;
             };
-            if block.count(|state| state == PlaceState::Durable) >= block.replicas {
+            if block.count(|state| state == ReplicaState::Durable) >= block.replicas {
                 self.finish_block(key);
                 return;
             }
-            if block.count(|state| state != PlaceState::Failed) >= block.replicas {
+            if block.count(|state| state != ReplicaState::Failed) >= block.replicas {
                 break;
             }
             let Some(spare) = block.spare.pop() else {
-                self.rest_put(now, key, why);
+                self.retry_or_fail_put(now, key, why);
                 return;
             };
             // The spare node stands in for a dead owner that has no substitute yet.
             let stands_in = |owner: &NodeId| {
-                let live = |it: &&Place| it.state != PlaceState::Failed;
+                let live = |it: &&ReplicaTarget| it.state != ReplicaState::Failed;
                 block.places.iter().filter(live).any(|it| it.hand_off == *owner)
             };
-            let dead = block.places.iter().filter(|it| it.state == PlaceState::Failed);
+            let dead = block.places.iter().filter(|it| it.state == ReplicaState::Failed);
             let owners = dead.map(|it| if it.hand_off.is_nil() { it.node } else { it.hand_off });
             let owner = owners.into_iter().find(|it| !stands_in(it)).unwrap_or_default();
             self.add_place(now, key, spare, owner);
         }
         if let Some(block) = self.puts.active.get(&key)
-            && block.count(|state| state == PlaceState::Absent) > 0
-            && block.count(|state| state == PlaceState::Asked) == 0
+            && block.count(|state| state == ReplicaState::Absent) > 0
+            && block.count(|state| state == ReplicaState::Asked) == 0
         {
             self.puts.ready.insert(key);
         }
@@ -194,19 +194,23 @@ impl Transfer {
     /// no owner has it.
     fn review_found(&mut self, now: Instant, key: BlockKey, why: &str) {
         while let Some(block) = self.puts.active.get_mut(&key)
-            && block.count(|state| state == PlaceState::Asked) == 0
+            && block.count(|state| state == ReplicaState::Asked) == 0
         {
-            if block.count(|state| state == PlaceState::Durable) > 0 {
+            if block.count(|state| state == ReplicaState::Durable) > 0 {
                 self.finish_block(key);
             } else if let Some(spare) = block.spare.pop() {
                 self.add_place(now, key, spare, NodeId::default());
             } else {
-                let is_nowhere = block.count(|state| state != PlaceState::Absent) == 0;
+                let is_nowhere = block.count(|state| state != ReplicaState::Absent) == 0;
                 let block = block.source.block;
                 if self.view.places(block).is_some_and(|places| places.is_away) {
-                    return self.rest_put(now, key, "storage nodes that may have it are away");
+                    return self.retry_or_fail_put(
+                        now,
+                        key,
+                        "storage nodes that may have it are away",
+                    );
                 } else if !is_nowhere {
-                    return self.rest_put(now, key, why);
+                    return self.retry_or_fail_put(now, key, why);
                 }
                 self.fail_put(key.put, TransferError::NotFound { block });
             }
@@ -215,7 +219,7 @@ impl Transfer {
 
     /// Handles a replica with no node left to try. Schedules a retry on all nodes, or fails the
     /// put.
-    fn rest_put(&mut self, now: Instant, key: BlockKey, why: &str) {
+    fn retry_or_fail_put(&mut self, now: Instant, key: BlockKey, why: &str) {
         let Some(block) = self.puts.active.get(&key) else {
             return;
         };
@@ -224,7 +228,7 @@ impl Transfer {
             self.fail_put(key.put, TransferError::DiskFull { block });
         } else if !self.gives_up_put(now, key, why) {
             self.clear_places(key);
-            self.puts.resting.insert((now + REST, key));
+            self.puts.resting.insert((now + RETRY_DELAY, key));
             self.view.want_refresh(now);
         }
     }
@@ -246,7 +250,7 @@ impl Transfer {
 
     /// Records a failure for the blocks that wait for the ring, after the masters did not provide
     /// it.
-    pub(super) fn puts_miss_the_ring(&mut self, now: Instant) {
+    pub(super) fn record_ring_failure_for_puts(&mut self, now: Instant) {
         for key in self.puts.without_ring.clone() {
             self.gives_up_put(now, key, "the masters do not tell the ring");
         }
@@ -338,7 +342,8 @@ impl Transfer {
         {
             // Skip blocks that were abandoned meanwhile.
             let wanted = self.puts.active.get(&key).filter(|block| {
-                let is_asked = |it: &Place| it.node == node && it.state == PlaceState::Asked;
+                let is_asked =
+                    |it: &ReplicaTarget| it.node == node && it.state == ReplicaState::Asked;
                 block.places.iter().any(is_asked)
             });
             if let Some(block) = wanted {
@@ -361,14 +366,14 @@ impl Transfer {
             ..Default::default()
         };
         let record = encode(&query, &[bytes_of(&blocks)]);
-        if let Some(request) = self.nodes.book(now, node, Asked::Query(keys), 0) {
+        if let Some(request) = self.nodes.book(now, node, NodeRequest::Query(keys), 0) {
             self.nodes.send(now, node, request, record);
         }
     }
 
     pub(super) fn query_again(&mut self, now: Instant, node: NodeId, key: BlockKey) {
         let place = self.puts.active.get_mut(&key).and_then(|block| block.place(node));
-        if place.is_some_and(|place| place.state == PlaceState::Asked)
+        if place.is_some_and(|place| place.state == ReplicaState::Asked)
             && !self.gives_up_put(now, key, "its storage nodes are busy")
         {
             let address = self.view.address(node).map(str::to_owned);
@@ -398,13 +403,13 @@ impl Transfer {
         for (key, flag) in keys.iter().zip(present) {
             let Some(block) = self.puts.active.get_mut(key) else { continue };
             if let Some(place) = block.place(node)
-                && place.state == PlaceState::Asked
+                && place.state == ReplicaState::Asked
             {
                 if *flag == 1 {
-                    place.state = PlaceState::Durable;
+                    place.state = ReplicaState::Durable;
                     block.stamped(stamp);
                 } else {
-                    place.state = PlaceState::Absent;
+                    place.state = ReplicaState::Absent;
                 }
                 self.review(now, *key, "");
             }
@@ -413,7 +418,7 @@ impl Transfer {
 
     /// Requests the content of blocks for which all target nodes have room.
     pub(super) fn read_sources(&mut self, now: Instant) {
-        let looked_at: Vec<BlockKey> = self.puts.ready.iter().copied().take(LOOKED_AT).collect();
+        let looked_at: Vec<BlockKey> = self.puts.ready.iter().copied().take(SCAN_LIMIT).collect();
         let mut without_room = 0;
         let mut next = looked_at;
         while let Some(&last) = next.last() {
@@ -422,11 +427,11 @@ impl Transfer {
                     without_room += 1;
                 }
             }
-            if without_room >= LOOKED_AT {
+            if without_room >= SCAN_LIMIT {
                 break;
             }
             let behind = (std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded);
-            next = self.puts.ready.range(behind).copied().take(LOOKED_AT).collect();
+            next = self.puts.ready.range(behind).copied().take(SCAN_LIMIT).collect();
         }
     }
 
@@ -436,7 +441,7 @@ impl Transfer {
             return true;
         };
         let length = block.source.length;
-        let absent = block.places.iter().filter(|it| it.state == PlaceState::Absent);
+        let absent = block.places.iter().filter(|it| it.state == ReplicaState::Absent);
         let targets: Vec<NodeId> = absent.map(|place| place.node).collect();
         for node in &targets {
             // This node's link may have been closed as idle while the block waited for another
@@ -459,10 +464,10 @@ impl Transfer {
         }
         self.puts.ready.remove(&key);
         for node in targets {
-            let request = self.nodes.book(now, node, Asked::Put(key), length);
+            let request = self.nodes.book(now, node, NodeRequest::Put(key), length);
             let place = self.puts.active.get_mut(&key).and_then(|block| block.place(node));
             if let (Some(place), Some(request)) = (place, request) {
-                place.state = PlaceState::Reading(request);
+                place.state = ReplicaState::Reading(request);
             }
         }
         self.outputs.push_back(Output::ReadSource { put: key.put, index: key.index });
@@ -485,7 +490,7 @@ impl Transfer {
             Err(why) => return self.fail_put(key.put, TransferError::Source { why }),
         };
         for place in &mut block.places {
-            let PlaceState::Reading(request) = place.state else {
+            let ReplicaState::Reading(request) = place.state else {
                 continue;
             };
             let put = BlockPut {
@@ -498,7 +503,7 @@ impl Transfer {
                 ..Default::default()
             };
             self.nodes.send(now, place.node, request, encode(&put, &[content]));
-            place.state = PlaceState::Sent(request);
+            place.state = ReplicaState::Sent(request);
             block.was_sent = true;
         }
     }
@@ -515,7 +520,7 @@ impl Transfer {
             return;
         };
         let (id, length) = (block.source.block, block.source.length);
-        let Some(place) = block.place(node).filter(|it| it.state == PlaceState::Sent(request))
+        let Some(place) = block.place(node).filter(|it| it.state == ReplicaState::Sent(request))
         else {
             return;
         };
@@ -523,7 +528,7 @@ impl Transfer {
             self.put_failed(now, node, key, "it stored another block");
             return;
         }
-        place.state = PlaceState::Durable;
+        place.state = ReplicaState::Durable;
         block.stamped(stored.stamp);
         self.sweep_round = self.sweep_round.max(stored.stamp);
         block.failing_since = None;
@@ -539,10 +544,10 @@ impl Transfer {
             return;
         };
         if let Some(place) = block.place(node)
-            && let PlaceState::Sent(_) | PlaceState::Reading(_) = place.state
+            && let ReplicaState::Sent(_) | ReplicaState::Reading(_) = place.state
         {
-            place.state = PlaceState::Absent;
-            let is_ready = block.count(|state| state == PlaceState::Asked) == 0;
+            place.state = ReplicaState::Absent;
+            let is_ready = block.count(|state| state == ReplicaState::Asked) == 0;
             if !self.gives_up_put(now, key, "its storage nodes are busy") && is_ready {
                 self.puts.ready.insert(key);
             }
@@ -552,13 +557,13 @@ impl Transfer {
     pub(super) fn put_failed(&mut self, now: Instant, node: NodeId, key: BlockKey, why: &str) {
         let place = self.puts.active.get_mut(&key).and_then(|block| block.place(node));
         if let Some(place) = place
-            && place.state != PlaceState::Durable
-            && place.state != PlaceState::Failed
+            && place.state != ReplicaState::Durable
+            && place.state != ReplicaState::Failed
         {
-            if let PlaceState::Reading(request) = place.state {
+            if let ReplicaState::Reading(request) = place.state {
                 self.nodes.forget(node, request);
             }
-            place.state = PlaceState::Failed;
+            place.state = ReplicaState::Failed;
             self.review(now, key, &format!("node {node}: {why}"));
         }
     }

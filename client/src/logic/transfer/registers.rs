@@ -7,11 +7,11 @@ use node::logic::network::NetworkEffect;
 use proto::time::{Duration, Instant};
 
 use super::Transfer;
-use super::nodes::Asked;
+use super::nodes::NodeRequest;
 use crate::logic::registers::{Ask, Ended, OperationId, RegisterError, RegisterRequest};
 
 impl Transfer {
-    /// Starts a register operation that ends within the timeout `patience`.
+    /// Starts a register operation that ends within the timeout `timeout`.
     /// [`Transfer::next_register`] returns the result.
     ///
     /// # Errors
@@ -21,11 +21,11 @@ impl Transfer {
         now: Instant,
         address: u64,
         request: RegisterRequest,
-        patience: Duration,
+        timeout: Duration,
         effects: &mut Vec<E>,
     ) -> Result<OperationId, RegisterError> {
-        let begun = self.registers.begin(now, &mut self.view, address, request, patience);
-        self.go_on(now, effects);
+        let begun = self.registers.begin(now, &mut self.view, address, request, timeout);
+        self.advance(now, effects);
         begun
     }
 
@@ -43,7 +43,9 @@ impl Transfer {
                 Some(false) => self.registers.not_sent(now, to, key),
                 Some(true) => {
                     let bytes = record.len() as u64;
-                    if let Some(request) = self.nodes.book(now, to, Asked::Register(key), bytes) {
+                    if let Some(request) =
+                        self.nodes.book(now, to, NodeRequest::Register(key), bytes)
+                    {
                         self.nodes.send(now, to, request, record);
                     }
                 }

@@ -84,7 +84,7 @@ impl Cluster {
     /// Returns the jobs that job `id` still waits for. A retry replaces the job that it completes.
     pub(in crate::logic) fn awaited_by(&self, id: JobId) -> impl Iterator<Item = JobId> {
         let awaited = self.dependencies.dependents.get(&id).map(|it| it.awaited.as_slice());
-        awaited.unwrap_or_default().iter().map(|it| self.standing_for(it.job))
+        awaited.unwrap_or_default().iter().map(|it| self.effective_job(it.job))
     }
 
     /// Builds the reply to an `awaited_query`.
@@ -155,7 +155,7 @@ impl Cluster {
         let state = |id| self.jobs.get(&id).map(|job| job.state);
         match after.is_any_end {
             true => state(after.job).is_some_and(JobState::is_final),
-            false => state(self.standing_for(after.job)) == Some(JobState::Done),
+            false => state(self.effective_job(after.job)) == Some(JobState::Done),
         }
     }
 
@@ -164,7 +164,7 @@ impl Cluster {
     ///
     /// Prefers a job that is done, then an unfinished one, then the newest. A retry contains only
     /// missing tasks, so equal counts mean that it has all of them.
-    fn standing_for(&self, id: JobId) -> JobId {
+    fn effective_job(&self, id: JobId) -> JobId {
         let rank = |job: &Job| (job.state == JobState::Done, !job.state.is_final(), job.index);
         let Some(mut best) = self.jobs.get(&id).map(|job| (id, job)) else { return id };
         let mut open = vec![best];

@@ -8,7 +8,7 @@ use proto::status::ErrorCode;
 
 use super::Cluster;
 use crate::logic::folds::{
-    FIRST_REST_US, FOLD_AT_KEY, Fold, LISTED_KEY, LONGEST_REST_US, internal_job,
+    FIRST_BACKOFF_US, LISTED_KEY, MAX_BACKOFF_US, MERGE_AT_KEY, Merge, internal_job,
 };
 use crate::logic::jobs::Job;
 use crate::logic::output::Output;
@@ -17,7 +17,7 @@ use crate::logic::submissions::digest;
 
 /// The number of segments of one job and level that triggers a merge. A worker reads them once, 4
 /// MiB at a time. A job of 10^7 tasks that each print a line produces about two thousand segments.
-const FOLD_AT: u64 = 1_024;
+const MERGE_AT: u64 = 1_024;
 
 /// The total number of listed segments at which workers are slowed down while a merge is running. A
 /// segment and its ranges take a few hundred bytes on each master, so this is about 20 MiB.
@@ -25,10 +25,10 @@ const LISTED: u64 = 65_536;
 
 /// The number of segments of one level that triggers a merge once the total reaches half its limit
 /// (an estimate).
-const WORTH_WHILE: u64 = 16;
+const EARLY_MERGE_AT: u64 = 16;
 
 /// The number of pending merges at which the total stops triggering further merges (an estimate).
-const PRESSED: usize = 8;
+const MAX_EARLY_MERGES: usize = 8;
 
 impl Cluster {
     /// Reads a cluster setting, which the keyspace stores as a decimal number.
@@ -37,9 +37,9 @@ impl Cluster {
         value.and_then(|text| text.trim().parse().ok()).unwrap_or(default)
     }
 
-    fn fold_at(&self) -> u64 {
+    fn merge_at(&self) -> u64 {
         // Workers are not built to merge more than the default.
-        self.setting(FOLD_AT_KEY, FOLD_AT).clamp(2, FOLD_AT)
+        self.setting(MERGE_AT_KEY, MERGE_AT).clamp(2, MERGE_AT)
     }
 
     fn listed_limit(&self) -> u64 {
@@ -49,11 +49,11 @@ impl Cluster {
     /// Returns false if new segments should wait, because too many are listed and a running merge
     /// will reduce their number.
     ///
-    /// Waiting is useless if no merge is running. [`patience::Patience`] limits the wait.
+    /// Waiting is useless if no merge is running. [`backpressure::Timeout`] limits the wait.
     #[must_use]
     pub fn has_room_for_segments(&self) -> bool {
-        let is_folding = || self.folds.folds.values().any(|fold| fold.task.is_some());
-        self.folds.listed < self.listed_limit() || !is_folding()
+        let is_merging = || self.merges.merges.values().any(|fold| fold.task.is_some());
+        self.merges.listed < self.listed_limit() || !is_merging()
     }
 
     /// Applies a change that may add segments to a job, and updates the counts.
@@ -71,64 +71,64 @@ impl Cluster {
         let free: Vec<(u8, u64)> = job.segments.free_levels().collect();
         let result = change(job);
         if job.segments.len() != before {
-            let folds = &mut self.folds;
-            folds.listed -= before as u64;
+            let merges = &mut self.merges;
+            merges.listed -= before as u64;
             for (level, count) in free {
-                folds.foldable.remove(&(count, id, level));
+                merges.foldable.remove(&(count, id, level));
             }
-            folds.add(id, job);
+            merges.add(id, job);
         }
         result
     }
 
     /// Starts a merge for each level with enough segments, and retries the merges whose backoff has
     /// ended.
-    pub(in crate::logic) fn begin_folds(
+    pub(in crate::logic) fn begin_merges(
         &mut self,
         changed: &[JobId],
         index: LogIndex,
         log_time_us: u64,
     ) {
-        let fold_at = self.fold_at();
+        let merge_at = self.merge_at();
         for &id in changed {
             let Some(job) = self.jobs.get(&id) else { continue };
-            let enough = |&(level, count): &(u8, u64)| level != FULL && count >= fold_at;
+            let enough = |&(level, count): &(u8, u64)| level != FULL && count >= merge_at;
             let levels: Vec<(u8, u64)> = job.segments.free_levels().filter(enough).collect();
             for (level, _) in levels {
-                self.begin_fold(id, level, fold_at, index, log_time_us);
+                self.begin_merge(id, level, merge_at, index, log_time_us);
             }
         }
-        while let Some(&((until_us, id, number), ())) = self.folds.resting.get_min()
+        while let Some(&((until_us, id, number), ())) = self.merges.resting.get_min()
             && until_us <= log_time_us
         {
-            self.folds.resting.remove(&(until_us, id, number));
+            self.merges.resting.remove(&(until_us, id, number));
             self.begin_task(id, number, index, log_time_us);
         }
-        while self.folds.listed >= self.listed_limit() / 2
-            && self.folds.folds.len() < PRESSED
-            && let Some(&((count, id, level), ())) = self.folds.foldable.get_max()
-            && count >= WORTH_WHILE.min(fold_at)
+        while self.merges.listed >= self.listed_limit() / 2
+            && self.merges.merges.len() < MAX_EARLY_MERGES
+            && let Some(&((count, id, level), ())) = self.merges.foldable.get_max()
+            && count >= EARLY_MERGE_AT.min(merge_at)
         {
-            self.begin_fold(id, level, fold_at, index, log_time_us);
+            self.begin_merge(id, level, merge_at, index, log_time_us);
         }
     }
 
-    fn begin_fold(&mut self, id: JobId, level: u8, limit: u64, index: LogIndex, log_time_us: u64) {
+    fn begin_merge(&mut self, id: JobId, level: u8, limit: u64, index: LogIndex, log_time_us: u64) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        self.folds.remove(id, job);
-        self.folds.last_number += 1;
-        let number = self.folds.last_number;
+        self.merges.remove(id, job);
+        self.merges.last_number += 1;
+        let number = self.merges.last_number;
         let job = Arc::make_mut(job);
-        let segment_count = job.segments.begin_fold(number, level, limit);
-        self.folds.add(id, job);
-        let fold = Fold { level, segment_count, failures: 0, task: None, rests_until_us: 0 };
-        self.folds.folds.insert((id, number), fold);
+        let segment_count = job.segments.begin_merge(number, level, limit);
+        self.merges.add(id, job);
+        let fold = Merge { level, segment_count, failures: 0, task: None, backoff_until_us: 0 };
+        self.merges.merges.insert((id, number), fold);
         self.begin_task(id, number, index, log_time_us);
     }
 
     /// Creates the internal job of a merge.
     fn begin_task(&mut self, id: JobId, number: u64, index: LogIndex, log_time_us: u64) {
-        let Some(fold) = self.folds.folds.get_mut(&(id, number)) else { return };
+        let Some(fold) = self.merges.merges.get_mut(&(id, number)) else { return };
         let name = format!("fold {number} of job {id}");
         let runtime = Runtime::Fold { job: id, fold: number };
         let (task, resolved) = internal_job(&name, fold.failures, runtime, &Options::default());
@@ -137,28 +137,28 @@ impl Cluster {
             return self.rest(id, number, log_time_us);
         }
         fold.task = Some(task);
-        self.folds.tasks.insert(task, (id, number));
+        self.merges.tasks.insert(task, (id, number));
         let submitted = digest(&resolved.record);
         self.jobs.insert(task, Arc::new(Job::new(resolved, submitted, index, log_time_us)));
         self.grant_more(task, index);
     }
 
     fn rest(&mut self, id: JobId, number: u64, log_time_us: u64) {
-        let Some(fold) = self.folds.folds.get_mut(&(id, number)) else { return };
-        let rest_us = FIRST_REST_US.saturating_mul(1 << fold.failures.min(16));
-        let until_us = log_time_us.saturating_add(rest_us.min(LONGEST_REST_US));
+        let Some(fold) = self.merges.merges.get_mut(&(id, number)) else { return };
+        let rest_us = FIRST_BACKOFF_US.saturating_mul(1 << fold.failures.min(16));
+        let until_us = log_time_us.saturating_add(rest_us.min(MAX_BACKOFF_US));
         fold.failures = fold.failures.saturating_add(1);
         fold.task = None;
-        fold.rests_until_us = until_us;
-        self.folds.resting.insert((until_us, id, number), ());
+        fold.backoff_until_us = until_us;
+        self.merges.resting.insert((until_us, id, number), ());
     }
 
     /// Removes an internal job that has finished. If its merge still waits for that job, the merge
     /// backs off and is retried later.
-    pub(in crate::logic) fn fold_task_ended(&mut self, task: JobId, log_time_us: u64) {
+    pub(in crate::logic) fn merge_task_ended(&mut self, task: JobId, log_time_us: u64) {
         self.jobs.remove(&task);
-        let Some((id, number)) = self.folds.tasks.remove(&task) else { return };
-        let fold = self.folds.folds.get(&(id, number));
+        let Some((id, number)) = self.merges.tasks.remove(&task) else { return };
+        let fold = self.merges.merges.get(&(id, number));
         if fold.is_some_and(|fold| fold.task == Some(task)) {
             self.rest(id, number, log_time_us);
         }
@@ -169,7 +169,7 @@ impl Cluster {
     /// A nil `file` with a count of 0 reports that the merge failed. The task's own outcome may
     /// arrive much later, because it can be queued behind a status frame that is refused for too
     /// many segments.
-    pub(in crate::logic) fn end_fold(
+    pub(in crate::logic) fn end_merge(
         &mut self,
         id: JobId,
         number: u64,
@@ -181,7 +181,7 @@ impl Cluster {
         let Some(job) = self.jobs.get_mut(&id) else {
             return Output::refused(ErrorCode::NotFound, format!("there is no job {id}"));
         };
-        let Some(fold) = self.folds.folds.get(&(id, number)) else {
+        let Some(fold) = self.merges.merges.get(&(id, number)) else {
             // This is a repeated request, or another worker has already finished the merge.
             let is_listed = job.segments.iter().any(|segment| segment.file == file);
             return Output::Folded { index, is_listed };
@@ -199,57 +199,57 @@ impl Cluster {
         let is_whole = segment_count == fold.segment_count;
         let level = if is_whole { fold.level.saturating_add(1) } else { FULL };
         if fold.task.is_none() {
-            self.folds.resting.remove(&(fold.rests_until_us, id, number));
+            self.merges.resting.remove(&(fold.backoff_until_us, id, number));
         }
-        self.folds.folds.remove(&(id, number));
-        self.folds.remove(id, job);
+        self.merges.merges.remove(&(id, number));
+        self.merges.remove(id, job);
         let job = Arc::make_mut(job);
-        job.segments.end_fold(number, segment_count, file, level);
-        self.folds.add(id, job);
-        self.sweeps.let_go();
+        job.segments.end_merge(number, segment_count, file, level);
+        self.merges.add(id, job);
+        self.sweeps.note_released();
         Output::Folded { index, is_listed: true }
     }
 
     /// Drops the segments and merges of a job that is being forgotten. The job must still be
     /// listed.
-    pub(in crate::logic) fn forget_folds(&mut self, id: JobId, index: LogIndex) {
+    pub(in crate::logic) fn forget_merges(&mut self, id: JobId, index: LogIndex) {
         let Some(job) = self.jobs.get(&id) else { return };
-        self.folds.remove(id, job);
-        let of_job = self.folds.folds.range((id, 0)..=(id, u64::MAX));
-        let over: Vec<(u64, Fold)> = of_job.map(|((_, it), fold)| (*it, fold.clone())).collect();
+        self.merges.remove(id, job);
+        let of_job = self.merges.merges.range((id, 0)..=(id, u64::MAX));
+        let over: Vec<(u64, Merge)> = of_job.map(|((_, it), fold)| (*it, fold.clone())).collect();
         for (number, fold) in over {
-            self.folds.folds.remove(&(id, number));
-            self.folds.resting.remove(&(fold.rests_until_us, id, number));
+            self.merges.merges.remove(&(id, number));
+            self.merges.resting.remove(&(fold.backoff_until_us, id, number));
             if let Some(task) = fold.task {
                 self.leave_feed(task, index);
-                self.folds.tasks.remove(&task);
+                self.merges.tasks.remove(&task);
                 self.jobs.remove(&task);
             }
         }
     }
 
     /// Panics if the state of the merges is inconsistent.
-    pub(in crate::logic) fn check_folds(&self) {
-        let folds = &self.folds;
+    pub(in crate::logic) fn check_merges(&self) {
+        let merges = &self.merges;
         let listed: usize = self.jobs.values().map(|job| job.segments.len()).sum();
-        assert_eq!(listed as u64, folds.listed, "the count of listed segments");
-        for (&(id, number), fold) in &folds.folds {
+        assert_eq!(listed as u64, merges.listed, "the count of listed segments");
+        for (&(id, number), fold) in &merges.merges {
             let job = self.jobs.get(&id).expect("a fold has a job");
             assert_eq!(job.segments.count_of(number), fold.segment_count, "all are still listed");
             match fold.task {
-                Some(task) => assert_eq!(folds.tasks.get(&task), Some(&(id, number))),
+                Some(task) => assert_eq!(merges.tasks.get(&task), Some(&(id, number))),
                 None => {
-                    let rests = (fold.rests_until_us, id, number);
-                    assert!(folds.resting.contains_key(&rests), "a fold without a task rests");
+                    let rests = (fold.backoff_until_us, id, number);
+                    assert!(merges.resting.contains_key(&rests), "a fold without a task rests");
                 }
             }
         }
-        assert!(folds.resting.len() <= folds.folds.len(), "what rests is a fold");
-        for task in folds.tasks.keys() {
+        assert!(merges.resting.len() <= merges.merges.len(), "what rests is a fold");
+        for task in merges.tasks.keys() {
             let job = self.jobs.get(task).expect("an internal job is a job");
             assert!(!self.jobs_by_index.contains_key(&job.index) || !job.state.is_final());
         }
-        for &(count, id, level) in folds.foldable.keys() {
+        for &(count, id, level) in merges.foldable.keys() {
             let job = self.jobs.get(&id).expect("what is foldable has a job");
             assert_eq!(job.segments.free_count(level), count, "the count of foldable segments");
         }

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use proto::ids::{Epoch, JobId, LogIndex};
 
 use super::Cluster;
-use crate::logic::grants::{FIRST_GROUP, FeedEntry, Place, receivers};
+use crate::logic::grants::{FIRST_GROUP, FeedEntry, GrantKey, receivers};
 
 /// The number of ended jobs that the feed keeps. A balancer that is further behind must fetch the
 /// complete feed.
@@ -47,19 +47,19 @@ impl Cluster {
 
     /// Dissolves a group that has no live balancer or reaches no worker. Its workers and unfinished
     /// grants go to `heir`. Does nothing if `epoch` is outdated or `heir` does not exist.
-    pub(in crate::logic) fn lose_group(
+    pub(in crate::logic) fn dissolve_group(
         &mut self,
         group: u64,
         epoch: Epoch,
         heir: u64,
         index: LogIndex,
     ) {
-        let lost = self.nodes.lose_group(group, epoch, heir, index);
+        let lost = self.nodes.dissolve_group(group, epoch, heir, index);
         let Some(move_number) = lost else { return };
         let first = (group, LogIndex(0), JobId(0), 0);
         let last = (group, LogIndex(u64::MAX), JobId(u128::MAX), u64::MAX);
         let of_group = self.grants.active.range(first..=last);
-        let places: Vec<Place> = of_group.map(|(place, _)| *place).collect();
+        let places: Vec<GrantKey> = of_group.map(|(place, _)| *place).collect();
         let mut jobs: Vec<JobId> = places.iter().map(|place| place.2).collect();
         jobs.sort_unstable();
         jobs.dedup();

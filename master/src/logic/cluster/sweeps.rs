@@ -12,10 +12,10 @@ use crate::logic::folds::internal_job;
 use crate::logic::jobs::Job;
 use crate::logic::output::Output;
 use crate::logic::submissions::digest;
-use crate::logic::sweeps::{FIRST_REST_US, PERIOD_KEY, PERIOD_S, SECOND_US, Sweeps};
+use crate::logic::sweeps::{FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US, Sweeps};
 
 /// The maximum backoff.
-const LONGEST_REST_US: u64 = 600 * SECOND_US;
+const MAX_BACKOFF_US: u64 = 600 * SECOND_US;
 
 impl Cluster {
     /// Returns the interval between rounds, in microseconds.
@@ -26,7 +26,7 @@ impl Cluster {
 
     /// Returns true for an internal job, which users cannot see.
     pub(in crate::logic) fn is_internal(&self, job: JobId) -> bool {
-        self.folds.is_task(job) || self.sweeps.is_task(job)
+        self.merges.is_task(job) || self.sweeps.is_task(job)
     }
 
     /// Starts a round, or retries building the live set of the current round. A repeated command
@@ -36,9 +36,9 @@ impl Cluster {
             return;
         }
         if round > self.sweeps.round() {
-            let Sweeps { target, let_go, .. } = self.sweeps;
+            let Sweeps { target, released, .. } = self.sweeps;
             let (begun, begun_us) = (round - 1, log_time_us);
-            self.sweeps = Sweeps { begun, begun_us, target, let_go, ..Sweeps::default() };
+            self.sweeps = Sweeps { begun, begun_us, target, released, ..Sweeps::default() };
         }
         let name = format!("mark for sweep round {round}");
         let failures = self.sweeps.failures;
@@ -47,7 +47,7 @@ impl Cluster {
         let (task, resolved) = internal_job(&name, failures, Runtime::Mark { round }, &options);
         if self.jobs.contains_key(&task) {
             // A user's job already has this UUID.
-            return self.rest_mark(log_time_us);
+            return self.back_off_live_set(log_time_us);
         }
         self.sweeps.task = Some(task);
         let submitted = digest(&resolved.record);
@@ -55,9 +55,9 @@ impl Cluster {
         self.grant_more(task, index);
     }
 
-    fn rest_mark(&mut self, log_time_us: u64) {
-        let rest_us = FIRST_REST_US.saturating_mul(1 << self.sweeps.failures.min(16));
-        self.sweeps.rests_until_us = log_time_us.saturating_add(rest_us.min(LONGEST_REST_US));
+    fn back_off_live_set(&mut self, log_time_us: u64) {
+        let rest_us = FIRST_BACKOFF_US.saturating_mul(1 << self.sweeps.failures.min(16));
+        self.sweeps.backoff_until_us = log_time_us.saturating_add(rest_us.min(MAX_BACKOFF_US));
         self.sweeps.failures = self.sweeps.failures.saturating_add(1);
     }
 
@@ -67,12 +67,12 @@ impl Cluster {
         self.jobs.remove(&task);
         self.sweeps.task = None;
         if self.sweeps.mark.is_empty() {
-            self.rest_mark(log_time_us);
+            self.back_off_live_set(log_time_us);
         }
     }
 
     /// Stores the live set that a worker built for a round.
-    pub(in crate::logic) fn end_mark(
+    pub(in crate::logic) fn store_live_set(
         &mut self,
         round: u64,
         pages: Vec<FileId>,
@@ -88,8 +88,8 @@ impl Cluster {
     }
 
     /// Refuses a request whose files may have been deleted since they were stored.
-    pub(in crate::logic) fn refuse_lapsed(&self, stored_round: u64) -> Option<Output> {
-        self.sweeps.may_lack(stored_round).then(|| {
+    pub(in crate::logic) fn refuse_expired_stamp(&self, stored_round: u64) -> Option<Output> {
+        self.sweeps.is_stamp_expired(stored_round).then(|| {
             let text = format!(
                 "what it names was stored in sweep round {stored_round}, and this is round {}: some \
                  of it may have been deleted meanwhile, store it again",
@@ -100,9 +100,9 @@ impl Cluster {
     }
 
     /// Returns the run as a lost attempt if its output may have been deleted, and `None` otherwise.
-    pub(in crate::logic) fn as_kept(&self, run: &ReportedRun) -> Option<ReportedRun> {
-        let is_lapsed = !run.segment.is_nil() && self.sweeps.may_lack(run.stored_round);
-        is_lapsed.then(|| run.in_vain())
+    pub(in crate::logic) fn lost_if_expired(&self, run: &ReportedRun) -> Option<ReportedRun> {
+        let is_lapsed = !run.segment.is_nil() && self.sweeps.is_stamp_expired(run.stored_round);
+        is_lapsed.then(|| run.as_lost())
     }
 
     /// Panics if the state of garbage collection is inconsistent.
@@ -111,6 +111,6 @@ impl Cluster {
             let job = self.jobs.get(&task).expect("the job that marks is a job");
             assert!(!self.jobs_by_index.contains_key(&job.index) || !job.state.is_final());
         }
-        assert!(self.sweeps.let_go <= self.sweeps.round(), "let go of in a round to come");
+        assert!(self.sweeps.released <= self.sweeps.round(), "let go of in a round to come");
     }
 }

@@ -23,14 +23,14 @@ use crate::logic::driven::{job_record, reported};
 use crate::logic::registration::Registration;
 
 /// A cluster to which a test applies entries one at a time.
-struct Driven {
+struct AppliedCluster {
     cluster: Cluster,
     index: u64,
 }
 
-impl Driven {
-    fn new() -> Driven {
-        Driven { cluster: Cluster::default(), index: 0 }
+impl AppliedCluster {
+    fn new() -> AppliedCluster {
+        AppliedCluster { cluster: Cluster::default(), index: 0 }
     }
 
     fn apply(&mut self, command: Command) -> Output {
@@ -44,7 +44,7 @@ impl Driven {
     }
 
     fn submit(&mut self, client: u128, request: u64, id: JobId, record: Vec<u8>) -> Output {
-        let asker = Asker {
+        let asker = RequestKey {
             client: NodeId(client),
             request: RequestId(request),
             session_index: LogIndex(0),
@@ -120,7 +120,7 @@ proptest! {
             TaskState::Returned,
         ];
         let id = JobId(9);
-        let mut driven = Driven::new();
+        let mut driven = AppliedCluster::new();
         driven.submit(1, 1, id, job_record(id, TASKS, |job| {
             job.retries = retries;
             job.max_crashes = 2;
@@ -162,7 +162,7 @@ proptest! {
 #[test]
 fn a_job_is_accepted_once_and_refused_with_different_content() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let record = job_record(id, 10, |_| {});
     let first = driven.submit(1, 1, id, record.clone());
     assert_eq!(first, Output::Accepted { job: id, index: LogIndex(1) });
@@ -176,7 +176,7 @@ fn a_job_is_accepted_once_and_refused_with_different_content() {
 #[test]
 fn a_submission_without_tasks_is_refused() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let refused = driven.submit(1, 1, id, job_record(id, 0, |_| {}));
     assert!(matches!(refused, Output::Refused { code: ErrorCode::Invalid, .. }), "{refused:?}");
     let garbage = driven.submit(1, 2, id, vec![0x10; 40]);
@@ -184,8 +184,8 @@ fn a_submission_without_tasks_is_refused() {
     assert!(driven.cluster.jobs.is_empty());
 }
 
-fn set_name(driven: &mut Driven, name: &str, value: Option<Vec<u8>>) {
-    let asker = Asker {
+fn set_name(driven: &mut AppliedCluster, name: &str, value: Option<Vec<u8>>) {
+    let asker = RequestKey {
         client: NodeId(3),
         request: RequestId(driven.index + 1),
         session_index: LogIndex(0),
@@ -232,7 +232,7 @@ fn kept(cluster: &Cluster, id: JobId) -> (Vec<u128>, Vec<InputSource>) {
 
 #[test]
 fn a_name_is_resolved_once_for_each_job() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let plain = InputSource::File { file: FileId(5), length: 1, is_executable: true };
     let record = named_record(JobId(1), "data", &[5, 0]);
     set_name(&mut driven, "data", pointer(true, 40));
@@ -260,7 +260,7 @@ fn a_name_is_resolved_once_for_each_job() {
 
 #[test]
 fn a_submission_with_an_unknown_name_is_refused() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let unknown = driven.submit(1, 1, JobId(1), named_record(JobId(1), "data", &[5, 0]));
     let Output::Refused { code: ErrorCode::NotFound, text } = unknown else {
         panic!("{unknown:?}");
@@ -282,7 +282,7 @@ fn a_submission_with_an_unknown_name_is_refused() {
 
 #[test]
 fn a_job_that_is_too_large_after_name_resolution_is_refused() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     set_name(&mut driven, "n", pointer(false, u128::MAX));
     let inputs: Vec<Input> =
         (0..200).map(|at| Input::whole(format!("{at}"), InputSource::Name("n".into()))).collect();
@@ -304,10 +304,10 @@ fn a_job_that_is_too_large_after_name_resolution_is_refused() {
 #[test]
 fn a_cancelled_job_ignores_later_outcomes() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
     driven.report(reported(id, 0..4, 1, TaskState::Done));
-    let asker = Asker { client: NodeId(1), request: RequestId(2), session_index: LogIndex(0) };
+    let asker = RequestKey { client: NodeId(1), request: RequestId(2), session_index: LogIndex(0) };
     driven.apply(Command::Client(asker, ClientChange::Cancel { job: id }));
     assert!(driven.report(reported(id, 4..10, 1, TaskState::Done)).is_empty());
     let job = &driven.cluster.jobs[&id];
@@ -320,7 +320,7 @@ fn a_cancelled_job_ignores_later_outcomes() {
 #[test]
 fn a_large_job_is_granted_in_parts() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 100_000_000, |_| {}));
     let granted = |cluster: &Cluster| -> u64 {
         let entries = cluster.feed(1, LogIndex(0));
@@ -344,7 +344,7 @@ fn a_large_job_is_granted_in_parts() {
 
 #[test]
 fn ranges_of_a_segment_are_joined_despite_interleaved_reports() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let id = JobId(1);
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
     // Two workers take turns reporting one task at a time.
@@ -363,7 +363,7 @@ fn ranges_of_a_segment_are_joined_despite_interleaved_reports() {
 #[test]
 fn a_status_frame_sent_twice_is_recorded_once() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 10, |job| job.retries = 3));
     driven.apply(Command::Register(worker(1)));
     let frame = |attempt| Command::Complete {

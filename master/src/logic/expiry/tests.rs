@@ -10,7 +10,7 @@ use proto::status::ErrorCode;
 
 use super::*;
 use crate::logic::cluster::{Cluster, FORMAT};
-use crate::logic::commands::{Asker, ClientChange, Command, JobChange};
+use crate::logic::commands::{ClientChange, Command, JobChange, RequestKey};
 use crate::logic::driven::job_record;
 use crate::logic::output::Output;
 
@@ -20,7 +20,7 @@ const QUOTA: u128 = FINISHED_JOBS as u128;
 fn change(cluster: &mut Cluster, change: ClientChange) -> Output {
     let index = cluster.applied.next();
     let asker =
-        Asker { client: NodeId(index.0.into()), request: RequestId(1), session_index: index };
+        RequestKey { client: NodeId(index.0.into()), request: RequestId(1), session_index: index };
     cluster.apply(index, index.0, Command::Client(asker, change))
 }
 
@@ -105,7 +105,7 @@ fn read_jobs_are_remembered_as_ranges_and_never_run_again() {
 fn format_2_encoding_is_stable_and_a_later_format_is_refused() {
     assert_eq!(Command::Upgrade { format: 2 }.encode(), [1, 16, 2]);
     assert_eq!(Command::Expire { jobs: vec![JobId(7)] }.encode(), [1, 17, 1, 7]);
-    let asker = Asker { client: NodeId(3), request: RequestId(4), session_index: LogIndex(5) };
+    let asker = RequestKey { client: NodeId(3), request: RequestId(4), session_index: LogIndex(5) };
     let message = Command::Client(asker, ClientChange::Message { record: vec![9] });
     assert_eq!(message.encode(), [1, 0, 3, 4, 5, 8, 1, 9]);
 

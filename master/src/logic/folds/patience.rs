@@ -14,20 +14,20 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 /// The timer that limits how long workers wait for a merge.
 #[derive(Debug, Default)]
-pub struct Patience {
+pub struct MergeBackpressure {
     /// The number of listed segments at the last request, and the time since which the list has not
     /// shrunk. `None` while there is room.
     refused: Option<(u64, Instant)>,
 }
 
-impl Patience {
+impl MergeBackpressure {
     /// Returns true if a worker that reports segments must retry later.
     pub fn must_wait(&mut self, now: Instant, cluster: &Cluster) -> bool {
         if cluster.has_room_for_segments() {
             self.refused = None;
             return false;
         }
-        let listed = cluster.folds.listed();
+        let listed = cluster.merges.listed();
         let since = match self.refused {
             Some((before, since)) if listed >= before => since,
             _ => now,

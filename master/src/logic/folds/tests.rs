@@ -6,13 +6,13 @@ use proto::record::Records;
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::time::{Duration, Instant};
 
-use super::patience::Patience;
+use super::patience::MergeBackpressure;
 use super::*;
 use crate::logic::cluster::{Cluster, FeedEntry};
 use crate::logic::commands::{
     ClientChange, Command, JobChange, ReportedRun, ReportedSegment, Write,
 };
-use crate::logic::driven::{Driven, WORKER, reported};
+use crate::logic::driven::{TestCluster, WORKER, reported};
 use crate::logic::output::Output;
 use crate::logic::registration::Registration;
 
@@ -23,11 +23,11 @@ const GROUP: u64 = 1;
 /// The number of tasks per job.
 const TASKS: u64 = 10_000;
 
-impl Driven {
+impl TestCluster {
     /// Creates a cluster that merges at four segments, with one worker and a large job.
-    fn with_job() -> Driven {
-        let mut driven = Driven::with_worker();
-        driven.set(FOLD_AT_KEY, "4");
+    fn with_job() -> TestCluster {
+        let mut driven = TestCluster::with_worker();
+        driven.set(MERGE_AT_KEY, "4");
         driven.submit(JOB, TASKS, 0);
         driven
     }
@@ -48,11 +48,11 @@ impl Driven {
     }
 
     fn fold(&mut self, job: JobId, fold: u64, file: u128, segment_count: u64) -> Output {
-        self.fold_as((WORKER, Incarnation(1)), job, fold, file, segment_count)
+        self.merge_as((WORKER, Incarnation(1)), job, fold, file, segment_count)
     }
 
     /// Reports the result of a merge on behalf of the given node.
-    fn fold_as(
+    fn merge_as(
         &mut self,
         (worker, incarnation): (NodeId, Incarnation),
         job: JobId,
@@ -104,7 +104,7 @@ fn is_listed(output: &Output) -> bool {
 
 #[test]
 fn only_a_registered_worker_can_complete_a_merge() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     let balancer = NodeId(11);
     driven.apply(&Command::Register(Registration::bare(balancer, Role::Balancer)));
     for number in 0..4 {
@@ -116,20 +116,20 @@ fn only_a_registered_worker_can_complete_a_merge() {
     for (node, incarnation) in strangers {
         for (file, segment_count) in [(99, 4), (0, 0)] {
             let who = (node, Incarnation(incarnation));
-            let refused = driven.fold_as(who, JOB, fold, file, segment_count);
+            let refused = driven.merge_as(who, JOB, fold, file, segment_count);
             let code = ErrorCode::NotAllowed;
             assert!(matches!(refused, Output::Refused { code: it, .. } if it == code), "{who:?}");
         }
     }
     assert_eq!(driven.numbers(JOB), before);
-    assert!(driven.cluster.folds.get(JOB, fold).is_some_and(|it| it.task.is_some()));
+    assert!(driven.cluster.merges.get(JOB, fold).is_some_and(|it| it.task.is_some()));
     assert!(is_listed(&driven.fold(JOB, fold, 99, 4)));
     assert_ne!(driven.numbers(JOB), before);
 }
 
 #[test]
 fn enough_segments_of_one_level_are_merged_into_one_of_the_next() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     for number in 0..3 {
         driven.segment(JOB, number);
     }
@@ -160,12 +160,12 @@ fn enough_segments_of_one_level_are_merged_into_one_of_the_next() {
     let [(0, first), (2, folded)] = &left[..] else { panic!("{left:?}") };
     assert!(first.iter().cloned().flatten().eq(160..170));
     assert!(folded.iter().cloned().flatten().eq(0..160));
-    assert_eq!(driven.cluster.folds.listed(), 2);
+    assert_eq!(driven.cluster.merges.listed(), 2);
 }
 
 #[test]
 fn late_accounting_segments_are_merged_too() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     for number in 0..4u64 {
         let tasks = number * 10..number * 10 + 10;
         driven.complete(vec![reported(JOB, tasks.clone(), 1, TaskState::Done)], vec![]);
@@ -178,7 +178,7 @@ fn late_accounting_segments_are_merged_too() {
 
 #[test]
 fn only_the_first_result_of_a_merge_takes_effect() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let fold = driven.tasks()[0].2;
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
@@ -192,7 +192,7 @@ fn only_the_first_result_of_a_merge_takes_effect() {
 
 #[test]
 fn a_merge_replaces_only_its_own_segments() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let fold = driven.tasks()[0].2;
     for count in [0, 5] {
@@ -211,21 +211,21 @@ fn a_merge_replaces_only_its_own_segments() {
 
 #[test]
 fn a_failed_merge_backs_off_and_is_retried() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (first, _, fold) = driven.tasks()[0];
     driven.complete(vec![reported(first, 0..1, 1, TaskState::Failed)], vec![]);
     assert!(driven.tasks().is_empty());
     driven.segment(JOB, 4);
     assert!(driven.tasks().is_empty(), "it rests");
-    driven.log_time_us += FIRST_REST_US;
+    driven.log_time_us += FIRST_BACKOFF_US;
     driven.segment(JOB, 5);
     let [(second, _, again)] = driven.tasks()[..] else { panic!("it is tried again") };
     assert!(second != first && again == fold);
     // A worker that was disconnected delivers its result during the second backoff.
     driven.complete(vec![reported(second, 0..1, 1, TaskState::Failed)], vec![]);
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
-    driven.log_time_us += LONGEST_REST_US;
+    driven.log_time_us += MAX_BACKOFF_US;
     driven.segment(JOB, 6);
     assert!(driven.tasks().is_empty());
     assert_eq!(driven.numbers(JOB), [5, 6, 7, 8]);
@@ -233,7 +233,7 @@ fn a_failed_merge_backs_off_and_is_retried() {
 
 #[test]
 fn a_merge_whose_worker_is_lost_is_dispatched_again() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, ..) = driven.tasks()[0];
     let lost = ReportedRun { cause: Cause::CutOff, ..reported(task, 0..1, 1, TaskState::Lost) };
@@ -246,7 +246,7 @@ fn a_merge_whose_worker_is_lost_is_dispatched_again() {
 
 #[test]
 fn a_merge_continues_after_its_job_ends_until_the_job_is_forgotten() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, _, fold) = driven.tasks()[0];
     driven.change(ClientChange::Cancel { job: JOB });
@@ -254,7 +254,7 @@ fn a_merge_continues_after_its_job_ends_until_the_job_is_forgotten() {
     assert_eq!(driven.tasks().len(), 1);
     driven.change(ClientChange::Change { job: JOB, change: JobChange::Forget });
     assert!(driven.tasks().is_empty() && driven.cluster.jobs.is_empty());
-    assert_eq!(driven.cluster.folds, Folds { last_number: 1, ..Folds::default() });
+    assert_eq!(driven.cluster.merges, SegmentMerges { last_number: 1, ..SegmentMerges::default() });
     let output = driven.fold(JOB, fold, 1_000, 4);
     assert!(matches!(output, Output::Refused { .. }), "{output:?}");
     // The feed informs the balancer that the internal job ended.
@@ -264,7 +264,7 @@ fn a_merge_continues_after_its_job_ends_until_the_job_is_forgotten() {
 
 #[test]
 fn users_cannot_see_or_change_internal_jobs() {
-    let mut driven = Driven::with_job();
+    let mut driven = TestCluster::with_job();
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, ..) = driven.tasks()[0];
     assert!(driven.cluster.jobs_by_index.values().eq([&JOB]));
@@ -281,8 +281,8 @@ fn users_cannot_see_or_change_internal_jobs() {
 
 #[test]
 fn a_long_segment_list_triggers_early_merges_and_backpressure() {
-    let mut driven = Driven::with_job();
-    driven.set(FOLD_AT_KEY, "1024");
+    let mut driven = TestCluster::with_job();
+    driven.set(MERGE_AT_KEY, "1024");
     driven.set(LISTED_KEY, "60");
     driven.submit(JobId(2), TASKS, 0);
     // Below half the limit, no merge starts early.
@@ -296,7 +296,7 @@ fn a_long_segment_list_triggers_early_merges_and_backpressure() {
         assert!(driven.cluster.has_room_for_segments(), "{number}");
         driven.segment(JobId(2), number);
     }
-    assert_eq!(driven.cluster.folds.listed(), 60);
+    assert_eq!(driven.cluster.merges.listed(), 60);
     assert!(!driven.cluster.has_room_for_segments());
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 29)));
     assert!(driven.cluster.has_room_for_segments());
@@ -311,8 +311,8 @@ fn a_long_segment_list_triggers_early_merges_and_backpressure() {
 }
 
 /// Creates a cluster that is at its segment limit and has a running merge.
-fn full() -> (Driven, JobId, u64) {
-    let mut driven = Driven::with_job();
+fn full() -> (TestCluster, JobId, u64) {
+    let mut driven = TestCluster::with_job();
     driven.set(LISTED_KEY, "4");
     (0..4).for_each(|number| driven.segment(JOB, number));
     let (task, _, fold) = driven.tasks()[0];
@@ -326,15 +326,15 @@ fn a_failed_merge_ends_backpressure_before_its_task_has_an_outcome() {
     assert!(!is_listed(&driven.fold(JOB, fold, 0, 0)));
     assert!(driven.cluster.has_room_for_segments());
     assert_eq!(driven.numbers(JOB), [1, 2, 3, 4]);
-    let rests = driven.cluster.folds.get(JOB, fold).unwrap().clone();
+    let rests = driven.cluster.merges.get(JOB, fold).unwrap().clone();
     assert_eq!((rests.failures, rests.task), (1, None));
     // Neither a repeated failure report nor the task's outcome extends the backoff.
     assert!(!is_listed(&driven.fold(JOB, fold, 0, 0)));
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
-    assert_eq!(driven.cluster.folds.get(JOB, fold), Some(&rests));
+    assert_eq!(driven.cluster.merges.get(JOB, fold), Some(&rests));
     assert!(driven.tasks().is_empty() && !driven.cluster.jobs.contains_key(&task));
 
-    driven.log_time_us += FIRST_REST_US;
+    driven.log_time_us += FIRST_BACKOFF_US;
     driven.segment(JOB, 4);
     let (second, _, again) = driven.tasks()[0];
     assert!(second != task && again == fold);
@@ -345,45 +345,45 @@ fn a_failed_merge_ends_backpressure_before_its_task_has_an_outcome() {
 fn a_late_outcome_of_a_merge_task_does_not_end_its_retry() {
     let (mut driven, task, fold) = full();
     driven.fold(JOB, fold, 0, 0);
-    driven.log_time_us += FIRST_REST_US;
+    driven.log_time_us += FIRST_BACKOFF_US;
     driven.segment(JOB, 4);
     let told = driven.tasks();
     let second = told.iter().map(|it| it.0).find(|it| *it != task).expect("it is tried again");
     driven.complete(vec![reported(task, 0..1, 1, TaskState::Failed)], vec![]);
-    let left = driven.cluster.folds.get(JOB, fold).unwrap();
+    let left = driven.cluster.merges.get(JOB, fold).unwrap();
     assert_eq!((left.failures, left.task), (1, Some(second)));
     driven.complete(vec![reported(second, 0..1, 1, TaskState::Failed)], vec![]);
-    let left = driven.cluster.folds.get(JOB, fold).unwrap();
+    let left = driven.cluster.merges.get(JOB, fold).unwrap();
     assert_eq!((left.failures, left.task), (2, None));
 }
 
 #[test]
 fn waiting_for_a_running_merge_is_bounded() {
     let (mut driven, _, fold) = full();
-    let mut patience = Patience::default();
+    let mut backpressure = MergeBackpressure::default();
     let at = |seconds| Instant(0) + Duration::from_secs(seconds);
-    assert!(patience.must_wait(at(100), &driven.cluster));
-    assert!(patience.must_wait(at(129), &driven.cluster));
-    assert!(!patience.must_wait(at(130), &driven.cluster), "it was long enough");
+    assert!(backpressure.must_wait(at(100), &driven.cluster));
+    assert!(backpressure.must_wait(at(129), &driven.cluster));
+    assert!(!backpressure.must_wait(at(130), &driven.cluster), "it was long enough");
     driven.segment(JOB, 4);
-    assert!(!patience.must_wait(at(131), &driven.cluster), "it goes on");
+    assert!(!backpressure.must_wait(at(131), &driven.cluster), "it goes on");
     (5..8).for_each(|number| driven.segment(JOB, number));
     // One of two merges succeeds, which restarts the full waiting time.
-    assert!(!patience.must_wait(at(140), &driven.cluster));
+    assert!(!backpressure.must_wait(at(140), &driven.cluster));
     assert!(is_listed(&driven.fold(JOB, fold, 1_000, 4)));
-    assert!(patience.must_wait(at(141), &driven.cluster));
-    assert!(patience.must_wait(at(170), &driven.cluster));
-    assert!(!patience.must_wait(at(171), &driven.cluster));
+    assert!(backpressure.must_wait(at(141), &driven.cluster));
+    assert!(backpressure.must_wait(at(170), &driven.cluster));
+    assert!(!backpressure.must_wait(at(171), &driven.cluster));
     // The timer also restarts if there was room in between.
     driven.set(LISTED_KEY, "100");
-    assert!(!patience.must_wait(at(172), &driven.cluster));
+    assert!(!backpressure.must_wait(at(172), &driven.cluster));
     driven.set(LISTED_KEY, "4");
-    assert!(patience.must_wait(at(173), &driven.cluster));
+    assert!(backpressure.must_wait(at(173), &driven.cluster));
 }
 
 #[test]
 fn masters_with_the_same_log_have_the_same_merges() {
-    let (mut one, mut other) = (Driven::with_job(), Driven::with_job());
+    let (mut one, mut other) = (TestCluster::with_job(), TestCluster::with_job());
     for driven in [&mut one, &mut other] {
         (0..9).for_each(|number| driven.segment(JOB, number));
         driven.fold(JOB, 1, 1_000, 4);

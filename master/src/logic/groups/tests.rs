@@ -141,15 +141,15 @@ fn a_removed_auxiliary_can_be_replaced_and_joins_another_group() {
     let mut nodes = balancers(2);
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     let same = nodes.clone();
-    nodes.vacate_seat(1, Epoch(7), (SECOND, Incarnation(1)));
-    nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(7)));
-    nodes.vacate_seat(1, Epoch(1), (FIRST, Incarnation(1)));
-    nodes.vacate_seat(2, Epoch(1), (SECOND, Incarnation(1)));
+    nodes.remove_auxiliary(1, Epoch(7), (SECOND, Incarnation(1)));
+    nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(7)));
+    nodes.remove_auxiliary(1, Epoch(1), (FIRST, Incarnation(1)));
+    nodes.remove_auxiliary(2, Epoch(1), (SECOND, Incarnation(1)));
     assert_eq!(nodes, same, "another epoch, incarnation, seat or group is meant");
-    nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(1)));
+    nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
     nodes.check_invariants();
     assert_eq!(seats(&nodes), [(1, 1, 0)]);
-    assert!(nodes.nodes[&SECOND].has_lost_seat());
+    assert!(nodes.nodes[&SECOND].has_lost_group());
     // A balancer that has left the group cannot be promoted.
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(8)));
     // The balancer returns in the same incarnation, and its role is still vacant.
@@ -159,12 +159,12 @@ fn a_removed_auxiliary_can_be_replaced_and_joins_another_group() {
     let group = nodes.groups[&1].clone();
     assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1))));
     // This time another balancer registers first.
-    nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(1)));
+    nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
     register(&mut nodes, NodeId(3), 1, 10);
     register(&mut nodes, SECOND, 1, 11);
     assert_eq!(seats(&nodes), [(1, 1, 3), (2, 2, 0)]);
     // A removal that names the previous auxiliary is ignored.
-    nodes.vacate_seat(1, Epoch(1), (SECOND, Incarnation(1)));
+    nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
     assert_eq!(seats(&nodes), [(1, 1, 3), (2, 2, 0)]);
 }
 
@@ -175,10 +175,10 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     assert_eq!(groups, [1, 2, 3, 1, 2, 3], "a new worker goes to the lightest group");
     let same = nodes.clone();
     for (epoch, heir) in [(1, 1), (9, 1), (2, 2), (2, 7)] {
-        assert_eq!(nodes.lose_group(2, Epoch(epoch), heir, LogIndex(30)), None);
+        assert_eq!(nodes.dissolve_group(2, Epoch(epoch), heir, LogIndex(30)), None);
         assert_eq!(nodes, same, "epoch {epoch}, heir {heir}");
     }
-    assert_eq!(nodes.lose_group(2, Epoch(2), 1, LogIndex(30)), Some(Epoch(4)));
+    assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(30)), Some(Epoch(4)));
     nodes.check_invariants();
     assert_eq!(seats(&nodes), [(1, 1, 2), (3, 5, 0)]);
     let slots: Vec<u64> = nodes.groups.values().map(|group| group.slot_count).collect();
@@ -188,7 +188,7 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     }
     // A leader that did not know of the first entry proposes it again.
     let same = nodes.clone();
-    assert_eq!(nodes.lose_group(2, Epoch(2), 1, LogIndex(31)), None);
+    assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(31)), None);
     assert_eq!(nodes, same);
     // Both balancers return in the same incarnation and fill the vacancies in order.
     register(&mut nodes, NodeId(4), 1, 32);
@@ -196,7 +196,7 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     assert_eq!(seats(&nodes), [(1, 1, 2), (3, 5, 4), (4, 3, 0)], "no number is given twice");
     let group = &nodes.groups[&4];
     assert_eq!((group.epoch, group.is_all_dealt), (Epoch(5), false));
-    assert_eq!(nodes.lose_group(2, Epoch(2), 1, LogIndex(34)), None, "that was another one");
+    assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(34)), None, "that was another one");
 }
 
 #[test]

@@ -23,7 +23,7 @@ const SETTLED: Duration = Duration::from_secs(1);
 ///
 /// The group's grants stall for about seven seconds before it is dissolved, which is a third of
 /// this time (an estimate).
-pub(super) const FIRST_REST: Duration = Duration::from_secs(20);
+pub(super) const FIRST_BACKOFF: Duration = Duration::from_secs(20);
 
 /// The maximum number of doublings, which gives about twenty minutes.
 const DOUBLINGS: u32 = 6;
@@ -75,7 +75,7 @@ impl Leases {
 
     /// Starts a backoff for balancers that reached no worker, longer each time. Leaves a running
     /// backoff unchanged.
-    pub(super) fn leave_out(
+    pub(super) fn start_backoff(
         &mut self,
         now: Instant,
         balancers: impl Iterator<Item = NodeId>,
@@ -88,14 +88,14 @@ impl Leases {
                 continue;
             }
             let times = known.map_or(0, |it| it.times.saturating_add(1).min(DOUBLINGS));
-            let until = now + FIRST_REST.times(1 << times);
+            let until = now + FIRST_BACKOFF.times(1 << times);
             self.back_offs.insert(node, BackOff { times, until });
         }
     }
 
     /// Returns true if a group must get no workers, because all its balancers are backing off and
     /// another group reaches workers.
-    fn is_left_out(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
+    fn is_backing_off(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
         let Some(group) = nodes.groups.get(&number) else { return false };
         let is_off = |node: NodeId| self.back_offs.get(&node).is_some_and(|it| now < it.until);
         let mut seats = [group.primary, group.auxiliary].into_iter().flatten();
@@ -104,7 +104,7 @@ impl Leases {
 
     /// Returns true if a group's primary reaches none of its workers while another group reaches
     /// some. Workers that move to such a group would be unreachable too.
-    fn has_lost_sight(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
+    fn reaches_no_worker(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
         let primary = nodes.groups.get(&number).and_then(|group| group.primary);
         let heard = primary.and_then(|primary| self.heard.get(&primary));
         let reaches = heard.is_some_and(|heard| heard.reachable_count > 0);
@@ -133,7 +133,7 @@ impl Leases {
         };
         let groups = nodes.groups.keys().copied();
         let is_fit = |number| {
-            !self.is_left_out(now, number, nodes) && !self.has_lost_sight(now, number, nodes)
+            !self.is_backing_off(now, number, nodes) && !self.reaches_no_worker(now, number, nodes)
         };
         let receivers: BTreeSet<u64> = groups.filter(|&number| is_fit(number)).collect();
         let moves = balance::moves(nodes, grants, is_trusted, &receivers);

@@ -65,7 +65,7 @@ impl Scene {
     }
 
     /// Ends the latest proposal with the given outcome.
-    fn settle(&mut self, fate: Fate) {
+    fn settle(&mut self, fate: ProposalOutcome) {
         let serial = *self.serials.last().unwrap();
         self.leases.settled(1, serial, fate);
     }
@@ -106,7 +106,7 @@ fn an_expired_lease_is_ended_once_and_late_renewals_are_ignored() {
     // After the entry is applied, the next epoch gets a full lease.
     let successor = (AUXILIARY, Incarnation(1));
     assert!(scene.nodes.expire_lease(1, Epoch(1), successor, LogIndex(9)));
-    scene.settle(Fate::Applied);
+    scene.settle(ProposalOutcome::Applied);
     scene.wait(800);
     assert!(scene.may_answer() && scene.proposed.len() == 1);
 }
@@ -208,7 +208,7 @@ fn an_uncertain_expiry_is_proposed_again_and_blocks_renewals() {
     scene.renew(AUXILIARY, 0, 2);
     scene.wait(100);
     assert_eq!(scene.proposed.len(), 1);
-    scene.settle(Fate::Unknown);
+    scene.settle(ProposalOutcome::Unknown);
     let first = scene.serials[0];
     // The auxiliary has restarted, so the leader would not propose a new promotion.
     let mut node: Node = scene.nodes.nodes[&AUXILIARY].clone();
@@ -219,14 +219,14 @@ fn an_uncertain_expiry_is_proposed_again_and_blocks_renewals() {
     assert_eq!(scene.proposed.len(), 2);
     assert_eq!(scene.proposed[0], scene.proposed[1]);
     // The failure of the second proposal leaves the first one uncertain.
-    scene.settle(Fate::Nothing);
+    scene.settle(ProposalOutcome::Nothing);
     scene.renew(PRIMARY, 1, 2);
     assert!(!scene.may_answer());
     scene.wait(0);
-    scene.leases.settled(1, first, Fate::Applied);
+    scene.leases.settled(1, first, ProposalOutcome::Applied);
     assert!(!scene.may_answer(), "that was another proposal");
     assert_eq!(scene.proposed.len(), 3);
-    scene.settle(Fate::Applied);
+    scene.settle(ProposalOutcome::Applied);
     assert!(scene.may_answer(), "it was void");
     scene.renew(PRIMARY, 1, 2);
     scene.wait(500);
@@ -239,7 +239,7 @@ fn an_expiry_without_effect_is_dropped_and_proposed_afresh() {
     scene.wait(800);
     scene.renew(AUXILIARY, 0, 2);
     scene.wait(100);
-    scene.settle(Fate::Nothing);
+    scene.settle(ProposalOutcome::Nothing);
     assert!(scene.may_answer());
     scene.wait(0);
     assert_eq!(scene.proposed.len(), 2);

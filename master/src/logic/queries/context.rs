@@ -22,13 +22,13 @@ pub(in crate::logic) enum Answer {
     Now(Vec<Vec<u8>>),
     /// No answer yet. The master evaluates the query again when one of `jobs` ends.
     ///
-    /// If `patience` is set, the master also evaluates it when jobs make progress, and sends an
+    /// If `backpressure` is set, the master also evaluates it when jobs make progress, and sends an
     /// empty list after that timeout.
-    Later { jobs: Vec<JobId>, patience: Option<Duration> },
+    Later { jobs: Vec<JobId>, backpressure: Option<Duration> },
 }
 
 /// The information from outside the replicated state that answers need.
-pub struct Surroundings<'a> {
+pub struct QueryContext<'a> {
     /// Returns the number of running tasks of a job, as the balancers reported it.
     pub running: &'a dyn Fn(JobId) -> u64,
     /// Returns true if a group has an active primary, as far as this master knows.

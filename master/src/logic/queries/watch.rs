@@ -7,7 +7,7 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 use proto::wire::{bytes_of, items_of};
 
-use super::context::{ANSWER_BYTES, Answer, Surroundings, job_status, list_end, ranges_of};
+use super::context::{ANSWER_BYTES, Answer, QueryContext, job_status, list_end, ranges_of};
 use crate::logic::cluster::Cluster;
 use crate::logic::jobs::Job;
 use crate::logic::output::Output;
@@ -15,7 +15,7 @@ use crate::logic::output::Output;
 pub(super) fn answer(
     record: &Record<'_>,
     cluster: &Cluster,
-    around: &Surroundings<'_>,
+    around: &QueryContext<'_>,
 ) -> Result<Answer, Output> {
     let (watch, [watched]) = record.open::<JobWatch, 1>()?;
     let watched = items_of::<WatchedJob>(watched).unwrap_or_default();
@@ -34,15 +34,15 @@ pub(super) fn answer(
     if records.is_empty() {
         let jobs = watched.iter().map(|known| known.job_uuid.into()).collect();
         let asked = Some(Duration(watch.patience_us)).filter(|it| *it > Duration::ZERO);
-        let patience = asked.map_or(JobWatch::PATIENCE, |it| it.min(JobWatch::PATIENCE));
-        return Ok(Answer::Later { jobs, patience: Some(patience) });
+        let backpressure = asked.map_or(JobWatch::PATIENCE, |it| it.min(JobWatch::PATIENCE));
+        return Ok(Answer::Later { jobs, backpressure: Some(backpressure) });
     }
     records.push(list_end(cluster, records.len(), 0));
     Ok(Answer::Now(records))
 }
 
 /// Builds the `job_news` record of a job, or returns `None` if nothing changed.
-fn news(known: &WatchedJob, cluster: &Cluster, around: &Surroundings<'_>) -> Option<Vec<u8>> {
+fn news(known: &WatchedJob, cluster: &Cluster, around: &QueryContext<'_>) -> Option<Vec<u8>> {
     let id = JobId::from(known.job_uuid);
     let mut news =
         JobNews { job_uuid: known.job_uuid, position: known.position, ..JobNews::default() };

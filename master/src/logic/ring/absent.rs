@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 use proto::ids::{NodeId, RingVersion};
 use proto::limits;
 
-use super::{Membership, Place, REPLICAS, Rings, Standing};
+use super::{Membership, NodeRingState, REPLICAS, Rings, VersionMember};
 
 impl Rings {
     /// Keeps the versions under which blocks may exist only on unresponsive nodes. Called when all
     /// versions before the newest are drained.
     pub(super) fn keep_absent(&mut self) {
         let drained = self.versions.range(self.oldest..self.newest);
-        let absent = drained.filter(|(_, members)| self.may_hide(members));
+        let absent = drained.filter(|(_, members)| self.may_have_unavailable_blocks(members));
         let absent: Vec<RingVersion> = absent.map(|(version, _)| *version).collect();
         self.absent.extend(absent);
     }
@@ -27,7 +27,8 @@ impl Rings {
     pub(super) fn drop_absent(&mut self) {
         let hides = |version: &RingVersion| {
             let members = self.members(*version);
-            members.iter().any(|place| self.is_returning(place)) || self.may_hide(members)
+            members.iter().any(|place| self.is_returning(place))
+                || self.may_have_unavailable_blocks(members)
         };
         let absent = self.absent.iter().copied().filter(hides).collect();
         self.absent = absent;
@@ -43,30 +44,32 @@ impl Rings {
 
     /// Returns true if all owners of some block may be gone, and at least one of them is only
     /// unresponsive.
-    fn may_hide(&self, members: &[Place]) -> bool {
+    fn may_have_unavailable_blocks(&self, members: &[VersionMember]) -> bool {
         let owners = members.iter().filter(|place| place.weight > 0);
-        let gone: Vec<&Place> = owners.clone().filter(|place| !self.has_stayed(place)).collect();
+        let gone: Vec<&VersionMember> =
+            owners.clone().filter(|place| !self.has_stayed(place)).collect();
         let replicas = owners.count().min(REPLICAS as usize);
         gone.len() >= replicas && gone.iter().any(|place| self.is_silent(place))
     }
 
     /// Returns the state of a member's node, unless the node has a new store.
-    fn standing_of(&self, place: &Place) -> Option<&Standing> {
+    fn standing_of(&self, place: &VersionMember) -> Option<&NodeRingState> {
         self.standing(place.node).filter(|standing| standing.place.store == place.store)
     }
 
-    fn is_silent(&self, place: &Place) -> bool {
+    fn is_silent(&self, place: &VersionMember) -> bool {
         self.standing_of(place).is_some_and(|it| it.membership == Membership::Silent)
     }
 
     /// Returns true if the member's data is still in the ring, on this node or handed over.
-    fn has_stayed(&self, place: &Place) -> bool {
-        let has_stayed = |it: &Standing| it.is_member() || it.membership == Membership::Drained;
+    fn has_stayed(&self, place: &VersionMember) -> bool {
+        let has_stayed =
+            |it: &NodeRingState| it.is_member() || it.membership == Membership::Drained;
         self.standing_of(place).is_some_and(has_stayed)
     }
 
     /// Returns true for a member that has not yet handed over its data to the newest owners.
-    fn is_returning(&self, place: &Place) -> bool {
+    fn is_returning(&self, place: &VersionMember) -> bool {
         self.standing_of(place).is_some_and(|it| it.is_member() && it.passed < self.newest)
     }
 

@@ -7,7 +7,7 @@ use proto::ids::NodeId;
 use proto::limits;
 use proto::status::ErrorCode;
 
-use super::{CHANGE_VERSIONS, Membership, Rings, Standing};
+use super::{CHANGE_VERSIONS, Membership, NodeRingState, Rings};
 use crate::logic::commands::RingChange;
 use crate::logic::output::Output;
 
@@ -52,13 +52,18 @@ impl Rings {
         Ok(())
     }
 
-    fn known(&self, node: NodeId) -> Result<Standing, Refusal> {
+    fn known(&self, node: NodeId) -> Result<NodeRingState, Refusal> {
         let text =
             || format!("{node} is no storage node of this cluster: see `remuda ring status`");
         self.standing(node).cloned().ok_or_else(|| Output::refused(ErrorCode::NotFound, text()))
     }
 
-    fn added(&self, node: NodeId, weight: u32, zone: Option<&str>) -> Result<Standing, Refusal> {
+    fn added(
+        &self,
+        node: NodeId,
+        weight: u32,
+        zone: Option<&str>,
+    ) -> Result<NodeRingState, Refusal> {
         let mut standing = self.known(node)?;
         if weight > 0 {
             standing.place.weight = weight;
@@ -86,13 +91,13 @@ impl Rings {
         Ok(standing)
     }
 
-    fn drained(&self, node: NodeId) -> Result<Standing, Refusal> {
+    fn drained(&self, node: NodeId) -> Result<NodeRingState, Refusal> {
         let mut standing = self.leaving(node, "be drained")?;
         standing.membership = Membership::Draining;
         Ok(standing)
     }
 
-    fn removed(&self, node: NodeId) -> Result<Standing, Refusal> {
+    fn removed(&self, node: NodeId) -> Result<NodeRingState, Refusal> {
         let known = self.known(node)?;
         let is_silent = known.membership == Membership::Silent;
         // Removing an unresponsive node gives up the blocks that only it has.
@@ -102,7 +107,7 @@ impl Rings {
     }
 
     /// Returns the state of a node, or a refusal unless it is a member that may leave.
-    fn leaving(&self, node: NodeId, what: &str) -> Result<Standing, Refusal> {
+    fn leaving(&self, node: NodeId, what: &str) -> Result<NodeRingState, Refusal> {
         let standing = self.known(node)?;
         if !standing.is_member() {
             let state = self.state(node);

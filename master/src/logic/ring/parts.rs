@@ -12,8 +12,8 @@ use proto::register;
 use proto::register::Part;
 use proto::ring::Ring;
 
-use super::{PartRun, Place, Rings, placement};
-use crate::logic::commands::PartMove;
+use super::{Rings, ShardRun, VersionMember, placement};
+use crate::logic::commands::ShardMove;
 
 /// The replicas of a shard. The store is included because a node with a new store has lost its
 /// data.
@@ -24,19 +24,19 @@ impl Rings {
     pub(super) fn begin_parts(&mut self) {
         let first = self.ring(self.newest);
         let count = first.map_or(0, |ring| register::part_count(&ring));
-        self.parts = vec![PartRun { count, version: self.newest }];
+        self.parts = vec![ShardRun { count, version: self.newest }];
     }
 
     /// Returns the number of shards that do not use the newest version yet.
     #[must_use]
-    pub fn part_count_elsewhere(&self) -> u64 {
+    pub fn unmoved_shard_count(&self) -> u64 {
         let elsewhere = self.parts.iter().filter(|run| run.version != self.newest);
         elsewhere.map(|run| u64::from(run.count)).sum()
     }
 
     /// Activates new versions for moved shards. Ignores a move unless it starts at the active
     /// version and leads to a newer, existing one.
-    pub(crate) fn activate(&mut self, moves: &[PartMove]) {
+    pub(crate) fn activate(&mut self, moves: &[ShardMove]) {
         let mut active = self.active();
         for it in moves {
             let Some(version) = active.get_mut(it.part as usize) else { continue };
@@ -78,7 +78,8 @@ impl Rings {
     fn replicas(&self, ring: &Ring, part: Part) -> Replicas {
         let members = self.members(ring.version());
         let store = |node: NodeId| {
-            let at = members.binary_search_by_key(&node, |place: &Place| place.node).ok()?;
+            let at =
+                members.binary_search_by_key(&node, |place: &VersionMember| place.node).ok()?;
             Some((node, members.get(at)?.store))
         };
         register::replicas(ring, part).into_iter().filter_map(store).collect()
@@ -86,7 +87,7 @@ impl Rings {
 
     /// Returns the active version of each shard.
     pub(super) fn active(&self) -> Vec<RingVersion> {
-        let versions = |run: &PartRun| std::iter::repeat_n(run.version, run.count as usize);
+        let versions = |run: &ShardRun| std::iter::repeat_n(run.version, run.count as usize);
         self.parts.iter().flat_map(versions).collect()
     }
 
@@ -94,7 +95,7 @@ impl Rings {
         let runs = active.chunk_by(|one, other| one == other);
         let run = |same: &[RingVersion]| {
             let count = u32::try_from(same.len()).ok()?;
-            same.first().map(|&version| PartRun { count, version })
+            same.first().map(|&version| ShardRun { count, version })
         };
         self.parts = runs.filter_map(run).collect();
     }
@@ -105,7 +106,7 @@ impl Rings {
         let all = self.ring(self.newest).map_or(0, |ring| register::part_count(&ring));
         assert_eq!(count, all, "every part goes by a version");
         let is_merged =
-            |pair: &[PartRun]| matches!(pair, [one, other] if one.version != other.version);
+            |pair: &[ShardRun]| matches!(pair, [one, other] if one.version != other.version);
         assert!(self.parts.windows(2).all(is_merged), "runs are as long as they can be");
     }
 }

@@ -13,7 +13,7 @@ use proto::status::{RingUse, Role};
 use proto::time::Duration;
 use proto::wire::bytes_of;
 
-use super::{Place, Rings};
+use super::{Rings, VersionMember};
 use crate::logic::nodes::{Node, Nodes};
 use crate::logic::registration::Registration;
 use crate::logic::storage_watch::StorageWatch;
@@ -49,7 +49,7 @@ impl Rings {
         let zones = self.zones();
         let reached = reached(nodes);
         let mut addresses = String::new();
-        let mut items = |members: &[Place]| -> Vec<RingMember> {
+        let mut items = |members: &[VersionMember]| -> Vec<RingMember> {
             members.iter().map(|place| member(place, &zones, &reached, &mut addresses)).collect()
         };
         let members = items(self.members(self.newest));
@@ -62,7 +62,7 @@ impl Rings {
                 holds_blocks: self.use_of(*version).to_wire(),
             });
         }
-        let run = |run: &super::PartRun| RegisterRun {
+        let run = |run: &super::ShardRun| RegisterRun {
             part_count: run.count,
             ring_version: run.version.0,
         };
@@ -109,7 +109,7 @@ impl Rings {
         let status = RingStatus {
             ring_version: self.newest.0,
             oldest_version: self.oldest.0,
-            register_part_count: self.part_count_elsewhere(),
+            register_part_count: self.unmoved_shard_count(),
             replica_count: self.replica_count(),
             partition_count: PARTITION_COUNT,
             pass_round: self.pass_round,
@@ -128,13 +128,13 @@ fn milliseconds(span: Option<Duration>) -> u64 {
     span.map_or(NEVER, Duration::as_millis)
 }
 
-fn zone_number(place: &Place, zones: &[&str]) -> u32 {
+fn zone_number(place: &VersionMember, zones: &[&str]) -> u32 {
     let at = zones.binary_search(&place.zone.as_str()).unwrap_or(0);
     u32::try_from(at).unwrap_or(0)
 }
 
 fn member(
-    place: &Place,
+    place: &VersionMember,
     zones: &[&str],
     reached: &BTreeMap<NodeId, &Registration>,
     addresses: &mut String,

@@ -48,7 +48,7 @@ impl Watched {
         self.watch.reported(self.now, who, progress, &self.cluster.rings);
     }
 
-    fn tick(&mut self) -> Vec<(Matter, Command)> {
+    fn tick(&mut self) -> Vec<(StorageProposal, Command)> {
         self.watch.tick(self.now, TERM, &self.cluster.rings)
     }
 
@@ -82,10 +82,10 @@ fn only_an_unresponsive_member_is_removed_after_the_grace_period() {
     assert_eq!(watched.pass_time(1, &[1, 2]), [removed(&[3])]);
     // The removal is not repeated while it is in flight, only after it failed.
     assert_eq!(watched.pass_time(5, &[1, 2]), []);
-    watched.watch.settled(Matter::Removal);
+    watched.watch.settled(StorageProposal::Removal);
     assert_eq!(watched.pass_time(1, &[1, 2]), [removed(&[3])]);
     watched.apply(removed(&[3]));
-    watched.watch.settled(Matter::Removal);
+    watched.watch.settled(StorageProposal::Removal);
     assert_eq!(watched.pass_time(1_000, &[1, 2]), []);
 }
 
@@ -151,17 +151,17 @@ fn replica_checks_are_batched_with_one_entry_in_flight() {
     }
     watched.report(1, 3);
     let first = Command::RingPassed { passes: vec![pass(1)] };
-    assert_eq!(watched.tick(), [(Matter::Passes, first.clone())]);
+    assert_eq!(watched.tick(), [(StorageProposal::Passes, first.clone())]);
     for node in [1, 2, 3, 9] {
         watched.report(node, 3);
     }
     assert_eq!(watched.tick(), []);
     watched.apply(first);
-    watched.watch.settled(Matter::Passes);
+    watched.watch.settled(StorageProposal::Passes);
     let rest = Command::RingPassed { passes: vec![pass(1), pass(2), pass(3)] };
-    assert_eq!(watched.tick(), [(Matter::Passes, rest.clone())]);
+    assert_eq!(watched.tick(), [(StorageProposal::Passes, rest.clone())]);
     watched.apply(rest);
-    watched.watch.settled(Matter::Passes);
+    watched.watch.settled(StorageProposal::Passes);
     for node in [1, 2, 3] {
         watched.report(node, 3);
     }
@@ -178,11 +178,11 @@ fn a_node_removed_as_unresponsive_rejoins_when_it_reports() {
     watched.report(3, 0);
     let nodes = vec![(NodeId(3), StoreId(3))];
     let back = Command::RingReturned { nodes };
-    assert_eq!(watched.tick(), [(Matter::Return, back.clone())]);
+    assert_eq!(watched.tick(), [(StorageProposal::Return, back.clone())]);
     watched.report(3, 0);
     assert_eq!(watched.tick(), [], "that is under way");
     watched.apply(back);
-    watched.watch.settled(Matter::Return);
+    watched.watch.settled(StorageProposal::Return);
     watched.watch.returns.clear();
     watched.report(3, 0);
     assert_eq!(watched.tick(), []);
@@ -209,11 +209,11 @@ fn members_have_a_lease_and_one_that_is_being_removed_has_none() {
 fn a_new_leader_knows_all_lease_holders_after_one_lease() {
     let mut watched = Watched::new(2);
     watched.tick();
-    assert!(!watched.watch.has_listened());
+    assert!(!watched.watch.knows_all_leases());
     watched.pass_time(9, &[1]);
-    assert!(!watched.watch.has_listened());
+    assert!(!watched.watch.knows_all_leases());
     watched.pass_time(1, &[1]);
-    assert!(watched.watch.has_listened());
+    assert!(watched.watch.knows_all_leases());
     assert!(watched.watch.has_lease(NodeId(1)) && !watched.watch.has_lease(NodeId(2)));
     assert_eq!({ watched.watch.progress(NodeId(1), StoreId(1)).block_count }, 7);
     assert_eq!({ watched.watch.progress(NodeId(1), StoreId(2)).block_count }, 0);

@@ -8,14 +8,14 @@ use proto::status::{ErrorCode, JobState, TaskState};
 
 use super::*;
 use crate::logic::commands::{ClientChange, Command, JobChange, ReportedRun, RingChange, Write};
-use crate::logic::driven::{Driven, WORKER, reported};
+use crate::logic::driven::{TestCluster, WORKER, reported};
 use crate::logic::output::Output;
 
 const JOB: JobId = JobId(1);
 
 const PAGE: FileId = FileId(70);
 
-impl Driven {
+impl TestCluster {
     fn name(&mut self, name: &str, file: u128, stored_round: u64) -> Output {
         let pointer = Pointer { is_tree: false, file: FileId(file), length: 4 };
         let key = name::key(name).unwrap();
@@ -50,8 +50,8 @@ impl Driven {
 
 #[test]
 fn rounds_run_after_a_release_until_the_garbage_is_deleted() {
-    let mut driven = Driven::with_worker();
-    let next = |driven: &Driven| driven.cluster.sweeps.next(60 * SECOND_US).unwrap();
+    let mut driven = TestCluster::with_worker();
+    let next = |driven: &TestCluster| driven.cluster.sweeps.next(60 * SECOND_US).unwrap();
     assert_eq!(next(&driven), (2, IDLE_PERIOD_US), "nothing is known to be garbage");
     driven.name("data", 5, 0);
     assert_eq!(next(&driven).1, IDLE_PERIOD_US, "a new name lets go of nothing");
@@ -71,7 +71,7 @@ fn rounds_run_after_a_release_until_the_garbage_is_deleted() {
 
 #[test]
 fn requested_rounds_start_without_delay() {
-    let mut driven = Driven::with_worker();
+    let mut driven = TestCluster::with_worker();
     let ask = ClientChange::Ring { change: RingChange::Sweep, is_forced: false };
     driven.change(ask);
     assert_eq!(driven.cluster.sweeps.target(), 4);
@@ -84,13 +84,13 @@ fn requested_rounds_start_without_delay() {
 
 #[test]
 fn a_failed_live_set_job_is_retried_under_a_new_uuid() {
-    let mut driven = Driven::with_worker();
+    let mut driven = TestCluster::with_worker();
     let task = driven.begin(2);
     assert_eq!(driven.cluster.sweeps.next(0), None, "somebody marks");
     assert!(matches!(driven.change(ClientChange::Cancel { job: task }), Output::Refused { .. }));
     driven.done(task, 0, FileId(0), 0);
     let (round, due_us) = driven.cluster.sweeps.next(0).unwrap();
-    assert_eq!((round, due_us), (2, driven.log_time_us + FIRST_REST_US));
+    assert_eq!((round, due_us), (2, driven.log_time_us + FIRST_BACKOFF_US));
     let second = driven.begin(2);
     assert_ne!(task, second);
     driven.apply(&Command::Sweep { round: 2 });
@@ -105,7 +105,7 @@ fn a_failed_live_set_job_is_retried_under_a_new_uuid() {
 
 #[test]
 fn only_a_registered_worker_can_deliver_a_live_set() {
-    let mut driven = Driven::with_worker();
+    let mut driven = TestCluster::with_worker();
     driven.begin(2);
     let (worker, incarnation) = (WORKER, Incarnation(2));
     let mark = ClientChange::Mark { round: 2, pages: vec![PAGE], worker, incarnation };
@@ -116,7 +116,7 @@ fn only_a_registered_worker_can_deliver_a_live_set() {
 /// A file stamped two rounds ago may be deleted before the entry that refers to it is applied.
 #[test]
 fn files_with_an_expired_stamp_are_refused() {
-    let mut driven = Driven::with_worker();
+    let mut driven = TestCluster::with_worker();
     let is_lapsed = |output: &Output| matches!(output, Output::Refused { code, .. } if *code == ErrorCode::Lapsed);
     driven.submit(JOB, 2, 1);
     driven.sweep(2);

@@ -3,13 +3,13 @@
 //! The layout is inodes first, then the blocks of folders and links, then file content. Everything
 //! but the content is written here.
 
-use super::content::{Content, Device, Placing};
+use super::content::{Content, ContentAllocator, Device};
 use super::folder;
 use super::format::{
-    BLOCK_BYTES, BLOCKS_PER_LARGE_PAGE, INDEX_BYTES, INODE_BYTES, Inode, Kind, Place, ROOT_AT,
-    SLOT_AT, SUPERBLOCK_AT, Superblock, index, number, slot, split,
+    BLOCK_BYTES, BLOCKS_PER_LARGE_PAGE, DataLocation, INDEX_BYTES, INODE_BYTES, Inode, Kind,
+    ROOT_AT, SLOT_AT, SUPERBLOCK_AT, Superblock, index, number, slot, split,
 };
-use super::outline::Outline;
+use super::outline::NodeIndex;
 use super::{BIG_FILE_BYTES, Image, ImageError, METADATA_BYTES, Node, NodeKind};
 
 /// Builds an image of `nodes`, with all files owned by `owner` (user, group).
@@ -19,13 +19,15 @@ use super::{BIG_FILE_BYTES, Image, ImageError, METADATA_BYTES, Node, NodeKind};
 /// # Errors
 /// [`ImageError`] if the nodes are invalid, too many or too large.
 pub fn build(nodes: &[Node], owner: (u32, u32), uuid: [u8; 16]) -> Result<Image, ImageError> {
-    let outline = Outline::new(nodes)?;
+    let outline = NodeIndex::new(nodes)?;
     let layout = Layout::new(&outline)?;
     let mut writer = Writer {
         bytes: vec![0; layout.end as usize],
         outline: &outline,
         layout: &layout,
-        placing: Placing::new((layout.end / BLOCK_BYTES).next_multiple_of(BLOCKS_PER_LARGE_PAGE)),
+        placing: ContentAllocator::new(
+            (layout.end / BLOCK_BYTES).next_multiple_of(BLOCKS_PER_LARGE_PAGE),
+        ),
         owner,
     };
     for (node, serial) in layout.order.iter().zip(1..) {
@@ -39,7 +41,7 @@ pub fn build(nodes: &[Node], owner: (u32, u32), uuid: [u8; 16]) -> Result<Image,
 
 /// The location of a node's metadata.
 #[derive(Clone, Copy, Default)]
-struct Spot {
+struct MetadataLocation {
     /// The byte offset of the inode.
     at: u32,
     /// The size of a folder in bytes.
@@ -52,15 +54,15 @@ struct Spot {
 struct Layout {
     order: Vec<u32>,
     /// The locations by node index.
-    spots: Vec<Spot>,
+    spots: Vec<MetadataLocation>,
     /// The size of the metadata in bytes, rounded up to whole blocks.
     end: u64,
 }
 
 impl Layout {
-    fn new(outline: &Outline<'_>) -> Result<Layout, ImageError> {
+    fn new(outline: &NodeIndex<'_>) -> Result<Layout, ImageError> {
         let order = outline.order();
-        let mut spots = vec![Spot::default(); outline.nodes().len()];
+        let mut spots = vec![MetadataLocation::default(); outline.nodes().len()];
         let mut end = ROOT_AT;
         for node in &order {
             let Some(NodeAt { kind, spot }) = find(outline, &mut spots, *node) else {
@@ -107,17 +109,21 @@ impl Layout {
         Ok(Layout { order, spots, end })
     }
 
-    fn spot(&self, node: u32) -> Spot {
+    fn spot(&self, node: u32) -> MetadataLocation {
         self.spots.get(node as usize).copied().unwrap_or_default()
     }
 }
 
 struct NodeAt<'n, 's> {
     kind: &'n NodeKind,
-    spot: &'s mut Spot,
+    spot: &'s mut MetadataLocation,
 }
 
-fn find<'n, 's>(outline: &Outline<'n>, spots: &'s mut [Spot], node: u32) -> Option<NodeAt<'n, 's>> {
+fn find<'n, 's>(
+    outline: &NodeIndex<'n>,
+    spots: &'s mut [MetadataLocation],
+    node: u32,
+) -> Option<NodeAt<'n, 's>> {
     let kind = &outline.nodes().get(node as usize)?.kind;
     Some(NodeAt { kind, spot: spots.get_mut(node as usize)? })
 }
@@ -130,9 +136,9 @@ fn narrow(value: u64) -> Result<u32, ImageError> {
 
 struct Writer<'a> {
     bytes: Vec<u8>,
-    outline: &'a Outline<'a>,
+    outline: &'a NodeIndex<'a>,
     layout: &'a Layout,
-    placing: Placing,
+    placing: ContentAllocator,
     owner: (u32, u32),
 }
 
@@ -147,7 +153,7 @@ impl Writer<'_> {
             kind: kind(&node.kind),
             mode: node.mode,
             size: 0,
-            place: Place::Plain { block: 0 },
+            place: DataLocation::Plain { block: 0 },
             serial,
             owner: self.owner,
             mtime: node.mtime,
@@ -170,10 +176,10 @@ impl Writer<'_> {
                 let block = self.placing.place(*file, *length)?;
                 inode.size = *length;
                 inode.place = if *length < BIG_FILE_BYTES {
-                    Place::Plain { block }
+                    DataLocation::Plain { block }
                 } else {
                     self.put(u64::from(spot.at) + INODE_BYTES, &index(block));
-                    Place::Chunk { blocks: length.div_ceil(BLOCK_BYTES) }
+                    DataLocation::Chunk { blocks: length.div_ceil(BLOCK_BYTES) }
                 };
             }
         }
@@ -183,14 +189,15 @@ impl Writer<'_> {
 
     /// Writes the content of a folder or link: whole blocks at their location, and the tail after
     /// the inode.
-    fn content(&mut self, inode: &mut Inode, spot: Spot, content: &[u8]) {
+    fn content(&mut self, inode: &mut Inode, spot: MetadataLocation, content: &[u8]) {
         inode.size = content.len() as u64;
         let block = spot.block;
         let tail = split(inode.size).tail as usize;
         let (whole, rest) = content.split_at(content.len().saturating_sub(tail));
         self.put(u64::from(block) * BLOCK_BYTES, whole);
         self.put(u64::from(spot.at) + INODE_BYTES, rest);
-        inode.place = if tail == 0 { Place::Plain { block } } else { Place::Inline { block } };
+        inode.place =
+            if tail == 0 { DataLocation::Plain { block } } else { DataLocation::Inline { block } };
     }
 
     fn put(&mut self, at: u64, part: &[u8]) {

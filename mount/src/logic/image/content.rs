@@ -92,7 +92,7 @@ impl Content {
 }
 
 /// An allocator of space for file content.
-pub(super) struct Placing {
+pub(super) struct ContentAllocator {
     content: Content,
     /// The first block of each placed file. The key includes the length: if two entries disagree on
     /// a file's length, only reads of the wrong entry should fail.
@@ -102,10 +102,10 @@ pub(super) struct Placing {
     big_next: u64,
 }
 
-impl Placing {
+impl ContentAllocator {
     /// Creates an allocator that places small files from block `first` on.
-    pub(super) fn new(first: u64) -> Placing {
-        Placing {
+    pub(super) fn new(first: u64) -> ContentAllocator {
+        ContentAllocator {
             content: Content::default(),
             places: BTreeMap::new(),
             small_next: first,

@@ -130,7 +130,7 @@ impl Kind {
 
 /// The location of an inode's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum DataLocation {
     /// In consecutive blocks of the primary device.
     Plain {
         /// The first block, or 0 if there is no data.
@@ -154,7 +154,7 @@ pub(super) struct Inode {
     /// Permission bits.
     pub(super) mode: u16,
     pub(super) size: u64,
-    pub(super) place: Place,
+    pub(super) place: DataLocation,
     pub(super) serial: u32,
     pub(super) owner: (u32, u32),
     pub(super) mtime: (i64, u32),
@@ -164,9 +164,9 @@ pub(super) struct Inode {
 impl Inode {
     pub(super) fn encode(&self) -> [u8; INODE_BYTES as usize] {
         let (layout, place) = match self.place {
-            Place::Plain { block } => (0_u16, block),
-            Place::Inline { block } => (2, block),
-            Place::Chunk { blocks } => {
+            DataLocation::Plain { block } => (0_u16, block),
+            DataLocation::Inline { block } => (2, block),
+            DataLocation::Chunk { blocks } => {
                 let bits = blocks.next_power_of_two().trailing_zeros();
                 (4, bits | u32::from(CHUNK_INDEXES))
             }

@@ -9,15 +9,15 @@ use proto::ids::FileId;
 use proto::tree::ModificationTime;
 
 use super::{NODES, Node, NodeKind};
-use crate::logic::inputs::{INPUTS, InputShown, NotShowable, tree_of};
-use crate::logic::tree::{FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree, What};
+use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput, tree_of};
+use crate::logic::tree::{EntryKind, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree};
 
 /// An error in collecting the nodes of an image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum GatheringError {
+pub enum CollectError {
     /// The names of the inputs are invalid or conflict.
     #[error(transparent)]
-    NotShowable(#[from] NotShowable),
+    NotShowable(#[from] InvalidInput),
     /// A file referenced as a tree is not a tree.
     #[error("the file {0} is not a tree")]
     NotATree(FileId),
@@ -37,19 +37,19 @@ struct Missing {
 
 /// The nodes collected so far and the tree files still needed.
 #[derive(Debug)]
-pub struct Gathering {
+pub struct NodeCollector {
     nodes: Vec<Node>,
     missing: BTreeMap<FileId, Missing>,
 }
 
-impl Gathering {
+impl NodeCollector {
     /// Starts with a job's inputs, which become the entries of the root.
     ///
     /// # Errors
-    /// [`GatheringError`] if the names of the inputs are invalid or conflict.
-    pub fn of_inputs(inputs: &[(String, InputShown)]) -> Result<Gathering, GatheringError> {
+    /// [`CollectError`] if the names of the inputs are invalid or conflict.
+    pub fn of_inputs(inputs: &[(String, ResolvedInput)]) -> Result<NodeCollector, CollectError> {
         let job = tree_of(inputs)?;
-        let mut gathering = Gathering::empty();
+        let mut gathering = NodeCollector::empty();
         if let Some(inputs) = job.child(0, INPUTS.as_bytes()) {
             gathering.enter(&job, inputs, &[0])?;
         }
@@ -58,17 +58,17 @@ impl Gathering {
 
     /// Starts with one tree as the root, for access by UUID or name.
     #[must_use]
-    pub fn of_tree(tree: FileId, length: Option<u64>) -> Gathering {
-        let mut gathering = Gathering::empty();
+    pub fn of_tree(tree: FileId, length: Option<u64>) -> NodeCollector {
+        let mut gathering = NodeCollector::empty();
         gathering.missing.insert(tree, Missing { length, folders: vec![0] });
         gathering
     }
 
-    fn empty() -> Gathering {
+    fn empty() -> NodeCollector {
         let mtime = (NO_TIME.seconds, NO_TIME.nanoseconds);
         let kind = NodeKind::Folder;
         let root = Node { parent: 0, name: Vec::new(), mode: FOLDER_MODE, mtime, kind };
-        Gathering { nodes: vec![root], missing: BTreeMap::new() }
+        NodeCollector { nodes: vec![root], missing: BTreeMap::new() }
     }
 
     /// Returns the tree files needed next, each once, with their lengths if known. Giving a tree
@@ -87,13 +87,13 @@ impl Gathering {
     /// Adds a missing tree file. Other files are ignored.
     ///
     /// # Errors
-    /// [`GatheringError`] if the file is not a tree or there are too many nodes.
-    pub fn give(&mut self, file: FileId, tree: &Tree) -> Result<(), GatheringError> {
+    /// [`CollectError`] if the file is not a tree or there are too many nodes.
+    pub fn give(&mut self, file: FileId, tree: &Tree) -> Result<(), CollectError> {
         let Some(missing) = self.missing.remove(&file) else {
             return Ok(());
         };
         if tree.children(0).is_none() {
-            return Err(GatheringError::NotATree(file));
+            return Err(CollectError::NotATree(file));
         }
         self.enter(tree, 0, &missing.folders)
     }
@@ -105,13 +105,13 @@ impl Gathering {
     }
 
     /// Copies the contents of folder `from` of `tree` into each of `folders`.
-    fn enter(&mut self, tree: &Tree, from: u32, folders: &[u32]) -> Result<(), GatheringError> {
+    fn enter(&mut self, tree: &Tree, from: u32, folders: &[u32]) -> Result<(), CollectError> {
         for folder in folders {
             let mut open = vec![(from, *folder)];
             while let Some((from, to)) = open.pop() {
                 let children = tree.children(from).unwrap_or_default();
                 if self.nodes.len() + children.len() > NODES {
-                    return Err(GatheringError::TooManyNodes);
+                    return Err(CollectError::TooManyNodes);
                 }
                 for child in children {
                     let Some(item) = tree.item(child) else {
@@ -121,9 +121,9 @@ impl Gathering {
                     let node = self.nodes.len() as u32;
                     self.nodes.push(shown(item, to));
                     match &item.what {
-                        What::Folder { .. } => open.push((child, node)),
-                        What::Tree { tree, length } => self.need(*tree, *length, node),
-                        What::File { .. } | What::Link { .. } => {}
+                        EntryKind::Folder { .. } => open.push((child, node)),
+                        EntryKind::Tree { tree, length } => self.need(*tree, *length, node),
+                        EntryKind::File { .. } | EntryKind::Link { .. } => {}
                     }
                 }
             }
@@ -142,9 +142,11 @@ impl Gathering {
 fn shown(item: &Item, parent: u32) -> Node {
     let ModificationTime { seconds, nanoseconds } = item.modified.unwrap_or(NO_TIME);
     let (mode, kind) = match &item.what {
-        What::Folder { .. } | What::Tree { .. } => (item.mode, NodeKind::Folder),
-        What::File { file, length } => (item.mode, NodeKind::File { file: *file, length: *length }),
-        What::Link { target } => (LINK_MODE, NodeKind::Link { target: target.to_vec() }),
+        EntryKind::Folder { .. } | EntryKind::Tree { .. } => (item.mode, NodeKind::Folder),
+        EntryKind::File { file, length } => {
+            (item.mode, NodeKind::File { file: *file, length: *length })
+        }
+        EntryKind::Link { target } => (LINK_MODE, NodeKind::Link { target: target.to_vec() }),
     };
     Node { parent, name: item.name.to_vec(), mode, mtime: (seconds, nanoseconds), kind }
 }
@@ -199,11 +201,11 @@ mod tests {
 
     #[test]
     fn inputs_appear_as_in_the_fuse_mount() {
-        let data = InputShown::Tree { tree: FileId(9), length: 70 };
-        let program = InputShown::File { file: FileId(1), length: 5, is_executable: true };
-        let plain = InputShown::File { file: FileId(2), length: 6, is_executable: false };
+        let data = ResolvedInput::Tree { tree: FileId(9), length: 70 };
+        let program = ResolvedInput::File { file: FileId(1), length: 5, is_executable: true };
+        let plain = ResolvedInput::File { file: FileId(2), length: 6, is_executable: false };
         let inputs = [("bin/run".into(), program), ("bin/data".into(), data), ("a".into(), plain)];
-        let mut gathering = Gathering::of_inputs(&inputs).unwrap();
+        let mut gathering = NodeCollector::of_inputs(&inputs).unwrap();
         assert_eq!(gathering.missing().collect::<Vec<_>>(), [(FileId(9), Some(70))]);
         let modified = ModificationTime { seconds: -3, nanoseconds: 7 };
         let link = Stored::Link { target: b"../a".to_vec() };
@@ -227,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_tree_file_is_requested_once_and_fills_every_reference() {
-        let mut gathering = Gathering::of_tree(FileId(1), None);
+        let mut gathering = NodeCollector::of_tree(FileId(1), None);
         assert_eq!(gathering.missing().collect::<Vec<_>>(), [(FileId(1), None)]);
         let first = vec![tree_file("a", 2), tree_file("b", 2), tree_file("c", 3)];
         gathering.give(FileId(1), &tree(first)).unwrap();
@@ -245,24 +247,24 @@ mod tests {
 
     #[test]
     fn missing_or_invalid_trees_give_no_nodes() {
-        assert!(Gathering::of_tree(FileId(1), None).finish().is_none());
-        let mut gathering = Gathering::of_tree(FileId(1), None);
+        assert!(NodeCollector::of_tree(FileId(1), None).finish().is_none());
+        let mut gathering = NodeCollector::of_tree(FileId(1), None);
         let refused = gathering.give(FileId(1), &Tree::of_file(FileId(1), 4, 0o644)).unwrap_err();
-        assert_eq!(refused, GatheringError::NotATree(FileId(1)));
-        let plain = InputShown::File { file: FileId(2), length: 6, is_executable: false };
+        assert_eq!(refused, CollectError::NotATree(FileId(1)));
+        let plain = ResolvedInput::File { file: FileId(2), length: 6, is_executable: false };
         let twice = [("a".into(), plain), ("a".into(), plain)];
-        assert!(matches!(Gathering::of_inputs(&twice), Err(GatheringError::NotShowable(_))));
+        assert!(matches!(NodeCollector::of_inputs(&twice), Err(CollectError::NotShowable(_))));
     }
 
     /// Each tree file references the next one twice, so a few files would exhaust memory.
     #[test]
     fn exponentially_growing_trees_are_refused() {
-        let mut gathering = Gathering::of_tree(FileId(0), None);
+        let mut gathering = NodeCollector::of_tree(FileId(0), None);
         let refused = (0..64).find_map(|id| {
             let next = tree(vec![tree_file("a", id + 1), tree_file("b", id + 1)]);
             gathering.give(FileId(id), &next).err()
         });
-        assert_eq!(refused, Some(GatheringError::TooManyNodes));
+        assert_eq!(refused, Some(CollectError::TooManyNodes));
     }
 
     /// Generates an arbitrary folder.
@@ -305,12 +307,12 @@ mod tests {
             folder in any_folder(),
             draw in any::<u64>(),
         ) {
-            let mut whole = Gathering::of_tree(FileId(1), None);
+            let mut whole = NodeCollector::of_tree(FileId(1), None);
             whole.give(FileId(1), &Tree::of_folder(&folder)).unwrap();
             let mut files = BTreeMap::new();
             let root = cut(&folder, &mut { draw }, &mut files);
             files.insert(FileId(1), root);
-            let mut pieces = Gathering::of_tree(FileId(1), None);
+            let mut pieces = NodeCollector::of_tree(FileId(1), None);
             loop {
                 let next = pieces.missing().next();
                 let Some((tree, _)) = next else {

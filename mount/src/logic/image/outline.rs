@@ -6,7 +6,7 @@ use super::folder::{self, Entry};
 use super::{ImageError, NODES, Node, NodeKind};
 
 /// The validated nodes of an image and their hierarchy.
-pub(super) struct Outline<'a> {
+pub(super) struct NodeIndex<'a> {
     nodes: &'a [Node],
     /// The entries of all folders, grouped by folder and sorted by name.
     entries: Vec<u32>,
@@ -14,12 +14,12 @@ pub(super) struct Outline<'a> {
     starts: Vec<u32>,
 }
 
-impl<'a> Outline<'a> {
+impl<'a> NodeIndex<'a> {
     /// Validates and indexes `nodes`.
     ///
     /// # Errors
     /// [`ImageError`] if the nodes cannot form an image.
-    pub(super) fn new(nodes: &'a [Node]) -> Result<Outline<'a>, ImageError> {
+    pub(super) fn new(nodes: &'a [Node]) -> Result<NodeIndex<'a>, ImageError> {
         if nodes.len() > NODES {
             return Err(ImageError::TooManyNodes { count: nodes.len() });
         }
@@ -30,7 +30,7 @@ impl<'a> Outline<'a> {
             check(nodes, index, node)
                 .map_err(|problem| ImageError::Node { name: printable(&node.name), problem })?;
         }
-        let mut outline = Outline { nodes, entries: Vec::new(), starts: starts(nodes) };
+        let mut outline = NodeIndex { nodes, entries: Vec::new(), starts: starts(nodes) };
         outline.enter()?;
         Ok(outline)
     }

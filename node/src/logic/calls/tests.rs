@@ -16,7 +16,7 @@ const BACKOFF: Backoff =
 const POLICY: CallPolicy = CallPolicy {
     timeout: Duration::from_millis(50),
     attempts: 4,
-    patience: Duration::from_secs(10),
+    total_timeout: Duration::from_secs(10),
 };
 
 /// A [`Calls`] in virtual time, with the effects and failures that it produced.
@@ -31,7 +31,7 @@ impl Asker {
     fn new(addresses: &[&str]) -> Asker {
         let limits = CallLimits { calls: 3, bytes: 10_000 };
         let mut calls = Calls::new(BACKOFF, limits, fastrand::Rng::with_seed(5));
-        calls.set_line(LINE, addresses.iter().map(ToString::to_string).collect());
+        calls.set_endpoint(LINE, addresses.iter().map(ToString::to_string).collect());
         Asker { now: Instant(1_000), calls, effects: Vec::new(), failed: Vec::new() }
     }
 
@@ -140,7 +140,8 @@ fn a_timeout_reconnects_to_the_next_address_until_attempts_run_out() {
 #[test]
 fn reconnect_backoff_grows_to_the_cap_and_a_reply_resets_it() {
     let mut asker = Asker::new(&["a"]);
-    let patient = CallPolicy { attempts: u32::MAX, patience: Duration::from_secs(9999), ..POLICY };
+    let patient =
+        CallPolicy { attempts: u32::MAX, total_timeout: Duration::from_secs(9999), ..POLICY };
     asker.call_with(1, patient).unwrap();
     let mut waits = Vec::new();
     for failures in 1..200 {
@@ -180,7 +181,7 @@ fn a_reply_to_an_earlier_attempt_is_accepted() {
 
 #[test]
 fn the_overall_timeout_ends_a_request_in_any_state() {
-    let short = CallPolicy { patience: Duration::from_millis(60), attempts: 100, ..POLICY };
+    let short = CallPolicy { total_timeout: Duration::from_millis(60), attempts: 100, ..POLICY };
     for code in [None, Some(ErrorCode::Busy)] {
         let mut asker = Asker::new(&["a"]);
         let began = asker.now;
@@ -191,7 +192,7 @@ fn the_overall_timeout_ends_a_request_in_any_state() {
                 asker.refuse(1, code, "");
             }
         }
-        assert_eq!(asker.now.since(began), short.patience);
+        assert_eq!(asker.now.since(began), short.total_timeout);
         let CallError::GaveUp { last, .. } = &asker.failed[0].error else { panic!() };
         assert_eq!(last.as_ref().map(|it| it.code), code);
     }
@@ -303,7 +304,7 @@ fn the_table_is_bounded_and_needs_an_address() {
     assert_eq!(asker.call(4), Err(CallError::TooMany));
     asker.calls.answered(RequestId(2));
     asker.call(4).unwrap();
-    asker.calls.set_line(Link(2), Vec::new());
+    asker.calls.set_endpoint(Link(2), Vec::new());
     asker.calls.answered(RequestId(4));
     let query = encode(&RingQuery::default(), &[]);
     for link in [Link(2), Link(3)] {
@@ -319,7 +320,7 @@ fn removing_a_link_fails_its_requests() {
     let mut asker = Asker::new(&["a"]);
     asker.call(1).unwrap();
     asker.done();
-    asker.calls.remove_line(LINE, &mut asker.effects, &mut asker.failed);
+    asker.calls.remove_endpoint(LINE, &mut asker.effects, &mut asker.failed);
     assert_eq!(asker.done(), ["close"]);
     assert_eq!(asker.failed[0].error, CallError::Removed);
     assert_eq!(asker.calls.next_deadline(), None);
@@ -330,7 +331,7 @@ fn removing_a_link_fails_its_requests() {
 fn new_addresses_leave_an_open_connection_alone() {
     let mut asker = Asker::new(&["a", "b"]);
     asker.call(1).unwrap();
-    asker.calls.set_line(LINE, vec!["c".into(), "a".into()]);
+    asker.calls.set_endpoint(LINE, vec!["c".into(), "a".into()]);
     assert_eq!(asker.done(), ["open a", "send 1"]);
     asker.wait();
     asker.wait();

@@ -6,7 +6,7 @@ use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
 
-use super::state::{Admission, Heard, InboundState, Session};
+use super::state::{Admission, InboundState, LastReceived, Session};
 use super::{
     ANSWERED_ERRORS_PER_FRAME, Deliver, Inbound, NetworkEvent, Outgoing, Peer, RoutingId, Sender,
     Sessions, claimed_type, is_error_reply, mismatch,
@@ -15,7 +15,7 @@ use crate::logic::outgoing::Packing;
 use crate::logic::refusal::{Refusal, read_text};
 
 /// The queue limit for a peer without a session, enough for one reply of any size.
-const STRANGER_BYTES: usize = 1 << 20;
+const PRE_HELLO_QUEUE_BYTES: usize = 1 << 20;
 
 /// The queue limit for a client of a master or balancer.
 ///
@@ -61,7 +61,7 @@ impl Sessions {
         }
         let known = self.routes.get(id).and_then(|it| self.inbound.get_mut(it));
         let Some(session) = known.and_then(|it| it.session.as_mut()) else {
-            self.record_of_stranger(id, record, deliver);
+            self.record_before_hello(id, record, deliver);
             return Ok(());
         };
         let sender = session.sender;
@@ -104,7 +104,7 @@ impl Sessions {
         Ok(())
     }
 
-    fn record_of_stranger(&mut self, id: &[u8], record: &Record<'_>, deliver: &mut Deliver<'_>) {
+    fn record_before_hello(&mut self, id: &[u8], record: &Record<'_>, deliver: &mut Deliver<'_>) {
         if self.is_of_earlier_connection(record) {
             self.counters.old_generation += 1;
         } else if record.is_given_form() {
@@ -172,7 +172,7 @@ impl Sessions {
             self.refuse(id, record.request_id(), &refusal, deliver);
             return Ok(());
         }
-        let heard = Heard::from(record.envelope());
+        let heard = LastReceived::from(record.envelope());
         let node = record.node();
         let existing = self.routes.get(id).copied();
         let session = existing.and_then(|it| self.inbound.get_mut(&it)?.session.as_mut());
@@ -262,7 +262,7 @@ impl Sessions {
         let (node, nothing) = (self.identity.node, Generation(0));
         let state = InboundState {
             route: route.clone(),
-            outgoing: Outgoing::new(node, nothing, Packing::Single, STRANGER_BYTES),
+            outgoing: Outgoing::new(node, nothing, Packing::Single, PRE_HELLO_QUEUE_BYTES),
             session: None,
             heard_at: self.frames_heard,
         };

@@ -8,9 +8,9 @@ use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
 
-use super::state::{Admission, Heard, LinkState, State};
+use super::state::{Admission, LastReceived, LinkState, State};
 use super::{
-    ANSWERED_ERRORS_PER_FRAME, Deliver, HELLO_AGAIN, Link, NetworkEvent, Outgoing, Peer, Sender,
+    ANSWERED_ERRORS_PER_FRAME, Deliver, HELLO_RETRY, Link, NetworkEvent, Outgoing, Peer, Sender,
     Sessions, SocketChange, is_error_reply, mismatch,
 };
 use crate::logic::outgoing::Packing;
@@ -71,7 +71,7 @@ impl Sessions {
         let parts = [identity.version.as_bytes(), identity.address.as_bytes()];
         let record = encode(&hello, &parts);
         self.send(Peer::Link(link), record);
-        self.set_state(link, State::Greeting { again: now + HELLO_AGAIN });
+        self.set_state(link, State::Greeting { again: now + HELLO_RETRY });
     }
 
     pub(super) fn repeat_hellos(&mut self, now: Instant) {
@@ -82,7 +82,7 @@ impl Sessions {
             if self.queued_bytes(Peer::Link(link)) == 0 {
                 self.say_hello(now, link);
             } else {
-                self.set_state(link, State::Greeting { again: now + HELLO_AGAIN });
+                self.set_state(link, State::Greeting { again: now + HELLO_RETRY });
             }
         }
     }
@@ -209,7 +209,7 @@ impl Sessions {
         let cluster = reply.cluster_uuid.into();
         let mismatch = mismatch(&self.identity, role, reply.protocol_version, cluster);
         let Some(state) = self.links.get_mut(&link) else { return Ok(()) };
-        let mut heard = Heard::from(record.envelope());
+        let mut heard = LastReceived::from(record.envelope());
         let before = state.peer.filter(|(sender, _)| sender.node == record.node());
         if let Some((_, mut known)) = before {
             match known.admit(record.envelope()) {

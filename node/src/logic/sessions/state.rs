@@ -9,7 +9,7 @@ use super::{Inbound, Outgoing, RoutingId, Sender};
 
 /// The generation and sequence number of the newest record received in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Heard {
+pub(super) struct LastReceived {
     pub(super) generation: Generation,
     pub(super) sequence: u64,
 }
@@ -25,16 +25,16 @@ pub(super) enum Admission {
     NewGeneration,
 }
 
-impl Heard {
-    pub(super) fn from(envelope: Envelope) -> Heard {
+impl LastReceived {
+    pub(super) fn from(envelope: Envelope) -> LastReceived {
         let Envelope { generation, sequence, .. } = envelope;
-        Heard { generation: Generation(generation), sequence }
+        LastReceived { generation: Generation(generation), sequence }
     }
 
     /// Classifies a record and stores its sequence number if it is new. Records from a sender that
     /// does not number them (always generation 0) are always new.
     pub(super) fn admit(&mut self, envelope: Envelope) -> Admission {
-        let Heard { generation, sequence } = Heard::from(envelope);
+        let LastReceived { generation, sequence } = LastReceived::from(envelope);
         if generation < self.generation {
             return Admission::OldGeneration;
         }
@@ -66,7 +66,7 @@ pub(super) struct InboundState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Session {
     pub(super) sender: Sender,
-    pub(super) heard: Heard,
+    pub(super) heard: LastReceived,
 }
 
 impl InboundState {
@@ -82,7 +82,7 @@ pub(super) struct LinkState {
     pub(super) state: State,
     /// The node that replied last and its newest record. A restarted node has a higher generation;
     /// a different node has unrelated generations.
-    pub(super) peer: Option<(Sender, Heard)>,
+    pub(super) peer: Option<(Sender, LastReceived)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,16 +6,16 @@ use proto::time::Instant;
 
 use crate::logic::Effect;
 use crate::logic::rings::Rings;
-use crate::logic::works::Works;
+use crate::logic::works::PendingEffects;
 
 /// The parts of the node's state that the replica check uses.
-pub(in crate::logic) struct Scene<'a> {
+pub(in crate::logic) struct ReconcileContext<'a> {
     pub(in crate::logic) now: Instant,
     pub(in crate::logic) own: NodeId,
     pub(in crate::logic) rings: &'a Rings,
     /// The last garbage collection round that this node has finished.
     pub(in crate::logic) swept_round: u64,
-    pub(in crate::logic) works: &'a mut Works,
+    pub(in crate::logic) works: &'a mut PendingEffects,
     pub(in crate::logic) peers: &'a mut Connections,
     pub(in crate::logic) effects: &'a mut Vec<Effect>,
 }

@@ -10,7 +10,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::Reconcile;
-use super::context::Scene;
+use super::context::ReconcileContext;
 use super::peers::{LONGEST_PAUSE, Offer};
 use crate::logic::works::Pending;
 use crate::logic::{Effect, Form, Ticket};
@@ -30,42 +30,46 @@ const EXPECTED_PAUSE: Duration = Duration::from_millis(500);
 
 impl Reconcile {
     /// Does the work that is due. Returns true if a node was unresponsive.
-    pub(in crate::logic) fn tick(&mut self, scene: &mut Scene<'_>, round: u64) -> bool {
-        self.begin_pass(scene, round);
-        let has_silent = self.peers.tick(scene);
+    pub(in crate::logic) fn tick(
+        &mut self,
+        context: &mut ReconcileContext<'_>,
+        round: u64,
+    ) -> bool {
+        self.begin_pass(context, round);
+        let has_unresponsive = self.peers.tick(context);
         for node in self.peers.nodes() {
-            self.drive(scene, node);
+            self.drive(context, node);
         }
-        self.delete(scene);
-        self.list(scene);
-        self.end_pass(scene);
-        self.list(scene);
-        has_silent
+        self.delete(context);
+        self.list(context);
+        self.end_pass(context);
+        self.list(context);
+        has_unresponsive
     }
 
     /// Returns when [`Reconcile::tick`] next has work to do.
     pub(in crate::logic) fn next_deadline(&self) -> Option<Instant> {
         let pass = self.next_pass.filter(|_| self.pass.is_none() && self.barrier.is_empty());
         let peers = self.peers.next_deadline(self.throttle.ready_at());
-        [pass, peers, self.lets_go_at()].into_iter().flatten().min()
+        [pass, peers, self.next_drop_at()].into_iter().flatten().min()
     }
 
-    fn drive(&mut self, scene: &mut Scene<'_>, node: NodeId) {
+    fn drive(&mut self, context: &mut ReconcileContext<'_>, node: NodeId) {
         let peer = self.peers.get(node);
-        if !peer.is_ready(scene.now) || !(peer.takes_offers() || peer.takes_blocks()) {
+        if !peer.is_ready(context.now) || !(peer.takes_offers() || peer.takes_blocks()) {
             return;
         }
-        let Some(address) = scene.rings.address(node) else {
-            return self.peers.unreachable(scene, node);
+        let Some(address) = context.rings.address(node) else {
+            return self.peers.unreachable(context, node);
         };
-        let Some(link) = self.peers.link(scene, node, address) else { return };
-        self.send_wanted(scene, node);
+        let Some(link) = self.peers.link(context, node, address) else { return };
+        self.send_wanted(context, node);
         if self.peers.get(node).takes_offers() {
-            self.send_offers(scene, node, link);
+            self.send_offers(context, node, link);
         }
     }
 
-    fn send_offers(&mut self, scene: &mut Scene<'_>, node: NodeId, link: Link) {
+    fn send_offers(&mut self, context: &mut ReconcileContext<'_>, node: NodeId, link: Link) {
         let most = self.throttle.bytes_in(OFFER_SPAN).min(OFFER_BYTES);
         let (mut offers, mut items, mut bytes) = (Vec::new(), Vec::new(), 0u64);
         while offers.len() < OFFER_COUNT && (bytes < most || offers.is_empty()) {
@@ -88,18 +92,18 @@ impl Reconcile {
         }
         let offer = BlockOffer {
             ring_version: self.version.0,
-            swept_round: scene.swept_round,
+            swept_round: context.swept_round,
             ..BlockOffer::default()
         };
         let mut record = record::encode(&offer, &[bytes_of(&items)]);
-        let request_id = self.peers.offers_sent(scene.now, node, offers);
+        let request_id = self.peers.offers_sent(context.now, node, offers);
         record::set_request_id(&mut record, request_id);
         let to = NetworkPeer::Link(link);
-        scene.effects.push(Effect::Network(NetworkEffect::Send { to, record }));
+        context.effects.push(Effect::Network(NetworkEffect::Send { to, record }));
     }
 
-    fn send_wanted(&mut self, scene: &mut Scene<'_>, node: NodeId) {
-        while self.throttle.ready_at() <= scene.now
+    fn send_wanted(&mut self, context: &mut ReconcileContext<'_>, node: NodeId) {
+        while self.throttle.ready_at() <= context.now
             && self.peers.has_room()
             && self.peers.get(node).takes_blocks()
             && let Some(block) = self.peers.get(node).wanted.pop_front()
@@ -107,28 +111,28 @@ impl Reconcile {
             let item = self.items.get(&block).filter(|item| item.missing.contains(&node));
             let Some(held) = item.map(|item| item.held) else { continue };
             let (stamp, replica_count) = (held.stamp, held.replica_count);
-            let ticket = scene.works.begin(Pending::Hand { node, block });
-            self.throttle.take(scene.now, u64::from(held.length));
+            let ticket = context.works.begin(Pending::Hand { node, block });
+            self.throttle.take(context.now, u64::from(held.length));
             self.peers.reads(node, ticket, Offer { block, stamp, replica_count }, held.length);
             let form = Form::Handed { ring_version: self.version, stamp, replica_count };
-            scene.effects.push(Effect::Read { ticket, block, form });
+            context.effects.push(Effect::Read { ticket, block, form });
         }
     }
 
     /// Handles the result of reading a block that is to be sent.
     pub(in crate::logic) fn read(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         ticket: Ticket,
         (node, block): (NodeId, BlockId),
         is_there: bool,
     ) {
-        match self.peers.read(scene, node, ticket, is_there) {
+        match self.peers.read(context, node, ticket, is_there) {
             Some((to, request_id)) => {
-                scene.effects.push(Effect::Answer { to, request_id, ticket });
+                context.effects.push(Effect::Answer { to, request_id, ticket });
             }
-            None if is_there => scene.effects.push(Effect::Discard { ticket }),
-            None => self.peers.offer_later(node, block, scene.now + LONGEST_PAUSE),
+            None if is_there => context.effects.push(Effect::Discard { ticket }),
+            None => self.peers.offer_later(node, block, context.now + LONGEST_PAUSE),
         }
     }
 
@@ -140,23 +144,23 @@ impl Reconcile {
     /// Handles the reply to an offer or to a block.
     pub(in crate::logic) fn answered(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         sender: NodeId,
         record: &Record<'_>,
     ) {
         match self.peers.recipient(record.request_id()) {
             // Another node has the address by now. Its reply confirms nothing.
-            Some(node) if node != sender => self.peers.fail(scene, node),
+            Some(node) if node != sender => self.peers.fail(context, node),
             Some(node) if record.message_type() == BlockOffered::TYPE => {
-                self.offered(scene, node, record)
+                self.offered(context, node, record)
             }
-            Some(node) => self.handed(scene, node, record),
+            Some(node) => self.handed(context, node, record),
             None => {}
         }
     }
 
     /// Handles a node's reply to an offer.
-    fn offered(&mut self, scene: &mut Scene<'_>, node: NodeId, record: &Record<'_>) {
+    fn offered(&mut self, context: &mut ReconcileContext<'_>, node: NodeId, record: &Record<'_>) {
         let Some(offers) = self.peers.answered(node, record.request_id()) else { return };
         let opened = record.open::<BlockOffered, 1>().ok();
         let states = opened.filter(|(head, [states])| {
@@ -164,21 +168,21 @@ impl Reconcile {
         });
         let Some((_, [states])) = states else {
             offers.iter().for_each(|offer| self.peers.offer(node, offer.block));
-            return self.peers.refuses(scene.now, node);
+            return self.peers.refuses(context.now, node);
         };
         self.peers.agrees(node);
         for (offer, &state) in offers.into_iter().zip(states) {
             match OfferState::from_wire(state) {
                 Some(OfferState::Durable) => {
-                    self.confirm(scene, node, offer);
+                    self.confirm(context, node, offer);
                     continue;
                 }
                 Some(OfferState::Wanted) => self.peers.get(node).wanted.push_back(offer.block),
                 Some(OfferState::Expected) => {
-                    self.peers.offer_later(node, offer.block, scene.now + EXPECTED_PAUSE);
+                    self.peers.offer_later(node, offer.block, context.now + EXPECTED_PAUSE);
                 }
                 Some(OfferState::Refused) | None => {
-                    self.peers.offer_later(node, offer.block, scene.now + LONGEST_PAUSE);
+                    self.peers.offer_later(node, offer.block, context.now + LONGEST_PAUSE);
                 }
             }
             if let Some(item) = self.items.get_mut(&offer.block) {
@@ -188,7 +192,7 @@ impl Reconcile {
     }
 
     /// Handles a node's confirmation that it stored a block.
-    fn handed(&mut self, scene: &mut Scene<'_>, node: NodeId, record: &Record<'_>) {
+    fn handed(&mut self, context: &mut ReconcileContext<'_>, node: NodeId, record: &Record<'_>) {
         let Some(sent) = self.peers.sent(node, record.request_id()) else { return };
         let is_current = record.read::<BlockStored>().is_ok_and(|stored| {
             RingVersion(stored.ring_version) == self.version
@@ -196,20 +200,20 @@ impl Reconcile {
         });
         if !is_current {
             self.peers.offer(node, sent.offer.block);
-            return self.peers.refuses(scene.now, node);
+            return self.peers.refuses(context.now, node);
         }
         self.peers.agrees(node);
-        self.peers.takes_again(node);
+        self.peers.mark_able(node);
         self.moved_count += 1;
         self.moved_bytes += u64::from(sent.length);
-        self.confirm(scene, node, sent.offer);
+        self.confirm(context, node, sent.offer);
     }
 
     /// Handles a node's refusal of an offer or a block. Returns true if the node may know a newer
     /// ring version.
     pub(in crate::logic) fn refused(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         request_id: RequestId,
         refusal: &Refusal,
     ) -> bool {
@@ -217,7 +221,7 @@ impl Reconcile {
         let blocks: Vec<BlockId> = match self.peers.sent(node, request_id) {
             Some(sent) => {
                 if matches!(refusal.code, ErrorCode::DiskFull | ErrorCode::Unavailable) {
-                    self.peers.takes_nothing(node);
+                    self.peers.mark_unable(node);
                 }
                 vec![sent.offer.block]
             }
@@ -235,20 +239,20 @@ impl Reconcile {
         );
         for block in blocks {
             match is_of_block {
-                true => self.peers.offer_later(node, block, scene.now + LONGEST_PAUSE),
+                true => self.peers.offer_later(node, block, context.now + LONGEST_PAUSE),
                 false => self.peers.offer(node, block),
             }
         }
         if !is_of_block {
-            self.peers.refuses(scene.now, node);
+            self.peers.refuses(context.now, node);
         }
         refusal.code == ErrorCode::StaleRing
     }
 
     /// Handles a link that broke or was reconnected, which loses its pending requests.
-    pub(in crate::logic) fn link_lost(&mut self, scene: &mut Scene<'_>, link: Link) {
+    pub(in crate::logic) fn link_lost(&mut self, context: &mut ReconcileContext<'_>, link: Link) {
         for node in self.peers.nodes_at(link) {
-            self.peers.fail(scene, node);
+            self.peers.fail(context, node);
         }
     }
 }

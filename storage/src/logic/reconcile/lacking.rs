@@ -3,7 +3,7 @@
 use proto::ids::{BlockId, NodeId};
 use proto::messages::file::LackingReplica;
 
-use super::context::Scene;
+use super::context::ReconcileContext;
 use super::{Item, Reconcile};
 
 /// The maximum number of blocks in one reply.
@@ -18,11 +18,11 @@ impl Reconcile {
     }
 
     /// Returns the missing replicas of the first [`NAMED`] under-replicated blocks.
-    pub(in crate::logic) fn lacking(&self, scene: &Scene<'_>) -> Vec<LackingReplica> {
+    pub(in crate::logic) fn lacking(&self, context: &ReconcileContext<'_>) -> Vec<LackingReplica> {
         let lacking = self.items.iter().filter(|(_, item)| self.counts_as_lacking(item));
         let replicas = |(block, item): (&BlockId, &Item)| {
             let held = item.held;
-            let owners = scene.rings.owners(*block, held.replica_count).len();
+            let owners = context.rings.owners(*block, held.replica_count).len();
             let replica = LackingReplica {
                 block_uuid: block.to_wire(),
                 length: held.length,

@@ -10,7 +10,7 @@ use node::logic::network::{Link, Peer as NetworkPeer};
 use proto::ids::{BlockId, NodeId, RequestId};
 use proto::time::{Duration, Instant};
 
-use super::context::Scene;
+use super::context::ReconcileContext;
 use crate::logic::Ticket;
 
 /// The largest number of nodes that get blocks at the same time.
@@ -61,7 +61,7 @@ pub(super) struct Sending {
 
 /// The state for one other node.
 #[derive(Debug, Default)]
-pub(super) struct Peer {
+pub(super) struct Recipient {
     /// The link that was used last; `None` while it is not this node's turn.
     link: Option<Link>,
     address: String,
@@ -84,7 +84,7 @@ pub(super) struct Peer {
     not_before: Instant,
 }
 
-impl Peer {
+impl Recipient {
     fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.offered.is_none() && !self.is_sending()
     }
@@ -154,14 +154,14 @@ impl Peer {
 
 /// The state for all nodes that the replica check has needed so far.
 #[derive(Debug, Default)]
-pub(super) struct Peers {
+pub(super) struct Recipients {
     next_request: u64,
-    by_node: BTreeMap<NodeId, Peer>,
+    by_node: BTreeMap<NodeId, Recipient>,
     /// The total bytes of the blocks that are being read or sent.
     bytes_in_flight: u64,
 }
 
-impl Peers {
+impl Recipients {
     /// Returns true if another block may be put in flight.
     pub(super) fn has_room(&self) -> bool {
         self.bytes_in_flight < BYTES_IN_FLIGHT
@@ -172,7 +172,7 @@ impl Peers {
         self.by_node.keys().copied().collect()
     }
 
-    pub(super) fn get(&mut self, node: NodeId) -> &mut Peer {
+    pub(super) fn get(&mut self, node: NodeId) -> &mut Recipient {
         self.by_node.entry(node).or_default()
     }
 
@@ -192,12 +192,12 @@ impl Peers {
     }
 
     /// Marks the node as unable to store blocks.
-    pub(super) fn takes_nothing(&mut self, node: NodeId) {
+    pub(super) fn mark_unable(&mut self, node: NodeId) {
         self.get(node).is_unable = true;
     }
 
     /// Marks the node as able to store blocks.
-    pub(super) fn takes_again(&mut self, node: NodeId) {
+    pub(super) fn mark_able(&mut self, node: NodeId) {
         self.get(node).is_unable = false;
     }
 
@@ -233,8 +233,8 @@ impl Peers {
 
     /// Queues the offers that are due, and fails the nodes that timed out. Returns true if any node
     /// timed out.
-    pub(super) fn tick(&mut self, scene: &mut Scene<'_>) -> bool {
-        let now = scene.now;
+    pub(super) fn tick(&mut self, context: &mut ReconcileContext<'_>) -> bool {
+        let now = context.now;
         let mut late = Vec::new();
         for (&node, peer) in &mut self.by_node {
             while let Some(&(due, block)) = peer.later.first()
@@ -251,33 +251,33 @@ impl Peers {
         }
         let has_late = !late.is_empty();
         for node in late {
-            self.fail(scene, node);
+            self.fail(context, node);
         }
         has_late
     }
 
     /// Marks a node as unresponsive, closes its link, and queues its pending blocks for a retry.
-    pub(super) fn fail(&mut self, scene: &mut Scene<'_>, node: NodeId) {
+    pub(super) fn fail(&mut self, context: &mut ReconcileContext<'_>, node: NodeId) {
         let Some(peer) = self.by_node.get_mut(&node) else { return };
         if let Some(link) = peer.link.take() {
-            scene.peers.close(link, scene.effects);
+            context.peers.close(link, context.effects);
         }
         peer.is_silent = true;
-        peer.pause(scene.now);
+        peer.pause(context.now);
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(peer.requeue());
     }
 
     /// Fails a node that has no known address.
-    pub(super) fn unreachable(&mut self, scene: &mut Scene<'_>, node: NodeId) {
-        self.fail(scene, node);
-        self.get(node).not_before = scene.now + LONGEST_PAUSE;
+    pub(super) fn unreachable(&mut self, context: &mut ReconcileContext<'_>, node: NodeId) {
+        self.fail(context, node);
+        self.get(node).not_before = context.now + LONGEST_PAUSE;
     }
 
     /// Returns the link to a node at `address`, and opens it if necessary. Returns `None` and
     /// schedules a retry if all links are in use.
     pub(super) fn link(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         node: NodeId,
         address: &str,
     ) -> Option<Link> {
@@ -293,12 +293,12 @@ impl Peers {
         {
             let Some(idle) = self.by_node.values_mut().find(|it| it.link.is_some() && it.is_idle())
             else {
-                self.get(node).not_before = scene.now + LINK_PAUSE;
+                self.get(node).not_before = context.now + LINK_PAUSE;
                 return None;
             };
             idle.link = None;
         }
-        let link = scene.peers.link(scene.now, address, scene.effects);
+        let link = context.peers.link(context.now, address, context.effects);
         self.get(node).link = Some(link);
         Some(link)
     }
@@ -311,7 +311,7 @@ impl Peers {
 
     /// Returns the node to which an open request went.
     pub(super) fn recipient(&self, request_id: RequestId) -> Option<NodeId> {
-        let has_it = |peer: &Peer| {
+        let has_it = |peer: &Recipient| {
             peer.sending.contains_key(&request_id)
                 || peer.offered.as_ref().is_some_and(|it| it.request_id == request_id)
         };
@@ -365,7 +365,7 @@ impl Peers {
     /// `None` if it cannot or need not be sent.
     pub(super) fn read(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut ReconcileContext<'_>,
         node: NodeId,
         ticket: Ticket,
         is_there: bool,
@@ -377,9 +377,10 @@ impl Peers {
             return None;
         }
         // Another part of this node may have closed the link while the block was read.
-        let link = *peer.link.insert(scene.peers.link(scene.now, &peer.address, scene.effects));
+        let link =
+            *peer.link.insert(context.peers.link(context.now, &peer.address, context.effects));
         let request_id = self.request();
-        let sending = Sending { offer, length, deadline: scene.now + ANSWER_TIMEOUT };
+        let sending = Sending { offer, length, deadline: context.now + ANSWER_TIMEOUT };
         self.get(node).sending.insert(request_id, sending);
         Some((NetworkPeer::Link(link), request_id))
     }

@@ -4,7 +4,7 @@ use proto::messages::node::RingReply;
 use proto::record::{Message, Record};
 use proto::time::Instant;
 
-use super::{Act, Registers};
+use super::{RegisterEffect, Registers};
 use crate::logic::Effect;
 use crate::logic::register_changes::Recovered;
 use crate::logic::storage::Storage;
@@ -20,24 +20,26 @@ impl Storage {
         &mut self,
         now: Instant,
         effects: &mut Vec<Effect>,
-        act: impl FnOnce(&mut Registers, &mut Vec<Act>),
+        act: impl FnOnce(&mut Registers, &mut Vec<RegisterEffect>),
     ) {
         let mut acts = Vec::new();
         act(&mut self.registers, &mut acts);
         for act in acts {
             match act {
-                Act::Change(job) => effects.push(Effect::Registers(job)),
-                Act::Answer(asker, record) => self.send(asker, record, effects),
-                Act::Refuse(asker, refusal) => self.refuse(asker, refusal, effects),
-                Act::Ask(node, record) => {
+                RegisterEffect::Change(job) => effects.push(Effect::Registers(job)),
+                RegisterEffect::Answer(requester, record) => self.send(requester, record, effects),
+                RegisterEffect::Refuse(requester, refusal) => {
+                    self.refuse(requester, refusal, effects)
+                }
+                RegisterEffect::Ask(node, record) => {
                     let rings = self.membership.rings();
                     match rings.and_then(|rings| rings.address(node)) {
                         Some(address) => self.peers.send(now, address, record, effects),
-                        None => self.membership.doubts(now),
+                        None => self.membership.refresh_ring_soon(now),
                     }
                 }
-                Act::AskLeader(record) => self.membership.tell(record, effects),
-                Act::AskRing => self.membership.ask_ring(now),
+                RegisterEffect::AskLeader(record) => self.membership.tell(record, effects),
+                RegisterEffect::AskRing => self.membership.ask_ring(now),
             }
         }
     }

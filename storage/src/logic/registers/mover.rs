@@ -21,7 +21,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::copies::Page;
-use super::parts::Parts;
+use super::parts::Shards;
 use crate::logic::register_changes::Register;
 
 /// The maximum number of concurrent moves on one node. Each holds a few pages in memory.
@@ -35,7 +35,7 @@ const STAGGER: Duration = Duration::from_millis(2_000);
 const AGAIN: Duration = Duration::from_millis(1_000);
 
 /// The time without progress after which a move yields its slot to another.
-const PATIENCE: Duration = Duration::from_millis(4_000);
+const TIMEOUT: Duration = Duration::from_millis(4_000);
 
 /// The minimum delay before repeating a refused request.
 const SOON: Duration = Duration::from_millis(20);
@@ -46,16 +46,16 @@ const RETRY: Backoff =
 
 /// A request to a replica, which may be this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct ReplicaRequest {
     pub(super) node: NodeId,
     pub(super) request_id: RequestId,
     pub(super) part: Part,
-    pub(super) what: What,
+    pub(super) what: ReplicaCommand,
 }
 
 /// The content of a request to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum ReplicaCommand {
     /// Seals the shard and returns a page.
     Seal { version: RingVersion, first_address: u64 },
     /// Stores copies of registers.
@@ -107,11 +107,11 @@ pub(super) struct Mover {
     moves: BTreeMap<Part, Move>,
     finished: BTreeMap<Part, Finished>,
     /// True while an activation request to the leader is pending.
-    is_telling: bool,
+    is_activating: bool,
     tell_again: Instant,
     asked: BTreeMap<RequestId, (Part, NodeId)>,
     next_request: u64,
-    asks: Vec<Ask>,
+    asks: Vec<ReplicaRequest>,
     rng: Rng,
 }
 
@@ -121,7 +121,7 @@ impl Mover {
             waiting: BTreeMap::new(),
             moves: BTreeMap::new(),
             finished: BTreeMap::new(),
-            is_telling: false,
+            is_activating: false,
             tell_again: Instant(0),
             asked: BTreeMap::new(),
             next_request: 0,
@@ -136,7 +136,7 @@ impl Mover {
     }
 
     /// Schedules and cancels moves after a ring update.
-    pub(super) fn learn(&mut self, now: Instant, parts: &Parts) {
+    pub(super) fn learn(&mut self, now: Instant, parts: &Shards) {
         let newest = parts.newest();
         self.finished.retain(|&part, finished| parts.active(part) == Some(finished.from));
         for part in parts.all() {
@@ -162,7 +162,7 @@ impl Mover {
     }
 
     /// Starts the moves that are due, and repeats unanswered requests.
-    pub(super) fn tick(&mut self, now: Instant, parts: &Parts) {
+    pub(super) fn tick(&mut self, now: Instant, parts: &Shards) {
         let late = self.moves.iter().filter(|(_, it)| it.give_up <= now);
         let late: Vec<Part> = late.map(|(&part, _)| part).collect();
         late.into_iter().for_each(|part| self.postpone(now, part));
@@ -188,7 +188,7 @@ impl Mover {
     }
 
     /// Takes the requests to send.
-    pub(super) fn take_asks(&mut self) -> Vec<Ask> {
+    pub(super) fn take_asks(&mut self) -> Vec<ReplicaRequest> {
         std::mem::take(&mut self.asks)
     }
 
@@ -196,10 +196,11 @@ impl Mover {
     /// request is pending, so hundreds of shards need only a few requests.
     pub(super) fn take_finished(&mut self, now: Instant) -> Vec<RegisterMove> {
         let is_new = self.finished.values().any(|finished| !finished.is_told);
-        if self.finished.is_empty() || !(self.tell_again <= now || (is_new && !self.is_telling)) {
+        if self.finished.is_empty() || !(self.tell_again <= now || (is_new && !self.is_activating))
+        {
             return Vec::new();
         }
-        self.is_telling = true;
+        self.is_activating = true;
         self.tell_again = now + AGAIN;
         let mut told = Vec::with_capacity(self.finished.len());
         for (part, finished) in &mut self.finished {
@@ -212,14 +213,14 @@ impl Mover {
 
     /// Notes the leader's reply. The result shows in the next ring.
     pub(super) fn told(&mut self) {
-        self.is_telling = false;
+        self.is_activating = false;
     }
 
-    fn begin(&mut self, now: Instant, part: Part, failures: u32, parts: &Parts) {
+    fn begin(&mut self, now: Instant, part: Part, failures: u32, parts: &Shards) {
         let to = parts.newest();
         let Some(from) = parts.active(part).filter(|&from| from < to) else { return };
         let step = Step::Seal { pages: BTreeMap::new() };
-        let give_up = now + PATIENCE;
+        let give_up = now + TIMEOUT;
         let it = Move { from, to, failures, first_address: 0, step, again: now, give_up };
         self.moves.insert(part, it);
         if parts.knows(from) && parts.replicas(from, part).is_empty() {
@@ -235,15 +236,16 @@ impl Mover {
         self.asked.get(&request_id).is_some_and(|&(_, asked)| asked == node)
     }
 
-    fn ask(&mut self, now: Instant, part: Part, parts: &Parts) {
+    fn ask(&mut self, now: Instant, part: Part, parts: &Shards) {
         let Some(it) = self.moves.get_mut(&part) else { return };
         it.again = now + AGAIN;
         let (version, what) = match &it.step {
-            Step::Seal { .. } => {
-                (it.from, What::Seal { version: it.from, first_address: it.first_address })
-            }
+            Step::Seal { .. } => (
+                it.from,
+                ReplicaCommand::Seal { version: it.from, first_address: it.first_address },
+            ),
             Step::Copy { registers, .. } => {
-                (it.to, What::Copy { version: it.to, registers: registers.clone() })
+                (it.to, ReplicaCommand::Copy { version: it.to, registers: registers.clone() })
             }
         };
         for &node in parts.replicas(version, part) {
@@ -255,7 +257,7 @@ impl Mover {
                 self.next_request += 1;
                 let request_id = RequestId(self.next_request);
                 self.asked.insert(request_id, (part, node));
-                self.asks.push(Ask { node, request_id, part, what: what.clone() });
+                self.asks.push(ReplicaRequest { node, request_id, part, what: what.clone() });
             }
         }
     }
@@ -266,7 +268,7 @@ impl Mover {
         now: Instant,
         request_id: RequestId,
         page: Page,
-        parts: &Parts,
+        parts: &Shards,
     ) {
         let Some((part, node)) = self.asked.remove(&request_id) else { return };
         let Some(it) = self.moves.get_mut(&part) else { return };
@@ -283,26 +285,26 @@ impl Mover {
         }
         let (registers, next) = merge(std::mem::take(pages));
         it.step = Step::Copy { registers, done: BTreeSet::new(), next };
-        self.go_on(now, part, parts);
+        self.advance(now, part, parts);
     }
 
     /// Handles a replica's confirmation that the copies are durable.
-    pub(super) fn copied(&mut self, now: Instant, request_id: RequestId, parts: &Parts) {
+    pub(super) fn copied(&mut self, now: Instant, request_id: RequestId, parts: &Shards) {
         let Some((part, node)) = self.asked.remove(&request_id) else { return };
         let Some(it) = self.moves.get_mut(&part) else { return };
         let Step::Copy { registers, done, .. } = &mut it.step else { return };
         done.insert(node);
         if done.len() >= majority(parts.replicas(it.to, part).len()) {
             registers.clear();
-            self.go_on(now, part, parts);
+            self.advance(now, part, parts);
         }
     }
 
     /// Advances a move to its next step. Skips the copy step for an empty page.
-    fn go_on(&mut self, now: Instant, part: Part, parts: &Parts) {
+    fn advance(&mut self, now: Instant, part: Part, parts: &Shards) {
         self.asked.retain(|_, (of, _)| *of != part);
         let Some(it) = self.moves.get_mut(&part) else { return };
-        it.give_up = now + PATIENCE;
+        it.give_up = now + TIMEOUT;
         if let Step::Copy { registers, next, .. } = &it.step
             && registers.is_empty()
         {

@@ -20,7 +20,7 @@ struct Version {
 
 /// This node's view of the register shards.
 #[derive(Debug)]
-pub(super) struct Parts {
+pub(super) struct Shards {
     node: NodeId,
     store: StoreId,
     part_count: u32,
@@ -30,9 +30,9 @@ pub(super) struct Parts {
     versions: BTreeMap<RingVersion, Version>,
 }
 
-impl Parts {
-    pub(super) fn new(node: NodeId, store: StoreId) -> Parts {
-        Parts {
+impl Shards {
+    pub(super) fn new(node: NodeId, store: StoreId) -> Shards {
+        Shards {
             node,
             store,
             part_count: limits::REGISTER_PARTITIONS,

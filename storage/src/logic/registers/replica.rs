@@ -15,8 +15,8 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, bytes_of};
 
-use super::{Act, Origin, Purpose, Registers, frames};
-use crate::logic::asker::Asker;
+use super::{Origin, Purpose, RegisterEffect, Registers, frames};
+use crate::logic::asker::Requester;
 use crate::logic::register_changes::{Change, ChangeError, Register};
 
 /// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
@@ -35,26 +35,26 @@ impl Registers {
     pub(in crate::logic) fn asked(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         let result = match record.message_type() {
-            RegisterRead::TYPE => self.read(asker, record, acts),
-            RegisterWrite::TYPE => self.write(asker, record, acts),
-            RegisterSeal::TYPE => self.asked_to_seal(now, asker, record, acts),
-            _ => self.asked_to_copy(now, asker, record, acts),
+            RegisterRead::TYPE => self.read(requester, record, acts),
+            RegisterWrite::TYPE => self.write(requester, record, acts),
+            RegisterSeal::TYPE => self.asked_to_seal(now, requester, record, acts),
+            _ => self.asked_to_copy(now, requester, record, acts),
         };
         if let Err(refusal) = result {
-            acts.push(Act::Refuse(asker, refusal));
+            acts.push(RegisterEffect::Refuse(requester, refusal));
         }
     }
 
     fn read(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let read: RegisterRead = record.read().map_err(|error| malformed(&error))?;
         let part = self.parts.of(read.register_address);
@@ -77,15 +77,15 @@ impl Registers {
             operation: tag.operation,
             ..RegisterValue::default()
         };
-        answer_with(asker, record::encode(&answer, &[value]), acts);
+        answer_with(requester, record::encode(&answer, &[value]), acts);
         Ok(())
     }
 
     fn write(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let (write, [value]) =
             record.open::<RegisterWrite, 1>().map_err(|error| malformed(&error))?;
@@ -103,12 +103,12 @@ impl Registers {
         self.check_served(self.parts.of(address), RingVersion(write.ring_version), acts)?;
         let register = Register { address, tag, value: Arc::from(value) };
         if !self.copies.wants(&register) {
-            self.written(asker, address, acts);
+            self.written(requester, address, acts);
             return Ok(());
         }
-        self.admit(asker, value.len())?;
-        let admitted = Some((asker.peer, value.len()));
-        let purpose = Purpose::Write { asker, address };
+        self.admit(requester, value.len())?;
+        let admitted = Some((requester.peer, value.len()));
+        let purpose = Purpose::Write { requester, address };
         self.change(purpose, Change::Keep(vec![register]), admitted, acts);
         Ok(())
     }
@@ -116,22 +116,22 @@ impl Registers {
     fn asked_to_seal(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let seal: RegisterSeal = record.read().map_err(|error| malformed(&error))?;
         let (part, version) = (Part(seal.part), RingVersion(seal.ring_version));
-        self.seal(now, Origin::Asker(asker), part, version, seal.first_address, acts);
+        self.seal(now, Origin::Asker(requester), part, version, seal.first_address, acts);
         Ok(())
     }
 
     fn asked_to_copy(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let (copy, [entries, values]) =
             record.open::<RegisterCopy, 2>().map_err(|error| malformed(&error))?;
@@ -142,7 +142,7 @@ impl Registers {
             let text = "the registers are not of this part, not in order, or their lengths differ";
             return Err(Refusal::new(ErrorCode::Invalid, 0, text));
         };
-        self.copy(now, Origin::Asker(asker), part, version, registers, acts);
+        self.copy(now, Origin::Asker(requester), part, version, registers, acts);
         Ok(())
     }
 
@@ -154,7 +154,7 @@ impl Registers {
         part: Part,
         version: RingVersion,
         first_address: u64,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         let purpose = Purpose::Seal { origin, part, version, first_address };
         if let Err(refusal) = self.check_sealable(part, version, acts) {
@@ -180,7 +180,7 @@ impl Registers {
         part: Part,
         version: RingVersion,
         registers: Vec<Register>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         let purpose = Purpose::Copy { origin, part, version };
         if let Err(refusal) = self.check_copied(part, version, acts) {
@@ -204,10 +204,10 @@ impl Registers {
         now: Instant,
         purpose: Purpose,
         result: Result<(), ChangeError>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) {
         let origin = match purpose {
-            Purpose::Write { asker, .. } => Origin::Asker(asker),
+            Purpose::Write { requester, .. } => Origin::Asker(requester),
             Purpose::Seal { origin, .. } | Purpose::Copy { origin, .. } => origin,
             Purpose::Forget => return,
         };
@@ -220,14 +220,14 @@ impl Registers {
             return self.refuse(now, origin, refusal, acts);
         }
         match purpose {
-            Purpose::Write { asker, address } => self.written(asker, address, acts),
+            Purpose::Write { requester, address } => self.written(requester, address, acts),
             Purpose::Seal { origin, part, version, first_address } => {
                 let page = self.copies.page(part, first_address);
                 match origin {
                     Origin::Mover(request_id) => {
                         self.mover.sealed(now, request_id, page, &self.parts);
                     }
-                    Origin::Asker(asker) => {
+                    Origin::Asker(requester) => {
                         let answer = RegisterSealed {
                             part: part.0,
                             ring_version: version.0,
@@ -236,38 +236,44 @@ impl Registers {
                         };
                         let (entries, values) = frames::encode_registers(&page.registers);
                         let parts: [&[u8]; 2] = [bytes_of(&entries), &values];
-                        answer_with(asker, record::encode(&answer, &parts), acts);
+                        answer_with(requester, record::encode(&answer, &parts), acts);
                     }
                 }
             }
             Purpose::Copy { origin, part, version } => match origin {
                 Origin::Mover(request_id) => self.mover.copied(now, request_id, &self.parts),
-                Origin::Asker(asker) => {
+                Origin::Asker(requester) => {
                     let (part, ring_version) = (part.0, version.0);
                     let answer = RegisterCopied { part, ring_version, ..RegisterCopied::default() };
-                    answer_with(asker, record::encode(&answer, &[]), acts);
+                    answer_with(requester, record::encode(&answer, &[]), acts);
                 }
             },
             Purpose::Forget => {}
         }
     }
 
-    fn written(&self, asker: Asker, address: u64, acts: &mut Vec<Act>) {
+    fn written(&self, requester: Requester, address: u64, acts: &mut Vec<RegisterEffect>) {
         let active = self.parts.active(self.parts.of(address)).unwrap_or_default();
         let answer = RegisterWritten {
             register_address: address,
             ring_version: active.0,
             ..RegisterWritten::default()
         };
-        answer_with(asker, record::encode(&answer, &[]), acts);
+        answer_with(requester, record::encode(&answer, &[]), acts);
     }
 
-    fn refuse(&mut self, now: Instant, origin: Origin, refusal: Refusal, acts: &mut Vec<Act>) {
+    fn refuse(
+        &mut self,
+        now: Instant,
+        origin: Origin,
+        refusal: Refusal,
+        acts: &mut Vec<RegisterEffect>,
+    ) {
         match origin {
-            Origin::Asker(asker) => acts.push(Act::Refuse(asker, refusal)),
+            Origin::Asker(requester) => acts.push(RegisterEffect::Refuse(requester, refusal)),
             Origin::Mover(request_id) => {
                 if self.mover.refused(now, request_id, &refusal) {
-                    acts.push(Act::AskRing);
+                    acts.push(RegisterEffect::AskRing);
                 }
             }
         }
@@ -285,13 +291,13 @@ impl Registers {
         bytes: usize,
     ) -> Result<Option<(node::logic::network::Peer, usize)>, Refusal> {
         // The mover limits its own requests to this node.
-        let Origin::Asker(asker) = origin else { return Ok(None) };
-        self.admit(asker, bytes)?;
-        Ok(Some((asker.peer, bytes)))
+        let Origin::Asker(requester) = origin else { return Ok(None) };
+        self.admit(requester, bytes)?;
+        Ok(Some((requester.peer, bytes)))
     }
 
-    fn admit(&mut self, asker: Asker, bytes: usize) -> Result<(), Refusal> {
-        if self.changes.admit(asker.peer, bytes) {
+    fn admit(&mut self, requester: Requester, bytes: usize) -> Result<(), Refusal> {
+        if self.changes.admit(requester.peer, bytes) {
             return Ok(());
         }
         let text = "as many changes of registers as the disk is given at once are in flight";
@@ -305,19 +311,19 @@ impl Registers {
         &mut self,
         part: Part,
         version: RingVersion,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let active = self.check_part(part, acts)?;
         if version < active {
             return Err(self.stale(part, version));
         }
         if version > active {
-            acts.push(Act::AskRing);
+            acts.push(RegisterEffect::AskRing);
             let text = format!("this node knows version {active} of the ring, not {version} yet");
             return Err(self.later(text));
         }
         if self.refused.get(&part).is_some_and(|&refused| refused >= version) {
-            acts.push(Act::AskRing);
+            acts.push(RegisterEffect::AskRing);
             let text = "the registers of this part are being moved to a newer version of the ring";
             let mut refusal = self.later(text);
             refusal.code = ErrorCode::StaleRing;
@@ -331,7 +337,7 @@ impl Registers {
         &mut self,
         part: Part,
         version: RingVersion,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let active = self.check_part(part, acts)?;
         if version < active {
@@ -346,7 +352,7 @@ impl Registers {
         &mut self,
         part: Part,
         version: RingVersion,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         let active = self.check_part(part, acts)?;
         let is_left = self.refused.get(&part).is_some_and(|&refused| refused >= version);
@@ -363,17 +369,21 @@ impl Registers {
         part: Part,
         version: RingVersion,
         is_known: bool,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<RegisterEffect>,
     ) -> Result<(), Refusal> {
         if !is_known {
-            acts.push(Act::AskRing);
+            acts.push(RegisterEffect::AskRing);
             return Err(self.later("this node does not know the version yet that is moved to"));
         }
         self.check_replica(part, version)
     }
 
     /// Returns the shard's active version, or a refusal.
-    fn check_part(&mut self, part: Part, acts: &mut Vec<Act>) -> Result<RingVersion, Refusal> {
+    fn check_part(
+        &mut self,
+        part: Part,
+        acts: &mut Vec<RegisterEffect>,
+    ) -> Result<RingVersion, Refusal> {
         if self.is_damaged {
             return Err(damaged());
         }
@@ -384,7 +394,7 @@ impl Registers {
             let text = format!("the registers have {} parts", self.parts.count());
             return Err(Refusal::new(ErrorCode::Invalid, 0, text));
         }
-        acts.push(Act::AskRing);
+        acts.push(RegisterEffect::AskRing);
         Err(self.later("this node does not know the ring yet"))
     }
 
@@ -412,9 +422,9 @@ impl Registers {
     }
 }
 
-fn answer_with(asker: Asker, mut record: Vec<u8>, acts: &mut Vec<Act>) {
-    record::set_request_id(&mut record, asker.request_id);
-    acts.push(Act::Answer(asker, record));
+fn answer_with(requester: Requester, mut record: Vec<u8>, acts: &mut Vec<RegisterEffect>) {
+    record::set_request_id(&mut record, requester.request_id);
+    acts.push(RegisterEffect::Answer(requester, record));
 }
 
 fn damaged() -> Refusal {

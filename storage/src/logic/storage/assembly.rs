@@ -11,11 +11,11 @@ use proto::time::Instant;
 
 use super::Storage;
 use crate::disk::ReadError;
-use crate::logic::asker::Asker;
+use crate::logic::asker::Requester;
 use crate::logic::assembly::{Assembly, Piece};
 use crate::logic::fetches::{FetchError, FetchFailed, Sources};
 use crate::logic::works::Pending;
-use crate::logic::{Effect, FileAnswer, Form, Found, Holds, Ticket};
+use crate::logic::{BlockInfo, ContentType, Effect, FileAnswer, Form, Ticket};
 
 /// The number of a file's blocks that are gathered concurrently: enough to use several nodes, but
 /// not so many that other requests are delayed (an estimate).
@@ -24,24 +24,24 @@ const PIECES_AT_ONCE: usize = 4;
 impl Storage {
     pub(in crate::logic) fn file_request(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
         let request: FileRequest = match record.read() {
             Ok(request) => request,
-            Err(error) => return self.malformed(asker, &error, effects),
+            Err(error) => return self.malformed(requester, &error, effects),
         };
-        if !asker.wants_answer() {
+        if !requester.wants_answer() {
             return;
         }
-        if !self.files.admit(asker.peer, limits::WHOLE_FILE_BYTES) {
-            return self.busy(asker, "as many files as this node gathers at once", effects);
+        if !self.files.admit(requester.peer, limits::WHOLE_FILE_BYTES) {
+            return self.busy(requester, "as many files as this node gathers at once", effects);
         }
         let file = FileId::from(request.file_uuid);
         let id = self.next_assembly;
         self.next_assembly += 1;
-        let assembly = Assembly { asker, file, manifest: None, pieces: Vec::new() };
+        let assembly = Assembly { requester, file, manifest: None, pieces: Vec::new() };
         self.assemblies.insert(id, assembly);
         self.begin_piece(id, BlockId(file.0), effects);
     }
@@ -61,7 +61,7 @@ impl Storage {
         now: Instant,
         ticket: Ticket,
         id: u64,
-        result: Result<Found, ReadError>,
+        result: Result<BlockInfo, ReadError>,
         effects: &mut Vec<Effect>,
     ) {
         let version = self.membership.version();
@@ -80,7 +80,7 @@ impl Storage {
                 let is_own_read = piece.rest.is_none();
                 let sources = piece.rest.take().unwrap_or_else(|| {
                     let mut others = self.membership.others_with(block);
-                    others.has_silent |= error != ReadError::NotFound;
+                    others.has_unresponsive |= error != ReadError::NotFound;
                     others
                 });
                 piece.rest = Some(Sources::default());
@@ -104,14 +104,14 @@ impl Storage {
             return self.continue_assembly(id, effects);
         }
         match found.holds {
-            Holds::Content => self.continue_assembly(id, effects),
-            Holds::Manifest(manifest) => {
+            ContentType::Content => self.continue_assembly(id, effects),
+            ContentType::Manifest(manifest) => {
                 assembly.manifest = Some(manifest);
                 assembly.pieces.clear();
                 effects.push(Effect::Discard { ticket });
                 self.continue_assembly(id, effects);
             }
-            Holds::LargeFile { length } => {
+            ContentType::LargeFile { length } => {
                 effects.push(Effect::Discard { ticket });
                 assembly.pieces.clear();
                 let text = format!(
@@ -121,7 +121,7 @@ impl Storage {
                 );
                 self.fail_assembly(id, ErrorCode::TooLarge, text, effects);
             }
-            Holds::NoManifest => {
+            ContentType::NoManifest => {
                 let text = "the block with this UUID is not a manifest of this version";
                 self.fail_assembly(id, ErrorCode::Invalid, text, effects);
             }
@@ -151,13 +151,13 @@ impl Storage {
             return self.fail_assembly(id, ErrorCode::Invalid, text, effects);
         }
         let Some(assembly) = self.assemblies.remove(&id) else { return };
-        self.files.release(assembly.asker.peer, limits::WHOLE_FILE_BYTES);
+        self.files.release(assembly.requester.peer, limits::WHOLE_FILE_BYTES);
         self.get_count += 1;
         self.get_bytes += length;
         effects.push(Effect::AnswerFile(FileAnswer {
-            to: assembly.asker.peer,
-            request_id: assembly.asker.request_id,
-            in_given_form: assembly.asker.in_given_form,
+            to: assembly.requester.peer,
+            request_id: assembly.requester.request_id,
+            in_given_form: assembly.requester.in_given_form,
             file: assembly.file,
             ring_version: self.membership.version(),
             pieces: assembly.pieces.into_iter().map(|piece| piece.ticket).collect(),
@@ -172,7 +172,7 @@ impl Storage {
         effects: &mut Vec<Effect>,
     ) {
         let Some(assembly) = self.assemblies.remove(&id) else { return };
-        self.files.release(assembly.asker.peer, limits::WHOLE_FILE_BYTES);
+        self.files.release(assembly.requester.peer, limits::WHOLE_FILE_BYTES);
         for piece in assembly.pieces {
             if piece.length.is_some() {
                 effects.push(Effect::Discard { ticket: piece.ticket });
@@ -181,7 +181,7 @@ impl Storage {
             }
             // A block that is still being read is discarded when the read completes.
         }
-        self.refuse(assembly.asker, Refusal::new(code, FileRequest::TYPE, text), effects);
+        self.refuse(assembly.requester, Refusal::new(code, FileRequest::TYPE, text), effects);
     }
 
     /// Handles failed fetches.
@@ -194,9 +194,9 @@ impl Storage {
         for FetchFailed { ticket, error } in fetched {
             let id = match self.works.get(ticket) {
                 Some(&Pending::Piece { assembly }) => assembly,
-                Some(&Pending::Mend { block }) => {
+                Some(&Pending::Repair { block }) => {
                     self.works.end(ticket);
-                    self.mend_failed(now, block, error);
+                    self.repair_failed(now, block, error);
                     continue;
                 }
                 Some(Pending::MarkPage { .. }) => {
@@ -232,7 +232,7 @@ impl Storage {
     }
 
     /// Handles a block from another storage node by passing it on for verification.
-    pub(in crate::logic) fn content_came(
+    pub(in crate::logic) fn block_fetched(
         &mut self,
         now: Instant,
         link: Link,
@@ -250,11 +250,11 @@ impl Storage {
             (is_whole && BlockId::from(head.block_uuid) == block).then_some((kind, content))
         });
         let Some((kind, content)) = content else {
-            return self.refused_elsewhere(now, request_id, ErrorCode::Unavailable, effects);
+            return self.fetch_refused(now, request_id, ErrorCode::Unavailable, effects);
         };
         let rest = self.fetches.arrived(request_id);
-        if let Some(&Pending::Mend { block }) = self.works.get(ticket) {
-            return self.mend_came(ticket, block, rest, (kind, content), effects);
+        if let Some(&Pending::Repair { block }) = self.works.get(ticket) {
+            return self.store_replacement(ticket, block, rest, (kind, content), effects);
         }
         if let Some(Pending::MarkPage { .. }) = self.works.get(ticket) {
             return effects.push(Effect::Keep { ticket, block, kind, content: content.to_vec() });
@@ -269,7 +269,7 @@ impl Storage {
     }
 
     /// Handles another storage node's refusal to send a block.
-    pub(in crate::logic) fn refused_elsewhere(
+    pub(in crate::logic) fn fetch_refused(
         &mut self,
         now: Instant,
         request_id: RequestId,

@@ -6,7 +6,7 @@ use proto::status::BlockKind;
 use proto::time::{Duration, Instant};
 
 use super::Storage;
-use crate::disk::{Held, ReadError};
+use crate::disk::{BlockMetadata, ReadError};
 use crate::logic::fetches::{FetchError, Sources};
 use crate::logic::mend::{DAMAGED, Damage};
 use crate::logic::works::Pending;
@@ -23,16 +23,16 @@ impl Storage {
     /// Handles a failed read, and schedules a repair if the block is damaged or unreadable.
     pub(in crate::logic) fn not_read(&mut self, now: Instant, block: BlockId, error: ReadError) {
         if matches!(error, ReadError::Damaged | ReadError::Failed) {
-            self.spoiled(now, block, None, error);
+            self.schedule_repair(now, block, None, error);
         }
     }
 
     /// Schedules the repair of a damaged or unreadable block. `held` is its metadata, if known.
-    pub(in crate::logic) fn spoiled(
+    pub(in crate::logic) fn schedule_repair(
         &mut self,
         now: Instant,
         block: BlockId,
-        held: Option<Held>,
+        held: Option<BlockMetadata>,
         error: ReadError,
     ) {
         // Keep offering an unreadable block to nodes that lack it: a later read may succeed, and
@@ -40,20 +40,20 @@ impl Storage {
         if error == ReadError::Damaged {
             self.reconcile.lost(block);
         }
-        if self.mends.damaged.len() >= DAMAGED {
+        if self.repairs.damaged.len() >= DAMAGED {
             return;
         }
         let (stamp, replica_count) = held.map_or((0, 0), |it| (it.stamp, it.replica_count));
         let pause = FIRST_PAUSE;
         let damage = Damage { stamp, replica_count, due: now, pause, is_fetched: false };
-        self.mends.damaged.entry(block).or_insert(damage);
+        self.repairs.damaged.entry(block).or_insert(damage);
     }
 
     /// Starts the repairs that are due.
-    pub(in crate::logic) fn mend(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    pub(in crate::logic) fn repair(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         while let Some(rings) = self.membership.rings()
-            && let Some(block) = self.mends.due(now)
-            && let Some(damage) = self.mends.damaged.get_mut(&block)
+            && let Some(block) = self.repairs.due(now)
+            && let Some(damage) = self.repairs.damaged.get_mut(&block)
         {
             // If the replica count is unknown, assume the maximum.
             let replica_count = match damage.replica_count {
@@ -62,34 +62,34 @@ impl Storage {
             };
             let owners = rings.owners(block, replica_count);
             if !owners.contains(&self.membership.node()) {
-                self.mends.damaged.remove(&block);
+                self.repairs.damaged.remove(&block);
                 continue;
             }
             damage.is_fetched = true;
             let sources = self.membership.others_with(block);
-            self.fetch_to_mend(now, block, sources, effects);
+            self.fetch_replacement(now, block, sources, effects);
         }
     }
 
-    fn fetch_to_mend(
+    fn fetch_replacement(
         &mut self,
         now: Instant,
         block: BlockId,
         sources: Sources,
         effects: &mut Vec<Effect>,
     ) {
-        let ticket = self.works.begin(Pending::Mend { block });
+        let ticket = self.works.begin(Pending::Repair { block });
         let version = self.membership.version();
         let failed =
             self.fetches.begin(now, ticket, block, sources, (&mut self.peers, version), effects);
         if let Some(failed) = failed {
             self.works.end(ticket);
-            self.mend_failed(now, block, failed.error);
+            self.repair_failed(now, block, failed.error);
         }
     }
 
     /// Stores the replacement for a damaged block that another node sent.
-    pub(in crate::logic) fn mend_came(
+    pub(in crate::logic) fn store_replacement(
         &mut self,
         ticket: Ticket,
         block: BlockId,
@@ -98,17 +98,17 @@ impl Storage {
         effects: &mut Vec<Effect>,
     ) {
         self.works.end(ticket);
-        let Some(damage) = self.mends.damaged.get(&block) else { return };
+        let Some(damage) = self.repairs.damaged.get(&block) else { return };
         // A touch that raised the stamp may have been lost together with the block.
         let stamp = damage.stamp.max(self.sweep.round());
         let replica_count = self.wanted_replicas(damage.replica_count);
-        let ticket = self.works.begin(Pending::MendPut { block, rest });
+        let ticket = self.works.begin(Pending::RepairPut { block, rest });
         let content = content.to_vec();
         effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
     }
 
     /// Handles the result of storing a replacement. Tries the next node if it was damaged too.
-    pub(in crate::logic) fn mend_stored(
+    pub(in crate::logic) fn replacement_stored(
         &mut self,
         now: Instant,
         block: BlockId,
@@ -119,28 +119,28 @@ impl Storage {
         match result {
             Ok(_) => {
                 tracing::info!(%block, "a damaged block was repaired");
-                self.mends.damaged.remove(&block);
-                self.mends.mended_count += 1;
+                self.repairs.damaged.remove(&block);
+                self.repairs.mended_count += 1;
                 self.expectations.settle(block);
                 self.membership.report_soon(now);
             }
             Err(PutError::WrongDigest | PutError::TooLarge) => {
-                self.fetch_to_mend(now, block, rest, effects);
+                self.fetch_replacement(now, block, rest, effects);
             }
             Err(PutError::DiskFull | PutError::Failed) => {
-                self.mend_failed(now, block, FetchError::Unavailable);
+                self.repair_failed(now, block, FetchError::Unavailable);
             }
         }
     }
 
     /// Schedules a retry of a failed repair.
-    pub(in crate::logic) fn mend_failed(
+    pub(in crate::logic) fn repair_failed(
         &mut self,
         now: Instant,
         block: BlockId,
         error: FetchError,
     ) {
-        let Some(damage) = self.mends.damaged.get_mut(&block) else { return };
+        let Some(damage) = self.repairs.damaged.get_mut(&block) else { return };
         if error == FetchError::NotFound {
             tracing::error!(%block, "a block is damaged here and no other node has it");
         }

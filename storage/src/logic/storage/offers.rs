@@ -10,7 +10,7 @@ use proto::wire::items_of;
 
 use super::Storage;
 use crate::logic::Effect;
-use crate::logic::asker::{Asker, envelope};
+use crate::logic::asker::{Requester, envelope};
 use crate::logic::works::{Offered, Pending};
 use crate::logic::writes::Touch;
 
@@ -18,24 +18,28 @@ impl Storage {
     pub(in crate::logic) fn block_offer(
         &mut self,
         now: Instant,
-        asker: Asker,
+        requester: Requester,
         record: &Record<'_>,
         effects: &mut Vec<Effect>,
     ) {
         let (offer, [blocks]) = match record.open::<BlockOffer, 1>() {
             Ok(opened) => opened,
-            Err(error) => return self.malformed(asker, &error, effects),
+            Err(error) => return self.malformed(requester, &error, effects),
         };
         let version = RingVersion(offer.ring_version);
-        if !self.takes_blocks(now, asker, version, effects) {
+        if !self.takes_blocks(now, requester, version, effects) {
             return;
         }
         let blocks = items_of::<OfferedBlock>(blocks).unwrap_or_default();
         if blocks.len() > limits::BLOCKS_PER_QUERY {
-            return self.too_many_blocks(asker, effects);
+            return self.too_many_blocks(requester, effects);
         }
-        if !self.reads.admit(asker.peer, 0) {
-            return self.busy(asker, "as many blocks as the disk is asked for at once", effects);
+        if !self.reads.admit(requester.peer, 0) {
+            return self.busy(
+                requester,
+                "as many blocks as the disk is asked for at once",
+                effects,
+            );
         }
         let items: Vec<Touch> = blocks.iter().map(|item| self.touch(item)).collect();
         for item in &items {
@@ -44,10 +48,10 @@ impl Storage {
         let offered = |item: &Touch| Offered {
             block: item.block,
             replica_count: item.replica_count,
-            is_doubtful: self.sweep.is_doubtful(item.stamp, offer.swept_round),
+            may_be_garbage: self.sweep.may_be_garbage(item.stamp, offer.swept_round),
         };
         let blocks = items.iter().map(offered).collect();
-        let ticket = self.works.begin(Pending::Offer { asker, version, blocks });
+        let ticket = self.works.begin(Pending::Offer { requester, version, blocks });
         effects.push(Effect::Touch { ticket, items });
     }
 
@@ -63,37 +67,37 @@ impl Storage {
     pub(in crate::logic) fn offer_touched(
         &mut self,
         now: Instant,
-        (asker, version): (Asker, RingVersion),
+        (requester, version): (Requester, RingVersion),
         blocks: &[Offered],
         present: &[bool],
         effects: &mut Vec<Effect>,
     ) {
-        self.reads.release(asker.peer, 0);
+        self.reads.release(requester.peer, 0);
         // A confirmation counts only if both nodes are still at the same ring version.
-        if !self.takes_blocks(now, asker, version, effects) {
+        if !self.takes_blocks(now, requester, version, effects) {
             return;
         }
         let own = self.membership.node();
         let Some(rings) = self.membership.rings() else { return };
         let mut states = Vec::with_capacity(blocks.len());
-        for (at, &Offered { block, replica_count, is_doubtful }) in blocks.iter().enumerate() {
+        for (at, &Offered { block, replica_count, may_be_garbage }) in blocks.iter().enumerate() {
             let state = if !rings.owners(block, replica_count).contains(&own) {
                 // This node would only have to pass the block on.
                 OfferState::Refused
             } else if present.get(at).copied().unwrap_or(false) {
                 OfferState::Durable
-            } else if is_doubtful {
+            } else if may_be_garbage {
                 OfferState::Refused
             } else {
-                self.expectations.answer(now, asker.node, block)
+                self.expectations.answer(now, requester.node, block)
             };
             states.push(state.to_wire());
         }
         let offered = BlockOffered {
-            envelope: envelope(asker),
+            envelope: envelope(requester),
             ring_version: version.0,
             ..BlockOffered::default()
         };
-        self.send(asker, record::encode(&offered, &[&states]), effects);
+        self.send(requester, record::encode(&offered, &[&states]), effects);
     }
 }

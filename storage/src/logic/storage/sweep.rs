@@ -4,7 +4,7 @@ use proto::ids::BlockId;
 use proto::time::Instant;
 
 use super::Storage;
-use crate::logic::effects::Sifted;
+use crate::logic::effects::UnusedBlocks;
 use crate::logic::sweep::{REST, Step};
 use crate::logic::works::Pending;
 use crate::logic::{Effect, Ticket};
@@ -45,17 +45,17 @@ impl Storage {
     }
 
     /// Handles the result of searching a page.
-    pub(in crate::logic) fn sifted(
+    pub(in crate::logic) fn unused_found(
         &mut self,
         now: Instant,
         ticket: Ticket,
-        found: Option<Sifted>,
+        found: Option<UnusedBlocks>,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(Pending::Sift { page }) = self.works.end(ticket) else {
+        let Some(Pending::FindUnused { page }) = self.works.end(ticket) else {
             panic!("the edge searched what nobody asked for");
         };
-        self.sweep.sifted(now, (page, ticket), found, &mut self.works, effects);
+        self.sweep.unused_found(now, (page, ticket), found, &mut self.works, effects);
     }
 
     /// Takes the alert for operators that is raised when the node withholds a mass deletion.

@@ -7,7 +7,7 @@ use cluster_tests::wait::until;
 use serde_json::Value;
 
 use super::documented;
-use crate::cluster::{Cluster, LONG, Listed, Said, kill};
+use crate::cluster::{Cluster, CommandOutput, LONG, Listed, kill};
 
 const SHAPE: &[&str] = &[
     "--masters",
@@ -33,7 +33,7 @@ fn until_health(cluster: &Cluster, exit: i32, words: &str) {
     });
 }
 
-fn forget(cluster: &Cluster, node: &Listed) -> Said {
+fn forget(cluster: &Cluster, node: &Listed) -> CommandOutput {
     cluster.run(&["nodes", "forget", &node.node])
 }
 

@@ -18,7 +18,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use cluster_tests::wait::until;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cluster::{Cluster, LONG, Said, program};
+use crate::cluster::{Cluster, CommandOutput, LONG, program};
 use session::Session;
 
 const SMALL: &[&str] =
@@ -38,7 +38,7 @@ fn commands(cluster: &Cluster) -> Vec<Vec<String>> {
     words.filter(|words| words.first().is_none_or(|it| it != "help")).collect()
 }
 
-fn help(cluster: &Cluster, words: &[String]) -> Said {
+fn help(cluster: &Cluster, words: &[String]) -> CommandOutput {
     let words = words.iter().map(String::as_str).chain(["--help"]).collect::<Vec<_>>();
     cluster.run(&words)
 }

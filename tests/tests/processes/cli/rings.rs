@@ -5,7 +5,7 @@ use cluster_tests::wait::until;
 use serde_json::Value;
 
 use super::{SMALL, write};
-use crate::cluster::{Cluster, Frozen, LONG, Listed, Said};
+use crate::cluster::{Cluster, CommandOutput, Frozen, LONG, Listed};
 
 const THREE: &[&str] = &[
     "--masters",
@@ -21,12 +21,12 @@ const THREE: &[&str] = &[
     "--no-restart",
 ];
 
-fn ring(cluster: &Cluster, arguments: &[&str]) -> Said {
+fn ring(cluster: &Cluster, arguments: &[&str]) -> CommandOutput {
     cluster.run(&[&["ring"], arguments].concat())
 }
 
 #[track_caller]
-fn is_refused(said: &Said, exit: i32, words: &str) {
+fn is_refused(said: &CommandOutput, exit: i32, words: &str) {
     assert_eq!(said.exit, exit, "{said:?}");
     assert!(said.stderr.contains(words) && said.stdout.is_empty(), "{said:?}");
 }

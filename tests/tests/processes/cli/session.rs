@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cluster::{Cluster, Said};
+use crate::cluster::{Cluster, CommandOutput};
 
 /// The length of a UUID in characters.
 const UUID: usize = 36;
@@ -30,7 +30,7 @@ impl<'a> Session<'a> {
     }
 
     /// Runs a command and records its output.
-    pub(super) fn run(&mut self, line: &str) -> Said {
+    pub(super) fn run(&mut self, line: &str) -> CommandOutput {
         let said = self.cluster.run(&words(line).iter().map(String::as_str).collect::<Vec<_>>());
         self.write(line, &said, false);
         said
@@ -42,7 +42,7 @@ impl<'a> Session<'a> {
         self.write(line, &said, true);
     }
 
-    fn write(&mut self, line: &str, said: &Said, without_numbers: bool) {
+    fn write(&mut self, line: &str, said: &CommandOutput, without_numbers: bool) {
         let mut mask = |text: &str| {
             let masked = self.mask(text);
             if without_numbers { squeeze(&units(&numbers(&masked, 1))) } else { masked }

@@ -9,7 +9,7 @@ mod registers;
 mod stories;
 
 use cluster_tests::kind::World;
-use cluster_tests::report::{Happening, Outcome};
+use cluster_tests::report::{Counter, Outcome};
 use cluster_tests::runs::run_while;
 use cluster_tests::scenarios;
 use cluster_tests::trace::Print;
@@ -136,34 +136,34 @@ fn the_same_seed_gives_the_same_trace() {
 fn a_calm_cluster_elects_one_leader_and_answers_everything_the_first_time() {
     let outcome = scenarios::calm(1);
     assert_eq!(outcome.failure, None);
-    assert_eq!(outcome.report.count(Happening::FailOvers), 0);
-    assert_eq!(outcome.report.count(Happening::Duplicates), 0);
-    assert!(outcome.report.count(Happening::Acknowledged) > 500, "{}", outcome.report);
+    assert_eq!(outcome.report.count(Counter::FailOvers), 0);
+    assert_eq!(outcome.report.count(Counter::Duplicates), 0);
+    assert!(outcome.report.count(Counter::Acknowledged) > 500, "{}", outcome.report);
 }
 
 #[test]
 fn a_leader_that_stays_dead_is_replaced() {
     let outcome = scenarios::each_member_dies_in_turn(1);
     assert_eq!(outcome.failure, None);
-    assert!(outcome.report.count(Happening::FailOvers) > 0, "{}", outcome.report);
-    assert_eq!(outcome.report.count(Happening::PowerLosses), 3);
+    assert!(outcome.report.count(Counter::FailOvers) > 0, "{}", outcome.report);
+    assert_eq!(outcome.report.count(Counter::PowerLosses), 3);
 }
 
 #[test]
 fn a_member_that_lost_its_disk_is_replaced_by_a_new_one() {
     let outcome = scenarios::the_founder_loses_its_disk(1);
     assert_eq!(outcome.failure, None);
-    assert_eq!(outcome.report.count(Happening::Replacements), 1);
+    assert_eq!(outcome.report.count(Counter::Replacements), 1);
 }
 
 #[test]
 fn full_storage_nodes_refuse_and_stay_readable() {
     let Outcome { failure, report, .. } = scenarios::all_disks_are_full(1);
     assert_eq!(failure, None);
-    assert!(report.count(Happening::FilesRefused) > 0, "{report}");
-    assert!(report.count(Happening::PutsRefused) > 0, "{report}");
-    assert_eq!(report.count(Happening::ReadsFailed), 0, "{report}");
-    assert_eq!(report.count(Happening::FilesStored), 2);
+    assert!(report.count(Counter::FilesRefused) > 0, "{report}");
+    assert!(report.count(Counter::PutsRefused) > 0, "{report}");
+    assert_eq!(report.count(Counter::ReadsFailed), 0, "{report}");
+    assert_eq!(report.count(Counter::FilesStored), 2);
 }
 
 #[test]
@@ -171,8 +171,8 @@ fn files_survive_the_loss_of_a_storage_node() {
     let stories = [scenarios::a_storage_disk_is_lost(1), scenarios::a_storage_node_is_gone(1)];
     for Outcome { failure, report, .. } in stories {
         assert_eq!(failure, None);
-        assert_eq!(report.count(Happening::EmptyDisks), 1);
-        assert_eq!(report.count(Happening::FilesStored), 2);
+        assert_eq!(report.count(Counter::EmptyDisks), 1);
+        assert_eq!(report.count(Counter::FilesStored), 2);
     }
 }
 
@@ -180,9 +180,9 @@ fn files_survive_the_loss_of_a_storage_node() {
 fn corrupted_blocks_are_detected_and_read_from_another_replica() {
     let Outcome { failure, report, .. } = scenarios::a_storage_disk_rots(1);
     assert_eq!(failure, None);
-    assert!(report.count(Happening::DamagedBlocks) > 0, "{report}");
-    assert!(report.count(Happening::FilesRead) > 10, "{report}");
-    let repairs = |seed| scenarios::a_storage_disk_rots(seed).report.count(Happening::BlocksMended);
+    assert!(report.count(Counter::DamagedBlocks) > 0, "{report}");
+    assert!(report.count(Counter::FilesRead) > 10, "{report}");
+    let repairs = |seed| scenarios::a_storage_disk_rots(seed).report.count(Counter::BlocksRepaired);
     assert!((1..=5).any(|seed| repairs(seed) > 0), "no block was repaired");
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_tests::planted::Planted;
+use cluster_tests::planted::InjectedBug;
 use cluster_tests::runs::{run_while, run_with};
 use cluster_tests::scenarios::takeover;
 use cluster_tests::trace::Print;
@@ -12,7 +12,7 @@ use cluster_tests::trace::Print;
 const SEEDS: u64 = 400;
 
 /// Runs seeds until one finds the bug, and fails if none does.
-fn is_found(mistake: Planted) {
+fn is_found(mistake: InjectedBug) {
     let is_over = AtomicBool::new(false);
     let more = |seed| seed <= SEEDS && !is_over.load(Ordering::Relaxed);
     let (summary, failures) = run_while(mistake.world(), 1, more, |seed| {
@@ -30,7 +30,7 @@ fn is_found(mistake: Planted) {
 #[test]
 fn a_primary_that_does_not_wait_for_the_task_lists_is_found_by_its_story() {
     let again = "a task began again while its worker was waited for";
-    let told = takeover::the_new_primary_cannot_reach_a_worker(Some(Planted::HastyTakeover));
+    let told = takeover::the_new_primary_cannot_reach_a_worker(Some(InjectedBug::HastyTakeover));
     assert!(told.count(again) > 0, "{}", told.notes);
 }
 
@@ -38,15 +38,15 @@ macro_rules! found {
     ($($story:ident $mistake:ident;)+) => {
         $(#[test]
         fn $story() {
-            is_found(Planted::$mistake);
+            is_found(InjectedBug::$mistake);
         })+
 
         #[test]
         fn every_planted_bug_has_a_test() {
-            let mut all = vec![$(Planted::$mistake),+];
+            let mut all = vec![$(InjectedBug::$mistake),+];
             // Only its scripted scenario finds this bug; the seeds do not.
-            all.push(Planted::HastyTakeover);
-            assert!(Planted::ALL.iter().all(|mistake| all.contains(mistake)));
+            all.push(InjectedBug::HastyTakeover);
+            assert!(InjectedBug::ALL.iter().all(|mistake| all.contains(mistake)));
         }
     };
 }
@@ -65,9 +65,9 @@ found! {
     a_worker_that_gives_two_tasks_one_gpu_is_found SharedDevice;
     a_task_that_does_not_wait_for_another_job_is_found LostDependency;
     a_task_above_its_limit_is_found LooseLimit;
-    an_auxiliary_that_deals_under_the_epoch_of_its_primary_is_found TwoPrimaries;
+    an_auxiliary_that_dispatches_under_the_epoch_of_its_primary_is_found TwoPrimaries;
     a_group_that_does_not_know_that_a_range_was_moved_is_found ForgottenMove;
-    a_balancer_that_forgets_what_is_to_be_dealt_again_is_found LostRequeue;
+    a_balancer_that_forgets_what_is_to_be_dispatched_again_is_found LostRequeue;
     a_master_that_reads_an_old_state_to_a_client_is_found StaleRead;
     a_master_that_skips_segments_of_a_watched_job_is_found SkippedSegments;
     masters_that_forget_which_requests_they_had_are_found ForgottenWindow;

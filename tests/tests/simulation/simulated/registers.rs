@@ -2,7 +2,7 @@
 //! checker finds the typical bugs of such code.
 
 use cluster_tests::linear::{self, Action};
-use cluster_tests::registers::{Mistake, run};
+use cluster_tests::registers::{RegisterBug, run};
 use proto::time::Duration;
 
 const SEEDS: u64 = 200;
@@ -35,7 +35,7 @@ fn two_hundred_histories_of_registers_are_linearizable() {
 }
 
 /// Runs seeds until one shows the bug, and fails if none does.
-fn is_found(mistake: Mistake) {
+fn is_found(mistake: RegisterBug) {
     for seed in 1..=SEEDS {
         if let Err(error) = linear::check(&run(seed, Some(mistake), SPAN).history) {
             println!("{mistake:?}: seed {seed}: {error}");
@@ -47,17 +47,17 @@ fn is_found(mistake: Mistake) {
 
 #[test]
 fn a_read_that_skips_its_write_back_is_found() {
-    is_found(Mistake::NoWriteBack);
+    is_found(RegisterBug::NoWriteBack);
 }
 
 #[test]
 fn a_write_that_reuses_a_tag_is_found() {
-    is_found(Mistake::ReusedTag);
+    is_found(RegisterBug::ReusedTag);
 }
 
 #[test]
 fn a_read_that_trusts_a_list_of_live_nodes_is_found() {
-    is_found(Mistake::ListOfTheLiving);
+    is_found(RegisterBug::ListOfTheLiving);
 }
 
 #[test]

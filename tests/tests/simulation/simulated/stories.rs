@@ -1,12 +1,12 @@
 //! Runs each scripted scenario, and checks its result and that its key events occurred.
 
-use cluster_tests::scenarios::stage::{JOB, SECOND_JOB, Told};
+use cluster_tests::scenarios::stage::{JOB, SECOND_JOB, ScenarioResult};
 use cluster_tests::scenarios::{changes, groups, results, takeover};
 use proto::status::JobState;
 use proto::time::Duration;
 
 /// Asserts that no invariant was broken and that all `facts` occurred.
-fn happened(told: &Told, facts: &[&str]) {
+fn happened(told: &ScenarioResult, facts: &[&str]) {
     assert_eq!(told.outcome.failure, None, "{}", told.notes);
     for fact in facts {
         assert!(told.count(fact) > 0, "it never happened that {fact}:\n{}", told.notes);
@@ -63,7 +63,7 @@ fn tasks_of_a_worker_that_is_restarted_run_once_more() {
 
 #[test]
 fn a_dispatch_lost_on_its_way_to_a_live_worker_is_repeated() {
-    let told = results::a_deal_is_lost_on_its_way_to_a_living_worker();
+    let told = results::a_dispatch_is_lost_on_its_way_to_a_living_worker();
     happened(&told, &["a deal was lost", "the balancer asked for it as never begun"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1, 1, 1]);

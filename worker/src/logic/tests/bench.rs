@@ -15,9 +15,9 @@ pub(super) const AUXILIARY: Link = Link(2);
 pub(super) const ASSIGNMENT: u64 = 40;
 pub(super) const EPOCH: u64 = 3;
 
-/// The fields of a dispatch. `deal` fills in valid ones.
+/// The fields of a dispatch. `dispatch` fills in valid ones.
 #[derive(Clone, Debug)]
-pub(super) struct Deal {
+pub(super) struct Dispatch {
     pub(super) tasks: Range<u64>,
     pub(super) attempt: u64,
     pub(super) epoch: u64,
@@ -27,12 +27,12 @@ pub(super) struct Deal {
     pub(super) cpu_milli: u32,
 }
 
-pub(super) fn deal(tasks: Range<u64>) -> Deal {
+pub(super) fn dispatch(tasks: Range<u64>) -> Dispatch {
     let (attempt, epoch, assignment) = (EPOCH << 32 | 1, EPOCH, ASSIGNMENT);
-    Deal { tasks, attempt, epoch, assignment, group: 1, incarnation: 7, cpu_milli: 1_000 }
+    Dispatch { tasks, attempt, epoch, assignment, group: 1, incarnation: 7, cpu_milli: 1_000 }
 }
 
-impl Deal {
+impl Dispatch {
     pub(super) fn record(&self) -> Vec<u8> {
         let mut description = JobDescription::new(Runtime::Noop(Noop::default()));
         description.cpu_milli = self.cpu_milli;
@@ -79,7 +79,7 @@ impl Bench {
     }
 
     pub(super) fn new() -> Bench {
-        let setting = Setting {
+        let setting = WorkerParams {
             node: NodeId(0xa),
             incarnation: Incarnation(7),
             cluster: ClusterId(0),

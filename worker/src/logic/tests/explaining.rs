@@ -1,6 +1,6 @@
 //! Tests of how a worker explains the state of its tasks.
 
-use node::logic::explanations::Why;
+use node::logic::explanations::TaskReason;
 use proto::status::Reason;
 
 use super::*;
@@ -15,7 +15,7 @@ fn why(
     let stage = |_: JobId, task: TaskIndex| first.filter(|_| task.0 == 0);
     let whys = bench.worker.explain_tasks(JOB, task.map(TaskIndex), &stage);
     assert!(whys.iter().all(|it| it.subject == NodeId(0xa)), "it speaks of itself: {whys:?}");
-    let shown = |it: Why| (it.reason, it.first_task, it.task_count, it.number);
+    let shown = |it: TaskReason| (it.reason, it.first_task, it.task_count, it.number);
     whys.into_iter().map(shown).collect()
 }
 
@@ -23,9 +23,9 @@ fn why(
 fn running_queued_and_finished_tasks_are_explained() {
     let mut bench = Bench::registered();
     assert_eq!(why(&bench, None, None), []);
-    bench.hear(PRIMARY, &deal(0..10).record());
+    bench.hear(PRIMARY, &dispatch(0..10).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
-    let attempt = deal(0..1).attempt;
+    let attempt = dispatch(0..1).attempt;
     let waits = (Reason::AtWorker, 2, 8, 0);
     assert_eq!(why(&bench, None, None), [waits, (Reason::Running, 0, 2, attempt)]);
     assert_eq!(why(&bench, Some(7), None), [(Reason::AtWorker, 7, 1, 5)]);

@@ -24,7 +24,7 @@ fn links(effects: &[Effect]) -> Vec<(Link, String)> {
 /// Returns a moved worker that still runs two tasks of its former group.
 fn moved() -> Bench {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.effects.clear();
     bench.hear(MASTER_LINK, &registered(LATER, b"b3"));
     assert_eq!(links(&bench.effects), [(NEW, "b3".to_owned())]);
@@ -41,18 +41,18 @@ fn said(bench: &mut Bench, link: Link) -> Vec<(u64, u64, u64, u8, u64)> {
     beats.iter().map(of).collect()
 }
 
-fn new_deal(tasks: Range<u64>) -> Deal {
-    Deal { assignment: LATER, group: 2, epoch: 1, attempt: 1 << 32 | 9, ..deal(tasks) }
+fn new_dispatch(tasks: Range<u64>) -> Dispatch {
+    Dispatch { assignment: LATER, group: 2, epoch: 1, attempt: 1 << 32 | 9, ..dispatch(tasks) }
 }
 
 #[test]
 fn a_moved_worker_accepts_the_lower_epoch_of_its_new_group() {
     let mut bench = moved();
     assert_eq!(said(&mut bench, NEW), [(LATER, 1, 2, 0, 2)]);
-    bench.hear(NEW, &deal(5..6).record());
-    bench.hear(NEW, &Deal { group: 1, ..new_deal(5..6) }.record());
+    bench.hear(NEW, &dispatch(5..6).record());
+    bench.hear(NEW, &Dispatch { group: 1, ..new_dispatch(5..6) }.record());
     assert_eq!(bench.runs::<TaskReturned>(NEW).len(), 2, "of the group before");
-    bench.hear(NEW, &new_deal(6..8).record());
+    bench.hear(NEW, &new_dispatch(6..8).record());
     assert_eq!(bench.worker.held.waiting_count(), 2);
     bench.pass(HEARTBEAT);
     assert_eq!(said(&mut bench, NEW), [(LATER, 1, 2, 0, 2)], "what it dealt is not foreign");
@@ -65,7 +65,7 @@ fn an_older_assignment_is_refused_regardless_of_its_epoch() {
     let known = bench.worker.membership;
     assert_eq!((known.assignment, known.group), (LATER, 2), "a master that lags");
     for link in [PRIMARY, NEW] {
-        bench.hear(link, &Deal { epoch: 99, attempt: 99 << 32, ..deal(5..6) }.record());
+        bench.hear(link, &Dispatch { epoch: 99, attempt: 99 << 32, ..dispatch(5..6) }.record());
         assert_eq!(bench.runs::<TaskReturned>(link), [(5..6, 99 << 32, 0)]);
     }
     bench.heartbeat_reply(NEW, 99, 0, &[]);
@@ -84,7 +84,7 @@ fn the_old_group_gets_reports_until_its_tasks_are_settled() {
     bench.heartbeat_reply(PRIMARY, EPOCH + 1, 1, &[order]);
     assert_eq!(bench.worker.membership.epoch, Epoch(1));
     assert_eq!(bench.cancelled(), [1]);
-    bench.hear(NEW, &new_deal(6..7).record());
+    bench.hear(NEW, &new_dispatch(6..7).record());
     bench.end(0, 1, TaskState::Done);
     bench.end(1, 1, TaskState::Lost);
     bench.pass(HEARTBEAT);
@@ -106,7 +106,7 @@ fn the_old_group_gets_reports_until_its_tasks_are_settled() {
 #[test]
 fn unresponsive_balancers_of_an_old_group_are_dropped() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     // Both balancers time out, and their links are reopened.
     bench.pass(Duration::from_millis(3_100));
     bench.connect(AUXILIARY, "");
@@ -125,7 +125,7 @@ fn unresponsive_balancers_of_an_old_group_are_dropped() {
 #[test]
 fn the_oldest_group_is_dropped_first_if_links_run_out() {
     let mut bench = moved();
-    bench.hear(NEW, &new_deal(6..7).record());
+    bench.hear(NEW, &new_dispatch(6..7).record());
     bench.effects.clear();
     bench.hear(MASTER_LINK, &registered(LATER + 1, b"b4,b5"));
     let opened = [(Link(4), "b4".to_owned()), (PRIMARY, String::new()), (PRIMARY, "b5".to_owned())];

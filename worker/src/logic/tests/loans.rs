@@ -5,14 +5,14 @@ use super::*;
 #[test]
 fn a_loan_returns_waiting_tasks_and_lets_the_next_dispatch_start() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..5).record());
+    bench.hear(PRIMARY, &dispatch(0..5).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
     bench.sent::<WorkerHeartbeat>(PRIMARY);
     bench.handle(Event::Lent { slot: 0, is_lent: true });
     assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(2..5, EPOCH << 32 | 1, 0)]);
     let beat = heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0];
     assert_eq!((beat.slot_count, beat.lent_count, beat.lent_cpu_milli), (2, 1, 1_000));
-    bench.hear(PRIMARY, &deal(7..9).record());
+    bench.hear(PRIMARY, &dispatch(7..9).record());
     assert_eq!(bench.started(), [(2, 7..8)]);
     // The worker runs three tasks now, so the end of one frees no slot.
     bench.handle(Event::Lent { slot: 0, is_lent: false });

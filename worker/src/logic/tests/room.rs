@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_worker_with_a_full_disk_starts_nothing_but_reports_outcomes() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..10).record());
+    bench.hear(PRIMARY, &dispatch(0..10).record());
     assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
     bench.sent::<WorkerHeartbeat>(PRIMARY);
     bench.handle(Event::Room { is_short: true });

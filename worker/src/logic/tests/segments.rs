@@ -125,7 +125,7 @@ impl Bench {
 #[test]
 fn accounting_is_stored_on_the_ring_and_then_reported() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..1).record());
+    bench.hear(PRIMARY, &dispatch(0..1).record());
     bench.end(0, 1, TaskState::Done);
     bench.acknowledge(1, &[]);
     assert!(bench.puts().is_empty());
@@ -148,7 +148,7 @@ fn accounting_is_stored_on_the_ring_and_then_reported() {
 #[test]
 fn a_task_with_outputs_is_reported_when_durable_and_accounted_once() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.runs::<TaskFree>(PRIMARY);
     bench.end_with(0, 1, TaskState::Failed, 20);
     assert_eq!(bench.runs::<TaskFree>(PRIMARY).len(), 1, "the slot is free at once");
@@ -173,7 +173,7 @@ fn a_task_with_outputs_is_reported_when_durable_and_accounted_once() {
 #[test]
 fn a_busy_worker_fills_its_segments_and_an_idle_one_does_not_wait() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..40).record());
+    bench.hear(PRIMARY, &dispatch(0..40).record());
     let started = bench.now;
     bench.end_with(0, 1, TaskState::Done, 20);
     let puts = bench.puts();
@@ -205,7 +205,7 @@ fn a_busy_worker_fills_its_segments_and_an_idle_one_does_not_wait() {
 #[test]
 fn a_failed_upload_logs_a_warning_and_is_retried_unchanged() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..1).record());
+    bench.hear(PRIMARY, &dispatch(0..1).record());
     bench.end_with(0, 1, TaskState::Done, 20);
     let first = bench.puts();
     assert_eq!(first.len(), 1);
@@ -230,7 +230,7 @@ fn a_failed_upload_logs_a_warning_and_is_retried_unchanged() {
 fn no_task_is_started_or_accepted_while_the_output_buffer_is_full() {
     const LARGE: usize = 1_000_000;
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..200).record());
+    bench.hear(PRIMARY, &dispatch(0..200).record());
     let mut printed = 0;
     while let Some((slot, count)) = bench.first_busy() {
         assert!(count <= 2, "a piece is bounded by what it is expected to write");
@@ -252,10 +252,10 @@ fn no_task_is_started_or_accepted_while_the_output_buffer_is_full() {
 #[test]
 fn a_stopping_worker_delivers_its_outputs_before_it_exits() {
     let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &deal(0..2).record());
+    bench.hear(PRIMARY, &dispatch(0..2).record());
     bench.end_with(0, 1, TaskState::Done, 20);
     let first = bench.puts();
-    bench.hear(PRIMARY, &Deal { attempt: 9, ..deal(2..3) }.record());
+    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(2..3) }.record());
     bench.end_with(0, 1, TaskState::Done, 20);
     bench.handle(Event::Stop);
     bench.end_with(1, 1, TaskState::Lost, 0);

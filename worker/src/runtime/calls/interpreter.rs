@@ -21,12 +21,12 @@ use super::wire::{self, Garbled, Report};
 use crate::cgroup::Cgroup;
 use crate::runtime::cancel::Cancel;
 use crate::runtime::command::{SAMPLE, timespec};
-use crate::runtime::context::Equipment;
-use crate::runtime::error::Obstacle;
+use crate::runtime::context::RuntimeContext;
+use crate::runtime::error::RunError;
 use crate::runtime::folder::TaskFolder;
 use crate::runtime::invocation::{command_in, shared_environment};
 use crate::runtime::memory::{Excess, Memory};
-use crate::spawn::{Answer, TellsStart};
+use crate::spawn::{Answer, ReportStart};
 
 const AGENT: &str = include_str!("agent.py");
 
@@ -43,37 +43,37 @@ const READ_BYTES: u64 = 1 << 20;
 impl Interpreter {
     /// Starts the first candidate of the environment that has the right version.
     pub(super) fn start(
-        equipment: &Equipment,
+        context: &RuntimeContext,
         environment: &Environment,
         cancel: &Cancel,
         wake: &OwnedFd,
-    ) -> Result<Interpreter, Obstacle> {
+    ) -> Result<Interpreter, RunError> {
         let mut tried = Vec::new();
-        for program in environment.candidates(equipment.programs.as_deref()) {
-            let mut interpreter = Interpreter::spawn(equipment, environment, &program, cancel)?;
-            match interpreter.await_start(equipment, cancel, wake) {
+        for program in environment.candidates(context.programs.as_deref()) {
+            let mut interpreter = Interpreter::spawn(context, environment, &program, cancel)?;
+            match interpreter.await_start(context, cancel, wake) {
                 Ok(()) => return Ok(interpreter),
-                Err(Obstacle::Task(Cause::NotStarted, reason)) => {
+                Err(RunError::Task(Cause::NotStarted, reason)) => {
                     tried.push(format!("{}: {reason}", program.display()));
                 }
                 Err(other) => return Err(other),
             }
         }
-        let reason = environment.refusal(&tried, equipment.programs.as_deref());
-        Err(Obstacle::Task(Cause::NotStarted, reason))
+        let reason = environment.refusal(&tried, context.programs.as_deref());
+        Err(RunError::Task(Cause::NotStarted, reason))
     }
 
     fn spawn(
-        equipment: &Equipment,
+        context: &RuntimeContext,
         environment: &Environment,
         program: &Path,
         cancel: &Cancel,
-    ) -> Result<Interpreter, Obstacle> {
-        let Equipment { spawner, inputs, interpreters, .. } = equipment;
+    ) -> Result<Interpreter, RunError> {
+        let RuntimeContext { spawner, inputs, interpreters, .. } = context;
         let path = spawner.folder().join(format!("interpreter-{}", interpreters.next_number()));
         let agent = path.join("agent.py");
         let made = TaskFolder::make_at(spawner, path)?;
-        let mut variables = shared_environment(&made, equipment);
+        let mut variables = shared_environment(&made, context);
         environment.add_variables(&mut variables);
         let mut command = command_in(&made, program.to_owned(), variables);
         let folder = Folder(Some(made));
@@ -93,7 +93,7 @@ impl Interpreter {
         let cgroup = spawner.cgroup(environment.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let running =
-            spawner.spawn_with(command, entrance, Some(theirs.as_fd()), TellsStart::Yes)?;
+            spawner.spawn_with(command, entrance, Some(theirs.as_fd()), ReportStart::Yes)?;
         Ok(Interpreter {
             running,
             cgroup,
@@ -105,7 +105,7 @@ impl Interpreter {
             is_open: true,
             process: None,
             exit_code: None,
-            sample_due: equipment.clock.now() + SAMPLE,
+            sample_due: context.clock.now() + SAMPLE,
             code,
             environment: environment.clone(),
             loaded: None,
@@ -115,30 +115,30 @@ impl Interpreter {
 
     fn await_start(
         &mut self,
-        equipment: &Equipment,
+        context: &RuntimeContext,
         cancel: &Cancel,
         wake: &OwnedFd,
-    ) -> Result<(), Obstacle> {
-        let until = equipment.clock.now() + START;
+    ) -> Result<(), RunError> {
+        let until = context.clock.now() + START;
         loop {
             self.receive();
             if self.next_report() == Ok(Some(Report::Started)) {
                 return Ok(());
             }
-            let now = equipment.clock.now();
+            let now = context.clock.now();
             if cancel.is_cancelled() {
-                return Err(Obstacle::Cancelled);
+                return Err(RunError::Cancelled);
             }
             if let Some(cause) = self.exceeded_limit(now, self.exit_code.is_some())? {
-                return Err(Obstacle::Task(cause, self.explain_limit(cause)));
+                return Err(RunError::Task(cause, self.explain_limit(cause)));
             }
             if self.exit_code.is_some() || now >= until {
-                equipment.inputs.mend();
+                context.inputs.remount_if_broken();
                 if self.has_failed_reads() {
                     let error = io::Error::other("the job's code could not be read");
-                    return Err(Obstacle::Machine(Cause::InputFailed, error));
+                    return Err(RunError::Machine(Cause::InputFailed, error));
                 }
-                return Err(Obstacle::Task(Cause::NotStarted, self.last_error_line()));
+                return Err(RunError::Task(Cause::NotStarted, self.last_error_line()));
             }
             self.wait(SAMPLE, wake)?;
         }
@@ -208,7 +208,7 @@ impl Interpreter {
     }
 
     /// Waits for the agent, the helper or `wake`.
-    pub(super) fn wait(&mut self, patience: Duration, wake: &OwnedFd) -> Result<(), Obstacle> {
+    pub(super) fn wait(&mut self, timeout: Duration, wake: &OwnedFd) -> Result<(), RunError> {
         let events =
             if self.outgoing.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
         let mut polled = [
@@ -218,7 +218,7 @@ impl Interpreter {
         ];
         let count = if self.is_open { 3 } else { 2 };
         // If a signal interrupts the wait, the caller waits again.
-        let _ = poll(&mut polled[..count], Some(&timespec(patience)));
+        let _ = poll(&mut polled[..count], Some(&timespec(timeout)));
         let [has_answer, is_woken, _] = polled.map(|it| !it.revents().is_empty());
         if is_woken {
             // Reset the eventfd, which may be reset already.
@@ -236,10 +236,10 @@ impl Interpreter {
                         Pid::from_raw(pid.cast_signed()).and_then(open).map(|it| (pid, it));
                 }
                 Answer::NotStarted { reason, is_of_machine: true, .. } => {
-                    return Err(Obstacle::Machine(Cause::NotStarted, io::Error::other(reason)));
+                    return Err(RunError::Machine(Cause::NotStarted, io::Error::other(reason)));
                 }
                 Answer::NotStarted { reason, .. } => {
-                    return Err(Obstacle::Task(Cause::NotStarted, reason));
+                    return Err(RunError::Task(Cause::NotStarted, reason));
                 }
                 Answer::Ended { exit_code, .. } => self.exit_code = Some(exit_code),
             }
@@ -255,22 +255,22 @@ impl Interpreter {
         &mut self,
         now: Instant,
         is_urgent: bool,
-    ) -> Result<Option<Cause>, Obstacle> {
+    ) -> Result<Option<Cause>, RunError> {
         if now < self.sample_due && !is_urgent {
             return Ok(None);
         }
         self.sample_due = now + SAMPLE;
         self.folder().thin_streams()?;
-        if !self.running.goes_on() {
+        if !self.running.resume_helper() {
             self.running.kill_helper();
-            return Err(Obstacle::HelperDied);
+            return Err(RunError::HelperDied);
         }
         let mut memory = Memory::new(self.environment.memory_bytes, self.cgroup.as_ref());
         memory.look(self.process.as_ref().map(|(pid, _)| *pid));
-        let is_crowded =
-            self.running.is_crowded() || self.cgroup.as_ref().is_some_and(Cgroup::is_crowded);
+        let hit_process_limit = self.running.hit_process_limit()
+            || self.cgroup.as_ref().is_some_and(Cgroup::hit_process_limit);
         Ok(match memory.excess {
-            Excess::None => is_crowded.then_some(Cause::ProcessLimit),
+            Excess::None => hit_process_limit.then_some(Cause::ProcessLimit),
             Excess::Measured | Excess::Enforced => Some(Cause::MemoryLimit),
         })
     }
@@ -291,36 +291,36 @@ impl Interpreter {
     /// Kills the process and waits for its exit. If `prints_stack`, sends SIGTERM first.
     pub(super) fn end(
         &mut self,
-        equipment: &Equipment,
+        context: &RuntimeContext,
         prints_stack: bool,
         wake: &OwnedFd,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), RunError> {
         self.is_open = false;
         if let Some((_, process)) = self.process.as_ref().filter(|_| prints_stack) {
             // The process may have exited already.
             let _ = pidfd_send_signal(process, Signal::TERM);
-            self.await_exit(equipment, GRACE, wake)?;
+            self.await_exit(context, GRACE, wake)?;
         }
         if self.exit_code.is_none() {
             self.running.kill();
             self.cgroup.iter().for_each(Cgroup::kill);
         }
-        self.await_exit(equipment, equipment.spawner.patience(), wake)?;
+        self.await_exit(context, context.spawner.timeout(), wake)?;
         if self.exit_code.is_none() {
             self.running.kill_helper();
-            return Err(Obstacle::HelperDied);
+            return Err(RunError::HelperDied);
         }
         Ok(())
     }
 
     fn await_exit(
         &mut self,
-        equipment: &Equipment,
-        patience: Duration,
+        context: &RuntimeContext,
+        timeout: Duration,
         wake: &OwnedFd,
-    ) -> Result<(), Obstacle> {
-        let until = equipment.clock.now() + patience;
-        while self.exit_code.is_none() && equipment.clock.now() < until {
+    ) -> Result<(), RunError> {
+        let until = context.clock.now() + timeout;
+        while self.exit_code.is_none() && context.clock.now() < until {
             self.wait(SAMPLE, wake)?;
         }
         Ok(())

@@ -20,16 +20,16 @@ use rustix::time::{ClockId, clock_gettime};
 use super::interpreter::START;
 use super::state::{Interpreter, Loaded};
 use super::wire::{self, Batch, Report, Usage};
-use crate::inputs::Missing;
+use crate::inputs::InputError;
 use crate::inputs::placeholders::origin;
 use crate::logic::{CrashedTask, RunningStage, TaskEnd};
-use crate::running::{Listed, RunningTask};
+use crate::running::{RunningGuard, RunningTask};
 use crate::runtime::cancel::Cancel;
 use crate::runtime::command::{EXIT_KILLED, SAMPLE};
-use crate::runtime::context::Equipment;
-use crate::runtime::error::Obstacle;
+use crate::runtime::context::RuntimeContext;
+use crate::runtime::error::RunError;
 use crate::runtime::invocation::progress;
-use crate::runtime::task::{Ending, Following, Task};
+use crate::runtime::task::{Ending, RemainingTasks, Task};
 use crate::runtime::{name_of, outputs};
 
 /// The time from sending a batch to its deadline: twice the length of a piece.
@@ -50,7 +50,7 @@ const OVERHEAD: Duration = Duration::from_micros(5);
 
 /// A long-running call. `remuda logs` can find it, and its file identifies it if the worker dies.
 struct LongCall {
-    _listed: Listed,
+    _listed: RunningGuard,
     file: PathBuf,
 }
 
@@ -70,12 +70,12 @@ enum Step {
 
 /// The calls that one slot runs in a row.
 pub(super) struct Run<'a> {
-    equipment: &'a Equipment,
+    context: &'a RuntimeContext,
     slot: u32,
     epoch: Duration,
     /// The current call. Its `started` is the end time of the previous call.
     task: Task<'a>,
-    following: &'a mut dyn Following,
+    following: &'a mut dyn RemainingTasks,
     cancel: &'a Cancel,
     /// The number of claimed calls after the current one.
     claimed: u64,
@@ -92,15 +92,15 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(super) fn new(
-        equipment: &'a Equipment,
+        context: &'a RuntimeContext,
         slot: u32,
         epoch: Duration,
         task: Task<'a>,
-        following: &'a mut dyn Following,
+        following: &'a mut dyn RemainingTasks,
         cancel: &'a Cancel,
     ) -> Run<'a> {
         Run {
-            equipment,
+            context,
             slot,
             epoch,
             task,
@@ -131,12 +131,12 @@ impl<'a> Run<'a> {
         interpreter: &mut Interpreter,
         is_fresh: bool,
         wake: &OwnedFd,
-    ) -> Result<Ending, Obstacle> {
+    ) -> Result<Ending, RunError> {
         self.load(interpreter);
         self.send_batch(interpreter, !is_fresh)?;
         let ending = self.follow(interpreter, wake)?;
         if is_fresh {
-            interpreter.end(self.equipment, false, wake)?;
+            interpreter.end(self.context, false, wake)?;
         }
         interpreter.files.clear();
         Ok(ending)
@@ -147,7 +147,7 @@ impl<'a> Run<'a> {
         if interpreter.loaded.as_ref().is_some_and(|loaded| loaded.job == spec.job) {
             return;
         }
-        let Equipment { interpreters, client, .. } = self.equipment;
+        let RuntimeContext { interpreters, client, .. } = self.context;
         let items = spec.description.lines.map(|lines| interpreters.items(client, lines));
         interpreter.loaded = Some(Loaded { job: spec.job, items, files: Vec::new() });
         interpreter.send(&wire::job(spec.job, &spec.program));
@@ -158,7 +158,7 @@ impl<'a> Run<'a> {
         &mut self,
         interpreter: &mut Interpreter,
         may_claim: bool,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), RunError> {
         let description = &self.task.spec.description;
         let first = origin(description, self.task.index)?.0;
         self.give_back();
@@ -178,7 +178,7 @@ impl<'a> Run<'a> {
         self.following.give_back(next + batch.count() - 1..next + self.claimed);
         self.claimed = batch.count() - 1;
         self.deadline_ns = monotonic_ns() + BATCH.as_micros() * 1_000;
-        self.limit_from = self.equipment.clock.now();
+        self.limit_from = self.context.clock.now();
         self.task.started = self.limit_from;
         interpreter.send(&batch.message(self.task.attempt, self.deadline_ns));
         Ok(())
@@ -188,10 +188,10 @@ impl<'a> Run<'a> {
         &mut self,
         interpreter: &mut Interpreter,
         wake: &OwnedFd,
-    ) -> Result<Ending, Obstacle> {
-        let mut patience = BATCH;
+    ) -> Result<Ending, RunError> {
+        let mut timeout = BATCH;
         loop {
-            interpreter.wait(patience, wake)?;
+            interpreter.wait(timeout, wake)?;
             // Sample both before the read, so that the read sees every report sent before the exit
             // or the deadline.
             let (exit_code, mut is_late) =
@@ -227,9 +227,9 @@ impl<'a> Run<'a> {
                 self.list(interpreter);
             }
             if self.cancel.is_cancelled() {
-                return Err(Obstacle::Cancelled);
+                return Err(RunError::Cancelled);
             }
-            let now = self.equipment.clock.now();
+            let now = self.context.clock.now();
             let imports = if self.is_preparing { START } else { Duration::ZERO };
             let limit =
                 self.task.spec.description.time_limit.map(|it| self.limit_from + it + imports);
@@ -242,8 +242,8 @@ impl<'a> Run<'a> {
                 std::thread::park_timeout(GATHERING);
             }
             let to_deadline = Duration(self.deadline_ns.saturating_sub(monotonic_ns()) / 1_000 + 1);
-            patience = if is_late { SAMPLE } else { to_deadline };
-            patience = limit.map_or(patience, |limit| patience.min(limit.since(now)));
+            timeout = if is_late { SAMPLE } else { to_deadline };
+            timeout = limit.map_or(timeout, |limit| timeout.min(limit.since(now)));
         }
     }
 
@@ -252,12 +252,12 @@ impl<'a> Run<'a> {
         interpreter: &mut Interpreter,
         report: Report,
         wake: &OwnedFd,
-    ) -> Result<Step, Obstacle> {
+    ) -> Result<Step, RunError> {
         match report {
             Report::Started => {}
             Report::Prepared => {
                 if std::mem::take(&mut self.is_preparing) {
-                    self.limit_from = self.equipment.clock.now();
+                    self.limit_from = self.context.clock.now();
                 }
             }
             Report::Value(usage, pickle) => {
@@ -269,18 +269,18 @@ impl<'a> Run<'a> {
             }
             Report::Ended { usage, has_failed, is_spent } => {
                 self.tell();
-                let began = self.equipment.clock.now();
+                let began = self.context.clock.now();
                 if let Some(cause) = interpreter.exceeded_limit(began, has_failed)? {
                     return self.abort(interpreter, cause, wake).map(Step::Return);
                 }
                 if is_spent {
-                    interpreter.end(self.equipment, false, wake)?;
+                    interpreter.end(self.context, false, wake)?;
                 }
                 let ending = self.gather(interpreter, Ending::exit(has_failed.into()));
-                let wall = usage.wall + self.equipment.clock.now().since(began);
+                let wall = usage.wall + self.context.clock.now().since(began);
                 if is_spent || ending.state == TaskState::Lost {
                     self.give_back();
-                    interpreter.end(self.equipment, false, wake)?;
+                    interpreter.end(self.context, false, wake)?;
                 }
                 interpreter.send(&wire::reply(Ok(&[])));
                 return Ok(self.ended(ending, Usage { wall, ..usage }));
@@ -320,7 +320,7 @@ impl<'a> Run<'a> {
     fn end_of(&mut self, ending: Ending) -> TaskEnd {
         self.following.reclaim();
         self.long_call = None;
-        let (now, started) = (self.equipment.clock.now(), self.task.started);
+        let (now, started) = (self.context.clock.now(), self.task.started);
         // Results are read in groups, so only the agent knows each call's time.
         let wall = self.wall.take().unwrap_or(Duration(u64::MAX)).min(now.since(started));
         (self.task.started, self.limit_from) = (started + wall, now);
@@ -345,7 +345,7 @@ impl<'a> Run<'a> {
     fn list(&mut self, interpreter: &mut Interpreter) {
         let (job, task, attempt) = (self.task.spec.job, self.task.index, self.task.attempt);
         let folder = interpreter.folder();
-        let listed = self.equipment.running.begin(RunningTask {
+        let listed = self.context.running.begin(RunningTask {
             job,
             task,
             attempt,
@@ -355,18 +355,17 @@ impl<'a> Run<'a> {
             progress: progress(folder),
         });
         listed.is_at(RunningStage::Executed);
-        let file =
-            self.equipment.spawner.folder().join(name_of(&CrashedTask { job, task, attempt }));
+        let file = self.context.spawner.folder().join(name_of(&CrashedTask { job, task, attempt }));
         // Without the file, the worker's death counts as a lost attempt.
         let _ = fs::File::create(&file);
         self.long_call = Some(LongCall { _listed: listed, file });
     }
 
     /// Answers a request for the path of a stored file.
-    fn show(&mut self, interpreter: &mut Interpreter, pointer: Pointer) -> Result<(), Obstacle> {
+    fn show(&mut self, interpreter: &mut Interpreter, pointer: Pointer) -> Result<(), RunError> {
         self.tell();
-        let began = self.equipment.clock.now();
-        match self.equipment.inputs.show(pointer, self.cancel) {
+        let began = self.context.clock.now();
+        match self.context.inputs.show(pointer, self.cancel) {
             Ok((prepared, path)) => {
                 match interpreter.loaded.as_mut().filter(|_| self.is_preparing) {
                     Some(loaded) => loaded.files.push(prepared.into()),
@@ -374,10 +373,10 @@ impl<'a> Run<'a> {
                 }
                 interpreter.send(&wire::reply(Ok(path.as_os_str().as_bytes())));
             }
-            Err(Missing::Job(_, reason)) => interpreter.send(&wire::reply(Err(&reason))),
+            Err(InputError::Job(_, reason)) => interpreter.send(&wire::reply(Err(&reason))),
             Err(other) => return Err(other.into()),
         }
-        self.limit_from += self.equipment.clock.now().since(began);
+        self.limit_from += self.context.clock.now().since(began);
         Ok(())
     }
 
@@ -385,19 +384,14 @@ impl<'a> Run<'a> {
     /// it runs again.
     fn gather(&self, interpreter: &mut Interpreter, ending: Ending) -> Ending {
         if ending.state == TaskState::Failed {
-            self.equipment.inputs.mend();
+            self.context.inputs.remount_if_broken();
         }
         if interpreter.has_failed_reads() {
             return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
         }
         let folder = interpreter.folder();
-        let ending = outputs::gather(
-            ending,
-            folder,
-            &Default::default(),
-            &self.equipment.client,
-            self.cancel,
-        );
+        let ending =
+            outputs::gather(ending, folder, &Default::default(), &self.context.client, self.cancel);
         folder.forget_cuts();
         ending
     }
@@ -409,9 +403,9 @@ impl<'a> Run<'a> {
         interpreter: &mut Interpreter,
         cause: Cause,
         wake: &OwnedFd,
-    ) -> Result<Ending, Obstacle> {
+    ) -> Result<Ending, RunError> {
         self.tell();
-        interpreter.end(self.equipment, cause == Cause::TimeLimit, wake)?;
+        interpreter.end(self.context, cause == Cause::TimeLimit, wake)?;
         self.give_back();
         let (exit_code, cause, reason) = match (
             cause,

@@ -15,15 +15,15 @@ use crate::spawn::Running;
 
 /// A stored file or tree that the interpreter may read.
 #[derive(Debug)]
-pub(super) struct Shown {
+pub(super) struct ProvidedFile {
     pub(super) prepared: Prepared,
     /// The mount's count of failed reads at the time the file was provided.
     pub(super) failure_count: u64,
 }
 
-impl From<Prepared> for Shown {
-    fn from(prepared: Prepared) -> Shown {
-        Shown { failure_count: prepared.failure_count(), prepared }
+impl From<Prepared> for ProvidedFile {
+    fn from(prepared: Prepared) -> ProvidedFile {
+        ProvidedFile { failure_count: prepared.failure_count(), prepared }
     }
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Loaded {
     pub(super) job: JobId,
     pub(super) items: Option<Arc<LineReader>>,
     /// The files that the job's function refers to.
-    pub(super) files: Vec<Shown>,
+    pub(super) files: Vec<ProvidedFile>,
 }
 
 /// The folder of an interpreter, removed on drop.
@@ -64,9 +64,9 @@ pub(super) struct Interpreter {
     pub(super) process: Option<(u32, OwnedFd)>,
     pub(super) exit_code: Option<i32>,
     pub(super) sample_due: Instant,
-    pub(super) code: Vec<Shown>,
+    pub(super) code: Vec<ProvidedFile>,
     pub(super) environment: Environment,
     pub(super) loaded: Option<Loaded>,
     /// The files that the calls of the current batch requested.
-    pub(super) files: Vec<Shown>,
+    pub(super) files: Vec<ProvidedFile>,
 }

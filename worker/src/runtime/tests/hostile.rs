@@ -17,7 +17,7 @@ fn joined(thread: JoinHandle<TaskEnd>) -> TaskEnd {
 #[test]
 fn a_task_that_stops_its_helper_does_not_keep_its_slot() {
     let Bench { data, spawner } = Bench::new();
-    let bench = Bench { data, spawner: spawner.with_patience(Duration::from_millis(300)) };
+    let bench = Bench { data, spawner: spawner.with_timeout(Duration::from_millis(300)) };
     let marker = bench.file("marker");
     let script = format!(
         "echo $$ > {}; while kill -STOP $PPID; do sleep 0.01; done; exec sleep 3600",

@@ -29,7 +29,7 @@ const LATENCY: Duration = Duration::from_micros(100);
 
 /// How a node handles requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Mood {
+pub(super) enum Behavior {
     /// Replies normally.
     Well,
     /// Never replies.
@@ -44,7 +44,7 @@ pub(super) enum Mood {
 
 #[derive(Debug)]
 pub(super) struct FakeNode {
-    pub(super) mood: Mood,
+    pub(super) mood: Behavior,
     pub(super) blocks: BTreeMap<BlockId, (BlockKind, Vec<u8>)>,
     pub(super) hand_offs: BTreeMap<BlockId, NodeId>,
     pub(super) queries: u32,
@@ -104,7 +104,7 @@ impl Cluster {
     pub(super) fn new(nodes: u128, replicas: usize) -> Cluster {
         let node = |number| {
             let node = FakeNode {
-                mood: Mood::Well,
+                mood: Behavior::Well,
                 blocks: BTreeMap::new(),
                 hand_offs: BTreeMap::new(),
                 queries: 0,
@@ -363,7 +363,7 @@ impl Cluster {
                 self.transfer.ring_answered(self.now, ring, effects);
             }
             Delivery::Connected(link, node, again) => {
-                let is_silent = self.nodes[&node].mood == Mood::Silent;
+                let is_silent = self.nodes[&node].mood == Behavior::Silent;
                 if self.links.get(&link) == Some(&node) && !is_silent {
                     let event = NetworkEvent::Connected {
                         link,
@@ -425,7 +425,7 @@ impl FakeNode {
     /// Returns the bytes of a block, corrupted if the node is damaged.
     fn content(&self, block: BlockId) -> Option<Vec<u8>> {
         let mut content = self.blocks.get(&block)?.1.clone();
-        if self.mood == Mood::Damaged {
+        if self.mood == Behavior::Damaged {
             content.iter_mut().for_each(|byte| *byte ^= 1);
         }
         Some(content)
@@ -441,14 +441,14 @@ impl FakeNode {
         };
         let is_get = record.message_type() == BlockGet::TYPE;
         match &mut self.mood {
-            Mood::Silent => return None,
-            Mood::Refuses(code) if !is_get => return refused(*code),
-            Mood::Busy(0) => self.mood = Mood::Well,
-            Mood::Busy(left) => {
+            Behavior::Silent => return None,
+            Behavior::Refuses(code) if !is_get => return refused(*code),
+            Behavior::Busy(0) => self.mood = Behavior::Well,
+            Behavior::Busy(left) => {
                 *left -= 1;
                 return refused(ErrorCode::Busy);
             }
-            Mood::Well | Mood::Refuses(_) | Mood::Damaged => {}
+            Behavior::Well | Behavior::Refuses(_) | Behavior::Damaged => {}
         }
         match record.message_type() {
             BlockQuery::TYPE => {

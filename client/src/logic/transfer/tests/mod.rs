@@ -12,7 +12,7 @@ use proto::limits::BLOCK_BYTES;
 use proto::status::{BlockKind, ErrorCode};
 use proto::time::Duration;
 
-use self::cluster::{Cluster, Mood, id};
+use self::cluster::{Behavior, Cluster, id};
 use super::TransferError;
 use super::put_state::{PutReport, PutTerms};
 
@@ -132,7 +132,7 @@ fn a_block_of_a_dead_owner_is_handed_off_to_the_next_node() {
     let mut cluster = Cluster::new(5, 2);
     let content = bytes(1000, 3);
     let places = places(&cluster, &content);
-    cluster.node(places[1]).mood = Mood::Silent;
+    cluster.node(places[1]).mood = Behavior::Silent;
     let (file, put) = cluster.put(&content);
     let time = cluster.run();
     assert!(cluster.stored[&put].is_ok());
@@ -147,7 +147,7 @@ fn a_block_of_a_dead_owner_is_handed_off_to_the_next_node() {
     assert!(cluster.stored[&put].is_ok());
     assert!(time < Duration::from_millis(10), "{time}");
     // The first owner dies too: the candidate has the block.
-    cluster.node(places[0]).mood = Mood::Silent;
+    cluster.node(places[0]).mood = Behavior::Silent;
     let get = cluster.get(file, 0..u64::MAX);
     let time = cluster.run();
     assert_eq!(cluster.content(get), content);
@@ -157,7 +157,7 @@ fn a_block_of_a_dead_owner_is_handed_off_to_the_next_node() {
 #[test]
 fn many_files_are_transferred_despite_a_frozen_node() {
     let mut cluster = Cluster::new(3, 2);
-    cluster.node(2).mood = Mood::Silent;
+    cluster.node(2).mood = Behavior::Silent;
     let puts: Vec<_> = (0..2_000u32).map(|at| cluster.put(&at.to_le_bytes())).collect();
     let time = cluster.run();
     assert!(time < Duration::from_secs(5), "{time}");
@@ -177,7 +177,7 @@ fn a_node_that_dies_with_blocks_in_flight_is_replaced() {
     while cluster.nodes.values().all(|node| node.puts == 0) {
         assert!(cluster.step());
     }
-    cluster.node(2).mood = Mood::Silent;
+    cluster.node(2).mood = Behavior::Silent;
     cluster.run();
     assert!(cluster.stored[&put].is_ok());
     let get = cluster.get(file, 0..u64::MAX);
@@ -212,7 +212,7 @@ fn a_restarted_node_gets_its_requests_again_at_once() {
 fn too_few_nodes_are_an_error_and_never_a_success() {
     let mut cluster = Cluster::new(3, 2);
     for node in [1, 2] {
-        cluster.node(node).mood = Mood::Silent;
+        cluster.node(node).mood = Behavior::Silent;
     }
     let (_, put) = cluster.put(b"lonely");
     let time = cluster.run();
@@ -223,8 +223,8 @@ fn too_few_nodes_are_an_error_and_never_a_success() {
     for _ in 0..50 {
         cluster.step();
     }
-    cluster.node(1).mood = Mood::Well;
-    cluster.node(2).mood = Mood::Well;
+    cluster.node(1).mood = Behavior::Well;
+    cluster.node(2).mood = Behavior::Well;
     cluster.run();
     assert!(cluster.stored[&put].is_ok());
 }
@@ -245,13 +245,13 @@ fn full_disks_are_skipped_and_reported_if_all_are_full() {
     let mut cluster = Cluster::new(5, 2);
     let content = bytes(5000, 7);
     let places = places(&cluster, &content);
-    cluster.node(places[0]).mood = Mood::Refuses(ErrorCode::DiskFull);
+    cluster.node(places[0]).mood = Behavior::Refuses(ErrorCode::DiskFull);
     let (_, put) = cluster.put(&content);
     let time = cluster.run();
     assert!(cluster.stored[&put].is_ok());
     assert!(time < Duration::from_millis(10), "{time}");
     for node in 1..=5 {
-        cluster.node(node).mood = Mood::Refuses(ErrorCode::DiskFull);
+        cluster.node(node).mood = Behavior::Refuses(ErrorCode::DiskFull);
     }
     let (_, put) = cluster.put(b"no room");
     cluster.run();
@@ -263,15 +263,15 @@ fn full_disks_are_skipped_and_reported_if_all_are_full() {
 fn busy_nodes_are_retried_after_their_pause() {
     let mut cluster = Cluster::new(2, 2);
     for node in [1, 2] {
-        cluster.node(node).mood = Mood::Busy(3);
+        cluster.node(node).mood = Behavior::Busy(3);
     }
     let content = bytes(100, 8);
     let (file, put) = cluster.put(&content);
     let time = cluster.run();
     assert!(cluster.stored[&put].is_ok());
     assert!(time >= Duration::from_millis(60) && time < Duration::from_millis(100), "{time}");
-    cluster.node(1).mood = Mood::Busy(2);
-    cluster.node(2).mood = Mood::Busy(2);
+    cluster.node(1).mood = Behavior::Busy(2);
+    cluster.node(2).mood = Behavior::Busy(2);
     let get = cluster.get(file, 0..u64::MAX);
     cluster.run();
     assert_eq!(cluster.content(get), content);
@@ -281,10 +281,10 @@ fn busy_nodes_are_retried_after_their_pause() {
 fn a_pause_that_expired_unnoticed_is_due_at_once() {
     let mut cluster = Cluster::new(2, 2);
     for node in [1, 2] {
-        cluster.node(node).mood = Mood::Busy(1);
+        cluster.node(node).mood = Behavior::Busy(1);
     }
     let (_, put) = cluster.put(b"x");
-    while cluster.nodes.values().any(|node| node.mood != Mood::Busy(0)) {
+    while cluster.nodes.values().any(|node| node.mood != Behavior::Busy(0)) {
         assert!(cluster.step());
     }
     assert!(cluster.step() && cluster.step());
@@ -302,7 +302,7 @@ fn transfers_time_out_on_busy_nodes_and_unresponsive_masters() {
     cluster.run();
     assert!(cluster.stored[&put].is_ok());
     for node in [1, 2] {
-        cluster.node(node).mood = Mood::Busy(u32::MAX);
+        cluster.node(node).mood = Behavior::Busy(u32::MAX);
     }
     let (_, put) = cluster.put(b"y");
     let get = cluster.get(file, 0..u64::MAX);
@@ -356,7 +356,7 @@ fn permanent_refusals_end_a_put_with_their_code() {
         }),
     ] {
         let mut cluster = Cluster::new(2, 2);
-        cluster.node(1).mood = Mood::Refuses(code);
+        cluster.node(1).mood = Behavior::Refuses(code);
         let (_, put) = cluster.put(b"x");
         cluster.run();
         let error = cluster.stored[&put].clone().unwrap_err();
@@ -401,13 +401,13 @@ fn reads_skip_unresponsive_damaged_and_empty_nodes() {
     let (file, _) = cluster.put(&content);
     cluster.run();
     let places = places(&cluster, &content);
-    cluster.node(places[0]).mood = Mood::Damaged;
+    cluster.node(places[0]).mood = Behavior::Damaged;
     cluster.node(places[1]).blocks.clear();
     let get = cluster.get(file, 0..u64::MAX);
     let time = cluster.run();
     assert_eq!(cluster.content(get), content);
     assert!(time < Duration::from_millis(10), "{time}");
-    cluster.node(places[0]).mood = Mood::Silent;
+    cluster.node(places[0]).mood = Behavior::Silent;
     let get = cluster.get(file, 0..u64::MAX);
     let time = cluster.run();
     assert_eq!(cluster.content(get), content);
@@ -441,7 +441,7 @@ fn blocks_of_this_machine_are_read_from_their_files() {
     let opened = read(&mut cluster);
     assert!((here..=here + 1).contains(&opened), "{opened} files for {here} blocks");
     // Wrong bytes in a file count as wrong bytes from its node.
-    cluster.node(1).mood = Mood::Damaged;
+    cluster.node(1).mood = Behavior::Damaged;
     assert!(read(&mut cluster) > 0);
     // If a file cannot be opened, the node sends the block, and its other files are no longer
     // tried.
@@ -461,7 +461,7 @@ fn not_found_needs_the_answers_of_all_candidates() {
     let asked: u32 = cluster.nodes.values().map(|node| node.gets).sum();
     assert_eq!(asked, 4 + 2, "the owners are asked once more");
     let places = places(&cluster, b"never stored");
-    cluster.node(places[3]).mood = Mood::Silent;
+    cluster.node(places[3]).mood = Behavior::Silent;
     cluster.transfer.set_give_up_after(Duration::from_secs(5));
     let get = cluster.get(file, 0..u64::MAX);
     cluster.run();
@@ -475,7 +475,7 @@ fn wrong_bytes_from_all_nodes_are_never_delivered() {
     let (file, _) = cluster.put(&content);
     cluster.run();
     for node in [1, 2] {
-        cluster.node(node).mood = Mood::Damaged;
+        cluster.node(node).mood = Behavior::Damaged;
     }
     cluster.transfer.set_give_up_after(Duration::from_secs(2));
     let get = cluster.get(file, 0..u64::MAX);
@@ -551,16 +551,16 @@ fn acknowledged_puts_survive_random_faults() {
             }
             let number = random.u128(1..=nodes);
             match random.u32(0..60) {
-                0 => cluster.node(number).mood = Mood::Silent,
-                1 => cluster.node(number).mood = Mood::Busy(2),
-                2 => cluster.node(number).mood = Mood::Refuses(ErrorCode::DiskFull),
-                3 => cluster.node(number).mood = Mood::Refuses(ErrorCode::Unavailable),
+                0 => cluster.node(number).mood = Behavior::Silent,
+                1 => cluster.node(number).mood = Behavior::Busy(2),
+                2 => cluster.node(number).mood = Behavior::Refuses(ErrorCode::DiskFull),
+                3 => cluster.node(number).mood = Behavior::Refuses(ErrorCode::Unavailable),
                 4 => cluster.restart(number),
                 5 => {
                     let all: Vec<NodeId> = (1..=nodes).map(id).collect();
                     cluster.next_ring(all);
                 }
-                6..=12 => cluster.node(number).mood = Mood::Well,
+                6..=12 => cluster.node(number).mood = Behavior::Well,
                 _ => {}
             }
         }
@@ -576,7 +576,7 @@ fn acknowledged_puts_survive_random_faults() {
         }
         // With all nodes healthy again, every acknowledged file is readable.
         for node in 1..=nodes {
-            cluster.node(node).mood = Mood::Well;
+            cluster.node(node).mood = Behavior::Well;
         }
         let acknowledged = contents.iter().zip(&puts);
         let acknowledged = acknowledged.filter(|(_, (_, put))| cluster.stored[put].is_ok());

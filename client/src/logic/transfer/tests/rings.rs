@@ -6,7 +6,7 @@ use proto::limits::BLOCK_BYTES;
 use proto::status::{BlockKind, ErrorCode, RingUse};
 use proto::time::Duration;
 
-use super::cluster::{Cluster, Mood, id};
+use super::cluster::{Behavior, Cluster, id};
 use super::{block_of, bytes, places};
 use crate::logic::transfer::put_state::PutTerms;
 use crate::logic::transfer::{Transfer, TransferError};
@@ -51,7 +51,7 @@ fn an_unanswered_second_query_does_not_prove_a_block_missing() {
     while cluster.nodes[&id(places[3])].gets == 0 {
         assert!(cluster.step());
     }
-    cluster.node(places[0]).mood = Mood::Silent;
+    cluster.node(places[0]).mood = Behavior::Silent;
     cluster.run();
     let result = &cluster.fetched[&get];
     assert!(matches!(result, Err(TransferError::Unavailable { .. })), "{result:?}");
@@ -80,7 +80,7 @@ fn blocks_are_read_while_two_older_versions_are_not_drained() {
     cluster.transfer = Transfer::new(1000..2000);
     cluster.fetched.clear();
     cluster.older[1].2 = RingUse::Registers;
-    cluster.node(1).mood = Mood::Silent;
+    cluster.node(1).mood = Behavior::Silent;
     let asked: Vec<u32> = (1..=3).map(|number| cluster.nodes[&id(number)].gets).collect();
     let absent = block_of(b"never stored");
     let get = cluster.get(proto::ids::FileId(absent.0), 0..u64::MAX);
@@ -94,7 +94,7 @@ fn an_unresponsive_node_of_an_older_version_makes_a_block_unavailable() {
     let mut cluster = Cluster::new(4, 1);
     cluster.members = ids(&[3, 4]);
     cluster.older = vec![(0, ids(&[1, 2]), RingUse::Blocks)];
-    cluster.node(1).mood = Mood::Silent;
+    cluster.node(1).mood = Behavior::Silent;
     cluster.transfer.set_give_up_after(Duration::from_secs(3));
     let get = cluster.get(proto::ids::FileId(block_of(b"never stored").0), 0..u64::MAX);
     cluster.run();
@@ -151,13 +151,13 @@ fn the_fifth_replica_is_read_if_the_others_do_not_answer() {
     let order = cluster.ring().ring.owners(block_of(&content), 7);
     let number = |at: usize| order[at].0;
     let file = lay(&mut cluster, number(4), &content);
-    (0..4).for_each(|at| cluster.node(number(at)).mood = Mood::Silent);
+    (0..4).for_each(|at| cluster.node(number(at)).mood = Behavior::Silent);
     let get = cluster.get(file, 0..u64::MAX);
     let time = cluster.run();
     assert_eq!(cluster.content(get), content);
     assert!(time < Duration::from_secs(2), "{time}");
     // If the first four nodes deny having the block, the fifth is not queried.
-    (0..4).for_each(|at| cluster.node(number(at)).mood = Mood::Well);
+    (0..4).for_each(|at| cluster.node(number(at)).mood = Behavior::Well);
     cluster.transfer = Transfer::new(1000..2000);
     cluster.fetched.clear();
     let asked = cluster.nodes[&order[4]].gets;
@@ -229,7 +229,7 @@ fn a_node_that_is_cut_off_from_the_masters_is_replaced() {
     let mut cluster = Cluster::new(4, 2);
     let content = bytes(700, 3);
     let places = places(&cluster, &content);
-    cluster.node(places[0]).mood = Mood::Refuses(ErrorCode::Unavailable);
+    cluster.node(places[0]).mood = Behavior::Refuses(ErrorCode::Unavailable);
     let (file, put) = cluster.put(&content);
     let time = cluster.run();
     assert!(cluster.stored[&put].is_ok());
@@ -262,13 +262,13 @@ fn nodes_are_followed_to_other_addresses_without_a_newer_ring() {
     assert_eq!(cluster.transfer.ring().version().0, 1);
     assert!(time < Duration::from_secs(8), "{time}");
     // A node that counts as dead is contacted as soon as its new address is known.
-    cluster.node(1).mood = Mood::Silent;
+    cluster.node(1).mood = Behavior::Silent;
     let (_, put) = cluster.put(&bytes(300, 7));
     let began = cluster.now;
     while cluster.now < began + Duration::from_secs(4) {
         assert!(cluster.step());
     }
-    cluster.node(1).mood = Mood::Well;
+    cluster.node(1).mood = Behavior::Well;
     cluster.move_node(1);
     let time = cluster.run();
     assert!(cluster.stored[&put].is_ok());

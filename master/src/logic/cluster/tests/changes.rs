@@ -4,19 +4,19 @@ use super::*;
 use crate::logic::commands::JobChange;
 use crate::logic::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
 
-fn ask(driven: &mut Driven, request: u64, change: ClientChange) -> Output {
+fn ask(driven: &mut AppliedCluster, request: u64, change: ClientChange) -> Output {
     let asker =
-        Asker { client: NodeId(8), request: RequestId(request), session_index: LogIndex(0) };
+        RequestKey { client: NodeId(8), request: RequestId(request), session_index: LogIndex(0) };
     driven.apply(Command::Client(asker, change))
 }
 
 /// Requests a change under a new request number.
-fn change(driven: &mut Driven, job: JobId, change: JobChange) -> Output {
+fn change(driven: &mut AppliedCluster, job: JobId, change: JobChange) -> Output {
     let request = driven.index + 1;
     ask(driven, request, ClientChange::Change { job, change })
 }
 
-fn cancel(driven: &mut Driven, job: JobId) -> Output {
+fn cancel(driven: &mut AppliedCluster, job: JobId) -> Output {
     let request = driven.index + 1;
     ask(driven, request, ClientChange::Cancel { job })
 }
@@ -41,7 +41,7 @@ fn changed(cluster: &Cluster, after: u64) -> Vec<(u64, JobId)> {
 #[test]
 fn a_change_is_in_the_feed_once_until_the_job_ends() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
     assert_eq!(change(&mut driven, id, JobChange::Hold), Output::Changed { job: id });
     assert_eq!(changed(&driven.cluster, 1), [(2, id)]);
@@ -62,7 +62,7 @@ fn a_change_is_in_the_feed_once_until_the_job_ends() {
 #[test]
 fn a_job_can_be_submitted_on_hold_and_still_records_outcomes() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 2, |job| job.is_held = true));
     assert!(driven.cluster.jobs[&id].is_held);
     driven.report(reported(id, 0..2, 1, TaskState::Done));
@@ -76,7 +76,7 @@ fn a_job_can_be_submitted_on_hold_and_still_records_outcomes() {
 #[test]
 fn a_repeated_change_takes_effect_once() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
     let hold = || ClientChange::Change { job: id, change: JobChange::Hold };
     let first = ask(&mut driven, 1, hold());
@@ -89,7 +89,7 @@ fn a_repeated_change_takes_effect_once() {
 fn only_finished_jobs_are_forgotten_and_their_uuids_remembered() {
     let id = JobId(5);
     let record = job_record(id, 10, |_| {});
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, record.clone());
     refused(change(&mut driven, id, JobChange::Forget), ErrorCode::Invalid, "cancel it first");
     cancel(&mut driven, id);
@@ -111,7 +111,7 @@ fn only_finished_jobs_are_forgotten_and_their_uuids_remembered() {
 
 #[test]
 fn only_finished_jobs_expire_by_log_time() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     for id in [1, 2, 3] {
         driven.submit(1, id, JobId(id.into()), job_record(JobId(id.into()), 1, |_| {}));
     }
@@ -141,8 +141,9 @@ fn jobs_beyond_ten_thousand_are_forgotten_only_after_a_minimum_age() {
     };
     let count = FINISHED_JOBS as u128 + 5;
     for id in (1..=count).map(JobId) {
-        let asker = Asker { client: NodeId(1), request: RequestId(1), session_index: LogIndex(0) };
-        let asker = Asker { request: RequestId(id.0 as u64), ..asker };
+        let asker =
+            RequestKey { client: NodeId(1), request: RequestId(1), session_index: LogIndex(0) };
+        let asker = RequestKey { request: RequestId(id.0 as u64), ..asker };
         let change =
             ClientChange::Submit { job: id, record: job_record(id, 1, |_| {}), stored_round: 0 };
         apply(&mut cluster, 10, Command::Client(asker, change));
@@ -160,7 +161,7 @@ fn jobs_beyond_ten_thousand_are_forgotten_only_after_a_minimum_age() {
 #[test]
 fn a_frame_resent_after_a_leader_change_is_counted_once() {
     let id = JobId(5);
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 10, |job| job.retries = 3));
     driven.apply(Command::Register(worker(1)));
     let frame = |incarnation| Command::Complete {

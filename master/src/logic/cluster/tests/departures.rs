@@ -10,10 +10,10 @@ const PRIMARY: NodeId = NodeId(1);
 const AUXILIARY: NodeId = NodeId(2);
 const JOB: JobId = JobId(5);
 
-impl Driven {
+impl AppliedCluster {
     /// Creates a group with two balancers and two workers.
-    fn with_pair() -> Driven {
-        let mut driven = Driven::new();
+    fn with_pair() -> AppliedCluster {
+        let mut driven = AppliedCluster::new();
         for balancer in [PRIMARY, AUXILIARY] {
             driven.apply(Command::Register(Registration::bare(balancer, Role::Balancer)));
         }
@@ -31,7 +31,7 @@ impl Driven {
 
     fn forget_node(&mut self, node: NodeId, incarnation: u64) -> Output {
         let request = RequestId(self.index + 1);
-        let asker = Asker { client: NodeId(3), request, session_index: LogIndex(0) };
+        let asker = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
         let incarnation = Incarnation(incarnation);
         self.apply(Command::Client(asker, ClientChange::ForgetNode { node, incarnation }))
     }
@@ -55,7 +55,7 @@ impl Driven {
 
 #[test]
 fn a_forgotten_worker_loses_its_slots_and_returns_as_a_new_node() {
-    let mut driven = Driven::with_pair();
+    let mut driven = AppliedCluster::with_pair();
     let Output::Registered { index: before } = driven.worker(WORKER, 1) else { panic!() };
     assert_eq!(driven.slot_count(), 8);
     let forgotten = driven.forget_node(WORKER, 1);
@@ -76,8 +76,8 @@ fn a_forgotten_worker_loses_its_slots_and_returns_as_a_new_node() {
 
 #[test]
 fn a_repeated_forget_request_takes_effect_once() {
-    let mut driven = Driven::with_pair();
-    let asker = Asker { client: NodeId(3), request: RequestId(1), session_index: LogIndex(0) };
+    let mut driven = AppliedCluster::with_pair();
+    let asker = RequestKey { client: NodeId(3), request: RequestId(1), session_index: LogIndex(0) };
     let change = ClientChange::ForgetNode { node: WORKER, incarnation: Incarnation(1) };
     let first = driven.apply(Command::Client(asker, change.clone()));
     assert!(matches!(first, Output::NodeForgotten { .. }), "{first:?}");
@@ -88,7 +88,7 @@ fn a_repeated_forget_request_takes_effect_once() {
 
 #[test]
 fn reports_of_a_forgotten_worker_are_recorded_once() {
-    let mut driven = Driven::with_pair();
+    let mut driven = AppliedCluster::with_pair();
     driven.submit(1, 1, JOB, job_record(JOB, 10, |_| {}));
     driven.forget_node(WORKER, 1);
     for _ in 0..2 {
@@ -107,14 +107,14 @@ fn reports_of_a_forgotten_worker_are_recorded_once() {
 
 #[test]
 fn a_balancer_can_be_forgotten_only_after_it_left_its_group() {
-    let mut driven = Driven::with_pair();
+    let mut driven = AppliedCluster::with_pair();
     for balancer in [PRIMARY, AUXILIARY] {
         let (code, text) = driven.refusal(balancer, 1);
         assert_eq!(code, ErrorCode::NotAllowed);
         assert!(text.contains("has a seat in group 1"), "{text}");
     }
     let (node, incarnation) = (AUXILIARY, Incarnation(1));
-    driven.apply(Command::SeatVacated { group: 1, epoch: Epoch(1), node, incarnation });
+    driven.apply(Command::AuxiliaryRemoved { group: 1, epoch: Epoch(1), node, incarnation });
     assert!(matches!(driven.forget_node(AUXILIARY, 1), Output::NodeForgotten { .. }));
     assert_eq!(driven.cluster.nodes.nodes.len(), 3);
     let back = driven.apply(Command::Register(Registration::bare(AUXILIARY, Role::Balancer)));
@@ -124,7 +124,7 @@ fn a_balancer_can_be_forgotten_only_after_it_left_its_group() {
 
 #[test]
 fn ring_members_and_masters_cannot_be_forgotten() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let storage =
         |node, weight| Registration { weight, ..Registration::bare(NodeId(node), Role::Storage) };
     driven.apply(Command::Register(storage(7, 100)));
@@ -140,7 +140,7 @@ fn ring_members_and_masters_cannot_be_forgotten() {
 
 #[test]
 fn slots_of_an_unresponsive_worker_count_again_when_it_registers() {
-    let mut driven = Driven::with_pair();
+    let mut driven = AppliedCluster::with_pair();
     let Output::Registered { index } = driven.worker(WORKER, 1) else { panic!() };
     driven.submit(1, 1, JOB, job_record(JOB, 10, |_| {}));
     driven.apply(Command::Complete {
@@ -179,20 +179,20 @@ fn slots_of_an_unresponsive_worker_count_again_when_it_registers() {
 
 #[test]
 fn a_group_whose_workers_are_all_unresponsive_is_granted_nothing() {
-    let mut driven = Driven::with_pair();
+    let mut driven = AppliedCluster::with_pair();
     for balancer in [3, 4] {
         driven.apply(Command::Register(Registration::bare(NodeId(balancer), Role::Balancer)));
     }
-    let group = |driven: &Driven, node: NodeId| driven.cluster.nodes.nodes[&node].group;
+    let group = |driven: &AppliedCluster, node: NodeId| driven.cluster.nodes.nodes[&node].group;
     let third = NodeId(102);
     driven.worker(third, 1);
     assert_eq!((group(&driven, WORKER), group(&driven, third)), (1, 2));
-    let shares = |driven: &Driven| {
+    let shares = |driven: &AppliedCluster| {
         [1, 2].map(|group| driven.cluster.grants.outstanding(group)).map(|count| count > 0)
     };
     driven.submit(1, 1, JOB, job_record(JOB, 1_000, |_| {}));
     assert_eq!(shares(&driven), [true, true]);
-    let asker = Asker { client: NodeId(3), request: RequestId(9), session_index: LogIndex(0) };
+    let asker = RequestKey { client: NodeId(3), request: RequestId(9), session_index: LogIndex(0) };
     driven.apply(Command::Client(asker, ClientChange::Cancel { job: JOB }));
     let epoch = driven.cluster.nodes.groups[&2].epoch;
     let workers = vec![(third, Incarnation(1))];

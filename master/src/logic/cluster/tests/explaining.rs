@@ -7,7 +7,7 @@ use super::*;
 use crate::logic::commands::JobChange;
 use crate::logic::explain::explain;
 use crate::logic::grants::GRANT_TASKS;
-use crate::logic::queries::Surroundings;
+use crate::logic::queries::QueryContext;
 
 const JOB: JobId = JobId(5);
 
@@ -15,9 +15,9 @@ const JOB: JobId = JobId(5);
 const UNLED: u64 = 3;
 
 /// Returns the reasons as `(reason, first task, task count, number)`, and the group in the reply.
-fn why(driven: &Driven, task: Option<u64>) -> (Vec<(Reason, u64, u64, u64)>, u64) {
+fn why(driven: &AppliedCluster, task: Option<u64>) -> (Vec<(Reason, u64, u64, u64)>, u64) {
     let job = &driven.cluster.jobs[&JOB];
-    let around = Surroundings {
+    let around = QueryContext {
         running: &|_| 0,
         is_led: &|group| group != UNLED,
         log_time_us: 0,
@@ -33,14 +33,14 @@ fn why(driven: &Driven, task: Option<u64>) -> (Vec<(Reason, u64, u64, u64)>, u64
     (items_of::<Explanation>(items).unwrap().iter().map(shown).collect(), fixed.group)
 }
 
-fn register(driven: &mut Driven, role: Role) {
+fn register(driven: &mut AppliedCluster, role: Role) {
     let node = NodeId(u128::from(role.to_wire()) + 70);
     driven.apply(Command::Register(Registration { node, role, ..worker(1) }));
 }
 
 #[test]
 fn a_job_waits_for_a_balancer_then_for_a_worker_then_for_a_large_one() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     let record = job_record(JOB, 3, |it| it.cpu_milli = 64_000);
     driven.submit(1, 1, JOB, record);
     let none = [(Reason::NoBalancer, 0, 3, 1), (Reason::NoWorker, 0, 3, 0)];
@@ -59,7 +59,7 @@ fn a_job_waits_for_a_balancer_then_for_a_worker_then_for_a_large_one() {
 
 #[test]
 fn held_retried_ungranted_and_finished_tasks_are_explained() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     register(&mut driven, Role::Balancer);
     register(&mut driven, Role::Worker);
     let count = GRANT_TASKS + 10;
@@ -72,7 +72,7 @@ fn held_retried_ungranted_and_finished_tasks_are_explained() {
     assert_eq!(why(&driven, Some(5)).0, [(Reason::Retried, 5, 1, 2)]);
     assert_eq!(why(&driven, Some(0)).0, [(Reason::Finished, 0, 1, 0)]);
     assert_eq!(why(&driven, None).0, [later, (Reason::Retried, 4, 2, 2)]);
-    let asker = |request| Asker {
+    let asker = |request| RequestKey {
         client: NodeId(8),
         request: RequestId(request),
         session_index: LogIndex(0),
@@ -88,7 +88,7 @@ fn held_retried_ungranted_and_finished_tasks_are_explained() {
 
 #[test]
 fn explanations_name_the_group_of_a_task_and_groups_without_a_primary() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     for balancer in 0..6 {
         let bare = Registration::bare(NodeId(200 + balancer), Role::Balancer);
         driven.apply(Command::Register(bare));

@@ -11,11 +11,11 @@ use crate::logic::grants::GRANT_TASKS;
 
 const JOB: JobId = JobId(5);
 
-impl Driven {
+impl AppliedCluster {
     /// Creates `count` groups, each with a primary and an auxiliary, and one worker per element of
     /// `slots`.
-    fn with_groups(count: u64, slots: &[u32]) -> Driven {
-        let mut driven = Driven::new();
+    fn with_groups(count: u64, slots: &[u32]) -> AppliedCluster {
+        let mut driven = AppliedCluster::new();
         for balancer in 0..2 * count {
             driven.add_balancer(u128::from(balancer) + 1, 1);
         }
@@ -69,7 +69,7 @@ impl Driven {
 
 #[test]
 fn a_job_is_shared_by_all_groups_and_one_task_goes_to_the_least_loaded() {
-    let mut driven = Driven::with_groups(3, &[8, 8, 8]);
+    let mut driven = AppliedCluster::with_groups(3, &[8, 8, 8]);
     driven.submit_tasks(JOB, 600);
     assert_eq!(driven.has(1, JOB), [(0, 100, 0)]);
     assert_eq!(driven.has(2, JOB), [(100, 83, 0)]);
@@ -84,7 +84,7 @@ fn a_job_is_shared_by_all_groups_and_one_task_goes_to_the_least_loaded() {
 
 #[test]
 fn groups_without_workers_are_granted_nothing_until_they_have_some() {
-    let mut driven = Driven::with_groups(2, &[]);
+    let mut driven = AppliedCluster::with_groups(2, &[]);
     driven.submit_tasks(JobId(4), 10);
     assert_eq!(driven.has(1, JobId(4)), [(0, 10, 0)], "nobody has any: the first");
     driven.add_worker(100, 4);
@@ -102,7 +102,7 @@ fn groups_without_workers_are_granted_nothing_until_they_have_some() {
 
 #[test]
 fn a_single_group_is_granted_a_large_job_in_full_size_parts() {
-    let mut driven = Driven::with_groups(1, &[4]);
+    let mut driven = AppliedCluster::with_groups(1, &[4]);
     driven.submit_tasks(JOB, 3 * GRANT_TASKS);
     assert_eq!(driven.has(1, JOB), [(0, GRANT_TASKS, 0)]);
     driven.report(reported(JOB, 0..GRANT_TASKS / 2 - 1, 1, TaskState::Done));
@@ -114,7 +114,7 @@ fn a_single_group_is_granted_a_large_job_in_full_size_parts() {
 #[test]
 fn grants_shrink_and_no_group_runs_out_of_tasks_early() {
     let slots = [4u32, 16];
-    let mut driven = Driven::with_groups(2, &slots);
+    let mut driven = AppliedCluster::with_groups(2, &slots);
     driven.submit_tasks(JOB, 5_000);
     // The second group is faster: it finishes three tasks per round.
     let mut round = 0;
@@ -136,7 +136,7 @@ fn grants_shrink_and_no_group_runs_out_of_tasks_early() {
 
 #[test]
 fn grants_of_a_lost_group_move_to_its_successor_with_a_new_move_number() {
-    let mut driven = Driven::with_groups(3, &[8, 8, 8]);
+    let mut driven = AppliedCluster::with_groups(3, &[8, 8, 8]);
     driven.submit_tasks(JOB, 600);
     driven.submit_tasks(JobId(6), 50);
     driven.report(reported(JOB, 100..150, 2 << 32, TaskState::Done));
@@ -170,7 +170,7 @@ fn grants_of_a_lost_group_move_to_its_successor_with_a_new_move_number() {
     assert!(driven.cluster.jobs[&JOB].done.contains(150));
 }
 
-impl Driven {
+impl AppliedCluster {
     fn submit_held(&mut self, id: JobId, count: u64) {
         let request = self.index + 1;
         self.submit(1, request, id, job_record(id, count, |job| job.is_held = true));
@@ -179,7 +179,7 @@ impl Driven {
 
 #[test]
 fn held_tasks_do_not_count_as_load_of_their_group() {
-    let mut driven = Driven::with_groups(2, &[4, 4]);
+    let mut driven = AppliedCluster::with_groups(2, &[4, 4]);
     driven.submit_held(JOB, 4);
     assert_eq!(driven.has(1, JOB), [(0, 4, 0)], "it is granted all the same");
     assert_eq!([1, 2].map(|group| driven.outstanding(group)), [0, 0]);
@@ -212,7 +212,7 @@ fn held_tasks_do_not_count_as_load_of_their_group() {
 
 #[test]
 fn a_held_job_does_not_count_as_waiting_for_grants() {
-    let mut driven = Driven::with_groups(2, &[4]);
+    let mut driven = AppliedCluster::with_groups(2, &[4]);
     driven.submit_tasks(JOB, 3 * GRANT_TASKS);
     assert!(driven.cluster.grants.has_ungranted());
     driven.ask(ClientChange::Change { job: JOB, change: JobChange::Hold });
@@ -227,7 +227,7 @@ fn a_held_job_does_not_count_as_waiting_for_grants() {
 
 #[test]
 fn a_snapshot_contains_groups_grants_and_their_sums() {
-    let mut driven = Driven::with_groups(3, &[8, 8, 8]);
+    let mut driven = AppliedCluster::with_groups(3, &[8, 8, 8]);
     driven.submit_tasks(JOB, 100_000);
     driven.report(reported(JOB, 3..9, 1, TaskState::Done));
     driven.lose(3, 1);
@@ -242,7 +242,7 @@ type Step = (u8, u64, u64, u64);
 
 const JOBS: u64 = 4;
 
-impl Driven {
+impl AppliedCluster {
     fn step(&mut self, (kind, a, b, c): Step) {
         let groups: Vec<u64> = self.cluster.nodes.groups.keys().copied().collect();
         let group = |it: u64| groups.get(it as usize % groups.len().max(1)).copied().unwrap_or(1);
@@ -277,7 +277,7 @@ impl Driven {
                 let node = seat.unwrap_or(NodeId(1));
                 let incarnation = Incarnation(b % 3 + 1);
                 let epoch = epoch(number);
-                self.twice(Command::SeatVacated { group: number, epoch, node, incarnation });
+                self.twice(Command::AuxiliaryRemoved { group: number, epoch, node, incarnation });
             }
             9 => {
                 let number = group(a);
@@ -297,7 +297,7 @@ impl Driven {
 
     fn ask(&mut self, change: ClientChange) {
         let request = RequestId(self.index + 1);
-        let asker = Asker { client: NodeId(2), request, session_index: LogIndex(0) };
+        let asker = RequestKey { client: NodeId(2), request, session_index: LogIndex(0) };
         self.apply(Command::Client(asker, change));
     }
 
@@ -313,7 +313,7 @@ impl Driven {
 
     /// Asserts that every unfinished task is granted to exactly one existing group, or is not
     /// granted yet.
-    fn check_that_all_is_dealt(&self) {
+    fn check_that_all_is_dispatched(&self) {
         for (&id, job) in self.cluster.jobs.iter().filter(|(_, job)| !job.state.is_final()) {
             let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
             let first = [1].into_iter().filter(|_| self.cluster.nodes.groups.is_empty());
@@ -341,10 +341,10 @@ proptest! {
     fn every_granted_task_has_one_group_after_any_group_changes(
         steps in prop::collection::vec((0u8..12, 0u64..1000, 0u64..1000, 0u64..1000), 1..60),
     ) {
-        let mut driven = Driven::new();
+        let mut driven = AppliedCluster::new();
         for step in steps {
             driven.step(step);
-            driven.check_that_all_is_dealt();
+            driven.check_that_all_is_dispatched();
         }
         let restored = Cluster::restore(&Cluster::encode(&driven.cluster)).expect("it is read");
         prop_assert_eq!(restored, driven.cluster);

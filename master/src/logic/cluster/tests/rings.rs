@@ -10,7 +10,7 @@ use proto::status::{RingState, RingUse};
 
 use super::*;
 use crate::logic::commands::RingChange;
-use crate::logic::ring::PartMove;
+use crate::logic::ring::ShardMove;
 
 /// The contents of a `ring_reply`.
 struct Told {
@@ -22,7 +22,7 @@ struct Told {
     addresses: String,
 }
 
-impl Driven {
+impl AppliedCluster {
     fn storage(&mut self, node: u128, store: u128, weight: u32, zone: &str) -> Output {
         let bare = Registration::bare(NodeId(node), Role::Storage);
         let (store, zone) = (StoreId(store), zone.to_owned());
@@ -35,8 +35,8 @@ impl Driven {
 
     /// Creates a settled ring of storage nodes 1 to `count`. Each node's store ID equals its
     /// number.
-    fn with_storage(count: u128) -> Driven {
-        let mut driven = Driven::new();
+    fn with_storage(count: u128) -> AppliedCluster {
+        let mut driven = AppliedCluster::new();
         for node in 1..=count {
             driven.storage(node, node, 100, "");
         }
@@ -67,13 +67,13 @@ impl Driven {
         self.apply(Command::RingRemoved { nodes });
     }
 
-    fn take_back(&mut self, node: u128) {
+    fn readmit(&mut self, node: u128) {
         self.apply(Command::RingReturned { nodes: vec![(NodeId(node), StoreId(node))] });
     }
 
     fn ring(&mut self, change: RingChange, is_forced: bool) -> Output {
         let request = RequestId(self.index + 1);
-        let asker = Asker { client: NodeId(3), request, session_index: LogIndex(0) };
+        let asker = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
         self.apply(Command::Client(asker, ClientChange::Ring { change, is_forced }))
     }
 
@@ -98,7 +98,7 @@ impl Driven {
 
     fn forget_storage(&mut self, node: u128) -> Output {
         let request = RequestId(self.index + 1);
-        let asker = Asker { client: NodeId(3), request, session_index: LogIndex(0) };
+        let asker = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
         let (node, incarnation) = (NodeId(node), Incarnation(1));
         self.apply(Command::Client(asker, ClientChange::ForgetNode { node, incarnation }))
     }
@@ -151,14 +151,14 @@ impl Driven {
     fn move_parts(&mut self) {
         let to = self.cluster.rings.newest();
         let active = self.told().parts;
-        let part = |(part, from)| PartMove { part, from, to };
+        let part = |(part, from)| ShardMove { part, from, to };
         let moves = (0..).zip(active).map(part).collect();
         self.apply(Command::RegistersActivated { moves });
     }
 }
 
 /// Returns the older versions, each with the reason why it is kept.
-fn uses(driven: &Driven) -> Vec<(u64, RingUse)> {
+fn uses(driven: &AppliedCluster) -> Vec<(u64, RingUse)> {
     driven.told().older.iter().map(|(ring, by_it)| (ring.version().0, *by_it)).collect()
 }
 
@@ -176,7 +176,7 @@ fn remove(node: u128) -> RingChange {
 
 #[test]
 fn nodes_join_automatically_and_a_spare_waits_to_be_added() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     assert_eq!(driven.versions(), (0, 0));
     assert_eq!(driven.told().newest.members(), []);
     driven.storage(1, 1, 100, "");
@@ -206,7 +206,7 @@ fn nodes_join_automatically_and_a_spare_waits_to_be_added() {
 
 #[test]
 fn a_version_is_dropped_only_after_all_replica_checks() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     let (_, before) = driven.versions();
     driven.storage(4, 4, 100, "");
     let newest = before + 1;
@@ -227,7 +227,7 @@ fn a_version_is_dropped_only_after_all_replica_checks() {
 
 #[test]
 fn a_second_change_needs_new_replica_checks_from_all_nodes() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     let (_, first) = driven.versions();
     driven.storage(4, 4, 100, "");
     driven.pass(&[(1, first + 1), (2, first + 1), (3, first + 1)]);
@@ -241,7 +241,7 @@ fn a_second_change_needs_new_replica_checks_from_all_nodes() {
 
 #[test]
 fn a_hundred_nodes_that_register_at_once_create_few_versions() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     for node in 1..=100 {
         driven.storage(node, node, 100, "");
     }
@@ -257,7 +257,7 @@ fn a_hundred_nodes_that_register_at_once_create_few_versions() {
 
 #[test]
 fn an_unresponsive_member_blocks_draining_until_it_is_removed() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.storage(4, 4, 100, "");
     let (oldest, newest) = driven.versions();
     driven.pass(&[(1, newest), (2, newest), (3, newest)]);
@@ -274,10 +274,10 @@ fn an_unresponsive_member_blocks_draining_until_it_is_removed() {
 
 #[test]
 fn the_last_node_with_a_weight_stays() {
-    let mut driven = Driven::with_storage(2);
+    let mut driven = AppliedCluster::with_storage(2);
     driven.storage(3, 3, 0, "");
     for change in [drain(1), remove(1)] {
-        let mut driven = Driven { cluster: driven.cluster.clone(), index: driven.index };
+        let mut driven = AppliedCluster { cluster: driven.cluster.clone(), index: driven.index };
         driven.change(change);
         for change in [drain(2), remove(2)] {
             let (code, text) = driven.no_change(change, true);
@@ -293,7 +293,7 @@ fn the_last_node_with_a_weight_stays() {
 
 #[test]
 fn concurrent_ring_changes_need_force() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     driven.change(remove(4));
     let (code, text) = driven.no_change(remove(3), false);
     assert_eq!(code, ErrorCode::NotAllowed);
@@ -325,11 +325,11 @@ fn concurrent_ring_changes_need_force() {
 
 #[test]
 fn no_node_is_removed_at_the_version_limit() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     let most = limits::RING_VERSIONS as u64;
     for round in 0..most {
         driven.remove_silent(&[4]);
-        driven.take_back(4);
+        driven.readmit(4);
         driven.storage(1, 100 + u128::from(round), 100, "");
     }
     let (oldest, newest) = driven.versions();
@@ -340,7 +340,7 @@ fn no_node_is_removed_at_the_version_limit() {
 
 #[test]
 fn changes_to_non_members_are_refused() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.apply(Command::Register(Registration::bare(NodeId(50), Role::Worker)));
     for node in [50, 51] {
         for change in [add(node), drain(node), remove(node)] {
@@ -361,8 +361,9 @@ fn changes_to_non_members_are_refused() {
 
 #[test]
 fn a_repeated_change_takes_effect_once() {
-    let mut driven = Driven::with_storage(3);
-    let asker = Asker { client: NodeId(3), request: RequestId(900), session_index: LogIndex(0) };
+    let mut driven = AppliedCluster::with_storage(3);
+    let asker =
+        RequestKey { client: NodeId(3), request: RequestId(900), session_index: LogIndex(0) };
     let change = ClientChange::Ring { change: RingChange::Rebalance, is_forced: false };
     let first = driven.apply(Command::Client(asker, change.clone()));
     assert_eq!(driven.apply(Command::Client(asker, change)), first);
@@ -371,7 +372,7 @@ fn a_repeated_change_takes_effect_once() {
 
 #[test]
 fn a_draining_node_is_a_member_until_it_has_handed_over_everything() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     driven.move_parts();
     driven.change(drain(4));
     let newest = driven.versions().1;
@@ -388,7 +389,7 @@ fn a_draining_node_is_a_member_until_it_has_handed_over_everything() {
     // The node stays out of the ring, even after a restart.
     driven.storage(4, 4, 100, "");
     driven.storage(4, 44, 100, "");
-    driven.take_back(4);
+    driven.readmit(4);
     assert_eq!((driven.versions(), driven.state(4)), ((newest, newest), RingState::Drained));
     driven.change(add(4));
     assert_eq!(driven.members().last(), Some(&(4, 100)));
@@ -396,7 +397,7 @@ fn a_draining_node_is_a_member_until_it_has_handed_over_everything() {
 
 #[test]
 fn adding_a_draining_node_keeps_it_in_the_ring() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.change(drain(3));
     assert!(matches!(driven.ring(add(3), true), Output::RingChanged { .. }));
     assert_eq!(driven.members(), [(1, 100), (2, 100), (3, 100)]);
@@ -406,12 +407,12 @@ fn adding_a_draining_node_keeps_it_in_the_ring() {
 
 #[test]
 fn an_unresponsive_node_rejoins_but_one_removed_by_a_user_does_not() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     driven.remove_silent(&[4]);
     driven.pass_all();
     let (_, newest) = driven.versions();
-    assert!(driven.cluster.rings.wants_back(NodeId(4), StoreId(4)));
-    driven.take_back(4);
+    assert!(driven.cluster.rings.should_readmit(NodeId(4), StoreId(4)));
+    driven.readmit(4);
     assert_eq!((driven.state(4), driven.versions()), (RingState::Member, (newest, newest + 1)));
     // A replica check from before the node's removal does not count.
     driven.pass(&[(1, newest + 1), (2, newest + 1), (3, newest + 1), (4, newest)]);
@@ -425,14 +426,14 @@ fn an_unresponsive_node_rejoins_but_one_removed_by_a_user_does_not() {
     driven.change(remove(4));
     driven.pass_all();
     let versions = driven.versions();
-    driven.take_back(4);
+    driven.readmit(4);
     driven.storage(4, 4, 100, "");
     assert_eq!((driven.state(4), driven.versions()), (RingState::Removed, versions));
 }
 
 #[test]
 fn blocks_on_unresponsive_nodes_are_unavailable_until_return_or_removal() {
-    let mut driven = Driven::with_storage(6);
+    let mut driven = AppliedCluster::with_storage(6);
     driven.move_parts();
     let (_, before) = driven.versions();
     // A node that leaves alone, followed by a replica check, takes no last replica with it.
@@ -440,7 +441,7 @@ fn blocks_on_unresponsive_nodes_are_unavailable_until_return_or_removal() {
     driven.pass_all();
     driven.move_parts();
     assert_eq!(uses(&driven), []);
-    driven.take_back(6);
+    driven.readmit(6);
     driven.pass_all();
     driven.move_parts();
     // The version in which all nodes are members again.
@@ -453,8 +454,8 @@ fn blocks_on_unresponsive_nodes_are_unavailable_until_return_or_removal() {
     assert_eq!(driven.cluster.rings.missed().len(), 2);
 
     // One node returns. Its blocks are available again after its replica check.
-    let mut back = Driven { cluster: driven.cluster.clone(), index: driven.index };
-    back.take_back(5);
+    let mut back = AppliedCluster { cluster: driven.cluster.clone(), index: driven.index };
+    back.readmit(5);
     assert_eq!(uses(&back), [(before + 1, RingUse::Blocks), (before, RingUse::Absent)]);
     back.pass_all();
     back.move_parts();
@@ -463,7 +464,7 @@ fn blocks_on_unresponsive_nodes_are_unavailable_until_return_or_removal() {
     // A user gives up one node, by either command. Blocks that only this node had are lost, and the
     // ring stops waiting for it.
     for is_forgotten in [true, false] {
-        let mut given_up = Driven { cluster: driven.cluster.clone(), index: driven.index };
+        let mut given_up = AppliedCluster { cluster: driven.cluster.clone(), index: driven.index };
         if is_forgotten {
             let output = given_up.forget_storage(5);
             assert!(matches!(output, Output::NodeForgotten { .. }), "{output:?}");
@@ -478,7 +479,7 @@ fn blocks_on_unresponsive_nodes_are_unavailable_until_return_or_removal() {
 
 #[test]
 fn an_unresponsive_node_may_hold_the_last_replicas_after_a_store_loss() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     driven.move_parts();
     let (_, before) = driven.versions();
     driven.storage(1, 11, 100, "");
@@ -497,7 +498,7 @@ fn an_unresponsive_node_may_hold_the_last_replicas_after_a_store_loss() {
 
 #[test]
 fn a_node_with_a_new_store_is_a_new_member() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     let (_, before) = driven.versions();
     driven.storage(3, 33, 100, "");
     assert_eq!(driven.versions(), (before, before + 1));
@@ -520,10 +521,10 @@ fn a_node_with_a_new_store_is_a_new_member() {
 
 #[test]
 fn changed_weight_and_zone_in_a_nodes_configuration_take_effect() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.change(RingChange::Add { node: NodeId(1), weight: 70, zone: Some("a".into()) });
     driven.pass_all();
-    let restart = |driven: &mut Driven, incarnation, weight, zone: &str| {
+    let restart = |driven: &mut AppliedCluster, incarnation, weight, zone: &str| {
         let bare = Registration::bare(NodeId(1), Role::Storage);
         let (store, zone, incarnation) = (StoreId(1), zone.to_owned(), Incarnation(incarnation));
         let registration = Registration { store, zone, incarnation, weight, ..bare };
@@ -541,9 +542,9 @@ fn changed_weight_and_zone_in_a_nodes_configuration_take_effect() {
 
 #[test]
 fn a_storage_node_can_be_forgotten_only_when_it_holds_no_data() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     driven.move_parts();
-    let refusal = |driven: &mut Driven| match driven.forget_storage(4) {
+    let refusal = |driven: &mut AppliedCluster| match driven.forget_storage(4) {
         Output::Refused { code: ErrorCode::NotAllowed, text } => text,
         other => panic!("it stays: {other:?}"),
     };
@@ -561,7 +562,7 @@ fn a_storage_node_can_be_forgotten_only_when_it_holds_no_data() {
 
 #[test]
 fn a_storage_node_cannot_change_its_role() {
-    let mut driven = Driven::with_storage(2);
+    let mut driven = AppliedCluster::with_storage(2);
     let worker = Registration::bare(NodeId(2), Role::Worker);
     let output = driven.apply(Command::Register(worker));
     assert!(matches!(output, Output::Refused { code: ErrorCode::NotAllowed, .. }), "{output:?}");
@@ -570,7 +571,7 @@ fn a_storage_node_cannot_change_its_role() {
 
 #[test]
 fn zones_have_the_same_numbers_in_all_versions_of_a_reply() {
-    let mut driven = Driven::new();
+    let mut driven = AppliedCluster::new();
     for (node, zone) in [(1, "m"), (2, "z"), (3, "a"), (4, "m")] {
         driven.storage(node, node, 100, zone);
     }
@@ -589,7 +590,7 @@ fn zones_have_the_same_numbers_in_all_versions_of_a_reply() {
 
 #[test]
 fn only_shards_with_unchanged_replicas_switch_version_at_once() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.move_parts();
     let before = driven.told();
     assert!(before.parts.iter().all(|version| *version == before.newest.version()));
@@ -608,7 +609,7 @@ fn only_shards_with_unchanged_replicas_switch_version_at_once() {
         stays += usize::from(is_same);
     }
     assert!((1..told.parts.len()).contains(&stays), "{stays} stay");
-    let elsewhere = driven.cluster.rings.part_count_elsewhere();
+    let elsewhere = driven.cluster.rings.unmoved_shard_count();
     assert_eq!(elsewhere, (told.parts.len() - stays) as u64);
 
     // The nodes are the same, but one has lost its store.
@@ -624,7 +625,7 @@ fn only_shards_with_unchanged_replicas_switch_version_at_once() {
 
 #[test]
 fn a_stale_activation_is_refused() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.move_parts();
     driven.storage(4, 4, 100, "");
     driven.storage(5, 5, 100, "");
@@ -635,9 +636,9 @@ fn a_stale_activation_is_refused() {
     let mut activate = |from: u64, to: u64| {
         let (from, to) = (RingVersion(from), RingVersion(to));
         let moves = vec![
-            PartMove { part: part as u32, from, to },
-            PartMove { part: 256, from, to },
-            PartMove { part: u32::MAX, from, to },
+            ShardMove { part: part as u32, from, to },
+            ShardMove { part: 256, from, to },
+            ShardMove { part: u32::MAX, from, to },
         ];
         let output = driven.apply(Command::RegistersActivated { moves });
         assert_eq!(output, Output::RegistersActivated { index: LogIndex(driven.index) });
@@ -655,19 +656,19 @@ fn a_stale_activation_is_refused() {
 
 #[test]
 fn a_version_is_kept_while_register_shards_use_it() {
-    let mut driven = Driven::with_storage(3);
+    let mut driven = AppliedCluster::with_storage(3);
     driven.move_parts();
     driven.storage(4, 4, 100, "");
     driven.pass_all();
     assert_eq!(uses(&driven), [(3, RingUse::Registers)]);
     driven.move_parts();
     assert_eq!(driven.told().older.len(), 0);
-    assert_eq!(driven.cluster.rings.part_count_elsewhere(), 0);
+    assert_eq!(driven.cluster.rings.unmoved_shard_count(), 0);
 }
 
 #[test]
 fn a_snapshot_contains_the_whole_ring() {
-    let mut driven = Driven::with_storage(4);
+    let mut driven = AppliedCluster::with_storage(4);
     driven.move_parts();
     driven.storage(5, 5, 100, "zone");
     driven.remove_silent(&[2]);
@@ -693,7 +694,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, u128, bool)>> {
 proptest! {
     #[test]
     fn random_changes_keep_the_invariants_and_eventually_drain(steps in steps()) {
-        let mut driven = Driven::new();
+        let mut driven = AppliedCluster::new();
         driven.storage(1, 1, 100, "");
         let mut stores = 100;
         for (what, node, is_forced) in steps {
@@ -705,7 +706,7 @@ proptest! {
                     driven.storage(node, stores, 100, "");
                 }
                 3 => driven.remove_silent(&[node, node + 1]),
-                4 => driven.take_back(node),
+                4 => driven.readmit(node),
                 5 => drop(driven.ring(drain(node), is_forced)),
                 6 => drop(driven.ring(remove(node), is_forced)),
                 7 => drop(driven.ring(add(node), is_forced)),

@@ -1,6 +1,6 @@
 //! Tests removing auxiliaries, dissolving groups and moving workers.
 
-use super::super::losing::FIRST_REST;
+use super::super::losing::FIRST_BACKOFF;
 use super::*;
 
 const TIMEOUT_MS: u64 = 5_000;
@@ -52,12 +52,12 @@ impl Scene {
                 self.nodes.expire_lease(group, epoch, (successor, incarnation), LogIndex(50));
                 group
             }
-            Command::SeatVacated { group, epoch, node, incarnation } => {
-                self.nodes.vacate_seat(group, epoch, (node, incarnation));
+            Command::AuxiliaryRemoved { group, epoch, node, incarnation } => {
+                self.nodes.remove_auxiliary(group, epoch, (node, incarnation));
                 group
             }
             Command::GroupLost { group, epoch, heir } => {
-                assert!(self.nodes.lose_group(group, epoch, heir, LogIndex(50)).is_some());
+                assert!(self.nodes.dissolve_group(group, epoch, heir, LogIndex(50)).is_some());
                 group
             }
             Command::WorkersMoved { moves } => {
@@ -67,7 +67,7 @@ impl Scene {
             other => panic!("not a matter of groups: {other:?}"),
         };
         let serial = *self.serials.last().expect("it has a serial");
-        self.leases.settled(number, serial, Fate::Applied);
+        self.leases.settled(number, serial, ProposalOutcome::Applied);
         self.nodes.check_invariants();
     }
 
@@ -82,7 +82,7 @@ fn lost(group: u64, epoch: u64, heir: u64) -> Command {
 
 fn vacated(group: u64, epoch: u64, node: u128) -> Command {
     let (epoch, node) = (Epoch(epoch), NodeId(node));
-    Command::SeatVacated { group, epoch, node, incarnation: Incarnation(1) }
+    Command::AuxiliaryRemoved { group, epoch, node, incarnation: Incarnation(1) }
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_group_without_a_primary_is_lost_after_five_seconds() {
     scene.pass(1_000, &[(1, 2), (2, 2), (3, 2)]);
     assert!(!scene.may_renew(2) && scene.proposed.len() == 1);
     let serial = *scene.serials.last().unwrap();
-    scene.leases.settled(2, serial, Fate::Unknown);
+    scene.leases.settled(2, serial, ProposalOutcome::Unknown);
     scene.pass(STEP_MS, &[(1, 2), (2, 2), (3, 2)]);
     assert_eq!(scene.proposed, [lost(2, 2, 1), lost(2, 2, 1)], "it is proposed again");
     assert!(!scene.may_renew(2));
@@ -121,7 +121,7 @@ fn a_primary_that_comes_back_in_time_keeps_its_group() {
 #[test]
 fn no_group_is_dissolved_unless_another_has_a_primary() {
     let mut scene = Scene::with(1, 4);
-    scene.nodes.vacate_seat(1, Epoch(1), (AUXILIARY, Incarnation(1)));
+    scene.nodes.remove_auxiliary(1, Epoch(1), (AUXILIARY, Incarnation(1)));
     scene.pass(20_000, &[]);
     assert!(scene.proposed.is_empty(), "there is one group");
     let mut scene = Scene::with(3, 4);
@@ -183,7 +183,7 @@ fn a_group_with_work_that_reaches_no_worker_is_lost_to_one_that_does() {
     scene.nodes.register(Registration::bare(NodeId(3), Role::Balancer), LogIndex(60));
     let dead: Vec<NodeId> = scene.leases.suspects.keys().copied().collect();
     assert_eq!(dead.len(), 2);
-    scene.pass(FIRST_REST.as_millis() + 3_000, &everybody);
+    scene.pass(FIRST_BACKOFF.as_millis() + 3_000, &everybody);
     let Some(Command::WorkersMoved { moves }) = scene.proposed.last().cloned() else {
         panic!("{:?}", scene.proposed);
     };
@@ -229,7 +229,7 @@ fn the_backoff_of_a_balancer_that_reaches_no_worker_doubles() {
     let everybody = [(1, 4), (2, 4), (3, 0)];
     let mut scene = Scene::with(3, 4);
     scene.pass(1_000, &everybody);
-    let first = FIRST_REST.as_millis() / STEP_MS;
+    let first = FIRST_BACKOFF.as_millis() / STEP_MS;
     for times in 0..8u32 {
         let rest = rest_of_the_third(&mut scene, &everybody);
         let expected = first << times.min(6);

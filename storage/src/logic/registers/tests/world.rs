@@ -18,9 +18,9 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, items_of};
 
-use crate::logic::asker::Asker;
+use crate::logic::asker::Requester;
 use crate::logic::register_changes::{Change, Job, JobDone, Recovered, Register};
-use crate::logic::registers::{Act, Registers};
+use crate::logic::registers::{RegisterEffect, Registers};
 
 /// The client's node number.
 const CLIENT: u32 = 0;
@@ -219,32 +219,32 @@ impl World {
         self.perform(number, acts);
     }
 
-    fn perform(&mut self, number: u32, acts: Vec<Act>) {
+    fn perform(&mut self, number: u32, acts: Vec<RegisterEffect>) {
         for act in acts {
             match act {
-                Act::Change(job) => self.replica(number).waiting.push_back(job),
-                Act::Answer(asker, record) => self.answer(number, asker, record),
-                Act::Refuse(asker, mut refusal) => {
-                    refusal.refused_type = asker.message_type;
-                    self.answer(number, asker, refusal.to_record(asker.request_id));
+                RegisterEffect::Change(job) => self.replica(number).waiting.push_back(job),
+                RegisterEffect::Answer(requester, record) => self.answer(number, requester, record),
+                RegisterEffect::Refuse(requester, mut refusal) => {
+                    refusal.refused_type = requester.message_type;
+                    self.answer(number, requester, refusal.to_record(requester.request_id));
                 }
-                Act::Ask(node, record) => self.post(number, number_of(node), record),
-                Act::AskLeader(record) if self.are_masters_silent => {
+                RegisterEffect::Ask(node, record) => self.post(number, number_of(node), record),
+                RegisterEffect::AskLeader(record) if self.are_masters_silent => {
                     self.held_activations.push(record);
                 }
-                Act::AskLeader(record) => {
+                RegisterEffect::AskLeader(record) => {
                     self.activate(&record);
                     let (mut acts, now) = (Vec::new(), self.now);
                     self.replica(number).registers.activated(now, &mut acts);
                     self.perform(number, acts);
                 }
-                Act::AskRing => self.tell(number),
+                RegisterEffect::AskRing => self.tell(number),
             }
         }
     }
 
-    fn answer(&mut self, from: u32, asker: Asker, record: Vec<u8>) {
-        let Peer::Link(Link(to)) = asker.peer else { panic!("no such asker") };
+    fn answer(&mut self, from: u32, requester: Requester, record: Vec<u8>) {
+        let Peer::Link(Link(to)) = requester.peer else { panic!("no such asker") };
         self.post(from, to, record);
     }
 
@@ -296,7 +296,7 @@ impl World {
         if Registers::is_request(message_type) {
             let peer = Peer::Link(Link(from));
             let node = NodeId(from.into());
-            let asker = Asker {
+            let requester = Requester {
                 peer,
                 node,
                 request_id,
@@ -304,7 +304,7 @@ impl World {
                 message_type,
                 is_storage: false,
             };
-            replica.registers.asked(self.now, asker, &record, &mut acts);
+            replica.registers.asked(self.now, requester, &record, &mut acts);
         } else if message_type == ErrorReply::TYPE {
             let refusal = Refusal::from_record(&record).unwrap();
             replica.registers.refused(self.now, request_id, &refusal, &mut acts);
