@@ -11,7 +11,7 @@ use proto::segment::{AccountingEntry, Section};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::listed::{SegmentCache, SegmentMap};
+use crate::segment_map::{SegmentCache, SegmentMap};
 
 /// A reader of the accounting entries of a job.
 #[derive(Debug)]

@@ -42,7 +42,6 @@
 
 mod accounting;
 mod awaited;
-mod beside;
 mod blocking;
 mod completion;
 mod direct;
@@ -50,9 +49,9 @@ mod error;
 mod explain;
 pub mod find;
 mod lacking;
-mod listed;
 mod live;
 mod local;
+mod local_blocks;
 pub mod logic;
 pub(crate) mod modes;
 mod names;
@@ -68,6 +67,7 @@ mod results;
 mod retry;
 mod ring;
 mod sections;
+mod segment_map;
 mod service;
 mod source;
 mod tree;

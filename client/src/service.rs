@@ -20,9 +20,9 @@ use proto::ids::{BlockId, ClusterId, FileId, Incarnation, MachineId, NodeId};
 use proto::status::{BlockKind, Role};
 use proto::time::{Duration, Instant};
 
-use crate::beside::BlockFiles;
 use crate::completion::{Closed, Completer};
 use crate::error::ClientError;
+use crate::local_blocks::BlockFiles;
 use crate::logic::answers::Answer;
 use crate::logic::client::{Client, Done};
 use crate::logic::files::{BlockSource, FilePlan};

@@ -13,11 +13,11 @@ use proto::wire::{bytes_of, items_of};
 
 use crate::blocking::{Client, PendingResult};
 use crate::error::ClientError;
-use crate::listed::SegmentMap;
 use crate::logic::answers::{JobSummary, SegmentTasks, read_job};
 use crate::logic::jobs::{JobSelector, NotSendable};
 use crate::logic::session::CallFailure;
 use crate::reply::{Reply, unreadable};
+use crate::segment_map::SegmentMap;
 
 /// The polling interval for masters of version 0.1.0, which lack `job_watch`.
 const POLL: Duration = Duration::from_millis(200);

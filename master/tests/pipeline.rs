@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use consensus::{Disk, Identity, Member, MemberId};
 use master::logic::cluster::Cluster;
-use master::logic::folds::{LISTED_KEY, MERGE_AT_KEY};
+use master::logic::merges::{LISTED_KEY, MERGE_AT_KEY};
 use master::logic::{Effect, Event, Master, MasterParams};
 use node::files::{Files, RealFiles};
 use node::logic::network::{Link, NetworkEffect, NetworkEvent, Peer, Sender};

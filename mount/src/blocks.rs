@@ -19,9 +19,9 @@ use crate::cache::Cache;
 use crate::counters::MountCounters;
 use crate::logic::disk::{BlockFile, BlockName, CacheLocation, DiskIndex};
 use crate::logic::lru::Lru;
-use crate::origin::{RemoteError, RemoteStore};
 use crate::refusal::Refusal;
-use crate::workers::{ThreadPool, Timeliness};
+use crate::remote_store::{RemoteError, RemoteStore};
+use crate::thread_pool::{ThreadPool, Timeliness};
 
 /// The size of the memory cache, which holds blocks being read and blocks that the disk could not
 /// take. 16 full blocks is an estimate.

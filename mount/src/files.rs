@@ -20,9 +20,9 @@ use crate::logic::disk::BlockName;
 use crate::logic::lru::Lru;
 use crate::logic::read_ahead::ReadAhead;
 use crate::logic::tree::Tree;
-use crate::origin::{RemoteError, RemoteStore};
 use crate::refusal::Refusal;
-use crate::workers::ThreadPool;
+use crate::remote_store::{RemoteError, RemoteStore};
+use crate::thread_pool::ThreadPool;
 
 /// The total size of the tree files cached in memory, where they take three times as much. A larger
 /// tree stays cached while it is the newest.

@@ -27,9 +27,9 @@ pub use self::error::{ImageMountError, ImagesError};
 use self::server::{Served, Server, Table};
 use crate::error::MountError;
 use crate::files::Files;
+use crate::fuse_session::FuseSession;
 use crate::logic::image::{CollectError, Device, Image, Node, NodeCollector, NodeKind, build};
 use crate::logic::inputs::ResolvedInput;
-use crate::serving::FuseSession;
 use crate::{erofs, mounting};
 
 /// The maximum number of mounted trees.

@@ -3,10 +3,10 @@
 //! The mount has `files/<uuid>`, `names/<name>/…` and `jobs/<job>/inputs/NAME/…`. `trees` leads to
 //! the same content, mounted as kernel file systems.
 //!
-//! - [`Mount`] owns a mount from start to end. `serving` runs a FUSE connection, and `mounting`
+//! - [`Mount`] owns a mount from start to end. `fuse_session` runs a FUSE connection, and `mounting`
 //!   makes the system calls.
 //! - A request passes from `fuse` to `view` (paths), `files` (trees and byte ranges) and `blocks`.
-//!   Blocks come from `cache` (the local disk) or `origin` (the cluster).
+//!   Blocks come from `cache` (the local disk) or `remote_store` (the cluster).
 //! - [`logic`] has the parts without I/O: inode lifetimes, the layout of a job's folder, read-ahead
 //!   and eviction.
 //! - [`Images`] serves trees as image files on its own connection, and `erofs` mounts them.
@@ -25,17 +25,17 @@ mod erofs;
 mod error;
 mod files;
 mod fuse;
+mod fuse_session;
 mod images;
 pub mod logic;
 mod mount;
 mod mounting;
-mod origin;
 mod overlay;
 mod refusal;
-mod serving;
+mod remote_store;
+mod thread_pool;
 mod view;
 mod watchdog;
-mod workers;
 
 pub use crate::cache::CacheError;
 pub use crate::counters::MountCounters;

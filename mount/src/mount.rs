@@ -15,14 +15,14 @@ use crate::counters::MountCounters;
 use crate::error::MountError;
 use crate::files::Files;
 use crate::fuse::Connection;
+use crate::fuse_session::FuseSession;
 use crate::images::{Images, ImagesError, clean_trees};
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
 use crate::mounting;
-use crate::origin::RemoteStore;
-use crate::serving::FuseSession;
+use crate::remote_store::RemoteStore;
+use crate::thread_pool::ThreadPool;
 use crate::view::View;
-use crate::workers::ThreadPool;
 
 /// The default number of threads that receive kernel requests.
 pub const THREADS: usize = 4;

@@ -30,9 +30,9 @@ use crate::logic::inputs::{InvalidInput, ResolvedInput, tree_of};
 use crate::logic::listing::Listing;
 use crate::logic::read_ahead::ReadAhead;
 use crate::logic::tree::{EntryKind, FILE_MODE, FOLDER_MODE, Item, LINK_MODE, NO_TIME, Tree};
-use crate::origin::RemoteError;
 use crate::refusal::Refusal;
-use crate::workers::ThreadPool;
+use crate::remote_store::RemoteError;
+use crate::thread_pool::ThreadPool;
 
 /// The reported size of a folder, as on most file systems.
 const FOLDER_BYTES: u64 = 4_096;

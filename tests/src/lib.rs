@@ -6,20 +6,20 @@
 //! happened. The simulator does not cover libzmq, the kernel or real disks; the tests with real
 //! processes do.
 
-mod agenda;
 mod bank;
 mod checkers;
 mod complaints;
 mod delivery;
 mod disk;
+mod event_queue;
 mod faults;
+pub mod injected_bugs;
 pub mod kind;
 mod machine;
 pub mod needs;
 mod network;
 mod pipeline;
 pub(crate) mod plans;
-pub mod planted;
 mod process;
 mod random;
 pub mod registers;

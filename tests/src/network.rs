@@ -19,8 +19,8 @@ use proto::time::{Duration, Instant};
 
 pub(crate) use self::events::{Arrival, NetworkConditions, SocketWritable, Source, Step};
 use self::events::{SocketId, Way};
-use crate::agenda::EventQueue;
 use crate::delivery::Delivery;
+use crate::event_queue::EventQueue;
 use crate::process::ProcessId;
 use crate::random::{chance, span};
 use crate::report::{Counter, Report};

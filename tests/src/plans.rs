@@ -8,7 +8,7 @@ use proto::ids::{FileId, JobId};
 use proto::status::RingAction;
 use proto::time::Duration;
 
-use crate::planted::InjectedBug;
+use crate::injected_bugs::InjectedBug;
 use crate::process::id::node_id;
 
 /// A job that a client will submit.

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use crate::injected_bugs::InjectedBug;
 use crate::kind::World;
-use crate::planted::InjectedBug;
 use crate::report::{Outcome, Report, Summary};
 use crate::trace::Print;
 use crate::world::World as Simulated;

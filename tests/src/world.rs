@@ -6,11 +6,11 @@
 //!
 //! A run has two phases. In the first, faults occur and no guarantee may be broken. In the second,
 //! all faults end, except that a minority may stay down, and all requested work must finish. See
-//! `trouble.rs` for fault injection, and `seen.rs` for the checkers' and scenarios' observations.
+//! `fault_injection.rs` for fault injection, and `seen.rs` for the checkers' and scenarios' observations.
 
+mod fault_injection;
 mod ring;
 mod seen;
-mod trouble;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +21,8 @@ use proto::ids::{Epoch, LogIndex, NodeId, RingVersion};
 use proto::record::Records;
 use proto::time::{Duration, Instant};
 
-use crate::agenda::EventQueue;
 use crate::checkers::blocks::{Blocks, DiskId};
-use crate::checkers::deals::DispatchChecker;
+use crate::checkers::dispatches::DispatchChecker;
 use crate::checkers::history::History;
 use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
@@ -33,11 +32,12 @@ use crate::checkers::{Violation, check};
 use crate::complaints;
 use crate::delivery::{Delivery, FaultEnd};
 use crate::disk::SimFiles;
+use crate::event_queue::EventQueue;
 use crate::faults::{Fault, Swarm};
+use crate::injected_bugs::InjectedBug;
 use crate::machine::Machine;
 use crate::network::{Arrival, Network, NotSent, SocketWritable, Source};
 use crate::pipeline::Loss;
-use crate::planted::InjectedBug;
 use crate::process::{Done, Event, Job, Process, ProcessId, ProcessSpec, Queue, Request, name_of};
 use crate::random::{Stream, span, stream};
 use crate::report::{Counter, Outcome, Report};

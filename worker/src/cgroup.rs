@@ -5,12 +5,12 @@
 //! worker may not create cgroups, which is usual without root and in containers, the runtime
 //! measures the memory of tasks instead.
 //!
-//! `crowd.rs` limits the number of processes with one cgroup per helper, and `locate.rs` finds the
+//! `pids.rs` limits the number of processes with one cgroup per helper, and `locate.rs` finds the
 //! parent cgroup. See `spawn/` for how a process enters a cgroup.
 
-mod crowd;
 mod files;
 mod locate;
+mod pids;
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::ids::NodeId;
 
-pub use self::crowd::ProcessLimit;
-pub(crate) use self::crowd::{PidsCgroup, PidsCgroups};
 use self::files::{clear, entry, kill_all, of_node, remove, set};
 use self::locate::{Version, folder_of};
+pub use self::pids::ProcessLimit;
+pub(crate) use self::pids::{PidsCgroup, PidsCgroups};
 
 /// The trial limit that is written to find out whether limits can be set.
 const PROBE_BYTES: u64 = 64 << 20;
@@ -238,7 +238,7 @@ impl Cgroup {
         let events = || fs::read_to_string(self.path.join("pids.events")).unwrap_or_default();
         self.version == Version::V2
             && entry(&events(), "max") > 0
-            && self.processes.is_some_and(|limit| crowd::is_own_limit(&self.path, limit))
+            && self.processes.is_some_and(|limit| pids::is_own_limit(&self.path, limit))
     }
 
     /// Kills every process in the cgroup.

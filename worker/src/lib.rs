@@ -8,21 +8,21 @@
 //! - [`cgroup`] enforces memory and process limits, if cgroups are available.
 //! - [`running`] lists the running tasks. [`progress`] and `live.rs` serve their progress and
 //!   output on request.
-//! - `evidence.rs` records the tasks that were running at a crash until the masters know of them.
+//! - `crash_reports.rs` records the tasks that were running at a crash until the masters know of them.
 //! - `resources.rs` finds the GPUs and other named resources of the machine.
 //! - `allocation.rs` finds the time, CPUs and memory that a batch system grants.
-//! - `room.rs` checks for free disk space.
+//! - `disk_space.rs` checks for free disk space.
 
 mod allocation;
 pub mod cgroup;
 pub mod config;
-mod evidence;
+mod crash_reports;
+mod disk_space;
 pub mod inputs;
 mod live;
 pub mod logic;
 pub mod progress;
 mod resources;
-mod room;
 pub mod running;
 pub mod runtime;
 mod service;

@@ -27,12 +27,12 @@ use serde_json::json;
 use crate::allocation::{Allocation, working_time};
 use crate::cgroup::{Cgroups, ProcessLimit};
 use crate::config::{Config, TASK_PROCESSES, WorkerConfig};
-use crate::evidence::CrashReports;
+use crate::crash_reports::CrashReports;
+use crate::disk_space;
 use crate::inputs::Inputs;
 use crate::inputs::locality::Locator;
 use crate::live;
 use crate::logic::{Effect, Event, Worker, WorkerParams};
-use crate::room;
 use crate::running::Running;
 use crate::runtime::{Pool, RuntimeContext, task_of};
 use crate::slots::Slots;
@@ -357,7 +357,7 @@ impl Service {
             return;
         }
         self.status_due = now + STATUS_INTERVAL;
-        let is_short = room::is_short(self.daemon.folder.path(), self.is_short_of_room);
+        let is_short = disk_space::is_short(self.daemon.folder.path(), self.is_short_of_room);
         if is_short != self.is_short_of_room {
             self.is_short_of_room = is_short;
             self.logic.handle(now, Event::Room { is_short }, effects);

@@ -15,9 +15,9 @@ use proto::wire::items_of;
 use super::balancer::{Balancer, Registering, Replan};
 use super::feed;
 use super::feed::Feed;
-use super::lost::{OutcomeQuery, QueriedOutcome};
+use super::group_role::{GroupRole, Renewed};
+use super::outcome_query::{OutcomeQuery, QueriedOutcome};
 use super::ranges::range_of;
-use super::seat::{GroupRole, Renewed};
 use super::tasks::Tasks;
 use super::workers::WORKER_TIMEOUT;
 

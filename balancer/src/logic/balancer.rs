@@ -15,8 +15,8 @@ use proto::wire::bytes_of;
 use serde::Serialize;
 
 use super::feed::Feed;
-use super::lost::OutcomeQuery;
-use super::seat::GroupRole;
+use super::group_role::GroupRole;
+use super::outcome_query::OutcomeQuery;
 use super::tasks::Tasks;
 use super::workers::Workers;
 

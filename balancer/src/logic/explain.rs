@@ -13,10 +13,10 @@ use proto::time::{Duration, Instant};
 
 use super::DispatchState;
 use super::balancer::Balancer;
+use super::group_role::GroupRole;
 use super::job_tasks::{JobTasks, TaskStatus};
-use super::near::Locality;
+use super::locality::Locality;
 use super::plan::Resources;
-use super::seat::GroupRole;
 use super::workers::WorkerState;
 
 impl Balancer {

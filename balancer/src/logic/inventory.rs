@@ -20,7 +20,7 @@ use proto::wire::{bytes_of, items_of};
 
 use super::amounts::Amounts;
 use super::balancer::{Balancer, Replan, refuse};
-use super::near::Locality;
+use super::locality::Locality;
 use super::ranges::{Ranges, range_of};
 use super::tasks::run_of;
 use super::workers::HeartbeatOrigin;

@@ -6,9 +6,9 @@ use std::ops::Range;
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Instant;
 
-use super::held::DispatchedRun;
+use super::dispatched_runs::DispatchedRun;
+use super::locality::{InputLocality, Locality};
 use super::moved::Moves;
-use super::near::{InputLocality, Locality};
 use super::plan::Resources;
 use super::ranges::Ranges;
 use super::waiting::Waiting;

@@ -11,11 +11,11 @@ use proto::messages::task::TaskRun;
 use proto::status::TaskState;
 use proto::time::Instant;
 
-use super::held::{DispatchState, DispatchedRun, HeldIndex};
+use super::dispatched_runs::{DispatchState, DispatchedRun, HeldIndex};
 use super::job_tasks::{GrantedJob, JobTasks, PlacementPreference};
 use super::limits::{Limits, Usage};
+use super::locality::Locality;
 use super::moved::{MovedBatch, Recent};
-use super::near::Locality;
 use super::plan::{Resources, WINDOW};
 use super::ranges::Ranges;
 

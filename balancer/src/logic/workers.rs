@@ -15,7 +15,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::amounts::Amounts;
-use super::foreign::OtherGroupTasks;
+use super::other_group::OtherGroupTasks;
 use super::plan::{Resources, WINDOW, WorkerView};
 use super::tasks::Tasks;
 

@@ -12,9 +12,9 @@ use proto::status::OutputKind;
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::listed::{SegmentCache, SegmentMap};
 use crate::logic::answers::SegmentTasks;
 use crate::output_paths::accepted;
+use crate::segment_map::{SegmentCache, SegmentMap};
 
 /// A reader of the logs of a job's finished tasks.
 #[derive(Debug)]

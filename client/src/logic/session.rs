@@ -5,13 +5,13 @@
 //! never returns a state older than one that it has seen. See [`Calls`] for timeouts and failover,
 //! [`super::jobs`] for requests and [`super::answers`] for replies.
 //!
-//! This file accepts and sends requests. `hearing.rs` handles replies and failures, `scout.rs`
+//! This file accepts and sends requests. `incoming.rs` handles replies and failures, `hedged_connect.rs`
 //! tries a second address in parallel, and `call.rs` defines the results of a call.
 
 mod call;
 mod exchange;
-mod hearing;
-mod scout;
+mod hedged_connect;
+mod incoming;
 #[cfg(test)]
 #[path = "session_tests.rs"]
 mod tests;

@@ -10,11 +10,11 @@ use proto::segment::{Section, TaskOutputs};
 
 use crate::blocking::Client;
 use crate::error::ClientError;
-use crate::listed::{SegmentCache, SegmentMap};
 use crate::logic::answers::{SegmentTasks, read_job};
 use crate::logic::transfer::TransferError;
 use crate::output_paths::accepted;
 use crate::reply::unreadable;
+use crate::segment_map::{SegmentCache, SegmentMap};
 use crate::watch::{Interest, ranges_of, watched};
 
 /// The maximum number of tasks in an [`Arrival`].

@@ -6,8 +6,8 @@
 
 mod attempt_logs;
 mod dependencies;
-mod folds;
 mod grants;
+mod merges;
 mod sweeps;
 
 use std::collections::BTreeMap;
@@ -26,12 +26,12 @@ use super::commands::{
 };
 use super::dependencies::{Dependencies, Retries};
 use super::expiry::Expiry;
-use super::folds::SegmentMerges;
 pub use super::grants::FeedEntry;
 use super::grants::Grants;
 use super::jobs::Job;
 use super::keyspace::Keyspace;
 use super::limited::Limited;
+use super::merges::SegmentMerges;
 use super::nodes::Nodes;
 use super::output::{AnsweredRun, Output};
 use super::read_jobs::ReadJobs;

@@ -6,9 +6,9 @@
 //! waits out every renewal that it granted, so a lease never ends before its holder considers it
 //! expired.
 //!
-//! See `losing.rs` for which group takes over a lost group, and for moving workers.
+//! See `lost_groups.rs` for which group takes over a lost group, and for moving workers.
 
-mod losing;
+mod lost_groups;
 
 use std::collections::BTreeMap;
 

@@ -14,16 +14,16 @@ use super::cluster::{Cluster, FORMAT};
 use super::commands::Command;
 use super::effects::{Effect, Event, MasterParams, send};
 use super::feeds::Feeds;
-use super::folds::patience::MergeBackpressure;
 use super::frames::Frames;
 use super::leases::Leases;
 use super::members::Members;
+use super::merges::backpressure::MergeBackpressure;
 use super::open_queries::OpenQueries;
 use super::registration::Registration;
 use super::reply_target::ReplyTarget;
 use super::roots::Roots;
-use super::silence::UnresponsiveWorkers;
 use super::storage_watch::StorageWatch;
+use super::unresponsive::UnresponsiveWorkers;
 use super::windows::Windows;
 
 /// How long the leader waits before it proposes the next data format again.

@@ -13,13 +13,10 @@ pub mod cluster;
 pub mod commands;
 mod departures;
 mod dependencies;
-#[cfg(test)]
-mod driven;
 mod effects;
 mod expiry;
 pub mod explain;
 mod feeds;
-pub mod folds;
 mod frames;
 pub mod grants;
 pub mod groups;
@@ -30,6 +27,7 @@ mod leases;
 mod limited;
 mod master;
 mod members;
+pub mod merges;
 pub mod nodes;
 mod open_queries;
 pub mod output;
@@ -47,12 +45,14 @@ mod root_requests;
 mod roots;
 pub mod segments;
 pub mod sessions;
-mod silence;
 mod state;
 mod storage_watch;
 pub mod submissions;
 pub mod sweeps;
 pub mod tasks;
+#[cfg(test)]
+mod test_cluster;
+mod unresponsive;
 mod windows;
 
 pub use self::effects::{Effect, Event, MasterParams};

@@ -9,10 +9,10 @@
 //!
 //! See `storage_watch.rs` for detecting unresponsive nodes, and `proto::ring` for block placement.
 
-mod absent;
 mod changes;
-mod parts;
 mod records;
+mod shards;
+mod unavailable;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //!
 //! Part of the replicated state. Positions in the list never change, and results only move to
 //! higher positions, because a merged segment is appended. A reader that continues after the last
-//! position that it read therefore misses nothing. See `folds.rs` for when merges start and where
+//! position that it read therefore misses nothing. See `merges.rs` for when merges start and where
 //! they run.
 
 use std::collections::BTreeMap;

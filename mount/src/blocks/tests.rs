@@ -11,7 +11,7 @@ use proto::status::BlockKind;
 
 use super::*;
 use crate::logic::inputs::ResolvedInput;
-use crate::origin::BlockCallback;
+use crate::remote_store::BlockCallback;
 
 /// A fake origin that serves blocks from a map and counts requests.
 struct FakeStore {

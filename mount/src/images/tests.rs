@@ -20,9 +20,9 @@ use crate::cache::Cache;
 use crate::files::Files;
 use crate::logic::disk::BlockName;
 use crate::logic::image::{BLOCK_BYTES, Image, build};
-use crate::origin::{BlockCallback, RemoteError, RemoteStore};
 use crate::refusal::Refusal;
-use crate::workers::ThreadPool;
+use crate::remote_store::{BlockCallback, RemoteError, RemoteStore};
+use crate::thread_pool::ThreadPool;
 
 /// A fake origin that serves blocks from a map.
 #[derive(Default)]

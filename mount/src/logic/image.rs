@@ -10,11 +10,11 @@
 //! An image is never stored, so it has no compression, extended attributes or checksums.
 
 mod build;
+mod collector;
 mod content;
 mod failures;
 mod folder;
 mod format;
-mod gathering;
 mod outline;
 #[cfg(test)]
 mod tests;
@@ -25,10 +25,10 @@ use std::ops::Range;
 use proto::ids::FileId;
 
 pub use build::build;
+pub use collector::{CollectError, NodeCollector};
 pub use content::{Content, Device, Piece};
 pub use failures::Failures;
 pub use format::BLOCK_BYTES;
-pub use gathering::{CollectError, NodeCollector};
 
 /// The maximum number of nodes in an image, which take an estimated 300 MB to build. Larger trees
 /// are served without an image.

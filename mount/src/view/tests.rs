@@ -9,8 +9,8 @@ use super::*;
 use crate::blocks::Blocks;
 use crate::cache::Cache;
 use crate::logic::inputs::INPUTS;
-use crate::origin::BlockCallback;
-use crate::workers::ThreadPool;
+use crate::remote_store::BlockCallback;
+use crate::thread_pool::ThreadPool;
 
 /// A fake origin that serves one block, fails for a second and reports all others as absent.
 struct FakeStore {
@@ -28,7 +28,7 @@ impl FakeStore {
     }
 }
 
-impl crate::origin::RemoteStore for FakeStore {
+impl crate::remote_store::RemoteStore for FakeStore {
     fn blocks(&self, names: &[BlockName], give: BlockCallback<'_>) {
         names.iter().for_each(|name| give(*name, self.block(*name)));
     }
@@ -63,7 +63,7 @@ fn view_with_room(folder: &std::path::Path, room: usize) -> (Arc<View>, FileId) 
     let name = |file: FileId| BlockName::content(BlockId(file.0));
     let file = FileId(here.0);
     let shelf = FakeStore { here: (name(file), Bytes::from_static(CONTENT)), out: name(OUT) };
-    let origin: Arc<dyn crate::origin::RemoteStore> = Arc::new(shelf);
+    let origin: Arc<dyn crate::remote_store::RemoteStore> = Arc::new(shelf);
     let (cache, _, found) = Cache::open(folder).unwrap();
     let workers = |name, room| ThreadPool::start(name, 2, room).unwrap();
     let fetch = workers("test-fetch", 100);

@@ -20,7 +20,7 @@ use crate::logic::inodes::{Inode, Part, PartKey, Source};
 use crate::logic::inputs::INPUTS;
 use crate::logic::tree::{LINK_MODE, Tree};
 use crate::refusal::Refusal;
-use crate::workers::ThreadPool;
+use crate::thread_pool::ThreadPool;
 
 /// The number of threads that mount trees. They wait for the lookup threads and so must be separate
 /// from them.

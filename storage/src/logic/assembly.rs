@@ -9,8 +9,8 @@ use proto::ids::{BlockId, FileId};
 use proto::manifest::Manifest;
 
 use super::Ticket;
-use super::asker::Requester;
 use super::fetches::Sources;
+use super::requester::Requester;
 
 /// One block of the requested file.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use proto::status::{BlockKind, ErrorCode};
 use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
-use super::asker::{Requester, envelope};
+use super::pending_effects::Pending;
+use super::requester::{Requester, envelope};
 use super::storage::Storage;
-use super::works::Pending;
 use super::writes::{Put, PutDone, PutError, Touch};
 use super::{BlockInfo, DiskUsage, Effect, Form, Ticket};
 use crate::disk::{BlockMetadata, ReadError, Verifier};

@@ -10,25 +10,25 @@
 //! and `service.rs` for how effects are performed.
 
 mod admission;
-mod asker;
 mod assembly;
 mod blocks;
 mod effects;
 mod fetches;
 mod membership;
-mod mend;
 mod offers;
+mod pending_effects;
 pub(crate) mod reads;
 mod reconcile;
 mod refusals;
 pub mod register_changes;
 mod registers;
+mod repair;
+mod requester;
 mod rings;
 mod scrub;
 mod storage;
 mod sweep;
 mod ticket;
-mod works;
 pub mod writes;
 
 pub use self::admission::{Bounds, MaintenanceRates, StorageLimits};

@@ -12,7 +12,7 @@
 mod context;
 mod driving;
 mod lacking;
-mod peers;
+mod recipients;
 mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,9 @@ use proto::ring::Partition;
 use proto::time::{Duration, Instant};
 
 pub(super) use self::context::ReconcileContext;
-use self::peers::{LONGEST_PAUSE, Offer, Recipients};
+use self::recipients::{LONGEST_PAUSE, Offer, Recipients};
 use self::throttle::Throttle;
-use super::works::Pending;
+use super::pending_effects::Pending;
 use super::writes::PutError;
 use super::{Effect, MaintenanceRates, Ticket};
 use crate::disk::BlockMetadata;

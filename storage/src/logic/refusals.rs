@@ -8,7 +8,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::Effect;
-use super::asker::Requester;
+use super::requester::Requester;
 use super::storage::Storage;
 
 /// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at

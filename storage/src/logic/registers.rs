@@ -2,7 +2,7 @@
 //!
 //! - `replica.rs` handles reads, writes, seals and copies, using the durable state in `copies.rs`.
 //! - `mover.rs` seals, copies and activates shards.
-//! - `parts.rs` maps shards to nodes for each ring version.
+//! - `shards.rs` maps shards to nodes for each ring version.
 //!
 //! A replica returns only durable values. It serves a shard only under the shard's active version,
 //! and only until it has sealed that version. See `docs/decisions/registers.md` for the protocol.
@@ -11,8 +11,8 @@ mod copies;
 mod driving;
 mod frames;
 mod mover;
-mod parts;
 mod replica;
+mod shards;
 #[cfg(test)]
 mod tests;
 
@@ -33,11 +33,11 @@ use proto::wire::bytes_of;
 
 use self::copies::{Copies, Page};
 use self::mover::{Mover, ReplicaCommand, ReplicaRequest};
-use self::parts::Shards;
+use self::shards::Shards;
 use super::Ticket;
 use super::admission::{Admission, Bounds};
-use super::asker::Requester;
 use super::register_changes::{Change, ChangeError, Job, JobDone, Recovered};
+use super::requester::Requester;
 
 /// The limits for changes that are waiting for the disk.
 const BOUNDS: Bounds =

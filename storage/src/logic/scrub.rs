@@ -2,7 +2,7 @@
 //!
 //! The scrub reads one block at a time, spread evenly over the period, so that it barely affects
 //! readers. It starts at a random block, so that a node that restarts often still covers all
-//! blocks. See `mend.rs` for the repair of damaged blocks.
+//! blocks. See `repair.rs` for the repair of damaged blocks.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use fastrand::Rng;
 use proto::ids::BlockId;
 use proto::time::{Duration, Instant};
 
-use super::works::{Pending, PendingEffects};
+use super::pending_effects::{Pending, PendingEffects};
 use super::{Effect, Ticket};
 use crate::disk::{BlockMetadata, ReadError};
 

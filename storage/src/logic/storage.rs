@@ -1,8 +1,8 @@
 //! The storage node's state machine: passes each event to the part that handles it.
 
 mod assembly;
-mod mend;
 mod offers;
+mod repair;
 mod sweep;
 
 use std::collections::BTreeMap;
@@ -26,19 +26,19 @@ use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
 
 use super::admission::{Admission, StorageLimits};
-use super::asker::Requester;
 use super::assembly::Assembly;
 use super::effects::{BlockInfo, DiskUsage, Effect, Event};
 use super::fetches::Fetches;
 use super::membership::{Membership, Registration};
-use super::mend::BlockRepairs;
 use super::offers::Expectations;
+use super::pending_effects::{Pending, PendingEffects};
 use super::reconcile::{Reconcile, ReconcileContext};
 use super::registers::Registers;
+use super::repair::BlockRepairs;
+use super::requester::Requester;
 use super::scrub::Scrub;
 use super::sweep::Sweep;
 use super::ticket::Ticket;
-use super::works::{Pending, PendingEffects};
 use crate::disk::ReadError;
 
 /// The state machine of a storage node.

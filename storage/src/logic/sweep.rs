@@ -17,7 +17,7 @@ use proto::time::{Duration, Instant};
 
 use self::brake::Brake;
 use super::effects::UnusedBlocks;
-use super::works::{Pending, PendingEffects};
+use super::pending_effects::{Pending, PendingEffects};
 use super::writes::PutError;
 use super::{Effect, Form, Ticket};
 

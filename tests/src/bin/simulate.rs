@@ -5,8 +5,8 @@
 
 use std::process::ExitCode;
 
+use cluster_tests::injected_bugs::InjectedBug;
 use cluster_tests::kind::World;
-use cluster_tests::planted::InjectedBug;
 use cluster_tests::report::{Outcome, Summary};
 use cluster_tests::runs::{Failure, run_while, run_with};
 use cluster_tests::trace::Print;

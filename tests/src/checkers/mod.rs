@@ -5,7 +5,7 @@
 //! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, and `linear` the registers.
 
 pub(crate) mod blocks;
-pub(crate) mod deals;
+pub(crate) mod dispatches;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod leaders;

@@ -7,7 +7,7 @@ use master::logic::cluster::Cluster;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
-use super::deals::DispatchChecker;
+use super::dispatches::DispatchChecker;
 use super::{Violation, check};
 use crate::plans::JobPlan;
 

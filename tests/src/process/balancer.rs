@@ -13,12 +13,12 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
+use super::bug_injector::BugInjector;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::mistakes::BugInjector;
-use super::recipe::{ProcessSpec, Start, cluster_of, masters};
+use super::spec::{ProcessSpec, Start, cluster_of, masters};
 use super::tier::Tier;
-use crate::checkers::deals::Dispatch;
+use crate::checkers::dispatches::Dispatch;
 use crate::report::{Counter, Report};
 
 /// The interval between full invariant checks. Checking at every step would take a sixth of a run.

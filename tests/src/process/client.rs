@@ -18,7 +18,7 @@ use proto::time::{Duration, Instant};
 use super::edge::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
-use super::recipe::{ProcessSpec, Start};
+use super::spec::{ProcessSpec, Start};
 use crate::bank::{Answer, Audit, Transfer};
 use crate::plans::Plan;
 use crate::random::{chance, interval};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ::worker::logic::capacity::{DeviceVariables, GPU, Offer, Resource};
 
 use crate::checkers::{Violation, check};
-use crate::planted::InjectedBug;
+use crate::injected_bugs::InjectedBug;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 

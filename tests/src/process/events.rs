@@ -9,7 +9,7 @@ use proto::ids::{BlockId, FileId, JobId, NodeId};
 use super::storage_jobs;
 use crate::bank::{Answer, Transfer};
 use crate::checkers::Violation;
-use crate::checkers::deals::Dispatch;
+use crate::checkers::dispatches::Dispatch;
 use crate::checkers::history::Applied;
 use crate::network::Source;
 use crate::report::Counter;

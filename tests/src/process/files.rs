@@ -19,7 +19,7 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
-use super::recipe::{Start, masters};
+use super::spec::{Start, masters};
 use super::tier::Tier;
 use crate::checkers::Violation;
 use crate::plans::FileSpec;

@@ -21,7 +21,7 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::gather::Gather;
 use super::id::node_id;
-use super::recipe::{Start, masters};
+use super::spec::{Start, masters};
 use super::tier::Tier;
 use super::watcher::Watcher;
 use crate::checkers::Violation;

@@ -21,11 +21,11 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::Edge;
+use super::bug_injector::BugInjector;
 use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
 use super::member::explain;
-use super::mistakes::BugInjector;
-use super::recipe::{CLUSTER, ProcessSpec, Start, masters};
+use super::spec::{CLUSTER, ProcessSpec, Start, masters};
 use super::tier::Tier;
 use crate::report::{Counter, Report};
 

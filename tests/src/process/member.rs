@@ -28,7 +28,7 @@ use proto::time::{Duration, Instant};
 use super::edge::Edge;
 use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
-use super::recipe::{ProcessSpec, Start};
+use super::spec::{ProcessSpec, Start};
 use crate::bank::{Answer, Audit, Bank, Transfer};
 use crate::checkers::history::Applied;
 use crate::report::Counter;

@@ -17,7 +17,7 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
-use super::recipe::{Start, masters};
+use super::spec::{Start, masters};
 use super::tier::Tier;
 use crate::plans::PlannedRingChange;
 use crate::report::Counter;

@@ -29,11 +29,11 @@ use super::Edge;
 use super::events::{Done, Event, Job, Observation, Queue, Request};
 use super::id::node_id;
 use super::member::explain;
-use super::recipe::{Start, cluster_of, masters, storage_address};
+use super::spec::{Start, cluster_of, masters, storage_address};
 use super::storage_jobs::{StorageDone, StorageJob};
 use super::tier::Tier;
 use crate::disk::SimFiles;
-use crate::planted::InjectedBug;
+use crate::injected_bugs::InjectedBug;
 use crate::report::{Counter, Report};
 
 /// The folder of the volumes.

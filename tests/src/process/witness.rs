@@ -16,7 +16,7 @@ use proto::status::{Role, Verdict};
 use proto::wire::{bytes_of, items_of};
 
 use crate::checkers::{Violation, check};
-use crate::planted::InjectedBug;
+use crate::injected_bugs::InjectedBug;
 
 /// A summary of the records that a worker has received since it started.
 pub(super) struct Witness {

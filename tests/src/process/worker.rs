@@ -1,7 +1,7 @@
 //! A simulated worker: the production logic, with slots in which noop tasks take virtual time.
 //!
 //! A slot executes one run at a time, task by task, and reports finished tasks as a real worker's
-//! threads would. See `folding.rs` for merges.
+//! threads would. See `merging.rs` for merges.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,10 +24,10 @@ use worker::logic::{
 
 use super::devices::Devices;
 use super::events::{Event, Observation, Queue, Request};
-use super::folding::{SimulatedMerger, is_own};
 use super::id::node_id;
-use super::marks::PidFiles;
-use super::recipe::{ProcessSpec, Start, cluster_of, masters};
+use super::merging::{SimulatedMerger, is_own};
+use super::pid_files::PidFiles;
+use super::spec::{ProcessSpec, Start, cluster_of, masters};
 use super::tier::Tier;
 use super::witness::Witness;
 use super::{Edge, devices};

@@ -7,7 +7,7 @@ use proto::time::{Duration, Instant};
 
 use super::stage::{ScenarioResult, arrives, begins, cast, job, ms, stage, tell};
 use crate::faults::{Death, Fault};
-use crate::planted::InjectedBug;
+use crate::injected_bugs::InjectedBug;
 use crate::story::{Reaction, ScenarioEvent, Scene};
 use crate::world::World;
 

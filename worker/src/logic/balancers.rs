@@ -12,7 +12,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::capacity::Loans;
-use super::held::TaskInventory;
+use super::inventory::TaskInventory;
 use super::round_trip::RoundTrip;
 
 /// The interval between heartbeats when nothing changes.

@@ -12,7 +12,7 @@ use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
-use super::held::{Started, WaitingRun, task_run};
+use super::inventory::{Started, WaitingRun, task_run};
 use super::packing::Written;
 use super::results::Outcome;
 use super::worker::{CrashedTask, Effect, MEANS, TaskAverages, TaskEnd, Worker};

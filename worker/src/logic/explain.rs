@@ -7,7 +7,7 @@ use node::logic::explanations::TaskReason;
 use proto::ids::{JobId, TaskIndex};
 use proto::status::{Reason, TaskState};
 
-use super::held::tasks_of;
+use super::inventory::tasks_of;
 use super::worker::Worker;
 
 /// The stage of a task that occupies a slot.

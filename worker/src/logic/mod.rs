@@ -1,7 +1,7 @@
 //! The worker's state machine: which dispatches it accepts, which slot runs what, and what it
 //! reports.
 //!
-//! `deals.rs` decodes the [`job`] of a dispatch and queues its tasks in [`held`]. `execution.rs`
+//! `dispatches.rs` decodes the [`job`] of a dispatch and queues its tasks in [`inventory`]. `execution.rs`
 //! starts them when [`capacity`] allows. Outcomes wait in [`results`] until `reports.rs` has
 //! delivered them to the masters. [`packing`] and [`accounting`] build segments, which `storing.rs`
 //! sends to the storage nodes. `balancers.rs` sends heartbeats, `round_trip.rs` times them, and
@@ -13,10 +13,10 @@
 pub mod accounting;
 mod balancers;
 pub mod capacity;
-mod deals;
+mod dispatches;
 mod execution;
 mod explain;
-pub mod held;
+pub mod inventory;
 pub mod job;
 pub mod merger;
 pub mod packing;
@@ -29,7 +29,7 @@ mod tests;
 mod worker;
 
 pub use self::balancers::HEARTBEAT;
-pub use self::deals::EXIT_NOT_STARTED;
+pub use self::dispatches::EXIT_NOT_STARTED;
 pub use self::execution::{PIECE, STALL};
 pub use self::explain::RunningStage;
 pub use self::storing::NewSegment;

@@ -15,7 +15,7 @@ use proto::time::{Duration, Instant};
 use proto::wire::bytes_of;
 
 use super::balancers::Membership;
-use super::held::{task_run, tasks_of};
+use super::inventory::{task_run, tasks_of};
 use super::results::Outcome;
 use super::storing::{SegmentKind, UploadResult};
 use super::worker::{Effect, Worker};

@@ -31,7 +31,7 @@ use proto::wire::{bytes_of, items_of};
 use self::bench::{
     ASSIGNMENT, AUXILIARY, Bench, Dispatch, EPOCH, JOB, PRIMARY, dispatch, heartbeats,
 };
-use super::held::{WaitingRun, task_run, tasks_of};
+use super::inventory::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
 use super::packing::OUTPUT_BYTES;
 use super::reports::FRAME_PAUSE;

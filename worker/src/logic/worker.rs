@@ -24,7 +24,7 @@ use super::accounting::Accounting;
 use super::balancers::{Balancers, Heartbeat, Membership};
 use super::capacity;
 use super::capacity::{Capacity, DeviceVariables, Offer};
-use super::held::TaskInventory;
+use super::inventory::TaskInventory;
 use super::job::JobSpec;
 use super::packing::{OUTPUT_BYTES, OutputPacker};
 use super::results::{RESULT_BYTES, Results};

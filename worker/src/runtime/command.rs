@@ -14,6 +14,7 @@ use proto::status::{Cause, TaskState};
 use proto::time::{Duration, Instant};
 use rustix::event::Timespec;
 
+use super::baseline::FolderChange;
 use super::cancel::{Cancel, Wake};
 use super::context::RuntimeContext;
 use super::error::RunError;
@@ -21,15 +22,14 @@ use super::folder::TaskFolder;
 use super::invocation::{Invocation, progress};
 use super::memory::{Excess, Memory};
 use super::outputs;
-use super::own_inputs::PerTaskInputs;
+use super::per_task_inputs::PerTaskInputs;
 use super::stage::Stage;
 use super::task::{Ending, Runtime, Task};
-use super::untouched::FolderChange;
 use crate::cgroup::Cgroup;
+use crate::disk_space;
 use crate::inputs::placeholders::{PlaceholderValues, origin};
 use crate::inputs::{InputError, Prepared};
 use crate::logic::{EXIT_NOT_STARTED, RunningStage};
-use crate::room;
 use crate::running::RunningTask;
 use crate::spawn::{Answer, ReportStart, Running};
 
@@ -150,7 +150,7 @@ impl CommandRuntime {
         if !is_it || !ended.was_full {
             return ended;
         }
-        let is_own_fault = room::took_most(folder.path(), self.context.spawner.folder());
+        let is_own_fault = disk_space::took_most(folder.path(), self.context.spawner.folder());
         tracing::warn!(job = %task.spec.job, task = %task.index, is_own_fault,
             "a task failed while the disk was full");
         let state = if is_own_fault { TaskState::Failed } else { TaskState::Lost };
@@ -253,7 +253,7 @@ impl CommandRuntime {
                     let cpu = Duration::from_micros(cpu_us);
                     let ending = Ending { cpu, peak_memory_bytes, ..ending };
                     // A successful task needs no disk check.
-                    was_full |= exit_code != 0 && room::is_full(folder.path());
+                    was_full |= exit_code != 0 && disk_space::is_full(folder.path());
                     return Ok(Ended { ending, left_no_processes, was_full });
                 }
                 None => {
@@ -277,7 +277,7 @@ impl CommandRuntime {
                 }
                 memory.look(group);
                 hit_process_limit |= crowded(running);
-                was_full |= room::is_full(folder.path());
+                was_full |= disk_space::is_full(folder.path());
                 if !running.resume_helper() {
                     tracing::warn!(job = %task.spec.job, task = %task.index,
                         "a spawn helper is stopped again and again: it is killed");
@@ -331,7 +331,7 @@ impl Runtime for CommandRuntime {
                 tracing::warn!(job = %task.spec.job, task = %task.index, %error,
                     "the folder of a task cannot be made");
                 cancel.wait(self.clock, self.clock.now() + REST);
-                return Ending::of(TaskState::Lost, 0, room::cause_of(&error));
+                return Ending::of(TaskState::Lost, 0, disk_space::cause_of(&error));
             }
         };
         let listed = self.context.running.begin(RunningTask {

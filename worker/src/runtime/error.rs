@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use proto::status::Cause;
 
+use crate::disk_space;
 use crate::inputs::InputError;
-use crate::room;
 use crate::spawn::HelperDied;
 
 /// The reason why a task did not run to completion, or is not known to have.
@@ -37,7 +37,7 @@ impl From<InputError> for RunError {
 
 impl From<io::Error> for RunError {
     fn from(error: io::Error) -> RunError {
-        RunError::Machine(room::cause_of(&error), error)
+        RunError::Machine(disk_space::cause_of(&error), error)
     }
 }
 

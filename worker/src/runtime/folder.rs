@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::baseline::{FolderBaseline, FolderChange};
 use super::folder_names::name_of;
 use super::removal::{PRIVATE, remove_folder};
 use super::streams::Stream;
 use super::task::Task;
-use super::untouched::{FolderBaseline, FolderChange};
 use crate::logic::CrashedTask;
 use crate::spawn::processes::PID_FILE;
 use crate::spawn::{Spawner, TaskUser};

@@ -2,28 +2,28 @@
 //!
 //! A slot is a thread that runs one task after another through [`Runtimes`] and may block.
 //! `command.rs` runs programs, `calls/` runs Python calls, `noop.rs` serves benchmarks, and
-//! `fold.rs` and `mark.rs` run the masters' internal jobs. For a program, `folder.rs` and
+//! `merge.rs` and `live_set.rs` run the masters' internal jobs. For a program, `folder.rs` and
 //! `stage.rs` set up the folders, `invocation.rs` builds the command, and `outputs.rs` collects the
 //! outputs. Outcomes and times are recorded per task. See [`crate::logic`] for which task runs in
 //! which slot.
 
+mod baseline;
 mod calls;
 mod cancel;
 mod command;
 mod context;
 mod error;
-mod fold;
 mod folder;
 mod folder_names;
 mod invocation;
-mod layer;
 mod listing;
-mod mark;
+mod live_set;
 mod memory;
+mod merge;
 mod noop;
 mod outputs;
-mod own_inputs;
 mod pattern;
+mod per_task_inputs;
 mod programs;
 mod removal;
 mod runtimes;
@@ -33,7 +33,7 @@ mod task;
 mod temporary;
 #[cfg(test)]
 mod tests;
-mod untouched;
+mod writable_inputs;
 
 pub use self::calls::Pool;
 pub use self::cancel::Cancel;

@@ -11,9 +11,9 @@ use proto::status::Cause;
 use super::cancel::Cancel;
 use super::error::RunError;
 use super::folder::TaskFolder;
-use super::layer::WritableInputs;
 use super::listing::Sources;
-use super::own_inputs::PerTaskInputs;
+use super::per_task_inputs::PerTaskInputs;
+use super::writable_inputs::WritableInputs;
 use crate::inputs::JobInputs;
 use crate::logic::job::JobSpec;
 

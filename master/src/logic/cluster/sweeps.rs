@@ -8,8 +8,8 @@ use proto::status::ErrorCode;
 
 use super::Cluster;
 use crate::logic::commands::ReportedRun;
-use crate::logic::folds::internal_job;
 use crate::logic::jobs::Job;
+use crate::logic::merges::internal_job;
 use crate::logic::output::Output;
 use crate::logic::submissions::digest;
 use crate::logic::sweeps::{FIRST_BACKOFF_US, PERIOD_KEY, PERIOD_S, SECOND_US, Sweeps};

@@ -19,8 +19,8 @@ use proto::wire::{WireUuid, bytes_of, items_of};
 
 use super::*;
 use crate::logic::commands::Write;
-use crate::logic::driven::{job_record, reported};
 use crate::logic::registration::Registration;
+use crate::logic::test_cluster::{job_record, reported};
 
 /// A cluster to which a test applies entries one at a time.
 struct AppliedCluster {

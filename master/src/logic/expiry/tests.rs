@@ -11,8 +11,8 @@ use proto::status::ErrorCode;
 use super::*;
 use crate::logic::cluster::{Cluster, FORMAT};
 use crate::logic::commands::{ClientChange, Command, JobChange, RequestKey};
-use crate::logic::driven::job_record;
 use crate::logic::output::Output;
+use crate::logic::test_cluster::job_record;
 
 const QUOTA: u128 = FINISHED_JOBS as u128;
 

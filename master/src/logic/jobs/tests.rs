@@ -4,7 +4,7 @@ use proto::description::{JobDescription, Noop, Runtime};
 use proto::ids::FileId;
 
 use super::*;
-use crate::logic::driven::reported;
+use crate::logic::test_cluster::reported;
 
 const TASKS: u64 = 10;
 

@@ -1,6 +1,6 @@
 //! Tests renewals, promotions and the leader's proposals on a simulated clock.
 
-mod losing;
+mod lost_groups;
 
 use proto::ids::LogIndex;
 

@@ -8,8 +8,8 @@ use proto::status::{ErrorCode, JobState, TaskState};
 
 use super::*;
 use crate::logic::commands::{ClientChange, Command, JobChange, ReportedRun, RingChange, Write};
-use crate::logic::driven::{TestCluster, WORKER, reported};
 use crate::logic::output::Output;
+use crate::logic::test_cluster::{TestCluster, WORKER, reported};
 
 const JOB: JobId = JobId(1);
 

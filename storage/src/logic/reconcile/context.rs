@@ -1,12 +1,12 @@
 //! The parts of a storage node that a replica check uses.
 
-use node::logic::peers::Peers as Connections;
+use node::logic::peers::Peers;
 use proto::ids::NodeId;
 use proto::time::Instant;
 
 use crate::logic::Effect;
+use crate::logic::pending_effects::PendingEffects;
 use crate::logic::rings::Rings;
-use crate::logic::works::PendingEffects;
 
 /// The parts of the node's state that the replica check uses.
 pub(in crate::logic) struct ReconcileContext<'a> {
@@ -16,6 +16,6 @@ pub(in crate::logic) struct ReconcileContext<'a> {
     /// The last garbage collection round that this node has finished.
     pub(in crate::logic) swept_round: u64,
     pub(in crate::logic) works: &'a mut PendingEffects,
-    pub(in crate::logic) peers: &'a mut Connections,
+    pub(in crate::logic) peers: &'a mut Peers,
     pub(in crate::logic) effects: &'a mut Vec<Effect>,
 }

@@ -11,8 +11,8 @@ use proto::wire::bytes_of;
 
 use super::Reconcile;
 use super::context::ReconcileContext;
-use super::peers::{LONGEST_PAUSE, Offer};
-use crate::logic::works::Pending;
+use super::recipients::{LONGEST_PAUSE, Offer};
+use crate::logic::pending_effects::Pending;
 use crate::logic::{Effect, Form, Ticket};
 
 /// The maximum number of blocks in one offer.

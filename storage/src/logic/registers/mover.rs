@@ -21,7 +21,7 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 
 use super::copies::Page;
-use super::parts::Shards;
+use super::shards::Shards;
 use crate::logic::register_changes::Register;
 
 /// The maximum number of concurrent moves on one node. Each holds a few pages in memory.

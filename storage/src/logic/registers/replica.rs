@@ -16,8 +16,8 @@ use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, bytes_of};
 
 use super::{Origin, Purpose, RegisterEffect, Registers, frames};
-use crate::logic::asker::Requester;
 use crate::logic::register_changes::{Change, ChangeError, Register};
+use crate::logic::requester::Requester;
 
 /// The maximum retry delay in a refusal. Each delay is random, so that clients do not all retry at
 /// once.

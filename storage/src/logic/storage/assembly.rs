@@ -11,10 +11,10 @@ use proto::time::Instant;
 
 use super::Storage;
 use crate::disk::ReadError;
-use crate::logic::asker::Requester;
 use crate::logic::assembly::{Assembly, Piece};
 use crate::logic::fetches::{FetchError, FetchFailed, Sources};
-use crate::logic::works::Pending;
+use crate::logic::pending_effects::Pending;
+use crate::logic::requester::Requester;
 use crate::logic::{BlockInfo, ContentType, Effect, FileAnswer, Form, Ticket};
 
 /// The number of a file's blocks that are gathered concurrently: enough to use several nodes, but

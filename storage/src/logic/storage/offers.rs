@@ -10,8 +10,8 @@ use proto::wire::items_of;
 
 use super::Storage;
 use crate::logic::Effect;
-use crate::logic::asker::{Requester, envelope};
-use crate::logic::works::{Offered, Pending};
+use crate::logic::pending_effects::{Offered, Pending};
+use crate::logic::requester::{Requester, envelope};
 use crate::logic::writes::Touch;
 
 impl Storage {

@@ -5,8 +5,8 @@ use proto::time::Instant;
 
 use super::Storage;
 use crate::logic::effects::UnusedBlocks;
+use crate::logic::pending_effects::Pending;
 use crate::logic::sweep::{REST, Step};
-use crate::logic::works::Pending;
 use crate::logic::{Effect, Ticket};
 
 impl Storage {

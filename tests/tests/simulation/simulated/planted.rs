@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_tests::planted::InjectedBug;
+use cluster_tests::injected_bugs::InjectedBug;
 use cluster_tests::runs::{run_while, run_with};
 use cluster_tests::scenarios::takeover;
 use cluster_tests::trace::Print;

@@ -431,7 +431,7 @@ impl<'a> Run<'a> {
         if cause == Cause::InputFailed {
             return Ok(Ending::of(TaskState::Lost, 0, cause));
         }
-        if crate::room::is_full(interpreter.folder().path()) {
+        if crate::disk_space::is_full(interpreter.folder().path()) {
             return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
         }
         interpreter.folder().explain(&reason)?;

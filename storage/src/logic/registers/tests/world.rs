@@ -18,9 +18,9 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use proto::wire::{WireUuid, items_of};
 
-use crate::logic::asker::Requester;
 use crate::logic::register_changes::{Change, Job, JobDone, Recovered, Register};
 use crate::logic::registers::{RegisterEffect, Registers};
+use crate::logic::requester::Requester;
 
 /// The client's node number.
 const CLIENT: u32 = 0;

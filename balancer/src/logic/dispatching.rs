@@ -14,7 +14,7 @@ use proto::wire::bytes_of;
 
 use super::balancer::{Balancer, Replan};
 use super::job_tasks::{JobTasks, PlacementPreference};
-use super::near::Locality;
+use super::locality::Locality;
 use super::plan::{JobView, Resources, WorkerView, plan};
 use super::tasks::run_of;
 use super::{DispatchState, DispatchedRun};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::ids::{JobId, NodeId};
 use proto::status::TaskState;
 
-use super::near::Locality;
+use super::locality::Locality;
 
 /// The state of a dispatched run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,7 +29,7 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::id::node_id;
 use super::jobs::{deliver_to_client, edge_of};
-use super::recipe::{Start, masters};
+use super::spec::{Start, masters};
 use crate::report::Counter;
 
 /// The client's links. The worker's own logic uses none of them.

@@ -8,7 +8,7 @@
 //!
 //! All state here is replicated and changes only in `apply`. The worker does the actual packing.
 
-pub mod patience;
+pub mod backpressure;
 
 use imbl::OrdMap;
 use proto::description::{FullDescription, JobDescription, Options, Runtime};

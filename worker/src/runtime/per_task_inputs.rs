@@ -1,7 +1,7 @@
 //! Finds a task's per-task inputs, such as the file named by its line, and combines them with the
 //! common inputs in one folder.
 //!
-//! See `inputs/trees.rs` for fetching them and `layer.rs` for making them writable.
+//! See `inputs/trees.rs` for fetching them and `writable_inputs.rs` for making them writable.
 
 use std::fs::{self, Permissions};
 use std::io;

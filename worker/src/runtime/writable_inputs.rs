@@ -13,7 +13,7 @@ use mount::Overlay;
 
 use super::cancel::Cancel;
 use super::folder::TaskFolder;
-use super::own_inputs::PerTaskInputs;
+use super::per_task_inputs::PerTaskInputs;
 use crate::spawn::TaskUser;
 
 /// The permissions that the owner of a copy always gets on its folders.

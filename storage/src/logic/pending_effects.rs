@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::ids::{BlockId, NodeId, RingVersion};
 
 use super::Ticket;
-use super::asker::Requester;
 use super::fetches::Sources;
+use super::requester::Requester;
 use crate::disk::BlockMetadata;
 
 /// An effect in progress, with the context needed to handle its result.

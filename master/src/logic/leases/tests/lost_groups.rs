@@ -1,6 +1,6 @@
 //! Tests removing auxiliaries, dissolving groups and moving workers.
 
-use super::super::losing::FIRST_BACKOFF;
+use super::super::lost_groups::FIRST_BACKOFF;
 use super::*;
 
 const TIMEOUT_MS: u64 = 5_000;

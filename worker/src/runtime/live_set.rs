@@ -21,7 +21,7 @@ use proto::mark::{MarkWriter, prefix};
 use proto::status::{Cause, TaskState};
 
 use super::cancel::Cancel;
-use super::fold::unnamed_file;
+use super::merge::unnamed_file;
 use super::task::{Ending, Runtime, Task};
 
 /// The number of prefixes that are sorted in memory: 16 MiB.

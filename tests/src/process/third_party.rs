@@ -16,7 +16,7 @@ use super::Edge;
 use super::events::{Event, Observation, Queue, Request};
 use super::files::other_bytes;
 use super::id::node_id;
-use super::recipe::{Start, storage_address};
+use super::spec::{Start, storage_address};
 use super::tier::Tier;
 use crate::plans::FileSpec;
 use crate::random::interval;

@@ -11,7 +11,7 @@ use proto::status::{Cause, ErrorCode, Order, TaskState};
 use proto::time::Instant;
 use proto::wire::bytes_of;
 
-use super::held::{WaitingRun, task_run, tasks_of};
+use super::inventory::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
 use super::results::Outcome;
 use super::worker::{Effect, STOP_TIMEOUT, Worker};

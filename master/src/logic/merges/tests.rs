@@ -6,15 +6,15 @@ use proto::record::Records;
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::time::{Duration, Instant};
 
-use super::patience::MergeBackpressure;
+use super::backpressure::MergeBackpressure;
 use super::*;
 use crate::logic::cluster::{Cluster, FeedEntry};
 use crate::logic::commands::{
     ClientChange, Command, JobChange, ReportedRun, ReportedSegment, Write,
 };
-use crate::logic::driven::{TestCluster, WORKER, reported};
 use crate::logic::output::Output;
 use crate::logic::registration::Registration;
+use crate::logic::test_cluster::{TestCluster, WORKER, reported};
 
 const JOB: JobId = JobId(1);
 

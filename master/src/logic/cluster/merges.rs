@@ -7,10 +7,10 @@ use proto::ids::{FileId, JobId, LogIndex};
 use proto::status::ErrorCode;
 
 use super::Cluster;
-use crate::logic::folds::{
+use crate::logic::jobs::Job;
+use crate::logic::merges::{
     FIRST_BACKOFF_US, LISTED_KEY, MAX_BACKOFF_US, MERGE_AT_KEY, Merge, internal_job,
 };
-use crate::logic::jobs::Job;
 use crate::logic::output::Output;
 use crate::logic::segments::FULL;
 use crate::logic::submissions::digest;

@@ -8,8 +8,8 @@ use proto::time::{Duration, Instant};
 use super::Storage;
 use crate::disk::{BlockMetadata, ReadError};
 use crate::logic::fetches::{FetchError, Sources};
-use crate::logic::mend::{DAMAGED, Damage};
-use crate::logic::works::Pending;
+use crate::logic::pending_effects::Pending;
+use crate::logic::repair::{DAMAGED, Damage};
 use crate::logic::writes::{Put, PutError, Stored};
 use crate::logic::{Effect, Ticket};
 

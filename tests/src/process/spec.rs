@@ -8,8 +8,8 @@ use proto::time::{Duration, Instant};
 use storage::logic::StorageLimits;
 
 use crate::disk::SimFiles;
+use crate::injected_bugs::InjectedBug;
 use crate::plans::{FileSpec, JobPlan, Plan, PlannedRingChange, Tuning};
-use crate::planted::InjectedBug;
 
 /// The parameters with which a process is started and restarted.
 #[derive(Clone, Debug)]

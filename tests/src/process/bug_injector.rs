@@ -11,7 +11,7 @@ use proto::messages::task::{WorkerStatus, WorkerStatusReply};
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::wire::{bytes_of, items_of};
 
-use crate::planted::InjectedBug;
+use crate::injected_bugs::InjectedBug;
 
 /// The injected bug of one process.
 pub(super) struct BugInjector {
