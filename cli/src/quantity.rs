@@ -143,12 +143,12 @@ mod tests {
         let workers = number(1u32..=256, "default: 2");
         assert_eq!((workers("1"), workers("256")), (Ok(1), Ok(256)));
         for text in ["", "0", "257", "-1", "1.5", "many", "1 ", "99999999999999999999"] {
-            let wrong = "a whole number from 1 to 256 is wanted (default: 2)";
+            let wrong = "expected a whole number from 1 to 256 (default: 2)";
             assert_eq!(workers(text), Err(wrong.to_owned()), "{text}");
         }
         let priority = number(-3i32..=3, "");
         assert_eq!(priority("-2"), Ok(-2));
-        assert_eq!(priority("high"), Err("a whole number from -3 to 3 is wanted".to_owned()));
+        assert_eq!(priority("high"), Err("expected a whole number from -3 to 3".to_owned()));
     }
 
     #[test]

@@ -76,7 +76,7 @@ fn wrong_usage_exits_with_2() {
         (&["dev", "--masters", "2"], "1, 3 or 5 masters"),
         (&["dev", "status"], ".remuda holds no local cluster"),
         (&["dev", "stop", "--dir", "nothing"], "nothing holds no local cluster"),
-        (&["jobs", "--cluster", "nowhere"], "no known cluster, no file and no address"),
+        (&["jobs", "--cluster", "nowhere"], "not a known cluster, a file or an address"),
         (&["get", "nowhere:x"], "nowhere:x"),
         (&["put", "x", "a/../b"], "a/../b"),
         (&["put", "x", "name:"], "is no name"),

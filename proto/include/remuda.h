@@ -36,7 +36,8 @@ struct uuid {
     uint64_t lower;
 };
 
-/* One attempt of consecutive tasks that was repeated, cancelled or stopped, and wrote something. */
+/* One attempt of consecutive tasks that produced output and was then repeated, cancelled or
+ * stopped. */
 struct attempt_log {
     uint64_t segment_uuid_upper;
     uint64_t segment_uuid_lower;
@@ -58,7 +59,7 @@ struct awaited_job {
     uint8_t state;
 };
 
-/* How far the tasks of a granted range may have been dealt. */
+/* The dispatch limit of a granted range. */
 struct deal_bound {
     uint64_t job_uuid_upper;
     uint64_t job_uuid_lower;
@@ -66,7 +67,7 @@ struct deal_bound {
     uint64_t dealt_below;
 };
 
-/* Why tasks of a job are where they are; they need not be consecutive. */
+/* The reason for the state of some tasks of a job. The tasks need not be consecutive. */
 struct explanation {
     uint8_t reason;
     uint64_t first_task;
@@ -77,7 +78,7 @@ struct explanation {
     uint32_t text_length;
 };
 
-/* One thing that a balancer group must know. */
+/* A grant or job change in the feed of a balancer group. */
 struct feed_item {
     uint64_t index;
     uint8_t kind;
@@ -104,7 +105,7 @@ struct key_write {
     uint8_t is_delete;
 };
 
-/* A replica that a block lacks. */
+/* A missing replica of a block. */
 struct lacking_replica {
     uint64_t block_uuid_upper;
     uint64_t block_uuid_lower;
@@ -133,14 +134,14 @@ struct offered_block {
     uint8_t replica_count;
 };
 
-/* A version of the ring before the newest one. */
+/* An earlier version of the ring. */
 struct older_ring {
     uint64_t ring_version;
     uint64_t member_count;
     uint8_t holds_blocks;
 };
 
-/* A register in a page of a part. */
+/* One register in a page of a shard. */
 struct register_entry {
     uint64_t register_address;
     uint64_t sequence;
@@ -150,14 +151,15 @@ struct register_entry {
     uint64_t value_length;
 };
 
-/* A part of the registers whose highest tags a majority of another version's replicas have. */
+/* A register shard whose highest tags were copied to a majority of its replicas in another ring
+ * version. */
 struct register_move {
     uint32_t part;
     uint64_t from_version;
     uint64_t to_version;
 };
 
-/* Consecutive parts of the registers that go by the same version of the ring. */
+/* Consecutive register shards with the same active ring version. */
 struct register_run {
     uint32_t part_count;
     uint64_t ring_version;
@@ -209,7 +211,7 @@ struct segment_range {
     uint64_t task_count;
 };
 
-/* A worker that was not heard of for long. */
+/* A worker that has been unresponsive for a long time. */
 struct silent_worker {
     uint64_t worker_uuid_upper;
     uint64_t worker_uuid_lower;
@@ -227,7 +229,7 @@ struct storage_counters {
     uint64_t damaged_count;
 };
 
-/* What a storage node last reported of its work, zero where it has not reported. */
+/* The latest progress report of a storage node; all zero if it has not reported. */
 struct storage_progress {
     uint64_t ring_version;
     uint64_t passed_version;
@@ -251,7 +253,7 @@ struct storage_progress {
     uint64_t swept_count;
 };
 
-/* A task that is being executed. */
+/* A running task. */
 struct task_activity {
     uint64_t job_uuid_upper;
     uint64_t job_uuid_lower;
@@ -282,7 +284,7 @@ struct task_run {
     uint8_t state;
 };
 
-/* A job that a client watches, and how much of it the client knows. */
+/* A job that a client watches, with the job's state as the client knows it. */
 struct watched_job {
     uint64_t job_uuid_upper;
     uint64_t job_uuid_lower;
@@ -291,7 +293,7 @@ struct watched_job {
     uint64_t position;
 };
 
-/* As given. Deals a run of consecutive tasks of one job to a worker. */
+/* As given. Dispatches a run of consecutive tasks of one job to a worker. */
 struct worker_request {
     struct generic_message header;
     uint64_t job_uuid_upper;
@@ -321,9 +323,9 @@ struct worker_request_extended {
     uint64_t description_length;
 };
 
-/* As given. Reports the outcome of a run of tasks. Reports are numbered in *status frames*: the
- * worker sends one, waits for `worker_status_reply`, and sends the same records again to
- * whichever master leads until it comes. */
+/* As given. Reports the outcome of a run of tasks. Reports are sent in numbered *status frames*.
+ * The worker sends one frame at a time, and resends the same records to the current leader until
+ * it receives `worker_status_reply`. */
 struct worker_status {
     struct generic_message header;
     uint64_t job_uuid_upper;
@@ -352,8 +354,8 @@ struct worker_status_extended {
     uint64_t stored_round;
 };
 
-/* As given. Asks for a whole file of at most 32 MiB. A larger one is answered `too_large`, which
- * names `block_get` as the way. */
+/* As given. Requests a whole file of at most 32 MiB. A larger file is refused with `too_large`
+ * and must be fetched with `block_get`. */
 struct file_request {
     struct generic_message header;
     uint64_t file_uuid_upper;
@@ -415,7 +417,7 @@ struct hello_reply {
     uint64_t masters_length;
 };
 
-/* Refuses a record, or says that a request failed. */
+/* Refuses a record, or reports that a request failed. */
 struct error_reply {
     struct generic_message header;
     struct envelope envelope;
@@ -438,8 +440,8 @@ struct pong {
     struct envelope envelope;
 };
 
-/* Submits a job. Submitting the same job again is answered as the first time; another content
- * under the same UUID is refused. */
+/* Submits a job. A repeated submission gets the same reply as the first. A different job under
+ * the same UUID is refused. */
 struct job_submit {
     struct generic_message header;
     struct envelope envelope;
@@ -454,7 +456,8 @@ struct job_submit {
     uint64_t description_length;
 };
 
-/* The job is committed: it survives whatever a majority of the masters survives. */
+/* Confirms that the job is committed. The job survives any failure that a majority of the
+ * masters survives. */
 struct job_accepted {
     struct generic_message header;
     struct envelope envelope;
@@ -463,7 +466,7 @@ struct job_accepted {
     uint64_t index;
 };
 
-/* Asks for a job's state, at once or when it is final. */
+/* Requests a job's state, either immediately or once the state is final. */
 struct job_query {
     struct generic_message header;
     struct envelope envelope;
@@ -501,8 +504,8 @@ struct job_status {
     uint64_t owner_length;
 };
 
-/* Asks for the jobs, newest first. Answered by `job_status` records under the same request id,
- * then `list_end`. */
+/* Lists the jobs, newest first. Answered by `job_status` records under the same request id, then
+ * `list_end`. */
 struct job_list {
     struct generic_message header;
     struct envelope envelope;
@@ -520,8 +523,8 @@ struct list_end {
     uint64_t index;
 };
 
-/* Cancels a job. Its tasks that have no outcome by then are cancelled; a job in a final state
- * stays as it is. Answered by `job_status`. */
+/* Cancels a job and all its tasks that have no outcome yet. A job in a final state is not
+ * changed. Answered by `job_status`. */
 struct job_cancel {
     struct generic_message header;
     struct envelope envelope;
@@ -530,7 +533,7 @@ struct job_cancel {
     uint64_t session_index;
 };
 
-/* Asks for the outcomes of a job's tasks. Answered by `task_outcomes`. */
+/* Requests the outcomes of a job's tasks. Answered by `task_outcomes`. */
 struct task_query {
     struct generic_message header;
     struct envelope envelope;
@@ -541,7 +544,7 @@ struct task_query {
     uint64_t seen_index;
 };
 
-/* Outcomes of a job's tasks, in the order of their index, without gap. */
+/* Outcomes of a job's tasks, ordered by task index and without gaps. */
 struct task_outcomes {
     struct generic_message header;
     struct envelope envelope;
@@ -552,7 +555,7 @@ struct task_outcomes {
     uint64_t outcome_count;
 };
 
-/* Asks for the segments that hold outputs and accounting of a job's tasks. Answered by
+/* Requests the segments that hold the outputs and accounting of a job's tasks. Answered by
  * `segment_list`. */
 struct segment_query {
     struct generic_message header;
@@ -575,7 +578,7 @@ struct segment_list {
     uint64_t range_count;
 };
 
-/* Asks what a job is. Answered by `job_described`. */
+/* Requests a job's definition. Answered by `job_described`. */
 struct job_describe {
     struct generic_message header;
     struct envelope envelope;
@@ -585,7 +588,8 @@ struct job_describe {
     uint64_t selector_length;
 };
 
-/* What a job is: what was submitted, with names replaced by what they pointed to then. */
+/* A job as it was submitted, with each name replaced by the file or tree that it pointed to at
+ * that time. */
 struct job_described {
     struct generic_message header;
     struct envelope envelope;
@@ -599,8 +603,8 @@ struct job_described {
     uint64_t description_length;
 };
 
-/* Changes how a job is treated from now on. Answered by `job_status`: the state after the
- * change, for *forget* the last one. */
+/* Holds, releases, reprioritizes or forgets a job. Answered by `job_status` with the state after
+ * the change; for *forget*, with the job's last state. */
 struct job_change {
     struct generic_message header;
     struct envelope envelope;
@@ -611,7 +615,7 @@ struct job_change {
     int32_t priority;
 };
 
-/* Asks a node why tasks are where they are, as far as that node can tell. Answered by
+/* Asks a node to explain the state of tasks, as far as that node knows. Answered by
  * `explain_reply`. */
 struct explain_query {
     struct generic_message header;
@@ -622,7 +626,7 @@ struct explain_query {
     uint64_t seen_index;
 };
 
-/* What one node knows about why tasks are where they are. */
+/* One node's explanation of the state of tasks. */
 struct explain_reply {
     struct generic_message header;
     struct envelope envelope;
@@ -651,7 +655,7 @@ struct key_result {
     uint64_t index;
 };
 
-/* Asks for keys in order. Answered by `key_entry` records under the same request id, then
+/* Lists keys in order. Answered by `key_entry` records under the same request id, then
  * `list_end`. */
 struct key_range {
     struct generic_message header;
@@ -671,8 +675,8 @@ struct key_entry {
     uint64_t value_length;
 };
 
-/* Replaces the segments of a fold by one durable segment that holds what was accepted from them.
- * Answered by `segment_folded`; sending it again is harmless. */
+/* Replaces the segments of a merge with one durable segment that holds their accepted results.
+ * Answered by `segment_folded`. Repeating the request is harmless. */
 struct segment_fold {
     struct generic_message header;
     struct envelope envelope;
@@ -697,8 +701,8 @@ struct segment_folded {
     uint8_t is_listed;
 };
 
-/* Takes a node that left for good out of the roster. Answered by `node_forgotten`; one that
- * comes back registers as a new one. */
+/* Removes a permanently lost node from the roster. Answered by `node_forgotten`. If the node
+ * returns, it registers as a new node. */
 struct node_forget {
     struct generic_message header;
     struct envelope envelope;
@@ -708,15 +712,15 @@ struct node_forget {
     uint64_t session_index;
 };
 
-/* The node is no longer in the roster. */
+/* Confirms that the node is no longer in the roster. */
 struct node_forgotten {
     struct generic_message header;
     struct envelope envelope;
     uint64_t index;
 };
 
-/* Changes the ring. Answered by `ring_changed`; refused `not_allowed` while an earlier change is
- * under way, unless it is forced. */
+/* Changes the ring. Answered by `ring_changed`. Refused with `not_allowed` while an earlier
+ * change is in progress, unless it is forced. */
 struct ring_change {
     struct generic_message header;
     struct envelope envelope;
@@ -730,7 +734,7 @@ struct ring_change {
     uint64_t zone_length;
 };
 
-/* The change is in the log. */
+/* Confirms that the ring change is in the log. */
 struct ring_changed {
     struct generic_message header;
     struct envelope envelope;
@@ -738,13 +742,13 @@ struct ring_changed {
     uint64_t index;
 };
 
-/* Asks the leader how the ring stands. Answered by `ring_status`. */
+/* Asks the leader for the status of the ring. Answered by `ring_status`. */
 struct ring_status_query {
     struct generic_message header;
     struct envelope envelope;
 };
 
-/* How the ring stands. */
+/* The status of the ring. */
 struct ring_status {
     struct generic_message header;
     struct envelope envelope;
@@ -763,8 +767,9 @@ struct ring_status {
     uint64_t missed_count;
 };
 
-/* Asks for the files that the masters refer to. Answered by `root_list`; refused `lapsed` where
- * the list that is gone on with is no longer kept: it is to be read from its beginning. */
+/* Requests the roots: the files that the masters refer to. Answered by `root_list`. Refused with
+ * `lapsed` if the master no longer has the list that the request continues; the sender must then
+ * start from the beginning. */
 struct root_query {
     struct generic_message header;
     struct envelope envelope;
@@ -782,8 +787,8 @@ struct root_list {
     uint64_t root_count;
 };
 
-/* Tells the masters which blocks are referred to. Answered by `sweep_marked`. Only the leader
- * takes it, and only while the round's mark task is open. */
+/* Delivers a round's live set to the masters. Answered by `sweep_marked`. Only the leader
+ * accepts it, and only while the task that computes the round's live set is unfinished. */
 struct sweep_mark {
     struct generic_message header;
     struct envelope envelope;
@@ -802,8 +807,8 @@ struct sweep_marked {
     uint64_t index;
 };
 
-/* A node of another tier says that it is there. Committed to the log once for each incarnation
- * and answered by `node_registered`. */
+/* Registers a node of another tier with the masters. Committed to the log once per incarnation.
+ * Answered by `node_registered`. */
 struct node_register {
     struct generic_message header;
     struct envelope envelope;
@@ -822,9 +827,9 @@ struct node_register {
     uint64_t zone_length;
 };
 
-/* The node is in the roster. A worker whose group changed is told so unasked, with request id 0,
- * by every master with which it has a session; it takes that for its assignment where `index` is
- * higher than what it knows. */
+/* Confirms that the node is in the roster. When a worker's group changes, every master that has
+ * a session with the worker also sends this message unsolicited, with request id 0. The worker
+ * adopts it as its assignment if `index` is higher than that of its current assignment. */
 struct node_registered {
     struct generic_message header;
     struct envelope envelope;
@@ -836,8 +841,7 @@ struct node_registered {
     uint64_t balancers_length;
 };
 
-/* Asks for the roster. Answered by `node_entry` records under the same request id, then
- * `list_end`. */
+/* Lists the roster. Answered by `node_entry` records under the same request id, then `list_end`. */
 struct node_list {
     struct generic_message header;
     struct envelope envelope;
@@ -863,14 +867,14 @@ struct node_entry {
     uint64_t zone_length;
 };
 
-/* Asks for the ring and the addresses of its storage nodes. */
+/* Requests the ring and the addresses of its storage nodes. */
 struct ring_query {
     struct generic_message header;
     struct envelope envelope;
     uint64_t ring_version;
 };
 
-/* The ring: placement is a pure function of what stands here. */
+/* The ring. Placement is a pure function of this message. */
 struct ring_reply {
     struct generic_message header;
     struct envelope envelope;
@@ -885,8 +889,9 @@ struct ring_reply {
     uint64_t sweep_round;
 };
 
-/* A primary has not heard of workers of its group for a minute: their slots do not count until
- * they register again. Not answered; the primary says so again every ten seconds. */
+/* Reports workers from which their group's primary has received nothing for a minute. Their
+ * slots do not count until they register again. There is no reply; the primary repeats the
+ * message every ten seconds. */
 struct workers_silent {
     struct generic_message header;
     struct envelope envelope;
@@ -895,7 +900,7 @@ struct workers_silent {
     uint64_t worker_count;
 };
 
-/* A balancer renews its lease, every 0.25 s. */
+/* Renews a balancer's lease. Sent every 0.25 s. */
 struct lease_renew {
     struct generic_message header;
     struct envelope envelope;
@@ -928,8 +933,8 @@ struct lease_reply {
     uint64_t group_worker_count;
 };
 
-/* Asks the leader for what a balancer group must know. Parked until there is something newer
- * than `after_index`; acknowledges everything up to it. */
+/* Fetches a balancer group's feed from the leader. A long poll: it is answered when the feed has
+ * items after `after_index`. It acknowledges all items up to that index. */
 struct feed_pull {
     struct generic_message header;
     struct envelope envelope;
@@ -941,7 +946,7 @@ struct feed_pull {
     uint64_t resume_task;
 };
 
-/* What a balancer group must know, in the order of the log. */
+/* A batch of a balancer group's feed, in log order. */
 struct feed_batch {
     struct generic_message header;
     struct envelope envelope;
@@ -955,8 +960,8 @@ struct feed_batch {
     uint64_t jobs_length;
 };
 
-/* A balancer cannot tell what became of these runs (their worker is silent, or a deal was lost
- * on its way): the leader counts them as lost where `state` says so, and answers
+/* Reports runs whose outcome a balancer cannot determine, because their worker is unresponsive
+ * or a dispatch was lost. The leader counts a run as lost if its `state` is *lost*. Answered by
  * `runs_unfinished`. */
 struct runs_lost {
     struct generic_message header;
@@ -968,7 +973,7 @@ struct runs_lost {
     uint64_t run_count;
 };
 
-/* Which of the runs of `runs_lost` have no outcome yet and are to be dealt again. */
+/* Answers `runs_lost` with the runs that have no outcome yet and must be dispatched again. */
 struct runs_unfinished {
     struct generic_message header;
     struct envelope envelope;
@@ -976,7 +981,7 @@ struct runs_unfinished {
     uint64_t run_count;
 };
 
-/* A primary tells its auxiliary how far it will have dealt, before it deals so far. */
+/* Sent only by release 0.1.0: the dispatch limits of a primary, for its auxiliary. */
 struct deal_mark {
     struct generic_message header;
     struct envelope envelope;
@@ -989,7 +994,7 @@ struct deal_mark {
     uint64_t bound_count;
 };
 
-/* The auxiliary knows the marks. */
+/* Sent only by release 0.1.0: acknowledges `deal_mark`. */
 struct deal_mark_reply {
     struct generic_message header;
     struct envelope envelope;
@@ -999,8 +1004,8 @@ struct deal_mark_reply {
     uint64_t mark;
 };
 
-/* The status frame is committed. Runs that are not listed are final: recorded, or finished
- * otherwise before. */
+/* Confirms that the status frame is committed. Runs that are not listed are final: they were
+ * recorded, or had already finished in another way. */
 struct worker_status_reply {
     struct generic_message header;
     struct envelope envelope;
@@ -1010,8 +1015,8 @@ struct worker_status_reply {
     uint64_t run_count;
 };
 
-/* Says every 0.5 s, and when something of it changed, that a worker lives and what it holds.
- * Sent to the primary and the auxiliary of its group. */
+/* Reports that a worker is alive and which tasks it holds. Sent to the primary and the auxiliary
+ * of its group every 0.5 s, and when its content changes. */
 struct worker_heartbeat {
     struct generic_message header;
     struct envelope envelope;
@@ -1046,7 +1051,8 @@ struct worker_heartbeat_reply {
     uint64_t assignment;
 };
 
-/* The tasks ended and their slots are free; their outcome is on its way to the masters. */
+/* Reports that tasks have ended and their slots are free. Their outcomes are being sent to the
+ * masters. */
 struct task_free {
     struct generic_message header;
     struct envelope envelope;
@@ -1055,7 +1061,7 @@ struct task_free {
     uint64_t run_count;
 };
 
-/* The masters acknowledged the outcome of these tasks. */
+/* Reports that the masters have acknowledged the outcomes of these tasks. */
 struct task_settled {
     struct generic_message header;
     struct envelope envelope;
@@ -1063,7 +1069,7 @@ struct task_settled {
     uint64_t run_count;
 };
 
-/* Asks a worker to give back what it has not begun of these runs. */
+/* Asks a worker to return the tasks of these runs that it has not started. */
 struct task_recall {
     struct generic_message header;
     struct envelope envelope;
@@ -1071,8 +1077,8 @@ struct task_recall {
     uint64_t run_count;
 };
 
-/* These tasks were not begun and will not be: answer to `task_recall`, or a worker that shuts
- * down or refuses a deal. */
+/* Returns tasks that the worker has not started and will not start. Sent in reply to
+ * `task_recall`, and by a worker that shuts down or refuses a dispatch. */
 struct task_returned {
     struct generic_message header;
     struct envelope envelope;
@@ -1080,8 +1086,9 @@ struct task_returned {
     uint64_t run_count;
 };
 
-/* Names a durable segment that holds accounting (and outputs) of tasks of one job whose outcome
- * was reported before. Rides in a status frame beside `worker_status` records. */
+/* Reports a durable segment that holds the accounting, and any outputs, of tasks of one job
+ * whose outcomes were reported earlier. Sent in a status frame together with `worker_status`
+ * records. */
 struct worker_segment {
     struct generic_message header;
     struct envelope envelope;
@@ -1095,7 +1102,7 @@ struct worker_segment {
     uint64_t stored_round;
 };
 
-/* Asks a worker what it executes. Answered by `activity_list`. */
+/* Asks a worker which tasks it is running. Answered by `activity_list`. */
 struct activity_query {
     struct generic_message header;
     struct envelope envelope;
@@ -1103,7 +1110,7 @@ struct activity_query {
     uint64_t job_uuid_lower;
 };
 
-/* What a worker executes at present. */
+/* The tasks that a worker is running. */
 struct activity_list {
     struct generic_message header;
     struct envelope envelope;
@@ -1111,8 +1118,8 @@ struct activity_list {
     uint64_t texts_length;
 };
 
-/* Asks a worker for what a running task printed. Answered by `output_chunk`, or by an error
- * where the worker does not execute it. */
+/* Requests the printed output of a running task from its worker. Answered by `output_chunk`, or
+ * by an error if the worker is not running the task. */
 struct output_pull {
     struct generic_message header;
     struct envelope envelope;
@@ -1123,7 +1130,7 @@ struct output_pull {
     uint64_t offset;
 };
 
-/* What a running task printed, from the byte that was asked for on. */
+/* The printed output of a running task, starting at the requested offset. */
 struct output_chunk {
     struct generic_message header;
     struct envelope envelope;
@@ -1136,8 +1143,8 @@ struct output_chunk {
     uint64_t content_length;
 };
 
-/* Asks a worker on which machines the inputs of tasks lie. Answered by `locality_reply`, or not
- * at all by one that is asked too much. */
+/* Asks a worker which machines store the inputs of tasks. Answered by `locality_reply`. A worker
+ * that receives too many queries does not reply. */
 struct locality_query {
     struct generic_message header;
     struct envelope envelope;
@@ -1149,7 +1156,7 @@ struct locality_query {
     uint64_t description_length;
 };
 
-/* On which machines most of the inputs of tasks lie. */
+/* Reports the machines that store most of the inputs of tasks. */
 struct locality_reply {
     struct generic_message header;
     struct envelope envelope;
@@ -1160,15 +1167,15 @@ struct locality_reply {
     uint64_t run_count;
 };
 
-/* Lists the named resources of a worker that has some. Follows each `worker_heartbeat`. */
+/* Lists a worker's named resources. Follows each `worker_heartbeat` of a worker that has any. */
 struct worker_resources {
     struct generic_message header;
     struct envelope envelope;
     uint64_t resource_count;
 };
 
-/* A storage node tells the leader once a second how far it is; this keeps its membership lease.
- * Answered by `storage_told`. */
+/* Reports a storage node's progress to the leader once a second, and renews the node's
+ * membership lease. Answered by `storage_told`. */
 struct storage_report {
     struct generic_message header;
     struct envelope envelope;
@@ -1178,7 +1185,7 @@ struct storage_report {
     uint64_t progress_count;
 };
 
-/* The leader has heard a storage node. */
+/* Answers `storage_report`. */
 struct storage_told {
     struct generic_message header;
     struct envelope envelope;
@@ -1190,31 +1197,31 @@ struct storage_told {
     uint64_t mark_count;
 };
 
-/* Asks the masters to activate a ring version for parts of the registers. Answered by
- * `register_activated`, also where nothing applied. */
+/* Asks the masters to activate a ring version for register shards. Answered by
+ * `register_activated`, even if no move applied. */
 struct register_activate {
     struct generic_message header;
     struct envelope envelope;
     uint64_t move_count;
 };
 
-/* The entry is applied; what is active now is in the ring. */
+/* Confirms that the entry is applied. See `ring_reply` for the versions that are now active. */
 struct register_activated {
     struct generic_message header;
     struct envelope envelope;
     uint64_t index;
 };
 
-/* Answers a change that has nothing else to tell. */
+/* Confirms a change that returns no other data. */
 struct done {
     struct generic_message header;
     struct envelope envelope;
     uint64_t index;
 };
 
-/* Waits until one of up to 256 jobs has other counts or more segments than the client knows, has
- * ended or is gone. Answered by a `job_news` for each such job, then `list_end`; after 10 s
- * without news by `list_end` alone. */
+/* A long poll for up to 256 jobs. Waits until one of them has ended, no longer exists, or has
+ * different counts or more segments than the client knows. Answered by a `job_news` for each
+ * such job, then `list_end`. After 10 s without a change, answered by `list_end` alone. */
 struct job_watch {
     struct generic_message header;
     struct envelope envelope;
@@ -1223,7 +1230,7 @@ struct job_watch {
     uint64_t patience_us;
 };
 
-/* News of one watched job. */
+/* An update on one watched job. */
 struct job_news {
     struct generic_message header;
     struct envelope envelope;
@@ -1236,8 +1243,9 @@ struct job_news {
     uint64_t range_count;
 };
 
-/* Says "I have read my jobs from A to B". The masters forget those in the range that have ended,
- * have no name and belong to the owner. UUIDs in a row cost them the memory of one. */
+/* Reports that the client has read its jobs in a range of UUIDs. The masters forget the jobs in
+ * the range that have ended, have no name and belong to `owner`. They remember consecutive UUIDs
+ * in the space of one. */
 struct jobs_read {
     struct generic_message header;
     struct envelope envelope;
@@ -1266,7 +1274,7 @@ struct awaited_list {
     uint64_t awaited_count;
 };
 
-/* Asks for the output of attempts that do not count. Answered by `attempt_list`. */
+/* Requests the output of attempts whose result was not recorded. Answered by `attempt_list`. */
 struct attempt_query {
     struct generic_message header;
     struct envelope envelope;
@@ -1285,7 +1293,7 @@ struct attempt_list {
     uint64_t attempt_count;
 };
 
-/* Stores a block. Answered by `block_stored` when it is durable on the receiving node. */
+/* Stores a block. Answered by `block_stored` when the block is durable on the receiving node. */
 struct block_put {
     struct generic_message header;
     struct envelope envelope;
@@ -1300,7 +1308,7 @@ struct block_put {
     uint64_t stamp;
 };
 
-/* The block is durable on this node. */
+/* Confirms that the block is durable on this node. */
 struct block_stored {
     struct generic_message header;
     struct envelope envelope;
@@ -1311,7 +1319,7 @@ struct block_stored {
     uint64_t stamp;
 };
 
-/* Asks for a block, or for a piece of one. */
+/* Requests a block, or a byte range of a block. */
 struct block_get {
     struct generic_message header;
     struct envelope envelope;
@@ -1345,7 +1353,7 @@ struct block_query {
     uint8_t replica_count;
 };
 
-/* Which of the asked blocks the node holds durably. */
+/* Reports which of the queried blocks the node holds durably. */
 struct block_presence {
     struct generic_message header;
     struct envelope envelope;
@@ -1369,9 +1377,10 @@ struct storage_space {
     uint64_t counters_count;
 };
 
-/* Offers blocks to a node that owns them by the newest ring. Answered by `block_offered`.
- * Refused `stale_ring` by a node that knows a newer ring, `unavailable` by one that does not
- * know this one yet: a confirmation counts only between two nodes at the same version. */
+/* Offers blocks to a node that owns them in the newest ring version. Answered by
+ * `block_offered`. A confirmation counts only if both nodes have the same ring version, so a
+ * node with a newer version refuses with `stale_ring` and a node with an older version with
+ * `unavailable`. */
 struct block_offer {
     struct generic_message header;
     struct envelope envelope;
@@ -1380,7 +1389,8 @@ struct block_offer {
     uint64_t swept_round;
 };
 
-/* What becomes of offered blocks. What is wanted is then sent with `block_put`. */
+/* Answers `block_offer` with the state of each block. The offering node then sends the wanted
+ * blocks with `block_put`. */
 struct block_offered {
     struct generic_message header;
     struct envelope envelope;
@@ -1388,9 +1398,9 @@ struct block_offered {
     uint64_t state_count;
 };
 
-/* Where a whole block lies on the node's machine, for one who can open it there. Its bytes are
- * the asker's to verify, as with `block_get`; where it cannot open the file, it asks again for
- * the bytes. */
+/* The location of a whole block on the node's machine, for a requester that can open it there.
+ * The requester must verify the bytes, as with `block_get`. If it cannot open the file, it
+ * requests the bytes instead. */
 struct block_place {
     struct generic_message header;
     struct envelope envelope;
@@ -1400,14 +1410,13 @@ struct block_place {
     uint64_t path_length;
 };
 
-/* Asks a storage node which of its blocks have fewer durable replicas than they want. Answered
- * by `lacking_list`. */
+/* Asks a storage node which of its blocks are under-replicated. Answered by `lacking_list`. */
 struct lacking_query {
     struct generic_message header;
     struct envelope envelope;
 };
 
-/* Replicas that blocks lack, as far as the node looked since the ring changed last. */
+/* The missing replicas that the node has found since the last ring change. */
 struct lacking_list {
     struct generic_message header;
     struct envelope envelope;
@@ -1415,8 +1424,8 @@ struct lacking_list {
     uint64_t replica_count;
 };
 
-/* Asks a replica for a register. Answered by `register_value`. Refused `stale_ring` where the
- * version is not the active one of the register's part, or the part is sealed. */
+/* Reads a register from one replica. Answered by `register_value`. Refused with `stale_ring` if
+ * `ring_version` is not the active version of the register's shard, or if the shard is sealed. */
 struct register_read {
     struct generic_message header;
     struct envelope envelope;
@@ -1426,7 +1435,7 @@ struct register_read {
     uint8_t is_local;
 };
 
-/* What a replica has durably of a register. */
+/* The durable state of a register on one replica. */
 struct register_value {
     struct generic_message header;
     struct envelope envelope;
@@ -1439,8 +1448,9 @@ struct register_value {
     uint64_t value_length;
 };
 
-/* Asks a replica to keep a value if its tag is higher than the one it has. Answered by
- * `register_written` when that, or a higher one, is durable. Refused as `register_read` is. */
+/* Asks a replica to store a value if its tag is higher than the stored tag. Answered by
+ * `register_written` when this tag or a higher one is durable. Refused in the same cases as
+ * `register_read`. */
 struct register_write {
     struct generic_message header;
     struct envelope envelope;
@@ -1453,7 +1463,7 @@ struct register_write {
     uint64_t value_length;
 };
 
-/* The tag, or a higher one, is durable on this node. */
+/* Confirms that the tag, or a higher one, is durable on this node. */
 struct register_written {
     struct generic_message header;
     struct envelope envelope;
@@ -1461,8 +1471,8 @@ struct register_written {
     uint64_t ring_version;
 };
 
-/* Asks a replica never again to serve a part of the registers under a version of the ring, and
- * for what it has of that part. Answered by `register_sealed`, page by page. */
+/* Asks a replica to permanently stop serving a register shard under a ring version, and to
+ * return its registers of that shard. Answered by `register_sealed`, one page at a time. */
 struct register_seal {
     struct generic_message header;
     struct envelope envelope;
@@ -1471,7 +1481,7 @@ struct register_seal {
     uint64_t first_address;
 };
 
-/* The part is durably sealed; a page of what the replica has of it. */
+/* Confirms that the shard is durably sealed, and returns one page of the replica's registers. */
 struct register_sealed {
     struct generic_message header;
     struct envelope envelope;
@@ -1482,8 +1492,9 @@ struct register_sealed {
     uint64_t values_length;
 };
 
-/* Asks a replica of a version that is not active yet to keep registers, each if its tag is
- * higher. Answered by `register_copied` when all of them, or higher ones, are durable. */
+/* Copies registers to a replica in a ring version that is not active yet. The replica stores
+ * each register whose tag is higher than the stored tag. Answered by `register_copied` when all
+ * these tags, or higher ones, are durable. */
 struct register_copy {
     struct generic_message header;
     struct envelope envelope;
@@ -1493,7 +1504,7 @@ struct register_copy {
     uint64_t values_length;
 };
 
-/* The registers are durable on this node. */
+/* Confirms that the registers are durable on this node. */
 struct register_copied {
     struct generic_message header;
     struct envelope envelope;
@@ -1522,7 +1533,8 @@ struct member_join {
     uint32_t format;
 };
 
-/* The member is in the configuration (as learner; it becomes a voter by itself). */
+/* Confirms that the member is in the configuration as a learner. It becomes a voter
+ * automatically. */
 struct member_joined {
     struct generic_message header;
     struct envelope envelope;
@@ -1531,7 +1543,8 @@ struct member_joined {
     uint64_t index;
 };
 
-/* The leader passes on how many tasks run in a balancer group, so that every master can tell. */
+/* Forwards the numbers of running tasks of a balancer group from the leader, so that every
+ * master can report them. */
 struct running_counts {
     struct generic_message header;
     struct envelope envelope;
@@ -1539,8 +1552,8 @@ struct running_counts {
     uint64_t job_count;
 };
 
-/* A node's state, published when it changes and at least every two seconds. `sequence` of the
- * envelope numbers all publications of one incarnation, so that a subscriber sees a gap. */
+/* A node's state, published when it changes and at least every two seconds. `sequence` in the
+ * envelope numbers all publications of one incarnation, so that a subscriber can detect gaps. */
 struct telemetry_status {
     struct generic_message header;
     struct envelope envelope;
@@ -1549,7 +1562,7 @@ struct telemetry_status {
     uint64_t status_length;
 };
 
-/* Something that a person should know. */
+/* An event that an operator should know about. */
 struct telemetry_alert {
     struct generic_message header;
     struct envelope envelope;
@@ -1559,14 +1572,14 @@ struct telemetry_alert {
     uint64_t text_length;
 };
 
-/* Asks a node (on its ordinary port) for what a subscriber missed. */
+/* Asks a node, on its ordinary port, for the publications that a subscriber missed. */
 struct telemetry_snapshot_request {
     struct generic_message header;
     struct envelope envelope;
 };
 
-/* The publisher's present state: the newest status, then the alerts still kept, as complete
- * records. Publications up to `last_sequence` are contained in it. */
+/* The publisher's current state as complete records: the newest status, then the alerts that it
+ * still keeps. It covers all publications up to `last_sequence`. */
 struct telemetry_snapshot {
     struct generic_message header;
     struct envelope envelope;
@@ -1698,78 +1711,80 @@ enum remuda_role {
     REMUDA_ROLE_CLIENT = 0,
     /* Owns jobs, results, names, membership, leases. */
     REMUDA_ROLE_MASTER = 1,
-    /* Deals tasks to workers. */
+    /* Dispatches tasks to workers. */
     REMUDA_ROLE_BALANCER = 2,
     /* Executes tasks. */
     REMUDA_ROLE_WORKER = 3,
-    /* Keeps blocks. */
+    /* Stores blocks. */
     REMUDA_ROLE_STORAGE = 4,
-    /* HTTP front; a client of the cluster. */
+    /* An HTTP front end that is a client of the cluster. */
     REMUDA_ROLE_GATEWAY = 5,
 };
 
 enum remuda_error_code {
-    /* Too much is in flight or queued; wait as long as the reply says. */
+    /* Too many requests are in flight or queued; wait for the time given in the reply. */
     REMUDA_ERROR_CODE_BUSY = 1,
-    /* The masters have no leader at present, or this one does not know it. */
+    /* The masters currently have no leader, or this master does not know the leader. */
     REMUDA_ERROR_CODE_NO_LEADER = 2,
-    /* The request may or may not have had its effect; repeat it under the same request id. */
+    /* The request may or may not have taken effect; repeat it under the same request id. */
     REMUDA_ERROR_CODE_OUTCOME_UNKNOWN = 3,
-    /* The node cannot serve at present (not all candidates answered, lease lapsed, starting). */
+    /* The node cannot serve the request now: some candidates did not reply, its lease expired,
+     * or it is starting. */
     REMUDA_ERROR_CODE_UNAVAILABLE = 4,
-    /* The request goes by an older ring version; fetch the ring again. */
+    /* The request uses an outdated ring version; fetch the ring again. */
     REMUDA_ERROR_CODE_STALE_RING = 5,
-    /* The disk has no room for it. */
+    /* The disk does not have enough free space. */
     REMUDA_ERROR_CODE_DISK_FULL = 6,
-    /* This node has no session with the sender, or lost it in a restart: say `hello` again. */
+    /* This node has no session with the sender, or lost it in a restart; send `hello` again. */
     REMUDA_ERROR_CODE_HELLO_FIRST = 8,
-    /* This master does not lead; ask the one that the reply names. */
+    /* This master is not the leader; ask the master that the reply names. */
     REMUDA_ERROR_CODE_NOT_LEADER = 9,
-    /* The record is not one that this node can read. */
+    /* The node cannot decode the record. */
     REMUDA_ERROR_CODE_MALFORMED = 100,
-    /* The node does not know this type of message, or it does not belong to its tier. */
+    /* The node does not know this message type, or its tier does not handle it. */
     REMUDA_ERROR_CODE_UNKNOWN_TYPE = 101,
     /* The peer speaks another version of the protocol. */
     REMUDA_ERROR_CODE_OTHER_VERSION = 102,
     /* The peer belongs to another cluster. */
     REMUDA_ERROR_CODE_OTHER_CLUSTER = 103,
-    /* A length, count or size is beyond its limit. */
+    /* A length, count or size exceeds its limit. */
     REMUDA_ERROR_CODE_TOO_LARGE = 104,
-    /* What is asked for does not exist. */
+    /* The requested object does not exist. */
     REMUDA_ERROR_CODE_NOT_FOUND = 105,
-    /* The job's UUID belongs to a job with another content. */
+    /* The job's UUID belongs to a job with different content. */
     REMUDA_ERROR_CODE_JOB_DIFFERS = 106,
     /* The job was forgotten after its retention time. */
     REMUDA_ERROR_CODE_FORGOTTEN = 107,
     /* The request carries an epoch older than the newest one seen. */
     REMUDA_ERROR_CODE_OLD_EPOCH = 108,
-    /* The request is older than what the masters remember of this client; look before repeating
-     * it. */
+    /* The request is older than the replies that the masters remember for this client; check the
+     * state before repeating it. */
     REMUDA_ERROR_CODE_TOO_OLD = 109,
-    /* A value of the request makes no sense. */
+    /* A value in the request is invalid. */
     REMUDA_ERROR_CODE_INVALID = 110,
-    /* Bytes do not have the digest that they should have. */
+    /* The bytes do not match their digest. */
     REMUDA_ERROR_CODE_WRONG_DIGEST = 111,
-    /* The sender may not ask for this. */
+    /* The sender may not make this request. */
     REMUDA_ERROR_CODE_NOT_ALLOWED = 112,
-    /* What the request names may have been deleted since it was stored: store it again. */
+    /* A file that the request refers to may have been deleted since it was stored; store it
+     * again. */
     REMUDA_ERROR_CODE_LAPSED = 113,
 };
 
 enum remuda_task_state {
     /* Waits for a slot. */
     REMUDA_TASK_STATE_QUEUED = 0,
-    /* A worker executes it. */
+    /* A worker is executing the task. */
     REMUDA_TASK_STATE_RUNNING = 1,
     /* Ended with exit code 0; final. */
     REMUDA_TASK_STATE_DONE = 2,
-    /* Ended otherwise; counts against `--retries`. */
+    /* Ended unsuccessfully; counts against `--retries`. */
     REMUDA_TASK_STATE_FAILED = 3,
-    /* Its worker died with it; counts against `--max-crashes`. */
+    /* The worker died while running the task; counts against `--max-crashes`. */
     REMUDA_TASK_STATE_CRASHED = 4,
-    /* Cut off or shut down while it ran; not the task's fault. */
+    /* The worker was cut off or shut down while the task ran; not the task's fault. */
     REMUDA_TASK_STATE_LOST = 5,
-    /* Given back before it started; counts nothing. */
+    /* Returned before it started; does not count against any limit. */
     REMUDA_TASK_STATE_RETURNED = 6,
     /* Its job was cancelled before it ended. */
     REMUDA_TASK_STATE_CANCELLED = 7,
@@ -1778,7 +1793,7 @@ enum remuda_task_state {
 enum remuda_job_state {
     /* No task has an outcome or is known to have started. */
     REMUDA_JOB_STATE_QUEUED = 0,
-    /* At least one task was dealt. */
+    /* At least one task was dispatched. */
     REMUDA_JOB_STATE_RUNNING = 1,
     /* Every task is done. */
     REMUDA_JOB_STATE_DONE = 2,
@@ -1791,11 +1806,11 @@ enum remuda_job_state {
 enum remuda_cause {
     /* The program ended by itself. */
     REMUDA_CAUSE_NONE = 0,
-    /* The time limit was reached and its process group killed. */
+    /* The task reached its time limit, and its process group was killed. */
     REMUDA_CAUSE_TIME_LIMIT = 1,
-    /* The memory limit was reached and its process group killed. */
+    /* The task reached its memory limit, and its process group was killed. */
     REMUDA_CAUSE_MEMORY_LIMIT = 2,
-    /* It was cancelled. */
+    /* The task was cancelled. */
     REMUDA_CAUSE_CANCELLED = 3,
     /* The program could not be started. */
     REMUDA_CAUSE_NOT_STARTED = 4,
@@ -1803,22 +1818,22 @@ enum remuda_cause {
     REMUDA_CAUSE_INPUT_FAILED = 5,
     /* The worker was shut down. */
     REMUDA_CAUSE_SHUTDOWN = 6,
-    /* The worker was not heard of for too long. */
+    /* The worker was unresponsive for too long. */
     REMUDA_CAUSE_CUT_OFF = 7,
     /* The outputs could not be collected. */
     REMUDA_CAUSE_OUTPUT_FAILED = 8,
-    /* A signal that Remuda did not send ended it. */
+    /* The task was ended by a signal that Remuda did not send. */
     REMUDA_CAUSE_SIGNAL = 9,
-    /* The limit of processes was reached and all of them killed. */
+    /* The task reached its process limit, and all its processes were killed. */
     REMUDA_CAUSE_PROCESS_LIMIT = 10,
-    /* It failed, or was not begun, when its worker's disk was full. */
+    /* The task failed, or was not started, while its worker's disk was full. */
     REMUDA_CAUSE_DISK_FULL = 11,
 };
 
 enum remuda_program_kind {
-    /* As given: a script with a shebang line, or an executable. */
+    /* A script with a shebang line, or an executable, as in the given form. */
     REMUDA_PROGRAM_KIND_INLINE = 0,
-    /* None: the description names the program. */
+    /* Empty: the description names the program. */
     REMUDA_PROGRAM_KIND_DESCRIBED = 1,
 };
 
@@ -1827,101 +1842,104 @@ enum remuda_output_kind {
     REMUDA_OUTPUT_KIND_STDOUT = 1,
     /* Standard error. */
     REMUDA_OUTPUT_KIND_STDERR = 2,
-    /* A file in its folder of outputs. */
+    /* A file in the task's output folder. */
     REMUDA_OUTPUT_KIND_FILE = 3,
-    /* A symbolic link there. */
+    /* A symbolic link in the output folder. */
     REMUDA_OUTPUT_KIND_LINK = 4,
-    /* An empty folder there. */
+    /* An empty folder in the output folder. */
     REMUDA_OUTPUT_KIND_FOLDER = 5,
 };
 
 enum remuda_verdict {
-    /* Recorded, or finished otherwise before: nothing more is to be done with it. */
+    /* The run was recorded, or had already finished in another way; no further action is needed. */
     REMUDA_VERDICT_FINAL = 0,
-    /* Unfinished: it goes back to the queue as a new attempt. */
+    /* The run is unfinished and returns to the queue for a new attempt. */
     REMUDA_VERDICT_AGAIN = 1,
 };
 
 enum remuda_order {
-    /* Keep it and go on. */
+    /* Keep the run and continue. */
     REMUDA_ORDER_KEEP = 0,
-    /* Kill what runs of it and forget it: cancelled, finished elsewhere, or superseded. */
+    /* Kill the run's tasks and discard it: it was cancelled, finished elsewhere or superseded. */
     REMUDA_ORDER_KILL = 1,
 };
 
 enum remuda_feed_kind {
     /* A range of a job's tasks is granted to the group. */
     REMUDA_FEED_KIND_GRANT = 0,
-    /* A job is in a final state: its tasks are neither dealt nor kept. */
+    /* A job reached a final state; its tasks are neither dispatched nor kept. */
     REMUDA_FEED_KIND_JOB_ENDED = 1,
-    /* A job has another priority, or is held, or no longer. */
+    /* A job's priority changed, or the job was held or released. */
     REMUDA_FEED_KIND_JOB_CHANGED = 2,
 };
 
 enum remuda_job_change_kind {
-    /* None of its tasks is dealt any more; those that run go on. */
+    /* Stop dispatching the job's tasks. Running tasks continue. */
     REMUDA_JOB_CHANGE_KIND_HOLD = 0,
-    /* Its tasks are dealt again. */
+    /* Resume dispatching the job's tasks. */
     REMUDA_JOB_CHANGE_KIND_RELEASE = 1,
-    /* Its priority. */
+    /* Set the job's priority. */
     REMUDA_JOB_CHANGE_KIND_PRIORITY = 2,
-    /* A job in a final state is no longer listed, and what it wrote no longer kept. */
+    /* Stop listing a job in a final state, and stop keeping its outputs. */
     REMUDA_JOB_CHANGE_KIND_FORGET = 3,
 };
 
 enum remuda_auxiliary_state {
-    /* Nothing is known of it, or there is none. */
+    /* The state is unknown, or the group has no auxiliary. */
     REMUDA_AUXILIARY_STATE_UNKNOWN = 0,
-    /* It knows how far the primary may have dealt. */
+    /* The auxiliary is in sync: it knows every dispatch limit of the primary. */
     REMUDA_AUXILIARY_STATE_IN_STEP = 1,
-    /* It does not answer; the primary deals without it. */
+    /* The auxiliary is unresponsive; the primary dispatches without it. */
     REMUDA_AUXILIARY_STATE_ABSENT = 2,
 };
 
 enum remuda_reason {
-    /* They have their outcome. */
+    /* The tasks have an outcome. */
     REMUDA_REASON_FINISHED = 0,
     /* The job was cancelled. */
     REMUDA_REASON_CANCELLED = 1,
     /* The job is held until it is released. */
     REMUDA_REASON_HELD = 2,
-    /* They are executed; the number is the attempt. */
+    /* The tasks are running; the number is the attempt. */
     REMUDA_REASON_RUNNING = 3,
-    /* They ended, and their outcome is on its way to the masters; the number is the attempt. */
+    /* The tasks ended, and their outcome is being sent to the masters; the number is the
+     * attempt. */
     REMUDA_REASON_REPORTING = 4,
-    /* They wait at a worker; the number counts those before them there. */
+    /* The tasks are queued on a worker; the number counts the tasks ahead of them there. */
     REMUDA_REASON_AT_WORKER = 5,
-    /* They wait for inputs to arrive at a worker. */
+    /* The tasks wait for their inputs to arrive at a worker. */
     REMUDA_REASON_INPUTS = 6,
-    /* Nobody deals for their group at present; the number is the group. */
+    /* No balancer is currently dispatching for the tasks' group; the number is the group. */
     REMUDA_REASON_NO_BALANCER = 7,
-    /* They are granted later, when earlier tasks of the job have their outcome; the number is
-     * the first such task. */
+    /* The tasks will be granted when earlier tasks of the job have an outcome; the number is the
+     * first such task. */
     REMUDA_REASON_NOT_GRANTED = 8,
-    /* A new primary waits for what the workers hold; the number is the milliseconds left. */
+    /* A new primary is waiting for the workers to report their tasks; the number is the
+     * milliseconds left. */
     REMUDA_REASON_TAKING_OVER = 9,
-    /* The masters are asked what became of them. */
+    /* The balancer is waiting for the masters to report the tasks' outcome. */
     REMUDA_REASON_ASKED = 10,
-    /* No worker is known to the balancer. */
+    /* The balancer knows no worker. */
     REMUDA_REASON_NO_WORKER = 11,
-    /* No worker is large enough; the number is the largest one's thousandths of a CPU. */
+    /* No worker is large enough; the number is the capacity of the largest worker in thousandths
+     * of a CPU. */
     REMUDA_REASON_TOO_LARGE = 12,
-    /* All slots are busy; the number counts the tasks that are dealt. */
+    /* All slots are busy; the number counts the dispatched tasks. */
     REMUDA_REASON_SLOTS_BUSY = 13,
-    /* Jobs that come first have tasks waiting; the number counts these tasks. */
+    /* Jobs that are ahead in the queue have waiting tasks; the number counts these tasks. */
     REMUDA_REASON_BEHIND = 14,
-    /* Workers take no tasks, because their results are not stored or acknowledged yet; the
-     * number counts these workers. */
+    /* Workers refuse tasks because their results are not yet stored or acknowledged; the number
+     * counts these workers. */
     REMUDA_REASON_WORKERS_FULL = 15,
     /* Earlier attempts ended without an outcome; the number counts them. */
     REMUDA_REASON_RETRIED = 16,
-    /* They wait, and nothing holds them up: they are dealt next. */
+    /* Nothing blocks the tasks; they are dispatched next. */
     REMUDA_REASON_NEXT = 17,
-    /* No majority of the masters is there. */
+    /* No majority of the masters is available. */
     REMUDA_REASON_NO_LEADER = 18,
-    /* Their worker is on the machine that has most of the bytes of their inputs. */
+    /* The tasks' worker is on the machine that stores most of their input bytes. */
     REMUDA_REASON_NEAR_INPUTS = 19,
-    /* Most of the bytes of their inputs are on machines that had no free slot. */
+    /* Most of the tasks' input bytes are on machines that had no free slot. */
     REMUDA_REASON_FAR_FROM_INPUTS = 20,
     /* The job waits for the job whose UUID is the text; the number is the state of that job. */
     REMUDA_REASON_AFTER = 21,
@@ -1941,63 +1959,64 @@ enum remuda_block_kind {
 };
 
 enum remuda_ring_action {
-    /* A node becomes a member, or gets another weight or zone. */
+    /* Add a node as a member, or change its weight or zone. */
     REMUDA_RING_ACTION_ADD = 0,
-    /* A node hands over what it has and owns nothing any more. */
+    /* Move a node's data to other nodes; the node no longer owns any partition. */
     REMUDA_RING_ACTION_DRAIN = 1,
-    /* A node that is gone is no longer waited for; what it had is copied from the others. */
+    /* Stop waiting for a lost node, and restore its data from the other replicas. */
     REMUDA_RING_ACTION_REMOVE = 2,
-    /* Every node looks at once whether all that it has lies where it belongs. */
+    /* Make every node check now that all its blocks are on their owners. */
     REMUDA_RING_ACTION_REBALANCE = 3,
-    /* Every node checks the digests of all that it has at once. */
+    /* Make every node verify the digests of all its blocks now. */
     REMUDA_RING_ACTION_SCRUB = 4,
-    /* What nobody refers to any more is deleted now. */
+    /* Delete unused blocks now. */
     REMUDA_RING_ACTION_SWEEP = 5,
 };
 
 enum remuda_root_kind {
-    /* Nothing but its own blocks. */
+    /* A plain file, which refers only to its own blocks. */
     REMUDA_ROOT_KIND_FILE = 0,
-    /* The files and folders of a tree. */
+    /* A tree, which refers to its files and folders. */
     REMUDA_ROOT_KIND_TREE = 1,
-    /* The files that tasks wrote. */
+    /* A segment, which refers to the files that tasks wrote. */
     REMUDA_ROOT_KIND_SEGMENT = 2,
-    /* What a job's description names. */
+    /* A job description, which refers to the job's files. */
     REMUDA_ROOT_KIND_DESCRIPTION = 3,
 };
 
 enum remuda_ring_state {
-    /* Registered, and no member. */
+    /* Registered, but not a member. */
     REMUDA_RING_STATE_SPARE = 0,
     /* A member. */
     REMUDA_RING_STATE_MEMBER = 1,
-    /* It hands over what it has. */
+    /* The node is moving its data to other nodes. */
     REMUDA_RING_STATE_DRAINING = 2,
-    /* It has handed over all that it had, and may be stopped. */
+    /* The node has moved all its data and may be stopped. */
     REMUDA_RING_STATE_DRAINED = 3,
-    /* It was removed; what it still has does not count. */
+    /* The node was removed; its remaining data does not count. */
     REMUDA_RING_STATE_REMOVED = 4,
 };
 
 enum remuda_ring_use {
-    /* Registers. */
+    /* Registers use this version. */
     REMUDA_RING_USE_REGISTERS = 0,
-    /* Blocks may lie where only this version says. */
+    /* Some blocks may exist only on the nodes of this version's placement. */
     REMUDA_RING_USE_BLOCKS = 1,
-    /* What still lies by it is on nodes that were removed because they are silent: a block that
-     * as many of them as it has replicas may have is away, and not lost. */
+    /* The blocks still placed by this version are on nodes that were removed for being
+     * unresponsive. A block whose replicas may all be on such nodes is unavailable rather than
+     * lost. */
     REMUDA_RING_USE_ABSENT = 2,
 };
 
 enum remuda_offer_state {
-    /* It would delete the block in this round, so it does not take it. */
+    /* The node refuses the block, because it would delete it in this round. */
     REMUDA_OFFER_STATE_REFUSED = 0,
-    /* It has the block durably, with a stamp and a number of replicas that are not lower than
-     * the offered ones. */
+    /* The node has the block durably, with a stamp and a replica count at least as high as the
+     * offered ones. */
     REMUDA_OFFER_STATE_DURABLE = 1,
-    /* It lacks the block and expects it now. */
+    /* The node lacks the block and expects the sender to send it now. */
     REMUDA_OFFER_STATE_WANTED = 2,
-    /* It lacks the block and expects it from another node; ask again later. */
+    /* The node lacks the block and expects it from another node; offer it again later. */
     REMUDA_OFFER_STATE_EXPECTED = 3,
 };
 

@@ -1,19 +1,11 @@
-//! The balancer's state machine: decides which worker gets which tasks, and what to ask the
-//! masters.
+//! Decides which worker gets which tasks. It has no sockets, clock, threads or randomness of its
+//! own.
 //!
-//! It has no sockets, clock, threads or randomness of its own. All of its state is soft: the
-//! masters supply the lease and the grants, and the workers' inventories show the dispatched tasks.
-//!
-//! - [`tasks`]: where each granted task is; `dispatched_runs.rs`: the same by worker
-//! - `feed.rs`, `group_role.rs`, `outcome_query.rs`: grants, lease, and questions about tasks that vanished;
-//!   `answers.rs`: what the masters say to them
-//! - `moved.rs`: ranges that were another group's
-//! - `workers.rs`, `inventory.rs`: who is there, and what the workers say; `other_group.rs`: what they
-//!   execute of other groups
-//! - [`plan`]: who gets what, a pure function; `dispatching.rs`: deals and recalls; [`locality`]: on which
-//!   machines the inputs of tasks are
-//! - `limits.rs`: the counts for `--at-most`
-//! - [`explain`]: why a task is where it is
+//! [`Balancer`] handles each event. Grants arrive through `feed.rs` and are kept in [`tasks`];
+//! `inventory.rs` adds the tasks that [`plan`] must not assign because a worker has them. The pure
+//! function in [`plan`] matches waiting tasks with free slots, and `dispatching.rs` sends them.
+//! `group_role.rs` holds the lease, `outcome_query.rs` asks the masters about tasks that vanished,
+//! and [`explain`] answers `remuda explain`. All of this state is soft: a new primary rebuilds it.
 
 pub mod amounts;
 mod answers;

@@ -251,7 +251,7 @@ impl Recover<'_> {
 
 fn chosen(processes: &[(String, u32)], round: u32) -> Result<(String, u32), Failure> {
     let found = processes.iter().cycle().nth(round as usize % processes.len().max(1));
-    found.cloned().ok_or_else(|| Failure::failed("there is not a process to kill"))
+    found.cloned().ok_or_else(|| Failure::failed("there is no process to kill"))
 }
 
 /// A tracker for the longest stall between events.

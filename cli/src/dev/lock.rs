@@ -100,7 +100,8 @@ mod tests {
         assert!(Lock::take(folder.path()).unwrap().is_none());
         assert!(is_held(folder.path()));
         assert_eq!(Holder::find(folder.path()).unwrap().pid, std::process::id());
-        drop(lock);
+        // A child that another test is starting may share the open file for a moment.
+        rustix::fs::flock(&lock._file, FlockOperation::Unlock).unwrap();
         assert!(!is_held(folder.path()) && Holder::find(folder.path()).is_none());
     }
 }

@@ -40,7 +40,7 @@ pub(crate) enum Ring {
     #[command(
         after_help = "This also happens automatically, every hour while there is something to \
                 delete. Recently stored data is kept for two rounds, so that a job can \
-                still refer to it; this command runs both rounds at once. It needs a \
+                still refer to it; this command runs enough rounds at once. It needs a \
                 worker, which finds the data in use."
     )]
     Sweep(Round),

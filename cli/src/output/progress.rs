@@ -75,7 +75,7 @@ impl Progress {
 
     /// Shows the number of finished blocks, their total, and the bytes moved.
     pub(crate) fn show_blocks(&mut self, done: u64, whole: u64, moved: &str) {
-        self.bar.set_message(format!(", {moved} moved\n"));
+        self.bar.set_message(format!(", {moved} moved"));
         self.bar.set_length(whole);
         self.bar.set_position(done);
     }

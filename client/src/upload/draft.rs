@@ -430,7 +430,7 @@ mod tests {
             draft
         };
         assert!(entry(folder.path(), "{index}").check().is_ok());
-        refused(entry(&path, "{index}"), "is no folder");
+        refused(entry(&path, "{index}"), "is not a folder");
         refused(entry(folder.path(), "{line}"), "the tasks have no lines");
         refused(entry(folder.path(), "../{index}"), "must be a path inside the folder");
     }

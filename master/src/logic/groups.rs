@@ -39,7 +39,7 @@ impl Nodes {
     ///
     /// The balancer keeps its current role if it has one. Otherwise it fills the first vacancy or
     /// starts a new group. A restarted balancer has lost its state, so a primary gets a new epoch
-    /// and an auxiliary must be synced again.
+    /// and an auxiliary stays one.
     pub(super) fn assign_balancer(&mut self, balancer: NodeId, index: LogIndex) -> u64 {
         let seats = |group: &Group| [group.primary, group.auxiliary];
         let has =

@@ -1,9 +1,10 @@
 //! The decision logic of a master. It has no sockets, clock, threads or randomness of its own.
 //!
-//! `cluster` is the replicated state, which only `commands` change, in log order. `Master` adds the
-//! state of one process: pending requests, queries that wait for a newer state, and the balancers'
-//! long polls. That state is lost with the process, and the peers then repeat their requests.
-//! `requests` turns incoming records into commands and reads, and `replies` sends the results.
+//! [`cluster`] is the replicated state, which only [`commands`] change, in log order. [`Master`]
+//! adds the state of one process: pending requests, queries that wait for a newer state, and the
+//! balancers' long polls. That state is lost with the process, and the peers then repeat their
+//! requests. `requests.rs` turns records into commands and reads, and `replies.rs` sends the
+//! results.
 
 mod assignments;
 mod attempt_logs;

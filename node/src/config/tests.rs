@@ -152,7 +152,27 @@ fn shown_settings_can_be_loaded_again() {
     let shown = given.relative(&loaded.show().unwrap());
     assert_eq!(
         shown,
-        r#"[node]cluster = "6ba7b810-9dad-41d1-80b4-00c04fd430c8"  # flag --clusterdata = "here"  # worker.toml:2insecure = false  # defaultlisten = "tcp://127.0.0.1:0"  # defaultlog = "info"  # defaultmachine = ""  # defaultmasters = []  # defaulttelemetry = "tcp://127.0.0.1:0"  # default[worker]ports = []  # defaultruntimes = ["command"]  # defaultshare = 0.75  # environment variable REMUDA_WORKER_SHAREslots = 2  # default[worker.limits]cache_bytes = 9  # flag --cacheresults = "0 B"  # defaulttimeout = "1500 ms"  # flag --timeout"#
+        r#"[node]
+cluster = "6ba7b810-9dad-41d1-80b4-00c04fd430c8"  # flag --cluster
+data = "here"  # worker.toml:2
+insecure = false  # default
+listen = "tcp://127.0.0.1:0"  # default
+log = "info"  # default
+machine = ""  # default
+masters = []  # default
+telemetry = "tcp://127.0.0.1:0"  # default
+
+[worker]
+ports = []  # default
+runtimes = ["command"]  # default
+share = 0.75  # environment variable REMUDA_WORKER_SHARE
+slots = 2  # default
+
+[worker.limits]
+cache_bytes = 9  # flag --cache
+results = "0 B"  # default
+timeout = "1500 ms"  # flag --timeout
+"#
     );
     let again = super::tests::given(&shown).load().unwrap();
     assert_eq!(again.settings.node, loaded.settings.node);

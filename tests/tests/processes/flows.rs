@@ -32,7 +32,9 @@ fn no_more_tasks_run_than_a_limit_allows() {
 #[test]
 fn a_retry_with_more_memory_lets_the_next_step_begin() {
     let cluster = Cluster::small();
-    let first = r#"remuda submit --name align --array 0-3 --mem 50M -- sh -c '        test {index} != 2 || head -c 150000000 /dev/zero | { x=$(tr "\0" a); sleep 2; } || exit        echo {index} >"$REMUDA_OUTPUTS/out"'"#;
+    let first = r#"remuda submit --name align --array 0-3 --mem 50M -- sh -c '
+        test {index} != 2 || head -c 150000000 /dev/zero | { x=$(tr "\0" a); sleep 2; } || exit
+        echo {index} >"$REMUDA_OUTPUTS/out"'"#;
     let merge = r#"submit --name merge --input parts=job:align -- sh -c 'cat "$REMUDA_INPUTS"/parts/*/out'"#;
     cluster.says(&format!("{first}; {merge}"), 1, "remuda retry align");
     cluster.prints("remuda jobs | grep merge | grep -c waiting", "1\n");
@@ -49,7 +51,16 @@ fn a_retry_with_more_memory_lets_the_next_step_begin() {
 #[test]
 fn a_file_of_jobs_runs_in_order_and_reuse_runs_nothing_twice() {
     let cluster = Cluster::small();
-    let flow = r#"[[job]]name = "one"array = "1-2"command = ["sh", "-c", "echo {index} >$REMUDA_OUTPUTS/n"][[job]]name = "two"input = ["parts=job:one"]command = ["sh", "-c", "cat $REMUDA_INPUTS/parts/*/n"]"#;
+    let flow = r#"[[job]]
+name = "one"
+array = "1-2"
+command = ["sh", "-c", "echo {index} >$REMUDA_OUTPUTS/n"]
+
+[[job]]
+name = "two"
+input = ["parts=job:one"]
+command = ["sh", "-c", "cat $REMUDA_INPUTS/parts/*/n"]
+"#;
     std::fs::write(cluster.place().join("a.toml"), flow).unwrap();
     let windows = format!("\u{feff}{}", flow.replace('\n', "\r\n"));
     std::fs::write(cluster.place().join("b.toml"), windows).unwrap();
@@ -92,6 +103,10 @@ fn a_waiting_job_survives_the_loss_of_a_node_of_each_tier() {
 #[test]
 fn a_worker_takes_only_tasks_that_fit_its_time_and_leaves_when_idle() {
     let cluster = Cluster::start(&["--masters", "1", "--storage", "1", "--workers", "0"]);
-    let script = r#"long=$(remuda submit --time-limit 2h -- true)        remuda serve worker --cluster .remuda --until 1h --idle-timeout 5s 2>worker.log &        trap 'kill $! 2>/dev/null || true' EXIT        run --time-limit 1m -- echo short        wait $!; remuda status $long --json | grep -c '"state": *"queued"'"#;
+    let script = r#"long=$(remuda submit --time-limit 2h -- true)
+        remuda serve worker --cluster .remuda --until 1h --idle-timeout 5s 2>worker.log &
+        trap 'kill $! 2>/dev/null || true' EXIT
+        run --time-limit 1m -- echo short
+        wait $!; remuda status $long --json | grep -c '"state": *"queued"'"#;
     cluster.prints(script, "short\n1\n");
 }

@@ -350,7 +350,7 @@ fn writes_and_missing_paths_fail_with_the_right_errors() {
     for (dir, more, said) in [
         ("absent", &[][..], "absent"),
         ("full", &[], "is not empty"),
-        ("full/file", &[], "is no folder"),
+        ("full/file", &[], "is not a folder"),
         ("mnt", &[], "is a mount already"),
         ("inside", &["--cache", "inside/cache"], "lies inside the mount"),
         ("inside", &["--cache", "mnt.cache"], "is used by another process"),

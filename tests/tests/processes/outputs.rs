@@ -72,7 +72,16 @@ fn all_outputs_of_all_tasks_come_back_although_a_worker_is_killed() {
     let cluster = Cluster::start(SHAPE);
     let client = connect(&cluster);
     // Task 3 fails once and is retried. Only the outputs of its second attempt count.
-    let script = r#"        umask 022; i=$REMUDA_TASK        if [ $i = 3 ] && mkdir PLACE/once 2>/dev/null; then echo first; exit 9; fi        echo "out $i"; [ $((i % 3)) = 0 ] && echo "err $i" >&2        sleep 0.02        cd $REMUDA_OUTPUTS; mkdir -p in/side empty; echo "file $i" > in/side/f; ln -s in/side/f link        [ $i = 5 ] && head -c 9500000 /dev/zero | tr '\0' 'z' > large        [ $i = 6 ] && for n in $(seq 100 129); do head -c 60000 /dev/zero > many$n; done        echo left > ../left.txt; echo other > ../left.log        [ $((i % 10)) != 7 ]"#;
+    let script = r#"
+        umask 022; i=$REMUDA_TASK
+        if [ $i = 3 ] && mkdir PLACE/once 2>/dev/null; then echo first; exit 9; fi
+        echo "out $i"; [ $((i % 3)) = 0 ] && echo "err $i" >&2
+        sleep 0.02
+        cd $REMUDA_OUTPUTS; mkdir -p in/side empty; echo "file $i" > in/side/f; ln -s in/side/f link
+        [ $i = 5 ] && head -c 9500000 /dev/zero | tr '\0' 'z' > large
+        [ $i = 6 ] && for n in $(seq 100 129); do head -c 60000 /dev/zero > many$n; done
+        echo left > ../left.txt; echo other > ../left.log
+        [ $((i % 10)) != 7 ]"#;
     let mut description = shell(&script.replace("PLACE", &cluster.place().display().to_string()));
     description.outputs = vec!["*.txt".into()];
     description.retries = 1;
@@ -111,7 +120,13 @@ fn all_outputs_of_all_tasks_come_back_although_a_worker_is_killed() {
 fn outputs_are_truncated_stored_separately_or_skipped_with_a_note() {
     let cluster = Cluster::start(SHAPE);
     let client = connect(&cluster);
-    let script = r#"        case $REMUDA_TASK in        0) head -c 20000000 /dev/zero; echo end >&2 ;;        1) truncate -s 200M $REMUDA_OUTPUTS/sparse; printf x >> $REMUDA_OUTPUTS/sparse ;;        2) mkfifo $REMUDA_OUTPUTS/pipe ;;        3) head -c 30000000 /dev/zero >&2; mkfifo $REMUDA_OUTPUTS/pipe ;;        esac"#;
+    let script = r#"
+        case $REMUDA_TASK in
+        0) head -c 20000000 /dev/zero; echo end >&2 ;;
+        1) truncate -s 200M $REMUDA_OUTPUTS/sparse; printf x >> $REMUDA_OUTPUTS/sparse ;;
+        2) mkfifo $REMUDA_OUTPUTS/pipe ;;
+        3) head -c 30000000 /dev/zero >&2; mkfifo $REMUDA_OUTPUTS/pipe ;;
+        esac"#;
     let job = submit(&client, &shell(script), 4);
     let ended = client.wait(JobSelector::Id(job)).unwrap();
     assert_eq!((ended.done_count, ended.failed_count), (4, 0));

@@ -6,7 +6,10 @@ use crate::cluster::{Cluster, CommandOutput, program};
 
 /// Shell functions for scripts: `submit` waits for the job, and `run` also prints its tasks'
 /// output.
-const FUNCTIONS: &str = r#"set -esubmit() { remuda submit --wait "$@" >/dev/null; }run() { submit "$@" && remuda logs last --stdout; }"#;
+const FUNCTIONS: &str = r#"set -e
+submit() { remuda submit --wait "$@" >/dev/null; }
+run() { submit "$@" && remuda logs last --stdout; }
+"#;
 
 impl Cluster {
     /// Starts a cluster with one node of each tier, whose worker has four slots.

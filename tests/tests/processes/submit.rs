@@ -327,7 +327,7 @@ fn mistakes_are_reported_before_anything_is_stored() {
         (&[], "the job has no program"),
         (&["--input", "absent", "--", "true"], "the input absent cannot be read: No such file"),
         (&["--input", "../x=data", "--", "true"], "must be a path inside the inputs"),
-        (&["--input", "a=data/{index}", "--", "true"], "the input data is no folder"),
+        (&["--input", "a=data/{index}", "--", "true"], "the input data is not a folder"),
         (&["--input", "a=data/{line}", "--", "true"], "the tasks have no lines"),
         (&["--input", "a={index}", "--", "true"], "names no folder before its placeholder"),
         (&["--input", "data/{index}", "--", "true"], "has no name"),
@@ -343,8 +343,8 @@ fn mistakes_are_reported_before_anything_is_stored() {
         (&["--each-line", "empty", "--", "true"], "there would be no task"),
         (&["--each-line", "absent", "--", "true"], "absent cannot be read"),
         (&["--cpus", "0", "--", "true"], "a thousandth of a CPU"),
-        (&["--mem", "lots", "--", "true"], "a size is wanted"),
-        (&["--time-limit", "90", "--", "true"], "a duration with its units is wanted"),
+        (&["--mem", "lots", "--", "true"], "expected a size"),
+        (&["--time-limit", "90", "--", "true"], "expected a duration with units"),
         (&["--noop", "--", "true"], "cannot be used with"),
     ] {
         let found = cluster.run(&[&["submit"], arguments].concat());

@@ -43,7 +43,9 @@ fn a_task_is_warned_before_it_is_killed() {
     cluster.prints("remuda get job:last o >&2; ls o/0 | grep -x s", "s\n");
     let deaf = r#"sh -c 'trap "" TERM; sleep 600'"#;
     cluster.says(&format!("submit --time-limit 1s --grace 1s -- {deaf}"), 1, "time_limit");
-    let cancelled = r#"remuda submit -- sh -c "trap 'echo bye; exit' TERM; touch $PWD/up; sleep 60 & wait" >&2        until test -e up; do sleep 0.1; done; remuda cancel last >&2        until remuda logs last/0 2>/dev/null | grep bye; do sleep 0.1; done"#;
+    let cancelled = r#"remuda submit -- sh -c "trap 'echo bye; exit' TERM; touch $PWD/up; sleep 60 & wait" >&2
+        until test -e up; do sleep 0.1; done; remuda cancel last >&2
+        until remuda logs last/0 2>/dev/null | grep bye; do sleep 0.1; done"#;
     cluster.prints(cancelled, "bye\n");
 }
 
@@ -72,7 +74,10 @@ fn many_or_unusual_outputs_are_kept_and_survive_garbage_collection() {
 #[test]
 fn an_interrupted_wait_ends_the_loop_around_it() {
     let cluster = Cluster::small();
-    let script = r#"set -m        bash -c 'for i in 1 2; do remuda submit --wait -- sh -c "touch $PWD/up; sleep 60"; done' >ids &        until test -e up; do sleep 0.1; done; kill -INT -- -$!; wait $! || true        remuda cancel last >&2; wc -l <ids"#;
+    let script = r#"set -m
+        bash -c 'for i in 1 2; do remuda submit --wait -- sh -c "touch $PWD/up; sleep 60"; done' >ids &
+        until test -e up; do sleep 0.1; done; kill -INT -- -$!; wait $! || true
+        remuda cancel last >&2; wc -l <ids"#;
     cluster.prints(&format!("trap : INT; {script}"), "1\n");
 }
 
@@ -82,7 +87,10 @@ fn a_data_folder_that_is_mounted_noexec_is_named_as_the_cause() {
         return;
     }
     let cluster = Cluster::home();
-    let script = r#"mkdir x; printf '#!/bin/sh\n' >p; chmod +x p        unshare --mount sh -c 'mount -t tmpfs -o noexec none x || exit            remuda dev --detach --dir x/c --masters 1 --storage 1 --workers 1            remuda submit --cluster x/c --wait -- ./p; remuda logs --cluster x/c; remuda dev stop --dir x/c'"#;
+    let script = r#"mkdir x; printf '#!/bin/sh\n' >p; chmod +x p
+        unshare --mount sh -c 'mount -t tmpfs -o noexec none x || exit
+            remuda dev --detach --dir x/c --masters 1 --storage 1 --workers 1
+            remuda submit --cluster x/c --wait -- ./p; remuda logs --cluster x/c; remuda dev stop --dir x/c'"#;
     cluster.says(script, 0, "it is mounted noexec");
 }
 

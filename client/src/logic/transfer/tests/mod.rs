@@ -237,7 +237,7 @@ fn a_ring_with_fewer_nodes_than_replicas_stores_nothing() {
     let Err(TransferError::Unavailable { why, .. }) = &cluster.stored[&put] else {
         panic!("stored on one node");
     };
-    assert!(why.contains("1 storage nodes where 2 replicas"), "{why}");
+    assert!(why.contains("1 storage nodes, but 2 replicas"), "{why}");
 }
 
 #[test]
