@@ -71,7 +71,7 @@ pub struct JobSection {
     /// The accepted tasks, in order.
     tasks: Arc<[Range<u64>]>,
     head: SegmentSection,
-    bytes: Arc<[u8]>,
+    bytes: Arc<Vec<u8>>,
     /// The range of the section in `bytes`.
     place: Range<usize>,
 }
@@ -81,7 +81,7 @@ impl JobSection {
         position: u64,
         tasks: &Arc<[Range<u64>]>,
         head: SegmentSection,
-        bytes: &Arc<[u8]>,
+        bytes: &Arc<Vec<u8>>,
         place: Range<usize>,
     ) -> Result<JobSection, ClientError> {
         let (tasks, bytes) = (Arc::clone(tasks), Arc::clone(bytes));
@@ -211,7 +211,7 @@ impl Sections<'_> {
         bytes: Vec<u8>,
     ) -> Result<(), ClientError> {
         let index = index_of(&bytes)?;
-        let bytes: Arc<[u8]> = bytes.into();
+        let bytes: Arc<Vec<u8>> = bytes.into();
         for head in wanted(&index, self.job, tasks) {
             let place = head.bytes().ok_or(SegmentError::Index)?;
             let place = place.start as usize..place.end as usize;
@@ -276,7 +276,7 @@ impl Large {
         let Some((head, bytes)) = self.under_way.pop_front() else {
             return Ok(None);
         };
-        let bytes: Arc<[u8]> = bytes.wait()??.into();
+        let bytes: Arc<Vec<u8>> = bytes.wait()??.into();
         let place = 0..bytes.len();
         Ok(Some(JobSection::new(self.position, &self.tasks, head, &bytes, place)?))
     }
@@ -397,7 +397,7 @@ mod tests {
     #[test]
     fn only_the_last_attempt_of_accepted_tasks_has_an_entry() {
         let entries = [entry(1, 5), entry(2, 5), entry(2, 6), entry(3, 7), entry(9, 1)];
-        let bytes: Arc<[u8]> = proto::segment::encode(&[NewSection {
+        let bytes: Arc<Vec<u8>> = proto::segment::encode(&[NewSection {
             job: JobId(1),
             entries: &entries,
             outputs: &[],

@@ -57,7 +57,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a size that may be 0.
-pub(crate) fn any_bytes(text: &str) -> Option<u64> {
+fn any_bytes(text: &str) -> Option<u64> {
     let digits = text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let (_, size) = BYTES.iter().find(|(name, _)| *name == unit.trim_end())?;
@@ -65,7 +65,7 @@ pub(crate) fn any_bytes(text: &str) -> Option<u64> {
 }
 
 /// Parses a duration that may be 0, in microseconds.
-pub(crate) fn any_micros(text: &str) -> Option<u64> {
+fn any_micros(text: &str) -> Option<u64> {
     let (mut rest, mut longer, mut micros) = (text.trim(), u64::MAX, 0u64);
     loop {
         let (number, tail) = rest.split_at(rest.find(|it: char| it.is_ascii_alphabetic())?);

@@ -361,19 +361,14 @@ fn compose(answer: &FileAnswer, pieces: &[Vec<u8>]) -> Vec<u8> {
         ring_version: answer.ring_version.0,
         ..FileResponse::default()
     };
-    let whole;
-    let content = match pieces {
-        [one] => one,
-        several => {
-            whole = several.concat();
-            &whole
-        }
-    };
     if answer.in_given_form {
-        record::encode_given(&response, &[content])
-    } else {
-        record::encode(&response, &[content])
+        return record::encode_given(&response, &[&pieces.concat()]);
     }
+    let length = pieces.iter().map(Vec::len).sum();
+    let mut record = record::encode_head(&response, &[length]);
+    record.reserve_exact(length);
+    pieces.iter().for_each(|piece| record.extend_from_slice(piece));
+    record
 }
 
 /// The next step in performing an effect.

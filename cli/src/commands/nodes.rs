@@ -64,9 +64,9 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
     let statuses = client.statuses(&nodes).or_fail()?;
     let standing = ring::beside(&client);
     let shown = nodes.into_iter().zip(statuses).map(|(node, status)| {
-        let inputs = status.as_deref().and_then(inputs_of);
         let shown = NodeJson::of((node, status.is_some()), standing.as_ref());
         let status = status.and_then(|it| serde_json::from_str::<serde_json::Value>(&it).ok());
+        let inputs = status.as_ref().and_then(inputs_of);
         NodeJson { inputs, resources: status.and_then(|it| it.get("resources").cloned()), ..shown }
     });
     let mut shown: Vec<NodeJson> = shown.collect();
@@ -88,12 +88,6 @@ pub(crate) fn list(flags: &OutputArgs) -> Result<(), Failure> {
         table.row(vec![tier, it.node, group, leads, ring, answers, it.address, slots, inputs]);
     }
     output::print(&table.render())
-}
-
-/// Extracts from a worker's status how it provides inputs to its tasks.
-fn inputs_of(status: &str) -> Option<String> {
-    let status: serde_json::Value = serde_json::from_str(status).ok()?;
-    status.get("inputs")?.as_str().map(str::to_owned)
 }
 
 /// Removes permanently gone nodes from the roster. Removes none if any of them still responds.
@@ -167,6 +161,11 @@ pub(super) fn named<'a>(roster: &'a [NodeSummary], text: &str) -> Result<&'a Nod
     }
 }
 
+/// Extracts from a worker's status how it provides inputs to its tasks.
+fn inputs_of(status: &serde_json::Value) -> Option<String> {
+    status.get("inputs")?.as_str().map(str::to_owned)
+}
+
 #[cfg(test)]
 mod tests {
     use proto::ids::NodeId;
@@ -180,6 +179,7 @@ mod tests {
 
     #[test]
     fn only_a_worker_status_has_an_inputs_field() {
+        let inputs_of = |text: &str| inputs_of(&serde_json::from_str(text).ok()?);
         assert_eq!(inputs_of(r#"{"slots":1,"inputs":"erofs"}"#).as_deref(), Some("erofs"));
         for status in ["", "{}", r#"{"inputs":3}"#, "["] {
             assert_eq!(inputs_of(status), None, "{status}");

@@ -123,8 +123,7 @@ impl Cluster {
             Command::Client(asker, change) => self.apply_client(asker, change, index, log_time_us),
             Command::Register(registration) => self.register(registration, index),
             Command::Complete { worker, incarnation, frame, runs, segments } => {
-                let known = self.nodes.nodes.get(&worker).cloned();
-                if let Some(node) = &known
+                if let Some(node) = self.nodes.nodes.get(&worker)
                     && node.registration.incarnation == incarnation
                     && frame <= node.last_frame
                 {
@@ -141,12 +140,11 @@ impl Cluster {
                 changed.extend(runs.iter().filter(|it| !it.segment.is_nil()).map(|it| it.job));
                 self.begin_merges(&changed, index, log_time_us);
                 let reply = Output::Runs { index, again, refused };
-                if let Some(mut node) = known
+                if let Some(node) = self.nodes.nodes.get_mut(&worker)
                     && node.registration.incarnation == incarnation
                 {
                     node.last_frame = frame;
                     node.frame_reply = Some(reply.clone());
-                    self.nodes.nodes.insert(worker, node);
                 }
                 reply
             }

@@ -79,7 +79,7 @@ impl Sessions {
         index: LogIndex,
         log_time_us: u64,
     ) {
-        let mut session = self.clients.get(&asker.client).cloned().unwrap_or_default();
+        let session = self.clients.entry(asker.client).or_default();
         self.by_age.remove(&(session.last_us, asker.client));
         session.last_us = log_time_us;
         session.replies.push((asker.request, reply));
@@ -90,7 +90,6 @@ impl Sessions {
                 session.dropped = session.dropped.max(number);
             }
         }
-        self.clients.insert(asker.client, session);
         self.by_age.insert((log_time_us, asker.client), ());
         while let Some(&((last_us, client), ())) = self.by_age.get_min() {
             if last_us.saturating_add(IDLE_US) > log_time_us {

@@ -6,7 +6,7 @@
 //! flag. Invalid settings are never ignored: the error gives the origin, the key and the allowed
 //! values.
 //!
-//! `read` merges the layers and feeds them to serde, and `quantity` parses times and sizes. `error`
+//! `read` merges the layers and feeds them to serde. `error`
 //! words the messages, with suggestions from `nearest`. `check` lists all errors of a file.
 
 mod check;
@@ -15,7 +15,6 @@ mod load;
 mod nearest;
 mod node_config;
 mod origin;
-mod quantity;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -26,4 +25,3 @@ pub use self::load::{Loaded, Override, environment, load};
 pub use self::nearest::nearest;
 pub use self::node_config::{NodeConfig, check_address};
 pub use self::origin::Origin;
-pub use self::quantity::{bytes, span};

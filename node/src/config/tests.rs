@@ -29,10 +29,8 @@ struct Worker {
 #[serde(deny_unknown_fields, default)]
 struct Limits {
     cache_bytes: u64,
-    #[serde(with = "crate::config::bytes")]
     results: u64,
-    #[serde(with = "crate::config::span")]
-    timeout: proto::time::Duration,
+    timeout: String,
 }
 
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
@@ -170,8 +168,8 @@ slots = 2  # default
 
 [worker.limits]
 cache_bytes = 9  # flag --cache
-results = "0 B"  # default
-timeout = "1500 ms"  # flag --timeout
+results = 0  # default
+timeout = "1.5 s"  # flag --timeout
 "#
     );
     let again = super::tests::given(&shown).load().unwrap();
@@ -206,14 +204,8 @@ fn invalid_value_errors_give_the_origin_and_allowed_values() {
     worker("slots = 1979-05-27").refused("worker.toml:4: worker.slots: no setting is a date");
     worker("ports = [\n1,\n'x']")
         .refused("worker.toml:6: worker.ports: is string \"x\", but must be u16");
-    worker("limits.timeout = '3'").refused(
-        "worker.toml:4: worker.limits.timeout: is string \"3\", but must be \
-         a time such as \"250 ms\" or \"5 min\" (us, ms, s, min, h, d)",
-    );
-    worker("limits = { results = '3 MB' }").refused(
-        "worker.toml:4: worker.limits.results: is string \"3 MB\", but must be \
-         a size such as \"64 MiB\" (B, KiB, MiB, GiB, TiB)",
-    );
+    worker("limits = { results = '3 MB' }")
+        .refused("worker.toml:4: worker.limits.results: is string \"3 MB\", but must be u64");
     worker("runtimes = ['ruby']")
         .refused("worker.toml:4: worker.runtimes: is \"ruby\"; allowed are command, python");
     given(SMALL).environment("REMUDA_WORKER_SLOTS", "-1").refused(

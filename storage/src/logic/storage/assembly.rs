@@ -131,20 +131,13 @@ impl Storage {
     /// Starts gathering the next blocks, or replies if all have arrived.
     fn continue_assembly(&mut self, id: u64, effects: &mut Vec<Effect>) {
         let Some(assembly) = self.assemblies.get(&id) else { return };
-        let mut open = assembly.pieces.iter().filter(|piece| piece.length.is_none()).count();
-        let mut next = assembly.pieces.len();
+        let open = assembly.pieces.iter().filter(|piece| piece.length.is_none()).count();
         let length = assembly.pieces.iter().filter_map(|piece| piece.length).sum();
-        let manifest = assembly.manifest.clone();
-        let count = manifest.as_ref().map_or(1, |manifest| manifest.blocks().len());
-        while open < PIECES_AT_ONCE
-            && let Some((block, _)) = manifest.as_ref().and_then(|manifest| manifest.block(next))
-        {
-            self.begin_piece(id, block, effects);
-            next += 1;
-            open += 1;
-        }
-        if open > 0 || next < count {
-            return;
+        let manifest = assembly.manifest.as_ref();
+        let rest = (assembly.pieces.len()..).map_while(|next| Some(manifest?.block(next)?.0));
+        let blocks: Vec<BlockId> = rest.take(PIECES_AT_ONCE.saturating_sub(open)).collect();
+        if open > 0 || !blocks.is_empty() || (manifest.is_none() && assembly.pieces.is_empty()) {
+            return blocks.into_iter().for_each(|block| self.begin_piece(id, block, effects));
         }
         if manifest.is_some_and(|manifest| manifest.length() != length) {
             let text = "the manifest says another length than its blocks have";
