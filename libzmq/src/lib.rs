@@ -1,7 +1,7 @@
 //! Builds libzmq 4.3.5 with CURVE, to be linked into the program.
 //!
 //! `zmq-sys` asks `zeromq-src` 0.2 for a libzmq without libsodium. This package takes that one's
-//! place, with the three functions that `zmq-sys` calls. See `docs/decisions/transport.md`.
+//! place, with the three functions that `zmq-sys` calls. See `docs/decisions/cluster/transport.md`.
 
 use std::env;
 

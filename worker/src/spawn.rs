@@ -5,7 +5,7 @@
 //! records of `wire.rs`. Helpers, and therefore tasks, may run as a separate [`TaskUser`].
 //! `processes.rs` finds the processes that an earlier incarnation left running.
 //!
-//! See `docs/decisions/spawn-helper.md` for the reasons.
+//! See `docs/decisions/tasks/spawn-helper.md` for the reasons.
 
 pub(crate) mod account;
 pub(crate) mod processes;

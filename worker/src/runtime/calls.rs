@@ -5,7 +5,7 @@
 //!   messages.
 //! - `run.rs` sends a slot's calls in batches and turns the agent's reports into task results.
 //!
-//! See `docs/decisions/calls.md` for the reasons.
+//! See `docs/decisions/tasks/calls.md` for the reasons.
 
 mod environment;
 mod interpreter;
