@@ -1,5 +1,5 @@
-# The same targets for people and for continuous integration; `make help` lists them.
-# Every recipe runs under `timeout`: a hang is a failure, not a wait.
+# Developers and continuous integration use the same targets; `make help` lists them.
+# Recipes run under `timeout`, so that a hang becomes a failure.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -7,24 +7,24 @@ SHELL := /bin/bash
 .NOTPARALLEL:
 .PHONY: help setup setup-tests build install dist check wheel demo test test-python test-install test-snakemake test-slurm sim bench images test-containers
 
-# Where rustup puts cargo, for shells that do not have it on PATH.
+# Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
 
-# Tests that lack what they need (FUSE, root, network namespaces) append a line here and pass;
-# with REMUDA_REQUIRE=fuse,root,netns they fail instead. Ignored tests are listed with them.
+# A test that lacks a prerequisite (FUSE, root, network namespaces) appends a line here and passes.
+# With REMUDA_REQUIRE=fuse,root,netns it fails instead. The list also includes ignored tests.
 SKIPPED := $(CURDIR)/target/skipped-tests
 
 # Seconds. A first build on two cores takes a few minutes.
 BUILD_TIMEOUT := 1800
 TEST_TIMEOUT := 1800
 
-# The program and the Python module are built with the tests, because other flags would compile all twice.
+# Build the program and the Python module with the tests, because other flags would compile everything twice.
 build_tests := cargo build --locked --workspace --lib --bins --tests
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
 
-setup: ## install what is missing to build and test (Debian packages, Python environment)
+setup: ## install the missing build and test tools (Debian packages, Python environment)
 	@timeout 3600 scripts/setup
 
 setup-tests:
@@ -33,36 +33,36 @@ setup-tests:
 build: setup ## build the program in release mode
 	timeout $(BUILD_TIMEOUT) cargo build --locked --release --package cli
 
-# Where `make install` puts things; DESTDIR stands before it, for packages.
+# The destination of `make install`. Packagers can prepend DESTDIR.
 PREFIX ?= /usr/local
-# What it installs. It builds nothing, so that root need not build.
+# The program to install. `make install` builds nothing, so that root does not have to build.
 PROGRAM ?= target/release/remuda
 
-install: ## install what `make build` built: binary, manual, completions; PREFIX=/usr/local, DESTDIR=
+install: ## install the result of `make build`: binary, manual, completions; PREFIX=/usr/local, DESTDIR=
 	@timeout 120 scripts/install $(PROGRAM) "$(DESTDIR)$(PREFIX)"
 
-dist: build ## pack an archive to give away into target/dist
+dist: build ## pack a release archive into target/dist
 	@timeout 300 scripts/dist target/release/remuda target/dist
 
 wheel: setup ## build the wheel of the Python package into target/dist, for glibc 2.28 and later
 	@timeout 3600 scripts/wheel
 
-check: setup-tests ## formatting, clippy, ruff and mypy without warnings, rules of architecture and style
+check: setup-tests ## check formatting, clippy, ruff, mypy, and the rules of architecture and style
 	timeout 300 scripts/check-python
 	timeout 120 cargo fmt --all --check
 	timeout $(BUILD_TIMEOUT) cargo clippy --locked --workspace --all-targets -- -D warnings
 	timeout $(BUILD_TIMEOUT) cargo test --locked --quiet --workspace --test tidy -- --nocapture
 
-demo: ## a job over real sources on a cluster of its own that loses a process of each tier, checked against a plain script
+demo: ## run a job on a temporary cluster, kill a process of each tier, and compare the result with a plain script
 	@timeout --foreground 3600 scripts/demo
 
-test: setup-tests check ## setup, check, then all tests; ends with the list of those that were skipped
+test: setup-tests check ## run setup, check and all tests, then list the skipped tests
 	@mkdir -p target && rm -f $(SKIPPED)
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); exit $$status
 
-test-python: setup-tests ## only the tests of the Python package; TESTS="-k resume" for some
+test-python: setup-tests ## run only the tests of the Python package; TESTS="-k resume" selects some
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout $(TEST_TIMEOUT) scripts/test-python $(TESTS)
 
@@ -77,7 +77,7 @@ test-slurm: setup-tests ## start a worker with sbatch; needs root, slurmctld, sl
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@scripts/test-slurm target/debug/remuda
 
-# How the simulator is called: one seed in full, fresh seeds for so many minutes, or a short look.
+# The simulator runs one seed in full (SEED), fresh seeds for some time (MINUTES), or SEEDS seeds.
 SEEDS := 400
 simulator := --locked --profile sim --package cluster-tests --bin simulate
 ifdef PLANTED
@@ -97,19 +97,19 @@ sim: setup ## simulate clusters under faults: SEED=n, MINUTES=n, or a short run;
 	timeout $(BUILD_TIMEOUT) cargo build $(simulator)
 	$(simulate)
 
-# What `remuda bench` measures, one after the other; BENCH="noop" for one of them.
+# The benchmarks that `make bench` runs in turn. BENCH="noop" selects one.
 BENCH := noop spawn latency submit speedup files registers idle recover scale
 
-bench: build ## measure this machine on clusters of its own: BENCH="noop latency" for some of the figures
+bench: build ## run the benchmarks on temporary clusters; BENCH="noop latency" selects some
 	@for figure in $(BENCH); do timeout 900 target/release/remuda bench $$figure; done
 
-# Their tag.
+# The tag of the container images.
 TAG := latest
 
-images: build ## container images of each tier from `make build`: TAG=latest (needs a Docker engine)
+images: build ## build a container image for each tier from `make build`: TAG=latest (needs a Docker engine)
 	@timeout 1800 deploy/images/build target/release/remuda $(TAG)
 
-test-containers: ## build the images, and lose one container of each tier of phase 4 while a job runs
+test-containers: ## build the images, and kill one container of each tier of phase 4 while a job runs
 	@if docker info >/dev/null 2>&1; then \
 	  $(MAKE) --no-print-directory images TAG=test && \
 	  timeout $(BUILD_TIMEOUT) cargo build --locked --package cli && \

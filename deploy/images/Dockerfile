@@ -1,14 +1,14 @@
 # Images of Remuda's tiers, one target each: master, balancer, storage, client, worker.
 #
-# `deploy/images/build` (make images) fills the context: `root.tar` is the program with the libraries
-# that it needs and nothing else, so that all but the worker's image are made of that alone. Workers
-# execute programs of users, so theirs begins with a Debian that has a shell and FUSE.
+# `deploy/images/build` (make images) fills the context. `root.tar` holds only the program and its
+# libraries, and is the whole content of every image except the worker's. Workers run users'
+# programs, so their image is based on a Debian with a shell and FUSE.
 
 ARG DEBIAN
 
 FROM scratch AS small
 ADD root.tar /
-# Owns /var/lib/remuda; no tier but the worker needs more rights.
+# This user owns /var/lib/remuda. Only the worker needs more privileges.
 USER 10001:10001
 WORKDIR /var/lib/remuda
 ENTRYPOINT ["/usr/bin/remuda"]
@@ -28,8 +28,8 @@ CMD ["serve", "storage", "--config", "/etc/remuda/storage.toml"]
 FROM small AS client
 CMD ["help"]
 
-# As root, so that it can mount the inputs and execute tasks as somebody else than itself. Start it
-# with `--device /dev/fuse --cap-add SYS_ADMIN`; without these, inputs are copied before tasks start.
+# The worker is root, so that it can mount inputs and run tasks as another user. Start it with
+# `--device /dev/fuse --cap-add SYS_ADMIN`; otherwise it copies the inputs before tasks start.
 FROM ${DEBIAN} AS worker
 ADD root.tar /
 WORKDIR /var/lib/remuda

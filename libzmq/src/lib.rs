@@ -1,7 +1,8 @@
 //! Builds libzmq 4.3.5 with CURVE, to be linked into the program.
 //!
-//! `zmq-sys` asks `zeromq-src` 0.2 for a libzmq without libsodium. This package takes that one's
-//! place, with the three functions that `zmq-sys` calls. See `docs/decisions/cluster/transport.md`.
+//! `zmq-sys` asks `zeromq-src` 0.2 for a libzmq without libsodium. This package replaces that
+//! crate and has the three functions that `zmq-sys` calls. See
+//! `docs/decisions/cluster/transport.md`.
 
 use std::env;
 
@@ -30,7 +31,7 @@ const LINUX: &[&str] = &[
 pub struct Build;
 
 impl Build {
-    /// The only build there is.
+    /// Creates a build. It has no options.
     #[must_use]
     pub fn new() -> Build {
         Build
@@ -44,7 +45,7 @@ impl Build {
     /// Compiles libzmq, and tells cargo to link it and libsodium.
     ///
     /// # Panics
-    /// Where the compiler fails, and in a cross build: libsodium is built for the host.
+    /// If the compiler fails. Also in a cross build, because libsodium is built for the host.
     pub fn build(&mut self) {
         assert_eq!(env::var("HOST"), env::var("TARGET"), "build on a machine of the target's kind");
         let defines: String = LINUX.iter().map(|name| format!(" -D{name}")).collect();

@@ -1,7 +1,7 @@
-/* Submits a job and fetches a file with ZeroMQ and the generated header alone.
+/* Submits a job and fetches a file using only ZeroMQ and the generated header.
  *
  * Usage: client MASTER STORAGE JOB_UUID TASKS DESCRIPTION FILE_UUID
- * UUIDs and the description as hexadecimal digits. Prints "accepted", then the file's bytes. */
+ * UUIDs and the description are hexadecimal digits. Prints "accepted", then the file's bytes. */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -97,7 +97,7 @@ int main(int count, char **arguments) {
         fail("the answer is of another job");
     printf("accepted\n");
 
-    /* As given: no envelope, no hello. */
+    /* The given form needs no envelope and no hello. */
     void *storage = dial(context, arguments[2]);
     struct file_request request = {.header = header(REMUDA_FILE_REQUEST, sizeof request)};
     uuid(arguments[6], &request.file_uuid_upper, &request.file_uuid_lower);

@@ -1,6 +1,6 @@
-/* Reads the golden bytes of the five given structs through the generated header, both ways: the
- * bytes into a struct whose fields must have the golden values, and the values into a struct that
- * must have the golden bytes.
+/* Checks the generated header against the golden bytes of the five given structs, in both
+ * directions. Decoding the golden bytes must yield the golden values, and encoding the values must
+ * yield the bytes.
  *
  * Usage: golden GOLDEN_FILE. Prints how many records were compared. */
 
@@ -10,7 +10,7 @@
 
 #include "remuda.h"
 
-/* What was appended lies behind what was given. */
+/* The appended fields follow the given fields. */
 static_assert(offsetof(struct worker_request_extended, envelope) == sizeof(struct worker_request),
               "appended");
 static_assert(offsetof(struct worker_status_extended, envelope) == sizeof(struct worker_status),

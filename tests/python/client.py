@@ -1,7 +1,7 @@
-"""Submits a job and fetches a file with pyzmq and `struct` alone, as docs/protocol.md says.
+"""Submits a job and fetches a file using only pyzmq and `struct`, following docs/protocol.md.
 
 Usage: client.py MASTER STORAGE JOB_UUID TASKS DESCRIPTION FILE_UUID
-UUIDs and the description as hexadecimal digits. Prints "accepted", then the file's bytes.
+UUIDs and the description are hexadecimal digits. Prints "accepted", then the file's bytes.
 """
 
 import struct
@@ -19,13 +19,13 @@ JOB_SUBMIT, JOB_ACCEPTED = 0x10, 0x11
 
 
 def halves(uuid):
-    """Upper and lower half of a UUID."""
+    """Returns the upper and the lower half of a UUID."""
     number = int(uuid, 16)
     return number >> 64, number & (2**64 - 1)
 
 
 def record(kind, layout, values, body=b"", request=0, sequence=0):
-    """A record of our own: header, envelope, fields, body."""
+    """Encodes a record: header, envelope, fields, body."""
     layout = HEADER + ENVELOPE + layout
     length = struct.calcsize(layout)
     envelope = (len(body), request, 1, sequence)
@@ -33,7 +33,7 @@ def record(kind, layout, values, body=b"", request=0, sequence=0):
 
 
 def dial(context, address):
-    """A socket that gives up after a while."""
+    """Connects a socket with a receive timeout."""
     socket = context.socket(zmq.DEALER)
     socket.setsockopt(zmq.RCVTIMEO, 20_000)
     socket.setsockopt(zmq.LINGER, 0)
@@ -42,7 +42,7 @@ def dial(context, address):
 
 
 def wait_for(socket, kind):
-    """The next frame that begins with a record of this kind."""
+    """Returns the next frame that begins with a record of this kind."""
     while True:
         frame = socket.recv()
         if frame[0] == kind:
@@ -67,7 +67,7 @@ def main(master, storage, job, tasks, description, file):
     assert answered == halves(job), "the answer is of another job"
     sys.stdout.buffer.write(b"accepted\n")
 
-    # As given: no envelope, no hello.
+    # The given form needs no envelope and no hello.
     to_storage = dial(context, storage)
     layout = HEADER + "QQ"
     length = struct.calcsize(layout)

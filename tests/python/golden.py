@@ -1,4 +1,4 @@
-"""Reads the golden bytes of the five given structs with Python's `struct` alone, both ways.
+"""Decodes and encodes the golden bytes of the five given structs, using only Python's `struct`.
 
 Usage: golden.py GOLDEN_FILE. Prints how many records were compared.
 """
@@ -10,7 +10,7 @@ HEADER = ["message_type", "node_uuid_upper", "node_uuid_lower", "header_length"]
 JOB = ["job_uuid_upper", "job_uuid_lower"]
 FILE = ["file_uuid_upper", "file_uuid_lower"]
 
-# Packed and little-endian ("<"), as docs/protocol.md gives them.
+# Packed and little-endian ("<"), as specified in docs/protocol.md.
 RECORDS = {
     "generic_message": ("<BQQQ", HEADER),
     "worker_request": ("<BQQQQQQQ", HEADER + JOB + ["program_length", "num_input_files"]),
