@@ -77,7 +77,7 @@ pub(crate) fn cpu_milli(text: &str) -> Result<u32, String> {
 }
 
 /// Formats a size, such as `17 B` or `1.5 MiB`.
-pub(crate) fn shown_bytes(bytes: u64) -> String {
+pub(crate) fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
@@ -97,7 +97,7 @@ pub(crate) fn shown_bytes(bytes: u64) -> String {
 
 /// Formats a measured time, such as `12 µs`, `3.4 ms` or `5.6 s`. Uses [`span`] for a minute or
 /// more.
-pub(crate) fn shown_time(time: Duration) -> String {
+pub(crate) fn format_time(time: Duration) -> String {
     match time.as_micros() {
         us @ 0..1_000 => format!("{us} µs"),
         us @ 1_000..1_000_000 => format!("{:.1} ms", us as f64 / 1e3),
@@ -175,10 +175,10 @@ mod tests {
 
     #[test]
     fn bytes_and_times_are_shown_in_the_unit_that_fits() {
-        let bytes = [0, 1023, 1024, 1_048_575, 3 << 30].map(shown_bytes);
+        let bytes = [0, 1023, 1024, 1_048_575, 3 << 30].map(format_bytes);
         assert_eq!(bytes, ["0 B", "1023 B", "1.0 KiB", "1.0 MiB", "3.0 GiB"]);
         let times = [7, 1_500, 2_340_000, 125_000_000, 3_720_000_000];
-        let times = times.map(|us| shown_time(Duration::from_micros(us)));
+        let times = times.map(|us| format_time(Duration::from_micros(us)));
         assert_eq!(times, ["7 µs", "1.5 ms", "2.3 s", "2m 5s", "1h 2m"]);
     }
 }

@@ -367,12 +367,12 @@ mod tests {
     use super::*;
 
     /// A temporary folder, and settings that refer to nothing outside it.
-    struct Here {
+    struct TestFolders {
         outer: tempfile::TempDir,
         around: ClusterLookup,
     }
 
-    fn here() -> Here {
+    fn here() -> TestFolders {
         let outer = tempfile::tempdir().unwrap();
         let registry = outer.path().join("registry");
         fs::DirBuilder::new().mode(0o700).create(&registry).unwrap();
@@ -380,10 +380,10 @@ mod tests {
         fs::create_dir_all(&folder).unwrap();
         let names = Some(outer.path().join("names"));
         let around = ClusterLookup { folder, registry, names, ..ClusterLookup::default() };
-        Here { outer, around }
+        TestFolders { outer, around }
     }
 
-    impl Here {
+    impl TestFolders {
         /// Creates a local cluster in a folder. The returned file holds its lock.
         fn cluster(&self, folder: &str, port: u16) -> (PathBuf, File) {
             let folder = self.outer.path().join(folder);

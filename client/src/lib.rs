@@ -103,7 +103,7 @@ pub use crate::upload::{
     CheckedDraft, Draft, DraftError, DraftInput, DraftProgram, Extent, Extras, InputFrom,
     LinesFrom, Survey, Tasks, Work, check_program, check_script, new_job_id,
 };
-pub use crate::watch::{Interest, Kept, News, Watch};
+pub use crate::watch::{Interest, JobRetention, JobUpdate, Watch};
 pub use crate::writer::FileWriter;
 
 /// The name of [`PendingResult`] in release 0.1.0.

@@ -236,7 +236,7 @@ struct Service {
 }
 
 /// The result of draining the command queue.
-enum Taken {
+enum DrainResult {
     /// No more commands can be taken now.
     All,
     /// There may be more.
@@ -248,7 +248,7 @@ impl Service {
     fn run(mut self) {
         loop {
             let taken = self.take_commands();
-            if let Taken::Stop = taken {
+            if let DrainResult::Stop = taken {
                 return;
             }
             while let Some((file, content)) = self.block_files.take() {
@@ -258,8 +258,8 @@ impl Service {
             self.settle();
             let now = self.clock.now();
             let deadline = match taken {
-                Taken::Some => Some(now),
-                Taken::All | Taken::Stop => self.client.next_deadline(now),
+                DrainResult::Some => Some(now),
+                DrainResult::All | DrainResult::Stop => self.client.next_deadline(now),
             };
             let (client, effects, clock) = (&mut self.client, &mut self.effects, self.clock);
             self.network.poll(deadline, &mut |event| {
@@ -275,18 +275,18 @@ impl Service {
         }
     }
 
-    fn take_commands(&mut self) -> Taken {
+    fn take_commands(&mut self) -> DrainResult {
         for _ in 0..COMMANDS_PER_TURN {
             if self.waiting.len() >= WAITING_CALLS {
-                return Taken::All;
+                return DrainResult::All;
             }
             match self.commands.try_recv() {
-                Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return Taken::Stop,
+                Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return DrainResult::Stop,
                 Ok(command) => self.take_command(command),
-                Err(TryRecvError::Empty) => return Taken::All,
+                Err(TryRecvError::Empty) => return DrainResult::All,
             }
         }
-        Taken::Some
+        DrainResult::Some
     }
 
     fn take_command(&mut self, command: Command) {

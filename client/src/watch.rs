@@ -36,7 +36,7 @@ pub enum Interest {
 
 /// How long the masters keep a finished job and its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum JobRetention {
     /// Until `remuda forget`, or until its owner has 10,000 newer named jobs.
     UntilRemoved,
     /// For this long from now, unless its owner reaches 10,000 newer jobs first.
@@ -46,7 +46,7 @@ pub enum Kept {
 /// An update on one job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct News {
+pub struct JobUpdate {
     /// The job.
     pub job: JobId,
     /// Its state, or `None` if the masters do not list it.
@@ -130,7 +130,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub fn kept(&self, job: &JobSummary) -> Result<Option<Kept>, ClientError> {
+    pub fn kept(&self, job: &JobSummary) -> Result<Option<JobRetention>, ClientError> {
         if !job.state.is_final() {
             return Ok(None);
         }
@@ -141,8 +141,8 @@ impl Client {
         };
         let (news, [status, _]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
         Ok((!status.is_empty()).then_some(match news.kept_for_us {
-            u64::MAX => Kept::UntilRemoved,
-            span_us => Kept::For(Duration(span_us)),
+            u64::MAX => JobRetention::UntilRemoved,
+            span_us => JobRetention::For(Duration(span_us)),
         }))
     }
 
@@ -178,7 +178,7 @@ impl Watch<'_> {
     ///
     /// # Errors
     /// [`ClientError`] if a master refuses the request or its reply cannot be decoded.
-    pub fn next_news(&mut self, longest: Duration) -> Result<Vec<News>, ClientError> {
+    pub fn next_news(&mut self, longest: Duration) -> Result<Vec<JobUpdate>, ClientError> {
         let pause = self.poll_due.since(self.clock.now());
         if self.is_over() || pause > Duration::ZERO {
             std::thread::park_timeout(pause.min(longest).to_std());
@@ -204,22 +204,22 @@ impl Watch<'_> {
     fn read(
         &mut self,
         (news, [status, ranges]): (JobNews, [&[u8]; 2]),
-    ) -> Result<News, ClientError> {
+    ) -> Result<JobUpdate, ClientError> {
         let job = JobId::from(news.job_uuid);
         let (known, listed) = self.jobs.get_mut(&job).ok_or(ClientError::OtherAnswer)?;
         if status.is_empty() {
-            return Ok(News::gone(job));
+            return Ok(JobUpdate::gone(job));
         }
         let summary = Record::first(status).and_then(|it| read_job(&it)).map_err(unreadable)?;
         known.position = news.position;
         note_counts(known, &summary);
         let segments = listed.unseen(ranges_of(ranges));
         let is_last = summary.state.is_final() && news.is_more == 0;
-        Ok(News { job, summary: Some(summary), segments, is_last })
+        Ok(JobUpdate { job, summary: Some(summary), segments, is_last })
     }
 
     /// Polls for the same updates from a master that lacks `job_watch`.
-    fn poll(&mut self) -> Result<Vec<News>, ClientError> {
+    fn poll(&mut self) -> Result<Vec<JobUpdate>, ClientError> {
         self.poll_due = self.clock.now() + POLL;
         let mut all = Vec::new();
         for (&job, (known, listed)) in &mut self.jobs {
@@ -228,7 +228,9 @@ impl Watch<'_> {
                 // The next request waits for the masters.
                 Err(ClientError::Call(CallFailure::Unreachable { .. })) => break,
                 Err(error) => match code_of(&error) {
-                    Some(ErrorCode::NotFound | ErrorCode::Forgotten) => all.push(News::gone(job)),
+                    Some(ErrorCode::NotFound | ErrorCode::Forgotten) => {
+                        all.push(JobUpdate::gone(job))
+                    }
                     _ => return Err(error),
                 },
             }
@@ -237,9 +239,9 @@ impl Watch<'_> {
     }
 }
 
-impl News {
-    fn gone(job: JobId) -> News {
-        News { job, summary: None, segments: Vec::new(), is_last: true }
+impl JobUpdate {
+    fn gone(job: JobId) -> JobUpdate {
+        JobUpdate { job, summary: None, segments: Vec::new(), is_last: true }
     }
 }
 
@@ -247,7 +249,7 @@ fn poll_job(
     client: &Client,
     known: &mut WatchedJob,
     listed: &mut SegmentMap,
-) -> Result<Option<News>, ClientError> {
+) -> Result<Option<JobUpdate>, ClientError> {
     let job = JobId::from(known.job_uuid);
     let summary = client.status(JobSelector::Id(job))?;
     let is_last = summary.state.is_final();
@@ -257,7 +259,7 @@ fn poll_job(
         return Ok(None);
     }
     let segments = if known.position == u64::MAX { Vec::new() } else { listed.read_new(client)? };
-    Ok(Some(News { job, summary: Some(summary), segments, is_last }))
+    Ok(Some(JobUpdate { job, summary: Some(summary), segments, is_last }))
 }
 
 /// Records the task counts if they are watched. Returns true if they changed.

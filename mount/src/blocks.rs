@@ -42,7 +42,7 @@ const FETCH_BATCH: usize = 32;
 /// size of the largest block.
 const SHARED_BYTES: usize = 64 << 10;
 
-type Then = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
+type Callback = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
 /// The progress of a block's fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +60,7 @@ enum FetchState {
 #[derive(Default)]
 struct PendingFetch {
     /// The callbacks of the waiting readers; empty for read-ahead.
-    then: Vec<Then>,
+    then: Vec<Callback>,
     stage: FetchState,
 }
 

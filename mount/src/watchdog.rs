@@ -24,7 +24,7 @@ pub const WATCHDOG: &str = "--mount-watchdog";
 const BEAT: Duration = Duration::from_secs(1);
 
 /// The timeout of one watchdog poll, equal to the heartbeat interval.
-const LOOK: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 /// The number of polls without a heartbeat after which the process counts as frozen.
 ///
@@ -102,7 +102,7 @@ pub fn watchdog_main() -> ExitCode {
     let mut silent = 0;
     loop {
         let mut polled = [PollFd::new(&input, PollFlags::IN)];
-        match poll(&mut polled, Some(&LOOK)) {
+        match poll(&mut polled, Some(&POLL_TIMEOUT)) {
             Ok(0) => {
                 silent += 1;
                 if silent == MISSED_HEARTBEATS {

@@ -19,9 +19,9 @@ const NONSENSE: &[&str] = &["unexpected", "decoded", "makes no sense", "answers 
 struct Complaints(Arc<Mutex<Option<String>>>);
 
 /// The formatted fields of an event, including its message.
-struct Said(String);
+struct LogFields(String);
 
-impl Visit for Said {
+impl Visit for LogFields {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // Writing to a string cannot fail.
         let _ = write!(self.0, "{}={value:?} ", field.name());
@@ -30,7 +30,7 @@ impl Visit for Said {
 
 impl<S: Subscriber> Layer<S> for Complaints {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut said = Said(String::new());
+        let mut said = LogFields(String::new());
         event.record(&mut said);
         if NONSENSE.iter().any(|words| said.0.contains(words)) {
             let mut first = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -218,7 +218,7 @@ fn error(kind: ErrorKind, path: &Path) -> io::Error {
 
 /// Counts of the data lost in a power loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct LostData {
     /// Writes that were lost entirely.
     pub(crate) writes: u64,
     /// Writes that survived in part.
@@ -240,10 +240,10 @@ impl SimFiles {
 
     /// Simulates a power loss. Each unsynced write and folder change, in order, survives with a
     /// probability of `survival` per mille. Files opened earlier must not be used again.
-    pub(crate) fn lose_power(&self, rng: &mut Rng, survival: u32) -> Lost {
+    pub(crate) fn lose_power(&self, rng: &mut Rng, survival: u32) -> LostData {
         let mut state = self.lock();
         let state = &mut *state;
-        let mut lost = Lost::default();
+        let mut lost = LostData::default();
         for inode in state.inodes.values_mut() {
             let mut writes = std::mem::take(&mut inode.unsynced);
             let kept = writes.iter().take_while(|_| chance(rng, survival)).count();

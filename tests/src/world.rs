@@ -58,7 +58,7 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 const SETTLING: Duration = Duration::from_secs(3);
 
 /// The interval between checks whether all work is done.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of wake-ups of one process at one instant that counts as a livelock.
 const WAKES_AT_ONCE: u32 = 1_000;
@@ -706,7 +706,7 @@ impl World {
                 self.explain()
             )
         })?;
-        self.agenda.after(LOOK, Delivery::Look);
+        self.agenda.after(CHECK_INTERVAL, Delivery::Look);
         Ok(())
     }
 }

@@ -24,21 +24,25 @@ const PATTERN: u64 = 64 << 10;
 
 /// The compared attributes of a path: mode and type, modification time, number of subfolders or
 /// (for other types) hard links, and content.
-type Seen = (u32, (i64, i64), u64, What);
+type Seen = (u32, (i64, i64), u64, EntryContent);
 
 #[derive(PartialEq, Eq)]
-enum What {
+enum EntryContent {
     Folder,
     File { length: u64, ends: [Vec<u8>; 2] },
     Link(Vec<u8>),
 }
 
-impl fmt::Debug for What {
+impl fmt::Debug for EntryContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            What::Folder => f.write_str("a folder"),
-            What::File { length, .. } => write!(f, "a file of {length} bytes with its content"),
-            What::Link(target) => write!(f, "a link with a target of {} bytes", target.len()),
+            EntryContent::Folder => f.write_str("a folder"),
+            EntryContent::File { length, .. } => {
+                write!(f, "a file of {length} bytes with its content")
+            }
+            EntryContent::Link(target) => {
+                write!(f, "a link with a target of {} bytes", target.len())
+            }
         }
     }
 }
@@ -116,13 +120,13 @@ fn expected(nodes: &[Node]) -> BTreeMap<PathBuf, Seen> {
     }
     let places = nodes.iter().zip(paths).zip(folders).map(|((node, path), folders)| {
         let (bits, links, what) = match &node.kind {
-            NodeKind::Folder => (0o040_000, folders, What::Folder),
+            NodeKind::Folder => (0o040_000, folders, EntryContent::Folder),
             NodeKind::File { file, length } => {
                 let (file, length) = (*file, *length);
                 let ends = ends(length).map(|from| pattern(file, length, from));
-                (0o100_000, 1, What::File { length, ends })
+                (0o100_000, 1, EntryContent::File { length, ends })
             }
-            NodeKind::Link { target } => (0o120_000, 1, What::Link(target.clone())),
+            NodeKind::Link { target } => (0o120_000, 1, EntryContent::Link(target.clone())),
         };
         let (seconds, nanoseconds) = node.mtime;
         let time = (seconds, i64::from(nanoseconds));
@@ -145,10 +149,10 @@ fn found(root: &Path) -> BTreeMap<PathBuf, Seen> {
                 folders += u64::from(entry.file_type().expect("a kind").is_dir());
                 open.push(path.join(entry.file_name()));
             }
-            (folders, What::Folder)
+            (folders, EntryContent::Folder)
         } else if metadata.is_symlink() {
             let target = fs::read_link(&at).expect("a target");
-            (metadata.nlink(), What::Link(target.as_os_str().as_bytes().to_vec()))
+            (metadata.nlink(), EntryContent::Link(target.as_os_str().as_bytes().to_vec()))
         } else {
             let length = metadata.len();
             let file = File::open(&at).expect("a file");
@@ -157,7 +161,7 @@ fn found(root: &Path) -> BTreeMap<PathBuf, Seen> {
                 file.read_exact_at(&mut bytes, from).expect("its bytes");
                 bytes
             });
-            (metadata.nlink(), What::File { length, ends })
+            (metadata.nlink(), EntryContent::File { length, ends })
         };
         let time = (metadata.mtime(), metadata.mtime_nsec());
         all.insert(path, (metadata.mode(), time, links, what));

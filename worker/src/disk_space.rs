@@ -33,18 +33,18 @@ const ENTRIES: usize = 100_000;
 
 /// The free space of a disk that is available to users other than root.
 #[derive(Clone, Copy, Debug)]
-struct Left {
+struct FreeSpace {
     bytes: u64,
     /// `u64::MAX` if the file system has no inode limit.
     files: u64,
 }
 
-impl Left {
+impl FreeSpace {
     /// Returns `None` if `statvfs` fails.
-    fn on_disk_of(folder: &Path) -> Option<Left> {
+    fn on_disk_of(folder: &Path) -> Option<FreeSpace> {
         let disk = rustix::fs::statvfs(folder).ok()?;
         let files = if disk.f_files == 0 { u64::MAX } else { disk.f_favail };
-        Some(Left { bytes: disk.f_bavail.saturating_mul(disk.f_frsize), files })
+        Some(FreeSpace { bytes: disk.f_bavail.saturating_mul(disk.f_frsize), files })
     }
 
     fn is_below(self, bytes: u64, files: u64) -> bool {
@@ -56,13 +56,13 @@ impl Left {
 /// result. Returns false if the free space is unknown.
 pub(crate) fn is_short(folder: &Path, was_short: bool) -> bool {
     let times = if was_short { ENOUGH } else { 1 };
-    let few = |left: Left| left.is_below(FEW_BYTES * times, FEW_FILES * times);
-    Left::on_disk_of(folder).is_some_and(few)
+    let few = |left: FreeSpace| left.is_below(FEW_BYTES * times, FEW_FILES * times);
+    FreeSpace::on_disk_of(folder).is_some_and(few)
 }
 
 /// Returns true if the disk of `folder` has almost no free space.
 pub(crate) fn is_full(folder: &Path) -> bool {
-    Left::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
+    FreeSpace::on_disk_of(folder).is_some_and(|left| left.is_below(NOTHING_BYTES, NOTHING_FILES))
 }
 
 /// Returns the cause to report for an attempt that `error` prevented from starting.
@@ -125,8 +125,8 @@ mod tests {
 
     #[test]
     fn a_disk_stays_short_until_it_has_twice_the_minimum() {
-        let left = |bytes, files| Left { bytes, files };
-        let few = |left: Left, times| left.is_below(FEW_BYTES * times, FEW_FILES * times);
+        let left = |bytes, files| FreeSpace { bytes, files };
+        let few = |left: FreeSpace, times| left.is_below(FEW_BYTES * times, FEW_FILES * times);
         assert!(few(left(FEW_BYTES - 1, u64::MAX), 1));
         assert!(!few(left(FEW_BYTES, u64::MAX), 1) && few(left(FEW_BYTES, u64::MAX), 2));
         assert!(few(left(u64::MAX, FEW_FILES - 1), 1) && !few(left(u64::MAX, 2 * FEW_FILES), 2));

@@ -40,8 +40,8 @@ use proto::time::{Duration, Instant};
 
 pub(crate) use self::error::InputError;
 use self::fetch::{Fetch, PASSABLE};
-use self::lines::LOOK;
 pub(crate) use self::lines::LineReader;
+use self::lines::POLL_INTERVAL;
 use self::mounted::Mounted;
 pub use self::mounted::clean;
 pub(crate) use self::view::JobInputs;
@@ -392,7 +392,7 @@ impl Shared {
                 }
                 Some(Job { phase: Phase::Fetching, .. }) | None => {}
             }
-            let waited = self.changed.wait_timeout(state, LOOK);
+            let waited = self.changed.wait_timeout(state, POLL_INTERVAL);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
     }

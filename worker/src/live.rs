@@ -25,7 +25,7 @@ use crate::running::{Running, RunningTask};
 use crate::runtime::END_BYTES;
 
 /// The progress value of a task that reports no progress.
-const NOTHING_SAID: u16 = u16::MAX;
+const NO_PROGRESS: u16 = u16::MAX;
 
 /// Returns the reply to a query about running tasks, or `None` if the record has another type.
 pub(crate) fn answer(record: &Record<'_>, running: &Running) -> Option<Vec<u8>> {
@@ -62,7 +62,7 @@ fn activities(record: &Record<'_>, running: &Running) -> Result<Vec<u8>, Refusal
             task_index: task.task.0,
             attempt: task.attempt,
             start_unix_us: task.start_unix_us,
-            progress: told.as_ref().map_or(NOTHING_SAID, |told| told.thousandths),
+            progress: told.as_ref().map_or(NO_PROGRESS, |told| told.thousandths),
             // Progress texts are far shorter than `u16::MAX`. A longer one would garble itself and
             // all later texts.
             text_length: u16::try_from(text.len()).unwrap_or(0),
@@ -249,7 +249,7 @@ mod tests {
         bench.write("progress-5", "50% größer".as_bytes());
         let third = (3, 1, 1_003, 750, "nearly".to_owned());
         let fifth = (5, 6, 1_005, 500, "größer".to_owned());
-        let fourth = (4, 2, 1_004, NOTHING_SAID, String::new());
+        let fourth = (4, 2, 1_004, NO_PROGRESS, String::new());
         let all = bench.activities(WireUuid::default());
         assert_eq!(all, [third.clone(), fourth, fifth.clone()]);
         assert_eq!(bench.activities(JOB.to_wire()), [third, fifth.clone()]);
@@ -305,7 +305,7 @@ mod tests {
             }
         }
         let activities = bench.activities(WireUuid::default());
-        assert!(activities.iter().all(|it| it.3 == NOTHING_SAID && it.4.is_empty()));
+        assert!(activities.iter().all(|it| it.3 == NO_PROGRESS && it.4.is_empty()));
     }
 
     #[test]

@@ -414,8 +414,8 @@ fn explain(record: &Record<'_>, running: &Running, logic: &Worker) -> Vec<u8> {
     };
     let task = Some(TaskIndex(query.task_index)).filter(|task| task.0 != u64::MAX);
     let stage = |job, task| running.stage(job, task);
-    let whys = logic.explain_tasks(query.job_uuid.into(), task, &stage);
-    let mut reply = explain_reply(LogIndex(0), 0, &whys);
+    let reasons = logic.explain_tasks(query.job_uuid.into(), task, &stage);
+    let mut reply = explain_reply(LogIndex(0), 0, &reasons);
     set_request_id(&mut reply, record.request_id());
     reply
 }

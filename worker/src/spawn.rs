@@ -271,9 +271,9 @@ impl Spawner {
         &self,
         command: Command,
         entrance: Option<BorrowedFd<'_>>,
-        tells_start: ReportStart,
+        report_start: ReportStart,
     ) -> io::Result<Running> {
-        self.spawn_with(command, entrance, None, tells_start)
+        self.spawn_with(command, entrance, None, report_start)
     }
 
     /// Like [`Spawner::spawn`], with an optional descriptor for standard input.
@@ -282,13 +282,13 @@ impl Spawner {
         command: Command,
         entrance: Option<BorrowedFd<'_>>,
         stdin: Option<BorrowedFd<'_>>,
-        tells_start: ReportStart,
+        report_start: ReportStart,
     ) -> io::Result<Running> {
         let (id, mut idle) = self.shared.take();
         let (has_cgroup, has_stdin) = (entrance.is_some(), stdin.is_some());
         let descriptors: Vec<BorrowedFd<'_>> = entrance.into_iter().chain(stdin).collect();
-        let tells_start = tells_start == ReportStart::Yes;
-        let bytes = encode(&Request::Spawn { id, command, has_cgroup, has_stdin, tells_start });
+        let report_start = report_start == ReportStart::Yes;
+        let bytes = encode(&Request::Spawn { id, command, has_cgroup, has_stdin, report_start });
         let ask = |(number, helper): (u64, Arc<Helper>)| {
             // If the write fails, dropping `running` stops the helper.
             let (shared, incoming) = (self.shared.clone(), Incoming::default());

@@ -39,13 +39,14 @@ impl Balancer {
                     self.registering = Registering::Done;
                     self.masters.answered(now);
                     let role = GroupRole::given(now, &registered, self.role.as_ref());
-                    let is_anew = self.role.as_ref().is_some_and(|it| it.number != role.number);
-                    if is_anew {
+                    let is_new_group =
+                        self.role.as_ref().is_some_and(|it| it.number != role.number);
+                    if is_new_group {
                         self.reset_for_new_group();
                     } else if !role.is_primary() {
                         self.tasks.drop_doubt();
                     }
-                    self.workers.set_group(role.group, is_anew);
+                    self.workers.set_group(role.group, is_new_group);
                     self.role = Some(role);
                 }
             }

@@ -43,9 +43,9 @@ impl Balancer {
     ) -> Result<Vec<u8>, RecordError> {
         let query = record.read::<ExplainQuery>()?;
         let task = Some(TaskIndex(query.task_index)).filter(|task| task.0 != u64::MAX);
-        let whys = self.explain_tasks(now, query.job_uuid.into(), task);
+        let reasons = self.explain_tasks(now, query.job_uuid.into(), task);
         let group = self.role.as_ref().map_or(0, |role| role.group);
-        let mut reply = explain_reply(LogIndex(0), group, &whys);
+        let mut reply = explain_reply(LogIndex(0), group, &reasons);
         set_request_id(&mut reply, record.request_id());
         Ok(reply)
     }
@@ -81,26 +81,26 @@ impl Balancer {
                         dispatched.attempt
                     };
                     let at = TaskReason { number, ..one(reason_of(dispatched.stage)) };
-                    let whys = std::iter::once(at).chain(placed.map(one));
-                    whys.map(|why| TaskReason { subject: dispatched.worker, ..why }).collect()
+                    let reasons = std::iter::once(at).chain(placed.map(one));
+                    reasons.map(|why| TaskReason { subject: dispatched.worker, ..why }).collect()
                 }
             };
         }
-        let mut whys: Vec<TaskReason> = Vec::new();
+        let mut reasons: Vec<TaskReason> = Vec::new();
         for (tasks, dispatched) in job.overlaps(&(0..job.task_count)) {
             let (reason, count) = (reason_of(dispatched.stage), tasks.end - tasks.start);
             let is_it =
                 |it: &&mut TaskReason| (it.reason, it.subject) == (reason, dispatched.worker);
-            match whys.iter_mut().find(is_it) {
+            match reasons.iter_mut().find(is_it) {
                 Some(known) => known.task_count += count,
                 None => {
                     let why = TaskReason::new(reason, tasks.start, count);
-                    whys.push(TaskReason { subject: dispatched.worker, ..why });
+                    reasons.push(TaskReason { subject: dispatched.worker, ..why });
                 }
             }
         }
         // List the workers with the most tasks first, in case there are too many to report.
-        whys.sort_by_key(|why| std::cmp::Reverse(why.task_count));
+        reasons.sort_by_key(|why| std::cmp::Reverse(why.task_count));
         let mut all = Vec::new();
         for is_in_doubt in [true, false] {
             let pieces = job.waiting.within(&(0..job.task_count));
@@ -113,7 +113,7 @@ impl Balancer {
                 all.extend(self.explain_waiting(now, id, job, is_in_doubt, &next));
             }
         }
-        all.extend(whys);
+        all.extend(reasons);
         all
     }
 
@@ -197,26 +197,26 @@ impl Balancer {
         if large.is_empty() {
             return vec![TaskReason { number, ..with(Reason::NoFolder) }];
         }
-        let mut whys = Vec::new();
+        let mut reasons = Vec::new();
         let mut full =
             large.iter().filter(|(_, it)| *it == WorkerState::Full).map(|(node, _)| *node);
         if let Some(first) = full.next() {
             let number = 1 + full.count() as u64;
-            whys.push(TaskReason { subject: first, number, ..with(Reason::WorkersFull) });
+            reasons.push(TaskReason { subject: first, number, ..with(Reason::WorkersFull) });
         }
         let takes = large.iter().filter(|(_, it)| *it == WorkerState::Takes).map(|(node, _)| *node);
         let views = takes.filter_map(|node| self.workers.view(node, role.epoch, &self.tasks));
         let views: Vec<_> = views.collect();
         if views.is_empty() {
-            if whys.is_empty() {
+            if reasons.is_empty() {
                 let text = "those that are large enough stop or were cut off".to_owned();
-                whys.push(TaskReason { text, ..with(Reason::NoWorker) });
+                reasons.push(TaskReason { text, ..with(Reason::NoWorker) });
             }
-            return whys;
+            return reasons;
         }
         let before = self.count_before(id, job);
         if before > 0 {
-            whys.push(TaskReason { number: before, ..with(Reason::Behind) });
+            reasons.push(TaskReason { number: before, ..with(Reason::Behind) });
         }
         if views.iter().all(|view| view.startable_count(&job.needs) == 0) {
             let busy = self.tasks.jobs().map(|(_, job)| job.busy_count()).sum();
@@ -227,12 +227,12 @@ impl Balancer {
                 1 => "another job of the same priority takes turns with it".to_owned(),
                 count => format!("{count} other jobs of the same priority take turns with it"),
             };
-            whys.push(TaskReason { number: busy, text, ..with(Reason::SlotsBusy) });
+            reasons.push(TaskReason { number: busy, text, ..with(Reason::SlotsBusy) });
         }
-        if whys.is_empty() {
-            whys.push(next.clone());
+        if reasons.is_empty() {
+            reasons.push(next.clone());
         }
-        whys
+        reasons
     }
 }
 

@@ -66,7 +66,7 @@ pub(super) struct Worker {
     /// The highest epoch that the worker has seen. It refuses lower ones.
     epoch: Epoch,
     pub(super) peer: Inbound,
-    heard_at: Instant,
+    last_contact: Instant,
     /// The round-trip time to the worker.
     round_trip: Duration,
     /// The worker's machine, or nil if unknown.
@@ -136,9 +136,9 @@ pub(super) struct Workers {
 impl Workers {
     /// Sets this balancer's group. If the seat is new, no worker counts as a member until it
     /// reports its group again. Dispatch sequence numbers continue.
-    pub(super) fn set_group(&mut self, group: u64, is_anew: bool) {
+    pub(super) fn set_group(&mut self, group: u64, is_new_group: bool) {
         self.group = group;
-        if is_anew {
+        if is_new_group {
             self.unasked.clear();
             self.workers.values_mut().for_each(|worker| {
                 (worker.group, worker.foreign) = (0, OtherGroupTasks::default());
@@ -194,7 +194,7 @@ impl Workers {
 
     pub(super) fn heard(&mut self, worker: NodeId, now: Instant) {
         if let Some(worker) = self.workers.get_mut(&worker) {
-            worker.heard_at = now;
+            worker.last_contact = now;
         }
     }
 
@@ -221,7 +221,7 @@ impl Workers {
             assignment: heartbeat.assignment,
             epoch: Epoch(heartbeat.epoch),
             peer,
-            heard_at: now,
+            last_contact: now,
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
             slot_count: heartbeat.slot_count,
@@ -388,8 +388,8 @@ impl Workers {
         self.check_at = None;
         for (&node, worker) in &mut self.workers {
             let until = match worker.standing {
-                WorkerState::Silent => worker.heard_at + FORGET,
-                _ => worker.heard_at + WORKER_TIMEOUT,
+                WorkerState::Silent => worker.last_contact + FORGET,
+                _ => worker.last_contact + WORKER_TIMEOUT,
             };
             if worker.standing != WorkerState::Silent && now >= until {
                 if worker.standing == WorkerState::Moved {
@@ -402,13 +402,13 @@ impl Workers {
                 silent.push(node);
             }
             let next = match worker.standing {
-                WorkerState::Silent => worker.heard_at + FORGET,
+                WorkerState::Silent => worker.last_contact + FORGET,
                 _ => until,
             };
             self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
         }
         self.workers.retain(|_, worker| {
-            worker.standing != WorkerState::Silent || now < worker.heard_at + FORGET
+            worker.standing != WorkerState::Silent || now < worker.last_contact + FORGET
         });
         silent
     }

@@ -17,7 +17,7 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
-use self::load::{LOOK, Load, Moment, TIMEOUT};
+use self::load::{Load, Moment, POLL_INTERVAL, TIMEOUT};
 use super::cluster::BenchCluster;
 use super::report::{Line, Printer, ms, quantile};
 use crate::commands::connect::OrFail;
@@ -27,7 +27,7 @@ use crate::flags::Bench;
 
 /// The pause after a restart. It lets a balancer synchronize with its partner and a worker receive
 /// tasks again.
-const REST: Duration = Duration::from_millis(1_500);
+const RESTART_PAUSE: Duration = Duration::from_millis(1_500);
 
 /// The minimum time to observe the cluster after killing a leader or primary. It outlasts the
 /// workers' prefetched tasks and every recovery target.
@@ -115,7 +115,7 @@ impl Recover<'_> {
         // The supervisor may not have noticed the death yet.
         while dev::is_running(self.cluster.folder(), dead) {
             self.check_timeout(begin, self.clock.now(), dead)?;
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(POLL_INTERVAL.to_std());
         }
         dev::start_again(self.cluster.folder(), dead)?;
         loop {
@@ -127,9 +127,9 @@ impl Recover<'_> {
                 let text = format!("the cluster lacks {} for {TIMEOUT}", lacks.join(", "));
                 return Err(Failure::failed(text));
             }
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(POLL_INTERVAL.to_std());
         }
-        self.pause(REST);
+        self.pause(RESTART_PAUSE);
         Ok(())
     }
 
@@ -180,7 +180,7 @@ impl Recover<'_> {
                 return Ok(Some(now.since(killed)));
             }
             self.check_timeout(killed, now, name)?;
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(POLL_INTERVAL.to_std());
         }
         Ok(None)
     }
@@ -220,7 +220,7 @@ impl Recover<'_> {
                 return Ok(silence.longest_until(killed));
             }
             self.check_timeout(killed, now, name)?;
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(POLL_INTERVAL.to_std());
         }
     }
 

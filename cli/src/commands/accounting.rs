@@ -19,7 +19,7 @@ use super::jobs::selector;
 use crate::failure::{Context, Failure};
 use crate::flags;
 use crate::output;
-use crate::quantity::{shown_bytes, shown_time};
+use crate::quantity::{format_bytes, format_time};
 
 /// The number of outcome runs fetched per request.
 const PAGE: u32 = 1_000;
@@ -241,11 +241,11 @@ impl Rows {
                 self.text += &serde_json::to_string(row).context(|| "write JSON".into())?;
             }
             Form::Table => {
-                let time = |us| shown_time(Duration::from_micros(us));
+                let time = |us| format_time(Duration::from_micros(us));
                 let attempts = row.attempts.to_string();
                 let (task, started) = (row.task.to_string(), utc(row.start_unix_us));
                 let (wall, cpu) = (time(row.wall_us), time(row.cpu_us));
-                let memory = shown_bytes(row.peak_memory_bytes);
+                let memory = format_bytes(row.peak_memory_bytes);
                 let cells =
                     [&task, row.state, &attempts, &wall, &cpu, &memory, &started, &row.node];
                 self.text += &line(self.task_width, cells);
@@ -301,7 +301,7 @@ fn line(task_width: usize, cells: [&str; 8]) -> String {
 }
 
 fn table(summary: &Summary) -> String {
-    let time = |us| shown_time(Duration::from_micros(us));
+    let time = |us| format_time(Duration::from_micros(us));
     let all = format!("{} tasks", summary.tasks);
     let mut table = output::human::Table::new(&[&all, "sum", "mean", "p50", "p95", "max"]);
     for (name, it) in [("wall", summary.wall_us), ("CPU", summary.cpu_us)] {
@@ -309,7 +309,7 @@ fn table(summary: &Summary) -> String {
         table.row([vec![name.to_owned()], cells.to_vec()].concat());
     }
     let it = summary.peak_memory_bytes;
-    let cells = [it.mean, it.p50, it.p95, it.max].map(shown_bytes);
+    let cells = [it.mean, it.p50, it.p95, it.max].map(format_bytes);
     // A sum of peaks from different moments would be meaningless.
     table.row([vec!["memory".to_owned(), String::new()], cells.to_vec()].concat());
     format!("\n{}", table.render())

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
-use crate::quantity::shown_bytes;
+use crate::quantity::format_bytes;
 
 /// The JSON form of a storage node. Values that only the node knows are `None` if it is
 /// unresponsive.
@@ -99,7 +99,7 @@ fn state(node: &StorageNodeJson) -> &'static str {
 }
 
 fn table(space: &StorageNodesJson) -> String {
-    let bytes = |bytes: Option<u64>| bytes.map(shown_bytes).unwrap_or_default();
+    let bytes = |bytes: Option<u64>| bytes.map(format_bytes).unwrap_or_default();
     let count = |count: Option<u64>| count.map(|it| it.to_string()).unwrap_or_default();
     let mut table = Table::new(&["address", "state", "used", "blocks", "free", "of", "node"]);
     for it in &space.nodes {
@@ -117,7 +117,7 @@ fn table(space: &StorageNodesJson) -> String {
     let used: u64 = known.sum();
     let sum = format!(
         "{} used, including all {} replicas of each file\n",
-        shown_bytes(used),
+        format_bytes(used),
         space.replicas
     );
     table.render() + &sum

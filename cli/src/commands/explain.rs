@@ -16,7 +16,7 @@ use super::jobs::{seen_state, selector};
 use crate::failure::Failure;
 use crate::flags::Explain;
 use crate::output::{self, json};
-use crate::quantity::{shown_bytes, shown_time};
+use crate::quantity::{format_bytes, format_time};
 
 /// The JSON form of a reason.
 #[derive(Debug, Serialize)]
@@ -292,7 +292,7 @@ impl ExplanationFormatter<'_> {
                 (words, None)
             }
             Reason::TakingOver if number > 0 => {
-                let left = shown_time(Duration::from_millis(number));
+                let left = format_time(Duration::from_millis(number));
                 let words = "a new balancer took over and is collecting the workers' task lists";
                 (format!("{words}, for {left} more"), None)
             }
@@ -312,7 +312,7 @@ impl ExplanationFormatter<'_> {
             Reason::TooLarge => {
                 let needs = match memory_bytes {
                     0 => cpus(*cpu_milli),
-                    bytes => format!("{} and {} of memory", cpus(*cpu_milli), shown_bytes(*bytes)),
+                    bytes => format!("{} and {} of memory", cpus(*cpu_milli), format_bytes(*bytes)),
                 };
                 let largest = self.name(told.subject);
                 let has = match &*told.text {
@@ -384,7 +384,7 @@ impl ExplanationFormatter<'_> {
         // Clock skew between machines can put the start in the future.
         let since = |start: u64| Duration::from_micros(self.now.as_micros().saturating_sub(start));
         let longest = there.clone().map(|(_, activity)| since(activity.start_unix_us)).max();
-        let span = longest.map(|it| format!(", for {}", shown_time(it))).unwrap_or_default();
+        let span = longest.map(|it| format!(", for {}", format_time(it))).unwrap_or_default();
         let part = match (self.task, there.clone().next()) {
             (Some(_), Some((_, activity))) => {
                 activity.progress.map(|it| format!(", reports {:.1} % done", f64::from(it) / 10.0))

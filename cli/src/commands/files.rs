@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::flags::{Cat, Get, Put};
 use crate::output;
 use crate::output::progress::Progress;
-use crate::quantity::shown_bytes;
+use crate::quantity::format_bytes;
 
 /// Runs `remuda put`, which prints the stored file's source on standard output.
 pub(crate) fn put(flags: &Put) -> Result<(), Failure> {
@@ -74,7 +74,7 @@ fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
     let mut notes = Vec::new();
     let PutReport { block_count, block_bytes, present_count, present_bytes, .. } = report;
     if present_count > 0 {
-        let (present, all) = (shown_bytes(present_bytes), shown_bytes(block_bytes));
+        let (present, all) = (format_bytes(present_bytes), format_bytes(block_bytes));
         notes.push(format!(
             "{present_count} of {block_count} blocks ({present} of {all}) were \
                 already stored"

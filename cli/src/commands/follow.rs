@@ -28,7 +28,7 @@ const ROSTER: Duration = Duration::from_secs(5);
 
 /// The maximum delay before a message is printed. The loop blocks on the network and only polls the
 /// subscription.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The JSON form of one update.
 #[derive(Serialize)]
@@ -87,7 +87,7 @@ pub(crate) fn follow(flags: &OutputArgs) -> Result<(), Failure> {
                 }
             }
         }
-        let until = if has_more { now } else { now + LOOK };
+        let until = if has_more { now } else { now + POLL_INTERVAL };
         network.poll(Some(until), &mut |event| {
             subscriber.network(clock.now(), &event, &mut effects);
         });

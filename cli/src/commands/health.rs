@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
-use crate::quantity::shown_bytes;
+use crate::quantity::format_bytes;
 
 /// A storage node with less free space counts as nearly full. This is a rough estimate: a cluster
 /// writes that much in under a second.
@@ -223,11 +223,11 @@ fn storage(nodes: &[&NodeState], standing: Option<&RingReport>) -> Tier {
     let states = || nodes.iter().filter_map(|it| Some((it, it.storage?)));
     if let Some(least) = states().map(|(_, it)| it.free_bytes).min() {
         let free: u64 = states().map(|(_, it)| it.free_bytes).sum();
-        storage.text = format!("{} free", shown_bytes(free));
+        storage.text = format!("{} free", format_bytes(free));
         let full = states().filter(|(_, it)| it.free_bytes < ROOM).count();
         if full > 0 {
             storage.state = storage.state.max(State::Degraded);
-            let least = shown_bytes(least);
+            let least = format_bytes(least);
             storage.text += &format!("; {full} nodes are nearly full, one has {least}");
         }
         let damaged: u64 = states().map(|(_, it)| it.counters.damaged_count).sum();

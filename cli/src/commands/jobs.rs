@@ -2,7 +2,7 @@
 
 use client::logic::answers::{JobSummary, OutcomeRun};
 use client::logic::jobs::JobSelector;
-use client::{Client, Kept};
+use client::{Client, JobRetention};
 use node::clock::time_of_day;
 use proto::ids::{JobId, LogIndex};
 use proto::status::{Cause, JobState, TaskState};
@@ -41,10 +41,10 @@ pub(crate) fn wait(flags: &OneJob) -> Result<(), Failure> {
 }
 
 /// Describes how long a job's results are kept.
-pub(super) fn kept_text(kept: Kept) -> String {
+pub(super) fn kept_text(kept: JobRetention) -> String {
     match kept {
-        Kept::UntilRemoved => "until you remove it (remuda forget)".to_owned(),
-        Kept::For(span) => format!("until {}", quantity::date(time_of_day() + span)),
+        JobRetention::UntilRemoved => "until you remove it (remuda forget)".to_owned(),
+        JobRetention::For(span) => format!("until {}", quantity::date(time_of_day() + span)),
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn status(flags: &Status) -> Result<(), Failure> {
     let after = awaited(&client, &job)?;
     if flags.listing.json {
         let kept_seconds =
-            if let Some(Kept::For(span)) = kept { Some(span.as_secs_f64()) } else { None };
+            if let Some(JobRetention::For(span)) = kept { Some(span.as_secs_f64()) } else { None };
         return json::print(&JobWithRetention { job: JobJson::from(&job), after, kept_seconds });
     }
     show_waiting(&job, &after)?;

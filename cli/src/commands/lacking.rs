@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
-use crate::quantity::shown_bytes;
+use crate::quantity::format_bytes;
 
 /// The JSON form of an under-replicated block.
 #[derive(Debug, Serialize)]
@@ -69,7 +69,7 @@ fn text(blocks: &[UnderReplicatedBlock], total: u64, roster: &[NodeSummary]) -> 
         table.row(vec![
             it.block.to_string(),
             it.kind.name().to_owned(),
-            shown_bytes(it.bytes),
+            format_bytes(it.bytes),
             format!("{} of {}", it.owner_count.saturating_sub(missing.len()), it.owner_count),
             place(&it.holder),
             missing.join(" "),

@@ -20,7 +20,7 @@ use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
 use crate::output::{self, json};
 
 /// The maximum delay in noticing Ctrl-C while waiting for replicas.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The JSON form of a register.
 #[derive(Debug, PartialEq, Serialize)]
@@ -159,7 +159,7 @@ fn watch(flags: &WatchRegister) -> Result<(), Failure> {
     while !stop.is_requested() {
         let mut pending = client.begin_register_read(flags.address);
         let found = loop {
-            match pending.wait_for(LOOK) {
+            match pending.wait_for(POLL_INTERVAL) {
                 Ok(Some(found)) => break found,
                 Ok(None) if stop.is_requested() => return Ok(()),
                 Ok(None) => {}

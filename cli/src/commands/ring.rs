@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::flags::OutputArgs;
 use crate::output::human::Table;
 use crate::output::{self, json};
-use crate::quantity::{shown_bytes, span};
+use crate::quantity::{format_bytes, span};
 
 /// How long other commands wait for the ring status as extra information. They must also work on a
 /// cluster without a leader.
@@ -351,10 +351,10 @@ fn table(status: &RingStatusJson) -> String {
             it.weight.to_string(),
             it.state.to_owned(),
             it.blocks.to_string(),
-            shown_bytes(it.block_bytes),
+            format_bytes(it.block_bytes),
             it.lacking.to_string(),
             it.foreign.to_string(),
-            shown_bytes(it.moved_bytes),
+            format_bytes(it.moved_bytes),
             silent,
         ]);
     }

@@ -19,10 +19,10 @@ use crate::failure::{Context, Failure};
 use crate::flags::{Ring, Waiting};
 use crate::output;
 use crate::output::progress::Progress;
-use crate::quantity::shown_bytes;
+use crate::quantity::format_bytes;
 
 /// The interval between progress checks. Nodes report once a second.
-const LOOK: std::time::Duration = std::time::Duration::from_millis(500);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Runs `remuda ring`.
 pub(crate) fn run(flags: &Ring) -> Result<(), Failure> {
@@ -82,7 +82,7 @@ fn change(client: &Client, order: RingOrder, node: &str, waiting: &Waiting) -> R
         return Ok(());
     }
     let after = wait_for(client, action, version, moved(&before))?;
-    let moved = shown_bytes(moved(&after).saturating_sub(moved(&before)));
+    let moved = format_bytes(moved(&after).saturating_sub(moved(&before)));
     output::print(&match action {
         RingAction::Add | RingAction::Drain | RingAction::Remove => {
             format!(
@@ -166,13 +166,13 @@ fn wait_for(
             RingAction::Add | RingAction::Drain | RingAction::Remove => passes(&standing),
         };
         let moved = moved(&standing).saturating_sub(moved_before);
-        bar.show_blocks(done, whole, &shown_bytes(moved));
+        bar.show_blocks(done, whole, &format_bytes(moved));
         if stop.is_requested() {
             drop(bar);
             output::note("it continues in the background; to see the progress: remuda ring status");
             return Err(Failure::interrupted(&stop));
         }
-        std::thread::park_timeout(LOOK);
+        std::thread::park_timeout(POLL_INTERVAL);
         standing = client.ring_status().or_fail()?;
     }
     Ok(standing)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::JobSelector;
-use client::{Client, Interest, News};
+use client::{Client, Interest, JobUpdate};
 use node::clock::Clock;
 use node::stop::Stop;
 use proto::description::{Program, Runtime, Start};
@@ -200,6 +200,6 @@ fn was_sent_alone(client: &Client, job: JobId) -> bool {
 }
 
 /// Returns the state of a watched job. If the job is gone, fails with the masters' reason.
-pub(super) fn summary(client: &Client, news: &News) -> Result<JobSummary, Failure> {
+pub(super) fn summary(client: &Client, news: &JobUpdate) -> Result<JobSummary, Failure> {
     news.summary.clone().map_or_else(|| client.status(JobSelector::Id(news.job)).or_fail(), Ok)
 }

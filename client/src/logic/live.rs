@@ -14,7 +14,7 @@ use proto::wire::items_of;
 pub use self::OutputEvent as Shown;
 
 /// The progress value of a task that reports no progress.
-const NOTHING_SAID: u16 = u16::MAX;
+const NO_PROGRESS: u16 = u16::MAX;
 
 /// The progress value for 100%.
 const WHOLE: u16 = 1_000;
@@ -89,7 +89,7 @@ pub fn read_activities(record: &Record<'_>) -> Result<Vec<Activity>, RecordError
             task: TaskIndex(item.task_index),
             attempt: item.attempt,
             start_unix_us: item.start_unix_us,
-            progress: (progress != NOTHING_SAID).then_some(progress.min(WHOLE)),
+            progress: (progress != NO_PROGRESS).then_some(progress.min(WHOLE)),
             // The text may reach a terminal, so do not trust the worker to omit control characters.
             text: text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect(),
         });

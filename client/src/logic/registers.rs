@@ -32,7 +32,7 @@ pub use self::TaggedValue as Found;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 
 /// The delay before retrying a replica that is unreachable.
-const REST: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The ID of an operation, unique within its [`Registers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -281,7 +281,7 @@ impl Registers {
     /// Schedules a retry of a request that will not get a reply.
     pub fn failed(&mut self, now: Instant, node: NodeId, key: AskKey, why: &str) {
         if let Some(operation) = self.of(key) {
-            operation.failed(node, now + REST, why);
+            operation.failed(node, now + RETRY_DELAY, why);
         }
     }
 

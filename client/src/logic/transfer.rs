@@ -322,8 +322,8 @@ impl Transfer {
         self.learn_round(answer.as_ref().map_or(0, |answer| answer.sweep_round));
         if self.view.answered(answer) {
             self.nodes.set_version(self.view.version());
-            self.place_puts_anew();
-            self.place_gets_anew();
+            self.replan_puts();
+            self.replan_gets();
         }
         for node in self.nodes.known() {
             let address = self.view.address(node);

@@ -120,7 +120,9 @@ impl Cluster {
     pub fn apply(&mut self, index: LogIndex, log_time_us: u64, command: Command) -> Output {
         self.applied = index;
         match command {
-            Command::Client(asker, change) => self.apply_client(asker, change, index, log_time_us),
+            Command::Client(requester, change) => {
+                self.apply_client(requester, change, index, log_time_us)
+            }
             Command::Register(registration) => self.register(registration, index),
             Command::Complete { worker, incarnation, frame, runs, segments } => {
                 if let Some(node) = self.nodes.nodes.get(&worker)
@@ -160,8 +162,8 @@ impl Cluster {
                 self.nodes.remove_auxiliary(group, epoch, (node, incarnation));
                 Output::Noted
             }
-            Command::GroupLost { group, epoch, heir } => {
-                self.dissolve_group(group, epoch, heir, index);
+            Command::GroupLost { group, epoch, next_group } => {
+                self.dissolve_group(group, epoch, next_group, index);
                 Output::Noted
             }
             Command::WorkersSilent { group, epoch, workers } => {
@@ -227,14 +229,14 @@ impl Cluster {
 
     fn apply_client(
         &mut self,
-        asker: RequestKey,
+        requester: RequestKey,
         change: ClientChange,
         index: LogIndex,
         log_time_us: u64,
     ) -> Output {
         // The job UUID makes a submission idempotent even after its request number has left the
         // window.
-        let reply = match self.sessions.admit(&asker) {
+        let reply = match self.sessions.admit(&requester) {
             Admission::Known(reply) => return reply,
             Admission::TooOld(refusal) if !matches!(change, ClientChange::Submit { .. }) => {
                 return refusal;
@@ -296,7 +298,7 @@ impl Cluster {
                 }
             },
         };
-        self.sessions.remember(&asker, reply.clone(), index, log_time_us);
+        self.sessions.remember(&requester, reply.clone(), index, log_time_us);
         reply
     }
 

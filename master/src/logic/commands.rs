@@ -242,7 +242,7 @@ pub enum Command {
         /// The epoch that ended.
         epoch: Epoch,
         /// The group that takes over.
-        heir: u64,
+        next_group: u64,
     },
     /// Marks workers as unresponsive, as reported by the primary of their group.
     WorkersSilent {

@@ -33,27 +33,27 @@ pub fn explain(
 ) -> Vec<u8> {
     let asked = task.map_or(0..job.task_count, |task| task..task.saturating_add(1));
     let asked = asked.start.min(job.task_count)..asked.end.min(job.task_count);
-    let mut whys = Vec::new();
+    let mut reasons = Vec::new();
     if around.leader.is_none() {
-        whys.push(TaskReason::new(Reason::NoLeader, asked.start, length(&asked)));
+        reasons.push(TaskReason::new(Reason::NoLeader, asked.start, length(&asked)));
     }
     let unfinished = job.unfinished(asked.clone());
     match job.state.is_final() {
-        true => explain_final(job, &asked, &mut whys),
+        true => explain_final(job, &asked, &mut reasons),
         false if unfinished.is_empty() => {
-            whys.push(TaskReason::new(Reason::Finished, asked.start, length(&asked)));
+            reasons.push(TaskReason::new(Reason::Finished, asked.start, length(&asked)));
         }
-        false => explain_unfinished(cluster, job, around, &unfinished, &mut whys),
+        false => explain_unfinished(cluster, job, around, &unfinished, &mut reasons),
     }
     for awaited in cluster.awaited_by(id).take(AWAITED) {
         let number = cluster.jobs.get(&awaited).map_or(0, |job| job.state.to_wire().into());
         let after = why(Reason::After, &unfinished);
-        whys.extend(after.map(|it| TaskReason { number, text: awaited.to_string(), ..it }));
+        reasons.extend(after.map(|it| TaskReason { number, text: awaited.to_string(), ..it }));
     }
     let first = unfinished.first().map_or(asked.start, |piece| piece.start);
     let grant = job.grants.iter().find(|grant| grant.tasks.contains(&first));
     let group = grant.map_or(0, |grant| grant.group);
-    explain_reply(cluster.applied, group, &whys)
+    explain_reply(cluster.applied, group, &reasons)
 }
 
 fn length(range: &Range<u64>) -> u64 {
@@ -66,7 +66,7 @@ fn why(reason: Reason, pieces: &[Range<u64>]) -> Option<TaskReason> {
     Some(TaskReason::new(reason, first.start, pieces.iter().map(length).sum()))
 }
 
-fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<TaskReason>) {
+fn explain_final(job: &Job, asked: &Range<u64>, reasons: &mut Vec<TaskReason>) {
     let mut finished: Vec<Range<u64>> = job.done.runs(asked.clone()).collect();
     finished.extend(job.failed.values().flat_map(|set| set.runs(asked.clone())));
     finished.sort_by_key(|run| run.start);
@@ -76,9 +76,9 @@ fn explain_final(job: &Job, asked: &Range<u64>, whys: &mut Vec<TaskReason>) {
     // failed.
     let left = length(asked) - finished_count;
     if left > 0 {
-        whys.push(TaskReason::new(Reason::Cancelled, asked.start, left));
+        reasons.push(TaskReason::new(Reason::Cancelled, asked.start, left));
     }
-    whys.extend(finished);
+    reasons.extend(finished);
 }
 
 fn explain_unfinished(
@@ -86,21 +86,21 @@ fn explain_unfinished(
     job: &Job,
     around: &QueryContext<'_>,
     unfinished: &[Range<u64>],
-    whys: &mut Vec<TaskReason>,
+    reasons: &mut Vec<TaskReason>,
 ) {
     if job.is_held {
-        whys.extend(why(Reason::Held, unfinished));
+        reasons.extend(why(Reason::Held, unfinished));
     }
-    whys.extend(explain_groups(cluster, job, around, unfinished));
-    whys.extend(explain_size(cluster, job, unfinished));
+    reasons.extend(explain_groups(cluster, job, around, unfinished));
+    reasons.extend(explain_size(cluster, job, unfinished));
     let clip = |tasks: Range<u64>| -> Vec<Range<u64>> {
         let inside = |piece: &Range<u64>| piece.start.max(tasks.start)..piece.end.min(tasks.end);
         unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect()
     };
     let later = why(Reason::NotGranted, &clip(job.next_grant..job.task_count));
     let later = later.filter(|_| !job.is_waiting);
-    whys.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
-    whys.extend(explain_attempts(job, unfinished));
+    reasons.extend(later.map(|later| TaskReason { number: job.next_grant, ..later }));
+    reasons.extend(explain_attempts(job, unfinished));
 }
 
 /// Returns a reason for each group that has unfinished tasks of the job but no active primary.
@@ -110,7 +110,7 @@ fn explain_groups(
     around: &QueryContext<'_>,
     unfinished: &[Range<u64>],
 ) -> Vec<TaskReason> {
-    let mut whys: Vec<TaskReason> = Vec::new();
+    let mut reasons: Vec<TaskReason> = Vec::new();
     for grant in &job.grants {
         let has_seats = cluster.nodes.groups.contains_key(&grant.group);
         if has_seats && (around.is_led)(grant.group) {
@@ -121,12 +121,12 @@ fn explain_groups(
         let pieces: Vec<Range<u64>> =
             unfinished.iter().map(inside).filter(|piece| !piece.is_empty()).collect();
         let Some(new) = why(Reason::NoBalancer, &pieces) else { continue };
-        match whys.iter_mut().find(|known| known.number == grant.group) {
+        match reasons.iter_mut().find(|known| known.number == grant.group) {
             Some(known) => known.task_count += new.task_count,
-            None => whys.push(TaskReason { number: grant.group, ..new }),
+            None => reasons.push(TaskReason { number: grant.group, ..new }),
         }
     }
-    whys
+    reasons
 }
 
 /// Returns a reason if no responsive worker in the roster is large enough for a task of the job.

@@ -74,12 +74,12 @@ impl Job {
         counts
     }
 
-    /// Moves the grants of group `from` to `heir`, and drops those without unfinished tasks.
+    /// Moves the grants of group `from` to `next_group`, and drops those without unfinished tasks.
     /// Returns each moved grant with its number of unfinished tasks.
     pub(super) fn hand_over(
         &mut self,
         from: u64,
-        heir: u64,
+        next_group: u64,
         index: LogIndex,
         move_number: Epoch,
     ) -> Vec<(Grant, u64)> {
@@ -90,7 +90,7 @@ impl Job {
                 if count == 0 {
                     continue;
                 }
-                grant.group = heir;
+                grant.group = next_group;
                 (grant.index, grant.move_number) = (index, move_number);
                 self.shares.entry(grant.group).or_default().outstanding += count;
                 moved.push((grant.clone(), count));

@@ -41,9 +41,9 @@ impl Nodes {
     /// starts a new group. A restarted balancer has lost its state, so a primary gets a new epoch
     /// and an auxiliary stays one.
     pub(super) fn assign_balancer(&mut self, balancer: NodeId, index: LogIndex) -> u64 {
-        let seats = |group: &Group| [group.primary, group.auxiliary];
+        let roles = |group: &Group| [group.primary, group.auxiliary];
         let has =
-            |seat: Option<NodeId>| move |(_, group): &(&u64, &Group)| seats(group).contains(&seat);
+            |seat: Option<NodeId>| move |(_, group): &(&u64, &Group)| roles(group).contains(&seat);
         let own = self.groups.iter().find(has(Some(balancer)));
         let found = own.or_else(|| self.groups.iter().find(has(None)));
         let found = found.map(|(&number, group)| (number, group.clone()));
@@ -121,27 +121,27 @@ impl Nodes {
         }
     }
 
-    /// Dissolves a group and moves all its workers to `heir`. Its balancers must register again.
+    /// Dissolves a group and moves all its workers to `next_group`. Its balancers must register again.
     ///
-    /// The grants go to `heir` as well, so running tasks stay in the group that dispatches their
+    /// The grants go to `next_group` as well, so running tasks stay in the group that dispatches their
     /// range. The workers are rebalanced later.
     ///
     /// Returns the number from which attempts of the moved tasks are counted. Returns `None` and
-    /// changes nothing if `epoch` is outdated or `heir` does not exist.
+    /// changes nothing if `epoch` is outdated or `next_group` does not exist.
     pub(super) fn dissolve_group(
         &mut self,
         number: u64,
         epoch: Epoch,
-        heir: u64,
+        next_group: u64,
         index: LogIndex,
     ) -> Option<Epoch> {
         let group = self.groups.get(&number).filter(|group| group.epoch == epoch)?.clone();
-        if heir == number || !self.groups.contains_key(&heir) {
+        if next_group == number || !self.groups.contains_key(&next_group) {
             return None;
         }
         let workers = self.workers().filter(|node| node.group == number);
         let moves: Vec<(NodeId, u64)> =
-            workers.map(|node| (node.registration.node, heir)).collect();
+            workers.map(|node| (node.registration.node, next_group)).collect();
         self.move_workers(&moves, index);
         self.groups.remove(&number);
         for balancer in [group.primary, group.auxiliary].into_iter().flatten() {
@@ -172,7 +172,7 @@ impl Nodes {
     pub(super) fn check_groups(&self) {
         let mut slots: BTreeMap<u64, u64> = BTreeMap::new();
         let mut workers: BTreeMap<u64, u64> = BTreeMap::new();
-        let mut seats: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut roles: BTreeMap<NodeId, u64> = BTreeMap::new();
         for node in self.workers() {
             *slots.entry(node.group).or_default() += node.slot_count();
             *workers.entry(node.group).or_default() += u64::from(node.slot_count() > 0);
@@ -185,7 +185,7 @@ impl Nodes {
             let counted = workers.get(&number).copied().unwrap_or(0);
             assert_eq!(group.worker_count, counted, "its workers");
             for balancer in [group.primary, group.auxiliary].into_iter().flatten() {
-                assert_eq!(seats.insert(balancer, number), None, "a balancer has one seat");
+                assert_eq!(roles.insert(balancer, number), None, "a balancer has one seat");
                 let node = self.nodes.get(&balancer).expect("a seat is that of a node");
                 assert_eq!(node.group, number, "a balancer knows its group");
             }
@@ -193,7 +193,7 @@ impl Nodes {
         let without = |group: &u64| *group != FIRST_GROUP && !self.groups.contains_key(group);
         assert!(!slots.keys().any(without), "a worker of a group that is gone");
         for node in self.nodes.values().filter(|it| it.registration.role == Role::Balancer) {
-            let seat = seats.get(&node.registration.node).copied().unwrap_or(0);
+            let seat = roles.get(&node.registration.node).copied().unwrap_or(0);
             assert_eq!(node.group, seat, "a balancer that has a group has a seat");
         }
     }

@@ -306,13 +306,13 @@ impl Leases {
         let is_left = auxiliary.is_none() && now >= lease.until + GROUP_TIMEOUT;
         let epoch = group.epoch;
         let command = if is_given_up || is_left {
-            let heir = self.heir(now, number, is_left, nodes)?;
+            let next_group = self.next_group(now, number, is_left, nodes)?;
             if is_given_up {
                 self.suspect(number, nodes);
                 let balancers = [Some(primary), auxiliary.map(|(node, _)| node)];
                 self.start_backoff(now, balancers.into_iter().flatten(), nodes);
             }
-            Command::GroupLost { group: number, epoch, heir }
+            Command::GroupLost { group: number, epoch, next_group }
         } else {
             let (successor, heard) = auxiliary?;
             let incarnation = heard.incarnation;

@@ -195,7 +195,7 @@ impl Master {
         if is_due && self.member.members().keys().all(|id| self.members.format_of(*id) >= FORMAT) {
             self.upgrade_due = now + UPGRADE_INTERVAL;
             tracing::info!(format = FORMAT, "every master reads the new data format");
-            self.invoke(now, &Command::Upgrade { format: FORMAT }, ReplyTarget::Nobody, effects);
+            self.invoke(now, &Command::Upgrade { format: FORMAT }, ReplyTarget::Discard, effects);
         }
     }
 

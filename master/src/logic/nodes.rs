@@ -139,8 +139,8 @@ impl Nodes {
         let Some(group) = self.groups.get(&group) else {
             return String::new();
         };
-        let seats = [group.primary, group.auxiliary];
-        let nodes = seats.iter().flatten().filter_map(|id| self.nodes.get(id));
+        let roles = [group.primary, group.auxiliary];
+        let nodes = roles.iter().flatten().filter_map(|id| self.nodes.get(id));
         nodes.map(|node| node.registration.address.as_str()).collect::<Vec<_>>().join(",")
     }
 

@@ -23,7 +23,7 @@ const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The additional interval per job, so that the checks take only a small part of a master's time
 /// (an estimate).
-const LOOK_PAUSE_PER_JOB: Duration = Duration::from_micros(10);
+const CHECK_INTERVAL_PER_JOB: Duration = Duration::from_micros(10);
 
 impl Master {
     /// Answers a query as soon as the state has reached log index `seen`.
@@ -101,7 +101,7 @@ impl Master {
             questions.has_progress = false;
             questions.next_look = now
                 + PROGRESS_CHECK_INTERVAL
-                + LOOK_PAUSE_PER_JOB.times(questions.by_job.len() as u64);
+                + CHECK_INTERVAL_PER_JOB.times(questions.by_job.len() as u64);
             for key in questions.watching.iter().map(|(_, key)| *key).collect::<Vec<_>>() {
                 let answer = self.answer(&self.questions.parked[&key].asked);
                 // A watch without news stays in place and keeps its original timeout.

@@ -53,7 +53,7 @@ impl Master {
                 self.is_registered = true;
                 return;
             }
-            ReplyTarget::Promotion | ReplyTarget::Nobody => return,
+            ReplyTarget::Promotion | ReplyTarget::Discard => return,
             ReplyTarget::Storage(matter) => return self.storage.settled(matter),
             ReplyTarget::Group(group, serial) => {
                 return self.leases.settled(group, serial, ProposalOutcome::Applied);
@@ -170,7 +170,7 @@ impl Master {
             ReplyTarget::OwnRegistration
             | ReplyTarget::Retention
             | ReplyTarget::Sweep
-            | ReplyTarget::Nobody
+            | ReplyTarget::Discard
             | ReplyTarget::Storage(_)
             | ReplyTarget::Group(..) => {}
         }
@@ -191,7 +191,7 @@ impl Master {
                 return;
             }
             ReplyTarget::Promotion => return self.members.promotion_ended(),
-            ReplyTarget::Nobody => return,
+            ReplyTarget::Discard => return,
             ReplyTarget::Storage(matter) => return self.storage.settled(*matter),
             ReplyTarget::Group(group, serial) => {
                 let is_over = failure.is_without_effect();
@@ -252,7 +252,7 @@ impl Master {
                 let refusal = Output::refused(ErrorCode::OldEpoch, text);
                 return self.send_refusal(peer, request, 0, &refusal, effects);
             }
-            ExpectedReply::Told(wanted) => {
+            ExpectedReply::StorageReport(wanted) => {
                 return self.reply_to_storage_report(peer, request, &wanted, effects);
             }
             ExpectedReply::Lease(wanted) => wanted,

@@ -25,7 +25,7 @@ pub(super) enum ReplyTarget {
     /// This master, for a garbage collection round.
     Sweep,
     /// The result is ignored. This master proposes the command again if it is lost.
-    Nobody,
+    Discard,
     /// This master, for a proposal about storage nodes.
     Storage(StorageProposal),
 }
@@ -52,7 +52,7 @@ pub(super) enum ExpectedReply {
     /// The renewal of a balancer's lease.
     Lease(PendingRenewal),
     /// The instructions and the lease for a storage node.
-    Told(PendingStorageReport),
+    StorageReport(PendingStorageReport),
     /// The activation of register shards that a storage node moved.
     Activation,
     /// The answer to this query, from a state that includes all previously acknowledged changes.

@@ -187,9 +187,10 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         let session_index = LogIndex(record.number("session_index"));
-        let asker = RequestKey { client: sender.node, request: record.request_id(), session_index };
+        let requester =
+            RequestKey { client: sender.node, request: record.request_id(), session_index };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Change);
-        self.invoke(self.now, &Command::Client(asker, change), who, effects);
+        self.invoke(self.now, &Command::Client(requester, change), who, effects);
     }
 
     /// Handles any query in the message catalogue.
@@ -456,7 +457,7 @@ impl Master {
         let workers = self.silences.news(now, number, said, nodes);
         if !workers.is_empty() {
             let command = Command::WorkersSilent { group: number, epoch, workers };
-            self.invoke(now, &command, ReplyTarget::Nobody, effects);
+            self.invoke(now, &command, ReplyTarget::Discard, effects);
         }
         Ok(())
     }

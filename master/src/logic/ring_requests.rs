@@ -59,7 +59,7 @@ impl Master {
         };
         self.read_at_next_heartbeat(
             now,
-            ReplyTarget::peer(sender, record, ExpectedReply::Told(wanted)),
+            ReplyTarget::peer(sender, record, ExpectedReply::StorageReport(wanted)),
             effects,
         );
         Ok(())

@@ -49,7 +49,7 @@ pub struct Sessions {
 impl Sessions {
     /// Checks whether a request was applied before.
     #[must_use]
-    pub fn admit(&self, asker: &RequestKey) -> Admission {
+    pub fn admit(&self, requester: &RequestKey) -> Admission {
         let too_old = || {
             Admission::TooOld(Output::refused(
                 ErrorCode::TooOld,
@@ -57,16 +57,16 @@ impl Sessions {
                  look before repeating it",
             ))
         };
-        match self.clients.get(&asker.client) {
+        match self.clients.get(&requester.client) {
             Some(session) => {
-                let known = session.replies.iter().find(|(number, _)| *number == asker.request);
+                let known = session.replies.iter().find(|(number, _)| *number == requester.request);
                 match known {
                     Some((_, reply)) => Admission::Known(reply.clone()),
-                    None if asker.request <= session.dropped => too_old(),
+                    None if requester.request <= session.dropped => too_old(),
                     None => Admission::New,
                 }
             }
-            None if asker.session_index < self.horizon => too_old(),
+            None if requester.session_index < self.horizon => too_old(),
             None => Admission::New,
         }
     }
@@ -74,15 +74,15 @@ impl Sessions {
     /// Remembers a reply, and drops clients that have been idle for an hour.
     pub fn remember(
         &mut self,
-        asker: &RequestKey,
+        requester: &RequestKey,
         reply: Output,
         index: LogIndex,
         log_time_us: u64,
     ) {
-        let session = self.clients.entry(asker.client).or_default();
-        self.by_age.remove(&(session.last_us, asker.client));
+        let session = self.clients.entry(requester.client).or_default();
+        self.by_age.remove(&(session.last_us, requester.client));
         session.last_us = log_time_us;
-        session.replies.push((asker.request, reply));
+        session.replies.push((requester.request, reply));
         if session.replies.len() > CLIENT_WINDOW as usize {
             let oldest = session.replies.iter().enumerate().min_by_key(|(_, (number, _))| *number);
             if let Some((at, &(number, _))) = oldest {
@@ -90,7 +90,7 @@ impl Sessions {
                 session.dropped = session.dropped.max(number);
             }
         }
-        self.by_age.insert((log_time_us, asker.client), ());
+        self.by_age.insert((log_time_us, requester.client), ());
         while let Some(&((last_us, client), ())) = self.by_age.get_min() {
             if last_us.saturating_add(IDLE_US) > log_time_us {
                 break;
@@ -114,7 +114,7 @@ impl Sessions {
 mod tests {
     use super::*;
 
-    fn asker(request: u64, session_index: u64) -> RequestKey {
+    fn requester(request: u64, session_index: u64) -> RequestKey {
         RequestKey {
             client: NodeId(7),
             request: RequestId(request),
@@ -129,9 +129,9 @@ mod tests {
     #[test]
     fn a_repeated_request_gets_the_first_reply() {
         let mut sessions = Sessions::default();
-        assert_eq!(sessions.admit(&asker(1, 0)), Admission::New);
-        sessions.remember(&asker(1, 0), reply(10), LogIndex(10), 5);
-        assert_eq!(sessions.admit(&asker(1, 0)), Admission::Known(reply(10)));
+        assert_eq!(sessions.admit(&requester(1, 0)), Admission::New);
+        sessions.remember(&requester(1, 0), reply(10), LogIndex(10), 5);
+        assert_eq!(sessions.admit(&requester(1, 0)), Admission::Known(reply(10)));
         sessions.check_invariants();
     }
 
@@ -139,21 +139,21 @@ mod tests {
     fn a_request_older_than_the_window_is_refused_not_repeated() {
         let mut sessions = Sessions::default();
         for number in 1..=u64::from(CLIENT_WINDOW) + 1 {
-            sessions.remember(&asker(number, 0), reply(number), LogIndex(number), number);
+            sessions.remember(&requester(number, 0), reply(number), LogIndex(number), number);
         }
-        assert!(matches!(sessions.admit(&asker(1, 0)), Admission::TooOld(_)));
-        assert_eq!(sessions.admit(&asker(2, 0)), Admission::Known(reply(2)));
+        assert!(matches!(sessions.admit(&requester(1, 0)), Admission::TooOld(_)));
+        assert_eq!(sessions.admit(&requester(2, 0)), Admission::Known(reply(2)));
         sessions.check_invariants();
     }
 
     #[test]
     fn a_client_from_before_the_horizon_is_refused() {
         let mut sessions = Sessions::default();
-        sessions.remember(&asker(1, 3), reply(10), LogIndex(10), 0);
-        let other = RequestKey { client: NodeId(8), ..asker(1, 11) };
+        sessions.remember(&requester(1, 3), reply(10), LogIndex(10), 0);
+        let other = RequestKey { client: NodeId(8), ..requester(1, 11) };
         sessions.remember(&other, reply(20), LogIndex(20), IDLE_US);
-        assert!(matches!(sessions.admit(&asker(1, 3)), Admission::TooOld(_)));
-        assert_eq!(sessions.admit(&asker(2, 21)), Admission::New);
+        assert!(matches!(sessions.admit(&requester(1, 3)), Admission::TooOld(_)));
+        assert_eq!(sessions.admit(&requester(2, 21)), Admission::New);
         sessions.check_invariants();
     }
 }

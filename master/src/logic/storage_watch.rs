@@ -23,7 +23,7 @@ use super::ring::Rings;
 const LEASE: Duration = Duration::from_secs(10);
 
 /// The interval at which the leader checks for unresponsive nodes.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The gap between checks at which the leader restarts its timers, because unread reports may be
 /// queued.
@@ -150,7 +150,7 @@ impl StorageWatch {
             proposals.push((StorageProposal::Return, Command::RingReturned { nodes }));
         }
         if self.look_due.is_some_and(|due| now >= due) {
-            self.look_due = Some(now + LOOK);
+            self.look_due = Some(now + CHECK_INTERVAL);
             proposals
                 .extend(self.look(now, rings).map(|command| (StorageProposal::Removal, command)));
         }

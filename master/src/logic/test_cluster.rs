@@ -50,8 +50,8 @@ impl TestCluster {
     pub(super) fn change(&mut self, change: ClientChange) -> Output {
         self.request += 1;
         let request = RequestId(self.request);
-        let asker = RequestKey { client: NodeId(9), request, session_index: LogIndex(0) };
-        self.apply(&Command::Client(asker, change))
+        let requester = RequestKey { client: NodeId(9), request, session_index: LogIndex(0) };
+        self.apply(&Command::Client(requester, change))
     }
 
     pub(super) fn submit(&mut self, job: JobId, task_count: u64, stored_round: u64) -> Output {

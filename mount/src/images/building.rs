@@ -72,17 +72,17 @@ impl Builder {
     }
 }
 
-type Wanted = (FileId, Option<u64>);
+type TreeFile = (FileId, Option<u64>);
 
 /// Returns a tree file's length. An unknown length counts as large.
-fn bytes((_, length): &Wanted) -> u64 {
+fn bytes((_, length): &TreeFile) -> u64 {
     length.unwrap_or(TREES_BYTES)
 }
 
 /// Returns the next batch of tree files to read.
-fn next(gathering: &NodeCollector) -> Vec<Wanted> {
+fn next(gathering: &NodeCollector) -> Vec<TreeFile> {
     let mut sum = 0;
-    let has_room = |wanted: &Wanted| {
+    let has_room = |wanted: &TreeFile| {
         let is_first = sum == 0;
         sum += bytes(wanted).max(1);
         is_first || sum <= TREES_BYTES
@@ -93,7 +93,7 @@ fn next(gathering: &NodeCollector) -> Vec<Wanted> {
 type TreeRead = (FileId, Result<Arc<Tree>, Refusal>);
 
 /// Requests tree files and waits for all of them.
-fn read_trees(files: &Arc<Files>, wanted: &[Wanted]) -> Vec<TreeRead> {
+fn read_trees(files: &Arc<Files>, wanted: &[TreeFile]) -> Vec<TreeRead> {
     let (sender, read) = channel();
     for (tree, length) in wanted.iter().copied() {
         let sender = sender.clone();

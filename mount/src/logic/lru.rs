@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-struct Kept<V> {
+struct CachedValue<V> {
     value: V,
     bytes: u64,
     used: u64,
@@ -12,7 +12,7 @@ struct Kept<V> {
 /// An LRU map with a limit on the total size of its values.
 #[derive(Debug)]
 pub struct Lru<K, V> {
-    kept: BTreeMap<K, Kept<V>>,
+    kept: BTreeMap<K, CachedValue<V>>,
     /// The keys by time of last use, oldest first.
     order: BTreeMap<u64, K>,
     bytes: u64,
@@ -79,7 +79,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
         self.remove(&key);
         self.uses += 1;
         self.order.insert(self.uses, key.clone());
-        self.kept.insert(key, Kept { value, bytes, used: self.uses });
+        self.kept.insert(key, CachedValue { value, bytes, used: self.uses });
         self.bytes += bytes;
         self.shrink(self.limit, 1)
     }

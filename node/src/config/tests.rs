@@ -53,25 +53,25 @@ impl Default for Worker {
     }
 }
 
-struct Given {
+struct TestSources {
     folder: tempfile::TempDir,
     file: String,
     environment: Vec<(String, String)>,
     overrides: Vec<Override>,
 }
 
-fn given(file: &str) -> Given {
+fn given(file: &str) -> TestSources {
     let folder = tempfile::tempdir().unwrap();
-    Given { folder, file: file.into(), environment: vec![], overrides: vec![] }
+    TestSources { folder, file: file.into(), environment: vec![], overrides: vec![] }
 }
 
-impl Given {
-    fn environment(mut self, variable: &str, value: &str) -> Given {
+impl TestSources {
+    fn environment(mut self, variable: &str, value: &str) -> TestSources {
         self.environment.push((variable.into(), value.into()));
         self
     }
 
-    fn flag(mut self, flag: &str, key: &str, value: &str) -> Given {
+    fn flag(mut self, flag: &str, key: &str, value: &str) -> TestSources {
         self.overrides.push(Override { flag: flag.into(), key: key.into(), value: value.into() });
         self
     }

@@ -44,10 +44,10 @@ impl TaskReason {
 /// Encodes an `explain_reply` without a request ID. Explanations and text beyond the limits are
 /// dropped.
 #[must_use]
-pub fn explain_reply(index: LogIndex, group: u64, whys: &[TaskReason]) -> Vec<u8> {
+pub fn explain_reply(index: LogIndex, group: u64, reasons: &[TaskReason]) -> Vec<u8> {
     let mut texts = String::new();
-    let mut explanations = Vec::with_capacity(whys.len().min(EXPLANATIONS));
-    for why in whys.iter().take(EXPLANATIONS) {
+    let mut explanations = Vec::with_capacity(reasons.len().min(EXPLANATIONS));
+    for why in reasons.iter().take(EXPLANATIONS) {
         let text = &why.text[..why.text.floor_char_boundary(limits::ERROR_TEXT_BYTES)];
         texts.push_str(text);
         explanations.push(Explanation {

@@ -28,7 +28,7 @@ const BLOCKS: usize = 4096;
 const KEPT_ROUNDS: u64 = 2;
 
 /// The delay before retrying a failed page read or delete.
-pub(super) const REST: Duration = Duration::from_secs(5);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The current step of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,7 +209,7 @@ impl Sweep {
         }
         let Some(UnusedBlocks { blocks, held_count, after }) = found else {
             tracing::error!(round = self.round, "a mark is none that this version reads");
-            self.step = Step::Rests(now + REST);
+            self.step = Step::Rests(now + RETRY_DELAY);
             return effects.push(Effect::Discard { ticket: page });
         };
         self.unmarked.extend(blocks);
@@ -234,7 +234,7 @@ impl Sweep {
         if result.is_ok() {
             self.garbage.truncate(self.garbage.len().saturating_sub(BLOCKS));
         }
-        self.step = Step::Rests(if result.is_ok() { now } else { now + REST });
+        self.step = Step::Rests(if result.is_ok() { now } else { now + RETRY_DELAY });
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

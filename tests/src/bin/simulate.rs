@@ -17,14 +17,14 @@ const USAGE: &str = "usage: simulate [--bank | --pipeline | --planted MISTAKE] \
 /// A kind of cluster and the bug injected into it, if any.
 type Cluster = (World, Option<InjectedBug>);
 
-enum Wanted {
+enum SeedChoice {
     Seeds { first: u64, count: u64 },
     One { seed: u64, print: Print },
     Minutes(u64),
 }
 
 /// Parses the arguments into the clusters and seeds to run. Selects both clusters by default.
-fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, Wanted)> {
+fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, SeedChoice)> {
     let mut clusters = Vec::new();
     let (mut seeds, mut first, mut seed, mut minutes) = (None, 1, None, None);
     let mut print = Print::Nothing;
@@ -54,9 +54,9 @@ fn wanted(mut arguments: impl Iterator<Item = String>) -> Option<(Vec<Cluster>, 
         clusters = World::ALL.map(|world| (world, None)).to_vec();
     }
     let wanted = match (seeds, seed, minutes) {
-        (Some(count), None, None) => Some(Wanted::Seeds { first, count }),
-        (None, Some(seed), None) => Some(Wanted::One { seed, print }),
-        (None, None, Some(minutes)) => Some(Wanted::Minutes(minutes)),
+        (Some(count), None, None) => Some(SeedChoice::Seeds { first, count }),
+        (None, Some(seed), None) => Some(SeedChoice::One { seed, print }),
+        (None, None, Some(minutes)) => Some(SeedChoice::Minutes(minutes)),
         _ => None,
     };
     wanted.map(|wanted| (clusters, wanted))
@@ -91,16 +91,16 @@ fn show((world, planted): Cluster, (summary, failures): (Summary, Vec<Failure>))
     is_good
 }
 
-fn simulate(cluster: Cluster, wanted: &Wanted, share: u64) -> bool {
+fn simulate(cluster: Cluster, wanted: &SeedChoice, share: u64) -> bool {
     let world = cluster.0;
     let quietly = |seed| run(cluster, seed, Print::Nothing);
     match *wanted {
-        Wanted::One { seed, print } => show_one(cluster, seed, print),
-        Wanted::Seeds { first, count } => {
+        SeedChoice::One { seed, print } => show_one(cluster, seed, print),
+        SeedChoice::Seeds { first, count } => {
             let more = |seed| seed < first.saturating_add(count);
             show(cluster, run_while(world, first, more, quietly))
         }
-        Wanted::Minutes(minutes) => {
+        SeedChoice::Minutes(minutes) => {
             let clock = node::clock::Clock::start();
             let span = minutes.saturating_mul(60) / share;
             let end = clock.now() + proto::time::Duration::from_secs(span);

@@ -117,7 +117,7 @@ impl Tier for BalancerProcess {
             let NetworkEvent::Record { sender, record } = event else {
                 return logic.handle(now, LogicEvent::Network(event), &mut effects);
             };
-            let heard = mistakes.balancer_hears(&record);
+            let heard = mistakes.alter_for_balancer(&record);
             let altered = heard.as_deref().and_then(|heard| Records::of(heard).next());
             let record = altered.and_then(Result::ok).unwrap_or(record);
             let event = NetworkEvent::Record { sender, record };

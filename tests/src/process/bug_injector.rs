@@ -27,7 +27,7 @@ impl BugInjector {
 
     /// Returns the altered record that a master receives instead of `record`. May also alter
     /// `sender`.
-    pub(super) fn master_hears(
+    pub(super) fn alter_for_master(
         &mut self,
         sender: &mut Sender,
         record: &Record<'_>,
@@ -83,7 +83,7 @@ impl BugInjector {
     }
 
     /// Returns the altered record that a balancer receives instead of `record`.
-    pub(super) fn balancer_hears(&self, record: &Record<'_>) -> Option<Vec<u8>> {
+    pub(super) fn alter_for_balancer(&self, record: &Record<'_>) -> Option<Vec<u8>> {
         match self.planted? {
             InjectedBug::HastyTakeover if record.message_type() == LeaseReply::TYPE => {
                 let (mut reply, parts) = record.open::<LeaseReply, 1>().ok()?;

@@ -50,7 +50,7 @@ pub(crate) struct ClientProcess {
     is_auditing: bool,
     next_number: u64,
     /// The time of the next request, or `None` once the client is finishing.
-    wish_at: Option<Instant>,
+    tracked_job: Option<Instant>,
     /// The time at which to retry with another member.
     retry_at: Option<Instant>,
 }
@@ -83,7 +83,7 @@ impl ClientProcess {
             open: BTreeMap::new(),
             is_auditing: false,
             next_number: 1,
-            wish_at: Some(start.now + interval(&mut rng, plan.pause)),
+            tracked_job: Some(start.now + interval(&mut rng, plan.pause)),
             retry_at: None,
             rng,
         };
@@ -103,7 +103,7 @@ impl ClientProcess {
     pub(crate) fn handle(&mut self, now: Instant, event: &Event<'_>, requests: &mut Vec<Request>) {
         match event {
             Event::Tick => self.tick(now, requests),
-            Event::Finish => self.wish_at = None,
+            Event::Finish => self.tracked_job = None,
             Event::Worked(_) => unreachable!("a client has no disk thread"),
             Event::Arrived { .. } => {
                 let mut answers = Vec::new();
@@ -149,8 +149,8 @@ impl ClientProcess {
     fn tick(&mut self, now: Instant, requests: &mut Vec<Request>) {
         // An overflowing or refused link shows up as a missing reply.
         self.edge.hear(now, &Event::Tick, |_| ());
-        if self.wish_at.is_some_and(|at| at <= now) {
-            self.wish_at = Some(now + interval(&mut self.rng, self.plan.pause));
+        if self.tracked_job.is_some_and(|at| at <= now) {
+            self.tracked_job = Some(now + interval(&mut self.rng, self.plan.pause));
             if !self.is_auditing && chance(&mut self.rng, AUDITS) {
                 self.is_auditing = true;
                 requests.push(Request::Note(Observation::AuditSent { client: self.client }));
@@ -202,7 +202,7 @@ impl ClientProcess {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        [self.wish_at, self.retry_at, self.edge.next_deadline()].into_iter().flatten().min()
+        [self.tracked_job, self.retry_at, self.edge.next_deadline()].into_iter().flatten().min()
     }
 
     pub(crate) fn check_invariants(&self) {

@@ -30,7 +30,7 @@ use crate::report::Counter;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay before a retry.
-const REST: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The mean interval between reads.
 const READ: Duration = Duration::from_millis(1_500);
@@ -137,7 +137,7 @@ impl FileClient {
         let stored: Vec<usize> =
             (0..self.files.len()).filter(|&at| self.files[at].stage == Stage::Stored).collect();
         if self.finishing.is_some() {
-            self.read_at = now + REST;
+            self.read_at = now + RETRY_DELAY;
             for file in stored {
                 if !self.readings.values().any(|reading| reading.file == file) {
                     self.read(now, file, 0..u64::MAX, effects);
@@ -236,7 +236,7 @@ impl FileClient {
                 requests.push(Request::Note(Observation::Stored { file: kept.plan.file, blocks }));
             }
             Some(error) => {
-                kept.stage = Stage::Due(now + REST);
+                kept.stage = Stage::Due(now + RETRY_DELAY);
                 let happening = match error {
                     TransferError::DiskFull { .. } => Counter::FilesRefused,
                     TransferError::Unavailable { .. } => Counter::Retries,

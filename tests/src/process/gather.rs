@@ -17,7 +17,7 @@ use crate::plans::JobPlan;
 use crate::report::Counter;
 
 /// The delay before a retry.
-const REST: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum number of segments read at once.
 const AT_ONCE: usize = 4;
@@ -131,7 +131,7 @@ impl Gather {
                         let since = mended.map_or(Duration::ZERO, |at| now.since(at));
                         if !matches!(error, TransferError::NotFound { .. }) && since <= TIMEOUT {
                             self.wanted.insert(file, tasks);
-                            self.rest_until = now + REST;
+                            self.rest_until = now + RETRY_DELAY;
                             return;
                         }
                         let why = error.to_string();

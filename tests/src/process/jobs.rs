@@ -32,7 +32,7 @@ use crate::report::Counter;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval at which the client polls an unfinished job, in addition to waiting for its end.
-const LOOK: Duration = Duration::from_millis(700);
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
 
 /// Links that the client logic may use.
 pub(super) const LINKS: std::ops::Range<u32> = 0..16;
@@ -167,7 +167,7 @@ impl JobClient {
             watcher,
             questions,
             finishing: None,
-            look_at: start.now + LOOK,
+            look_at: start.now + POLL_INTERVAL,
             now: start.now,
         };
         process.handle(start.now, Event::Tick, requests);
@@ -188,7 +188,7 @@ impl JobClient {
     fn ask(&mut self, now: Instant, effects: &mut Vec<NetworkEffect>) {
         let is_looking = self.look_at <= now;
         if is_looking {
-            self.look_at = now + LOOK;
+            self.look_at = now + POLL_INTERVAL;
         }
         // Use a finished job, so that every request can be answered.
         if is_looking

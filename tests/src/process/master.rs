@@ -33,7 +33,7 @@ use crate::report::{Counter, Report};
 const FOLDER: &str = "/data/consensus";
 
 /// The interval between checks of the whole state. Checking at every step would take most of a run.
-pub(crate) const TELL: Duration = Duration::from_millis(200);
+pub(crate) const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A running master.
 pub(crate) struct MasterProcess {
@@ -142,7 +142,7 @@ impl MasterProcess {
         Ok(process)
     }
 
-    fn tell_checkers(&mut self, now: Instant, requests: &mut Vec<Request>) {
+    fn notify_checkers(&mut self, now: Instant, requests: &mut Vec<Request>) {
         let cluster = self.logic.cluster();
         // A new job may be about to be acknowledged to a client.
         let newest = cluster.jobs_by_index.get_max().map(|(index, _)| *index);
@@ -152,7 +152,7 @@ impl MasterProcess {
         // Jobs that depend on a job that has ended are about to start.
         let ended = cluster.jobs.values().filter(|job| job.state.is_final()).count();
         let is_new = is_new_job || ring != self.told_ring || ended != self.told_ended;
-        let is_due = now.since(self.told_at) >= TELL || is_new;
+        let is_due = now.since(self.told_at) >= STATE_CHECK_INTERVAL || is_new;
         if cluster.applied > self.told && is_due {
             self.logic.member().check_invariants();
             (self.told, self.told_at) = (cluster.applied, now);
@@ -217,7 +217,7 @@ impl Tier for MasterProcess {
             };
             let applied = logic.member().applied_index();
             early.extend(mistakes.master_answers(&record, applied).map(|it| (sender.peer, it)));
-            let heard = mistakes.master_hears(&mut sender, &record);
+            let heard = mistakes.alter_for_master(&mut sender, &record);
             let altered = heard.as_deref().and_then(|heard| Records::of(heard).next());
             let record = altered.and_then(Result::ok).unwrap_or(record);
             let event = NetworkEvent::Record { sender, record };
@@ -237,7 +237,7 @@ impl Tier for MasterProcess {
             Event::Arrived { .. } | Event::Finish => {}
         }
         // Report before replying, so that the checkers know the state on which a reply is based.
-        self.tell_checkers(now, requests);
+        self.notify_checkers(now, requests);
         for effect in effects {
             match effect {
                 Effect::Network(effect) => self.edge.perform(now, effect, requests),

@@ -92,7 +92,7 @@ impl StateMachine for Watched {
 }
 
 /// The recipient of a ticket's result.
-enum Asker {
+enum TicketOwner {
     /// A client's command or audit.
     Client(Peer, RequestId),
     /// No recipient. Membership changes are repeated until they take effect.
@@ -110,7 +110,7 @@ pub(crate) struct MemberProcess {
     members: BTreeMap<MemberId, MemberInfo>,
     /// The index of each member's machine, learned from the log and from the member itself.
     places: BTreeMap<MemberId, usize>,
-    askers: BTreeMap<Ticket, Asker>,
+    askers: BTreeMap<Ticket, TicketOwner>,
     next_ticket: u64,
     membership_at: Instant,
     /// For each other machine, the time of its last message or of opening the link to it.
@@ -263,7 +263,7 @@ impl MemberProcess {
         self.members = members;
     }
 
-    fn ticket(&mut self, asker: Asker) -> Ticket {
+    fn ticket(&mut self, asker: TicketOwner) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.askers.insert(ticket, asker);
@@ -295,15 +295,15 @@ impl MemberProcess {
                     self.refuse(now, peer, request, ErrorCode::Invalid, requests);
                     return;
                 }
-                let ticket = self.ticket(Asker::Client(peer, request));
+                let ticket = self.ticket(TicketOwner::Client(peer, request));
                 self.events.push(consensus::Event::Invoke { ticket, command });
             }
             IncomingEvent::Audit { peer, request } => {
-                let ticket = self.ticket(Asker::Client(peer, request));
+                let ticket = self.ticket(TicketOwner::Client(peer, request));
                 self.events.push(consensus::Event::Read { ticket });
             }
             IncomingEvent::Join { member, address } => {
-                let ticket = self.ticket(Asker::Nobody);
+                let ticket = self.ticket(TicketOwner::Nobody);
                 let change = MemberChange::AddLearner { member, address };
                 self.events.push(consensus::Event::ChangeMembers { ticket, change });
             }
@@ -350,7 +350,7 @@ impl MemberProcess {
         if newest.len().is_multiple_of(2) || (voters.is_empty() && removed.is_empty()) {
             return;
         }
-        let ticket = self.ticket(Asker::Nobody);
+        let ticket = self.ticket(TicketOwner::Nobody);
         let change = MemberChange::Promote { voters, removed };
         self.events.push(consensus::Event::ChangeMembers { ticket, change });
     }
@@ -376,7 +376,7 @@ impl MemberProcess {
     /// Passes the pending events to the member and performs its effects in order.
     fn perform(&mut self, now: Instant, requests: &mut Vec<Request>) {
         self.member.handle_all(now, self.events.drain(..), &mut self.effects);
-        self.tell_checkers(requests);
+        self.notify_checkers(requests);
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
@@ -391,7 +391,7 @@ impl MemberProcess {
                     self.answer(now, ticket, index, &audit.encode(), requests);
                 }
                 Effect::Failed { ticket, failure } => {
-                    if let Some(Asker::Client(peer, request)) = self.askers.remove(&ticket) {
+                    if let Some(TicketOwner::Client(peer, request)) = self.askers.remove(&ticket) {
                         self.refuse(now, peer, request, code_of(failure), requests);
                     }
                 }
@@ -428,7 +428,7 @@ impl MemberProcess {
         content: &[u8],
         requests: &mut Vec<Request>,
     ) {
-        if let Some(Asker::Client(to, request)) = self.askers.remove(&ticket) {
+        if let Some(TicketOwner::Client(to, request)) = self.askers.remove(&ticket) {
             let head = KeyEntry { version: index.0, ..Default::default() };
             let mut record = encode(&head, &[b"", content]);
             set_request_id(&mut record, request);
@@ -436,7 +436,7 @@ impl MemberProcess {
         }
     }
 
-    fn tell_checkers(&mut self, requests: &mut Vec<Request>) {
+    fn notify_checkers(&mut self, requests: &mut Vec<Request>) {
         let state = self.member.state();
         if let Some((index, state)) = state.restored.take() {
             requests.push(Request::Note(Observation::Restored { index, state }));

@@ -26,7 +26,7 @@ use crate::report::Counter;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay before a retry.
-const REST: Duration = Duration::from_millis(1_000);
+const RETRY_DELAY: Duration = Duration::from_millis(1_000);
 
 /// The number of refusals after which a change is abandoned.
 const REFUSALS: u32 = 15;
@@ -95,7 +95,7 @@ impl RingClient {
             self.next();
             return requests.push(Request::Note(Observation::Count(Counter::RingChanges, 1)));
         };
-        self.begin_at = now + REST;
+        self.begin_at = now + RETRY_DELAY;
         if let CallFailure::Refused { .. } = failure {
             self.refusals += 1;
             let has_to_be = self.orders[self.done].action == RingAction::Add;

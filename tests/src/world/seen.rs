@@ -13,7 +13,7 @@ use crate::checkers::history::{Applied, Seen};
 use crate::checkers::leaders::Change;
 use crate::delivery::Delivery;
 use crate::network::Source;
-use crate::process::master::TELL;
+use crate::process::master::STATE_CHECK_INTERVAL;
 use crate::process::{Observation, ProcessId, place_of};
 use crate::report::Counter;
 use crate::story::{Reaction, ScenarioEvent, ScenarioHandler, Scene};
@@ -92,7 +92,7 @@ impl World {
     /// with equal applied indices are compared.
     fn check_master_invariants(&mut self, cluster: &Cluster) {
         let now = self.agenda.now();
-        if now.since(self.looked_at) >= TELL {
+        if now.since(self.looked_at) >= STATE_CHECK_INTERVAL {
             self.looked_at = now;
             cluster.check_invariants();
         }

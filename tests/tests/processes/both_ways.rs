@@ -10,7 +10,7 @@ use std::process::Command;
 use cluster_tests::{Need, has};
 
 use crate::cluster::Cluster;
-use crate::images::{Both, client_of, is_possible, put};
+use crate::images::{BothMounts, client_of, is_possible, put};
 
 const SMALL: &[&str] = &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "0"];
 
@@ -98,7 +98,7 @@ fn a_source_tree_looks_the_same_in_plain_and_erofs_mounts() {
     let paths: Vec<PathBuf> = list.lines().map(PathBuf::from).collect();
     let client = client_of(&cluster);
     let tree = put(&client, &folder);
-    let both = Both::start(cluster.place(), &client);
+    let both = BothMounts::start(cluster.place(), &client);
     let (plain, image) = both.show(1, &[("data".to_owned(), tree)]);
 
     let archive = "find . -mindepth 1 -print0 | LC_ALL=C sort -z | tar --no-recursion --null -T - \

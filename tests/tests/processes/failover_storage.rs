@@ -20,17 +20,17 @@ fn content(seed: u64) -> Vec<u8> {
 
 /// The fault to apply to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum ProcessFault {
     Killed,
     Frozen,
 }
 
 #[track_caller]
-fn strike(node: &Listed, fate: Fate) -> Option<Frozen> {
+fn strike(node: &Listed, fate: ProcessFault) -> Option<Frozen> {
     let pid = node.pid.expect("it runs");
     match fate {
-        Fate::Frozen => Some(Frozen::freeze(pid)),
-        Fate::Killed => {
+        ProcessFault::Frozen => Some(Frozen::freeze(pid)),
+        ProcessFault::Killed => {
             kill(pid);
             None
         }
@@ -43,7 +43,7 @@ fn read_amid(
     cluster: &Cluster,
     source: &str,
     node: &Listed,
-    fate: Fate,
+    fate: ProcessFault,
 ) -> (Vec<u8>, Option<Frozen>) {
     let mut reader = cluster
         .command(&["cat", source])
@@ -67,7 +67,7 @@ fn write_amid(
     cluster: &Cluster,
     file: &str,
     node: &Listed,
-    fate: Fate,
+    fate: ProcessFault,
 ) -> (String, Option<Frozen>) {
     let folder = cluster.folder().join(&node.name);
     let before = size(&folder);
@@ -101,12 +101,12 @@ fn reads_and_writes_go_on_without_a_storage_node() {
     let first = content(1);
     std::fs::write(cluster.place().join("first"), &first).unwrap();
     let source = cluster.run(&["put", "first"]).ok();
-    for (seed, fate) in [(2, Fate::Killed), (3, Fate::Frozen)] {
+    for (seed, fate) in [(2, ProcessFault::Killed), (3, ProcessFault::Frozen)] {
         let nodes = cluster.tier("storage");
         let (read, frozen) = read_amid(&cluster, source.trim(), &nodes[0], fate);
         assert!(read == first, "{fate:?}");
         drop(frozen);
-        if fate == Fate::Killed {
+        if fate == ProcessFault::Killed {
             cluster.start_again(&nodes[0].name);
         }
         let file = format!("file-{seed}");
@@ -118,7 +118,7 @@ fn reads_and_writes_go_on_without_a_storage_node() {
         assert!(std::fs::read(cluster.place().join("copy")).unwrap() == written, "{fate:?}");
         std::fs::remove_file(cluster.place().join("copy")).unwrap();
         drop(frozen);
-        if fate == Fate::Killed {
+        if fate == ProcessFault::Killed {
             cluster.start_again(&nodes[1].name);
         }
     }

@@ -33,20 +33,20 @@ pub(crate) fn is_possible() -> bool {
 }
 
 /// A plain mount and EROFS images side by side, as in a worker. Dropping it unmounts both.
-pub(crate) struct Both {
+pub(crate) struct BothMounts {
     images: Images,
     mount: Mount,
 }
 
-impl Both {
+impl BothMounts {
     #[track_caller]
-    pub(crate) fn start(place: &Path, client: &Arc<Client>) -> Both {
+    pub(crate) fn start(place: &Path, client: &Arc<Client>) -> BothMounts {
         let (at, cache) = (place.join("mount"), place.join("cache"));
         fs::create_dir_all(&at).expect("make a folder");
         let config = MountConfig { at: &at, cache: &cache, cache_bytes: 1 << 30, threads: THREADS };
         let mount = Mount::start(config, Arc::clone(client)).expect("a mount");
         let images = mount.start_images(&place.join("images"), &place.join("trees"), None);
-        Both { images: images.expect("images"), mount }
+        BothMounts { images: images.expect("images"), mount }
     }
 
     /// Mounts inputs in both ways. Returns the plain path and the image's path.
@@ -145,7 +145,7 @@ fn plain_and_erofs_mounts_show_the_same_tree() {
     let file = client.put_bytes(b"#!/bin/sh\necho ran\n".to_vec()).unwrap();
     let tool = ResolvedInput::File { file, length: 19, is_executable: true };
     let inputs = [("data".to_owned(), tree), ("bin/run".to_owned(), tool)];
-    let both = Both::start(cluster.place(), &client);
+    let both = BothMounts::start(cluster.place(), &client);
     let (plain, image) = both.show(1, &inputs);
     assert_ne!(plain, image);
     assert_eq!(attributes(&image), attributes(&plain));
@@ -222,7 +222,7 @@ fn only_blocks_that_are_read_are_fetched() {
     sparse.write_all_at(&written, 9 * gib).unwrap();
     let client = client_of(&cluster);
     let tree = put(&client, &folder);
-    let both = Both::start(cluster.place(), &client);
+    let both = BothMounts::start(cluster.place(), &client);
     let (_, image) = both.show(1, &[("data".to_owned(), tree)]);
     let path = image.join("data/sparse");
     assert_eq!(fs::metadata(&path).unwrap().len(), 10 * gib);
@@ -254,7 +254,7 @@ fn ended_images_leave_their_folder_to_a_new_instance() {
         return;
     }
     let (_folder, place, client) = alone();
-    let Both { images: old, mount } = Both::start(&place, &client);
+    let BothMounts { images: old, mount } = BothMounts::start(&place, &client);
     let path = old.show(1, &[]).unwrap();
     old.end();
     assert!(!path.exists() && !old.is_alive());
@@ -271,7 +271,7 @@ fn a_shared_mount_is_unmounted_once_it_is_idle() {
         return;
     }
     let (_folder, place, client) = alone();
-    let both = Both::start(&place, &client);
+    let both = BothMounts::start(&place, &client);
     let (lent, held) = (both.images.mount_shared(&[]).unwrap(), both.show(1, &[]).1);
     assert_eq!(lent, held);
     let look = || both.images.unmount_idle();
@@ -300,7 +300,7 @@ fn a_dead_workers_mounts_are_removed_whichever_input_mode_follows() {
         return;
     }
     let (_folder, place, client) = alone();
-    let both = Both::start(&place, &client);
+    let both = BothMounts::start(&place, &client);
     let (plain, image) = both.show(1, &[]);
     let inside = [&plain, &image].map(|path| fs::File::open(path).unwrap());
     let left = [place.join("mount"), place.join("images"), image];

@@ -18,7 +18,7 @@ const SHAPE: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "3", "--workers", "2", "--slots", "2"];
 
 /// An output as (kind, name, mode, is truncated, content).
-type Wrote = (OutputKind, String, u16, bool, Vec<u8>);
+type ExpectedOutput = (OutputKind, String, u16, bool, Vec<u8>);
 
 fn connect(cluster: &Cluster) -> Client {
     let addresses = cluster.tier("master").into_iter().map(|it| it.address).collect();
@@ -42,7 +42,7 @@ fn submit(client: &Client, description: &JobDescription, task_count: u64) -> Job
 
 /// Fetches all outputs of these tasks.
 #[track_caller]
-fn collect(client: &Client, job: JobId, tasks: Range<u64>) -> BTreeMap<u64, Vec<Wrote>> {
+fn collect(client: &Client, job: JobId, tasks: Range<u64>) -> BTreeMap<u64, Vec<ExpectedOutput>> {
     let mut all = BTreeMap::new();
     let mut outputs = client.outputs(job, tasks);
     while let Some(of_task) = outputs.next_task().expect("read the outputs") {
@@ -58,11 +58,11 @@ fn collect(client: &Client, job: JobId, tasks: Range<u64>) -> BTreeMap<u64, Vec<
     all
 }
 
-fn printed(kind: OutputKind, text: impl Into<Vec<u8>>) -> Wrote {
+fn printed(kind: OutputKind, text: impl Into<Vec<u8>>) -> ExpectedOutput {
     (kind, String::new(), 0, false, text.into())
 }
 
-fn file(name: &str, mode: u16, bytes: impl Into<Vec<u8>>) -> Wrote {
+fn file(name: &str, mode: u16, bytes: impl Into<Vec<u8>>) -> ExpectedOutput {
     (OutputKind::File, name.to_owned(), mode, false, bytes.into())
 }
 

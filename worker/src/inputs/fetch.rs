@@ -327,7 +327,7 @@ impl Fetch<'_> {
                 }
                 Node::Link { target } => Node::Link { target: target.clone() },
             };
-            let mode = shown_mode(entry);
+            let mode = visible_mode(entry);
             entries.push(Entry { name: entry.name.clone(), mode, modified: entry.modified, node });
         }
         Folder::new(entries).map_err(bad)
@@ -352,7 +352,7 @@ struct Size {
 
 /// Returns the mode of an entry as an input: readable by all, writable by none, and executable by
 /// all if its owner may execute it.
-fn shown_mode(entry: &Entry) -> u16 {
+fn visible_mode(entry: &Entry) -> u16 {
     let is_executable = match entry.node {
         Node::File { .. } => entry.mode & 0o100 != 0,
         Node::Folder(_) | Node::Tree { .. } => true,
@@ -498,7 +498,7 @@ mod tests {
             (Node::Link { target: b"x".to_vec() }, 0o777, 0o777),
         ] {
             let entry = Entry { name: b"x".to_vec(), mode, modified, node };
-            assert_eq!(shown_mode(&entry), shown);
+            assert_eq!(visible_mode(&entry), shown);
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct LineReader {
 
 /// One of the two files that hold a job's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Which {
+enum LinesFile {
     Offsets,
     Text,
 }
@@ -53,10 +53,10 @@ struct Block {
 }
 
 impl Cache {
-    fn of(&mut self, which: Which) -> &mut Option<Block> {
+    fn of(&mut self, which: LinesFile) -> &mut Option<Block> {
         match which {
-            Which::Offsets => &mut self.offsets,
-            Which::Text => &mut self.text,
+            LinesFile::Offsets => &mut self.offsets,
+            LinesFile::Text => &mut self.text,
         }
     }
 }
@@ -68,13 +68,13 @@ impl LineReader {
 
     /// Returns the line of a task, without its line feed.
     pub(super) fn line(&self, task: TaskIndex, cancel: &Cancel) -> Result<Vec<u8>, InputError> {
-        let bytes = self.read(Which::Offsets, place_of_offsets(task)?, cancel)?;
+        let bytes = self.read(LinesFile::Offsets, place_of_offsets(task)?, cancel)?;
         let range = range_of(task, &bytes, self.lines.text_length)?;
         let length = range.end - range.start;
         if length > LINE_BYTES {
             return Err(bad(task, &format!("has {length} bytes, more than {LINE_BYTES}")));
         }
-        let mut line = self.read(Which::Text, range.clone(), cancel)?;
+        let mut line = self.read(LinesFile::Text, range.clone(), cancel)?;
         if line.len() as u64 != length {
             return Err(bad(task, "lies behind the end of the lines"));
         }
@@ -92,7 +92,7 @@ impl LineReader {
         room: u64,
         cancel: &Cancel,
     ) -> Result<(Vec<u64>, Vec<u8>), InputError> {
-        let bytes = self.read(Which::Offsets, tasks.start * 8..(tasks.end + 1) * 8, cancel)?;
+        let bytes = self.read(LinesFile::Offsets, tasks.start * 8..(tasks.end + 1) * 8, cancel)?;
         let mut offsets: Vec<u64> =
             bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
         let first = TaskIndex(tasks.start);
@@ -106,14 +106,14 @@ impl LineReader {
         if !offsets.is_sorted() || end - range.start > room.max(BLOCK_BYTES as u64) {
             return Err(damaged());
         }
-        let text = self.read(Which::Text, range.start..end, cancel)?;
+        let text = self.read(LinesFile::Text, range.start..end, cancel)?;
         if text.len() as u64 == end - range.start { Ok((offsets, text)) } else { Err(damaged()) }
     }
 
     /// Reads a range of a file. Returns fewer bytes if the file ends first.
     fn read(
         &self,
-        which: Which,
+        which: LinesFile,
         range: Range<u64>,
         cancel: &Cancel,
     ) -> Result<Vec<u8>, InputError> {
@@ -128,7 +128,7 @@ impl LineReader {
 
     fn block(
         &self,
-        which: Which,
+        which: LinesFile,
         number: u64,
         cancel: &Cancel,
     ) -> Result<Arc<Vec<u8>>, InputError> {
@@ -143,7 +143,7 @@ impl LineReader {
             if !cache.is_fetching {
                 break;
             }
-            let waited = self.fetched.wait_timeout(cache, LOOK);
+            let waited = self.fetched.wait_timeout(cache, POLL_INTERVAL);
             cache = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
         cache.is_fetching = true;
@@ -161,13 +161,13 @@ impl LineReader {
 
     fn fetch(
         &self,
-        which: Which,
+        which: LinesFile,
         number: u64,
         cancel: &Cancel,
     ) -> Result<Arc<Vec<u8>>, InputError> {
         let file = match which {
-            Which::Offsets => self.lines.offsets,
-            Which::Text => self.lines.text,
+            LinesFile::Offsets => self.lines.offsets,
+            LinesFile::Text => self.lines.text,
         };
         let begin = number.saturating_mul(BLOCK_BYTES as u64);
         let range = begin..begin.saturating_add(BLOCK_BYTES as u64);
@@ -256,7 +256,7 @@ fn wait<T>(mut begun: PendingResult<T>, cancel: &Cancel) -> Option<Result<T, Cli
 }
 
 /// The interval at which a waiting slot checks whether its task was cancelled.
-pub(super) const LOOK: StdDuration = StdDuration::from_millis(100);
+pub(super) const POLL_INTERVAL: StdDuration = StdDuration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

@@ -31,7 +31,7 @@ impl Worker {
         task: Option<TaskIndex>,
         stage: &dyn Fn(JobId, TaskIndex) -> Option<RunningStage>,
     ) -> Vec<TaskReason> {
-        let mut whys: Vec<TaskReason> = Vec::new();
+        let mut reasons: Vec<TaskReason> = Vec::new();
         let mut add = |reason: Reason, tasks: std::ops::Range<u64>, number: u64, text: String| {
             let asked = task.map_or(tasks.clone(), |task| {
                 tasks.start.max(task.0)..tasks.end.min(task.0.saturating_add(1))
@@ -40,12 +40,12 @@ impl Worker {
                 return;
             }
             let count = asked.end - asked.start;
-            match whys.iter_mut().find(|why| why.reason == reason) {
+            match reasons.iter_mut().find(|why| why.reason == reason) {
                 Some(known) => {
                     known.task_count += count;
                     known.first_task = known.first_task.min(asked.start);
                 }
-                None => whys.push(TaskReason {
+                None => reasons.push(TaskReason {
                     number,
                     text,
                     ..TaskReason::new(reason, asked.start, count)
@@ -97,16 +97,16 @@ impl Worker {
         if self.is_refusing() && !is_stopping {
             let (first, count) = task.map_or((0, 0), |task| (task.0, 1));
             let text = self.explain_results();
-            whys.push(TaskReason {
+            reasons.push(TaskReason {
                 number: 1,
                 text,
                 ..TaskReason::new(Reason::WorkersFull, first, count)
             });
         }
-        for why in &mut whys {
+        for why in &mut reasons {
             why.subject = self.setting.node;
         }
-        whys
+        reasons
     }
 
     /// Returns the reason why results are not delivered yet.

@@ -21,7 +21,7 @@ const LINKS: std::ops::Range<u32> = LINKS_END..LINKS_END + proto::limits::RING_M
 const RING_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// The delay before retrying a failed upload. The transfer has already retried for a long time.
-const REST: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A segment to be stored: a file of one block.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl SegmentUploads {
             };
             match self.transfer.put(now, vec![source], PutTerms::default(), network) {
                 Ok(put) => pending.put = Some(put),
-                Err(_) => pending.again_at = now + REST,
+                Err(_) => pending.again_at = now + RETRY_DELAY,
             }
         }
     }
@@ -146,7 +146,7 @@ impl SegmentUploads {
                         Ok(report) => report.stamp,
                         Err(error) => {
                             let pending = &mut self.pending[at];
-                            (pending.put, pending.again_at) = (None, now + REST);
+                            (pending.put, pending.again_at) = (None, now + RETRY_DELAY);
                             self.trouble = Some(error.to_string());
                             return Some(UploadResult::Failed(error.to_string()));
                         }

@@ -27,7 +27,7 @@ pub use self::pool::Pool;
 use self::run::Run;
 use self::state::Interpreter;
 use super::cancel::Cancel;
-use super::command::REST;
+use super::command::FAILURE_PAUSE;
 use super::context::RuntimeContext;
 use super::error::RunError;
 use super::task::{Ending, RemainingTasks, Task};
@@ -60,7 +60,7 @@ pub(super) fn execute(
         RunError::Task(cause, reason) => not_started(cause, &reason),
         RunError::Machine(cause, error) => {
             tracing::warn!(job = %task.spec.job, %error, "a call cannot run here");
-            cancel.wait(context.clock, context.clock.now() + REST);
+            cancel.wait(context.clock, context.clock.now() + FAILURE_PAUSE);
             Ending::of(TaskState::Lost, 0, cause)
         }
         RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),

@@ -37,7 +37,7 @@ use crate::spawn::{Answer, ReportStart, Running};
 pub(super) const SAMPLE: Duration = Duration::from_millis(100);
 
 /// How long a slot pauses after the machine, not the task, caused a failure.
-pub(super) const REST: Duration = Duration::from_secs(1);
+pub(super) const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The exit codes of a process killed by SIGTERM, and of a shell that reports such a child.
 const TERMINATED: [i32; 2] = [-15, 143];
@@ -106,8 +106,8 @@ impl CommandRuntime {
         let cgroup = self.context.spawner.cgroup(description.memory_bytes);
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let has_limit = task.spec.description.memory_bytes != 0;
-        let tells_start = if has_limit { ReportStart::Yes } else { ReportStart::No };
-        let mut running = self.context.spawner.spawn(command, entrance, tells_start)?;
+        let report_start = if has_limit { ReportStart::Yes } else { ReportStart::No };
+        let mut running = self.context.spawner.spawn(command, entrance, report_start)?;
         let ended = self.watch(task, folder, cancel, &mut running, &wake, cgroup.as_ref())?;
         drop((running, cgroup));
         if let Err(error) = folder.invalidate_pid_file() {
@@ -330,7 +330,7 @@ impl Runtime for CommandRuntime {
             Err(error) => {
                 tracing::warn!(job = %task.spec.job, task = %task.index, %error,
                     "the folder of a task cannot be made");
-                cancel.wait(self.clock, self.clock.now() + REST);
+                cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
                 return Ending::of(TaskState::Lost, 0, disk_space::cause_of(&error));
             }
         };
@@ -365,7 +365,7 @@ impl Runtime for CommandRuntime {
                     self.explain_process_limit(&mut folder);
                 }
                 if (ended.ending.state, ended.ending.cause) == (TaskState::Lost, Cause::DiskFull) {
-                    cancel.wait(self.clock, self.clock.now() + REST);
+                    cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
                 }
                 ended.ending
             }
@@ -387,7 +387,7 @@ impl Runtime for CommandRuntime {
             Err(RunError::Machine(cause, error)) => {
                 tracing::warn!(job = %task.spec.job, task = %task.index, %error,
                     "a task cannot be executed here");
-                cancel.wait(self.clock, self.clock.now() + REST);
+                cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
                 Ending::of(TaskState::Lost, 0, cause)
             }
             Err(RunError::HelperDied) => {
@@ -408,7 +408,7 @@ impl Runtime for CommandRuntime {
         if ending.state == TaskState::Lost && !was_lost {
             // Without a pause, storage that refuses immediately would use up all attempts of a
             // short task within seconds.
-            cancel.wait(self.clock, self.clock.now() + REST);
+            cancel.wait(self.clock, self.clock.now() + FAILURE_PAUSE);
         }
         drop((stage, listed));
         let cleared = match task.spec.description.keep_scratch {

@@ -26,7 +26,7 @@ use super::task::{Ending, Runtime, Task};
 use crate::logic::merger::{MergeError, SegmentMerger};
 
 /// The interval at which a wait checks whether the task was cancelled.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Merges segments.
 #[derive(Debug)]
@@ -146,7 +146,7 @@ pub(crate) fn give_up(cancel: &Cancel) -> Result<(), MergeError> {
 
 fn wait<T>(mut begun: PendingResult<T>, cancel: &Cancel) -> Result<T, MergeError> {
     loop {
-        if let Some(result) = begun.wait_for(LOOK).map_err(ClientError::from)? {
+        if let Some(result) = begun.wait_for(POLL_INTERVAL).map_err(ClientError::from)? {
             return Ok(result?);
         }
         give_up(cancel)?;

@@ -117,7 +117,7 @@ impl Child {
 }
 
 /// The result of waiting for a child.
-enum Waited {
+enum WaitResult {
     /// This child has exited.
     Ended(Pid, Usage),
     /// There are children, but none has exited.
@@ -129,8 +129,8 @@ enum Waited {
 /// Waits for a child and returns its exit code and resource usage.
 fn wait(pid: Pid) -> io::Result<Usage> {
     match wait_for(pid.as_raw_nonzero().get(), 0)? {
-        Waited::Ended(_, usage) => Ok(usage),
-        Waited::NotYet | Waited::Nobody => Err(io::Error::other("it is no child")),
+        WaitResult::Ended(_, usage) => Ok(usage),
+        WaitResult::NotYet | WaitResult::Nobody => Err(io::Error::other("it is no child")),
     }
 }
 
@@ -141,9 +141,9 @@ fn wait(pid: Pid) -> io::Result<Usage> {
 fn wait_killing(pid: Pid) -> io::Result<Usage> {
     for _ in 0..ROUNDS {
         match wait_for(pid.as_raw_nonzero().get(), libc::WNOHANG)? {
-            Waited::Ended(_, usage) => return Ok(usage),
-            Waited::Nobody => return Err(io::Error::other("it is no child")),
-            Waited::NotYet => processes::kill_children()?,
+            WaitResult::Ended(_, usage) => return Ok(usage),
+            WaitResult::Nobody => return Err(io::Error::other("it is no child")),
+            WaitResult::NotYet => processes::kill_children()?,
         }
         std::thread::park_timeout(WAIT_PAUSE);
     }
@@ -151,7 +151,7 @@ fn wait_killing(pid: Pid) -> io::Result<Usage> {
 }
 
 /// Calls `wait4` for one child, or for any if `pid` is -1.
-fn wait_for(pid: i32, options: i32) -> io::Result<Waited> {
+fn wait_for(pid: i32, options: i32) -> io::Result<WaitResult> {
     let mut status = 0;
     // SAFETY: all zeros is a valid value of this struct of integers.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
@@ -164,11 +164,11 @@ fn wait_for(pid: i32, options: i32) -> io::Result<Waited> {
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
             Some(libc::EINTR) => {}
-            Some(libc::ECHILD) => return Ok(Waited::Nobody),
+            Some(libc::ECHILD) => return Ok(WaitResult::Nobody),
             _ => return Err(error),
         }
     };
-    let Some(pid) = Pid::from_raw(waited) else { return Ok(Waited::NotYet) };
+    let Some(pid) = Pid::from_raw(waited) else { return Ok(WaitResult::NotYet) };
     let status = ExitStatus::from_raw(status);
     let exit_code = status.code().or(status.signal().map(|signal| -signal)).unwrap_or(-1);
     let micros = |time: libc::timeval| {
@@ -180,7 +180,7 @@ fn wait_for(pid: i32, options: i32) -> io::Result<Waited> {
         cpu_us: micros(usage.ru_utime).saturating_add(micros(usage.ru_stime)),
         peak_memory_bytes: u64::try_from(usage.ru_maxrss).unwrap_or(0).saturating_mul(1024),
     };
-    Ok(Waited::Ended(pid, usage))
+    Ok(WaitResult::Ended(pid, usage))
 }
 
 /// Kills all leftover processes, which the helper has inherited regardless of their group or
@@ -189,9 +189,9 @@ fn end_rest() -> bool {
     for _ in 0..ROUNDS {
         loop {
             match wait_for(-1, libc::WNOHANG) {
-                Ok(Waited::Ended(..)) => {}
-                Ok(Waited::NotYet) => break,
-                Ok(Waited::Nobody) => return true,
+                Ok(WaitResult::Ended(..)) => {}
+                Ok(WaitResult::NotYet) => break,
+                Ok(WaitResult::Nobody) => return true,
                 Err(_) => return false,
             }
         }
@@ -243,11 +243,11 @@ impl Helper {
             self.incoming.push(&buffer[..count]);
             while let Some(request) = self.incoming.next().map_err(|_| damaged())? {
                 match request {
-                    Request::Spawn { id, command, has_cgroup, has_stdin, tells_start } => {
+                    Request::Spawn { id, command, has_cgroup, has_stdin, report_start } => {
                         let mut next = || self.descriptors.pop_front().ok_or_else(damaged);
                         let entrance = has_cgroup.then(&mut next).transpose()?;
                         let stdin = has_stdin.then(next).transpose()?.map(File::from);
-                        self.spawn(id, &command, entrance, stdin.as_ref(), tells_start)?;
+                        self.spawn(id, &command, entrance, stdin.as_ref(), report_start)?;
                     }
                     Request::Terminate { id } => {
                         for child in self.child.iter().filter(|it| it.id == id) {
@@ -306,15 +306,16 @@ impl Helper {
             match wait_for(-1, libc::WNOHANG)? {
                 // The leader may have exited just now. Its process ID will not be reused for a long
                 // time.
-                Waited::Ended(pid, usage) => match self.child.take_if(|child| child.pid == pid) {
+                WaitResult::Ended(pid, usage) => match self.child.take_if(|child| child.pid == pid)
+                {
                     Some(child) if self.is_terminating => self.lingering = Some((child, usage)),
                     Some(child) => return self.ended(&child, &usage),
                     None => {}
                 },
-                Waited::Nobody if let Some((child, usage)) = self.lingering.take() => {
+                WaitResult::Nobody if let Some((child, usage)) = self.lingering.take() => {
                     return self.ended(&child, &usage);
                 }
-                Waited::NotYet | Waited::Nobody => return Ok(()),
+                WaitResult::NotYet | WaitResult::Nobody => return Ok(()),
             }
         }
     }
@@ -352,7 +353,7 @@ impl Helper {
         command: &Command,
         entrance: Option<OwnedFd>,
         stdin: Option<&File>,
-        tells_start: bool,
+        report_start: bool,
     ) -> io::Result<()> {
         if self.child.is_some() {
             return Err(damaged());
@@ -368,7 +369,7 @@ impl Helper {
             Ok(child) => {
                 let pid = child.pid.as_raw_nonzero().get().unsigned_abs();
                 self.child = Some(child);
-                if tells_start { self.answer(&Answer::Started { id, pid }) } else { Ok(()) }
+                if report_start { self.answer(&Answer::Started { id, pid }) } else { Ok(()) }
             }
             Err(error) => {
                 let is_of_machine = is_of_machine(&error);

@@ -37,7 +37,7 @@ pub(super) enum Request {
         /// True if the record comes with a descriptor for standard input, after that of the cgroup.
         has_stdin: bool,
         /// True if the helper must report the start, in addition to the exit.
-        tells_start: bool,
+        report_start: bool,
     },
     /// Send SIGTERM to a process group. The exit is then reported once all descendants have exited.
     Terminate {

@@ -13,10 +13,10 @@ use super::*;
 impl Scene {
     /// Returns each reason with its first task, task count, subject and number.
     fn why(&self, job: JobId, task: Option<u64>) -> Vec<(Wire, u64, u64, u128, u64)> {
-        let whys = self.balancer.explain_tasks(self.now, job, task.map(TaskIndex));
+        let reasons = self.balancer.explain_tasks(self.now, job, task.map(TaskIndex));
         let shown =
             |it: TaskReason| (it.reason, it.first_task, it.task_count, it.subject.0, it.number);
-        whys.into_iter().map(shown).collect()
+        reasons.into_iter().map(shown).collect()
     }
 
     /// Sends a worker heartbeat with the given `refusing` value.
@@ -32,7 +32,7 @@ impl Scene {
             group: 1,
             ..WorkerHeartbeat::default()
         };
-        self.worker_says(worker, &encode(&heartbeat, &[b""]));
+        self.from_worker(worker, &encode(&heartbeat, &[b""]));
     }
 }
 
@@ -102,7 +102,7 @@ fn a_balancer_that_is_not_dispatching_reports_why() {
     let client = scene.client(1);
     let query =
         ExplainQuery { job_uuid: JOB.to_wire(), task_index: u64::MAX, ..ExplainQuery::default() };
-    scene.worker_says(&client, &encode(&query, &[]));
+    scene.from_worker(&client, &encode(&query, &[]));
     let answer = scene.effects.iter().rev().find_map(|effect| match effect {
         NetworkEffect::Send { to, record } if *to == client.peer => Some(record.clone()),
         _ => None,

@@ -29,7 +29,7 @@ impl Scene {
             let worker = scene.worker(machine, 1);
             let machine_uuid = MachineId(machine).to_wire();
             let heartbeat = WorkerHeartbeat { machine_uuid, ..scene.beat(&worker, 2) };
-            scene.worker_says(&worker, &encode(&heartbeat, &[b""]));
+            scene.from_worker(&worker, &encode(&heartbeat, &[b""]));
             worker
         };
         (1..=count).map(|machine| beat(self, machine)).collect()
@@ -55,7 +55,7 @@ impl Scene {
         let runs: Vec<NearRun> = near.iter().map(run).collect();
         let job_uuid = JOB.to_wire();
         let reply = LocalityReply { job_uuid, task_count, ..LocalityReply::default() };
-        self.worker_says(worker, &encode(&reply, &[bytes_of(&runs)]));
+        self.from_worker(worker, &encode(&reply, &[bytes_of(&runs)]));
     }
 
     /// Returns the first task, task count and worker of each dispatch, sorted.
@@ -68,8 +68,8 @@ impl Scene {
     }
 
     fn reasons(&self, task: u64) -> Vec<Wire> {
-        let whys = self.balancer.explain_tasks(self.now, JOB, Some(TaskIndex(task)));
-        whys.into_iter().map(|it| it.reason).collect()
+        let reasons = self.balancer.explain_tasks(self.now, JOB, Some(TaskIndex(task)));
+        reasons.into_iter().map(|it| it.reason).collect()
     }
 }
 

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 64;
 impl Workers {
     /// Returns the group's workers that are not gone, including unresponsive ones.
     pub(in crate::logic) fn recently_seen(&self, now: Instant) -> impl Iterator<Item = NodeId> {
-        let is_lately = move |worker: &Worker| now < worker.heard_at + GONE;
+        let is_lately = move |worker: &Worker| now < worker.last_contact + GONE;
         self.of_group().filter(move |(_, worker)| is_lately(worker)).map(|(node, _)| node)
     }
 
@@ -30,7 +30,7 @@ impl Workers {
             return Vec::new();
         }
         let is_gone = |(_, worker): &(NodeId, &Worker)| {
-            worker.standing == WorkerState::Silent && now >= worker.heard_at + GONE
+            worker.standing == WorkerState::Silent && now >= worker.last_contact + GONE
         };
         let gone = self.of_group().filter(is_gone).skip(self.telling.told).take(AT_ONCE);
         let gone: Vec<SilentWorker> = gone

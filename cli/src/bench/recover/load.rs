@@ -70,7 +70,7 @@ impl Load {
         cluster.client().submit(submission).or_fail()?;
         let load = Load { job, log, settled: 0 };
         while load.ended(cluster.client())? == 0 {
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(POLL_INTERVAL.to_std());
         }
         Ok(load)
     }
@@ -101,7 +101,7 @@ impl Load {
             if clock.now().0 > TIMEOUT.0 {
                 return Err(Failure::failed(format!("{worker} begins no more tasks")));
             }
-            std::thread::park_timeout(LOOK.to_std());
+            std::thread::park_timeout(POLL_INTERVAL.to_std());
         }
         Ok(())
     }
@@ -212,7 +212,7 @@ fn reruns(log: &[u8], moments: &[Moment]) -> Result<Vec<u64>, Failure> {
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The polling interval.
-pub(super) const LOOK: Duration = Duration::from_millis(2);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 #[cfg(test)]
 mod tests {

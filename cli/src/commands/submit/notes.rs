@@ -10,7 +10,7 @@ use super::layers::start_of;
 use crate::commands::connect::OrFail;
 use crate::failure::Failure;
 use crate::flags::Submit;
-use crate::quantity::shown_bytes;
+use crate::quantity::format_bytes;
 
 /// A `--workdir` larger than this gets a note about its size.
 const LARGE_BYTES: u64 = 1 << 30;
@@ -67,7 +67,7 @@ pub(super) fn about_job(flags: &Submit, draft: &CheckedDraft) -> Result<Vec<Stri
     {
         notes.push(format!(
             "the folder of --workdir has {}, and a worker without EROFS copies it for each task: move large files out and pass them with --input",
-            shown_bytes(size.bytes)
+            format_bytes(size.bytes)
         ));
     }
     Ok(notes)

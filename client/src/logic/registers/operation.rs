@@ -29,10 +29,10 @@ const DOUBLINGS: u32 = 4;
 pub(super) const HEAD_START: Duration = Duration::from_millis(2);
 
 /// The minimum delay before retrying a replica that refused a request.
-const REST: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The maximum delay that a replica may request.
-const LONGEST_REST: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The kind of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,7 +119,7 @@ impl Operation {
             for replica in self.replicas.values_mut() {
                 if replica.heard == ReplicaProgress::Stale {
                     // Either the replica or the masters are behind.
-                    replica.heard = ReplicaProgress::Due(now + REST);
+                    replica.heard = ReplicaProgress::Due(now + RETRY_DELAY);
                 }
             }
             return;
@@ -207,7 +207,7 @@ impl Operation {
             // A full disk will not be freed soon, so retries would only use up the timeout.
             ErrorCode::DiskFull => ReplicaProgress::Refused,
             code if code.is_retryable() => {
-                ReplicaProgress::Due(now + refusal.retry_after.clamp(REST, LONGEST_REST))
+                ReplicaProgress::Due(now + refusal.retry_after.clamp(RETRY_DELAY, MAX_RETRY_DELAY))
             }
             _ => ReplicaProgress::Refused,
         };

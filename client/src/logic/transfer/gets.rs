@@ -229,7 +229,7 @@ impl Transfer {
         Some(fetch)
     }
 
-    pub(super) fn place_gets_anew(&mut self) {
+    pub(super) fn replan_gets(&mut self) {
         let keys: Vec<FetchKey> = self.gets.fetches.keys().copied().collect();
         self.gets.resting.clear();
         for key in keys {

@@ -297,7 +297,7 @@ impl Transfer {
 
     /// Places all active blocks again with a newer ring. The new queries find any replicas that
     /// were already stored.
-    pub(super) fn place_puts_anew(&mut self) {
+    pub(super) fn replan_puts(&mut self) {
         let keys: Vec<BlockKey> = self.puts.active.keys().copied().collect();
         self.puts.resting.clear();
         for key in keys {

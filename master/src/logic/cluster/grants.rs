@@ -46,15 +46,15 @@ impl Cluster {
     }
 
     /// Dissolves a group that has no live balancer or reaches no worker. Its workers and unfinished
-    /// grants go to `heir`. Does nothing if `epoch` is outdated or `heir` does not exist.
+    /// grants go to `next_group`. Does nothing if `epoch` is outdated or `next_group` does not exist.
     pub(in crate::logic) fn dissolve_group(
         &mut self,
         group: u64,
         epoch: Epoch,
-        heir: u64,
+        next_group: u64,
         index: LogIndex,
     ) {
-        let lost = self.nodes.dissolve_group(group, epoch, heir, index);
+        let lost = self.nodes.dissolve_group(group, epoch, next_group, index);
         let Some(move_number) = lost else { return };
         let first = (group, LogIndex(0), JobId(0), 0);
         let last = (group, LogIndex(u64::MAX), JobId(u128::MAX), u64::MAX);
@@ -71,7 +71,9 @@ impl Cluster {
         for id in jobs {
             let Some(job) = self.jobs.get_mut(&id) else { continue };
             let is_held = job.is_held;
-            for (grant, count) in Arc::make_mut(job).hand_over(group, heir, index, move_number) {
+            for (grant, count) in
+                Arc::make_mut(job).hand_over(group, next_group, index, move_number)
+            {
                 self.grants.add(id, &grant, count, is_held);
             }
         }

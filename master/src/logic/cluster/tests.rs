@@ -44,13 +44,13 @@ impl AppliedCluster {
     }
 
     fn submit(&mut self, client: u128, request: u64, id: JobId, record: Vec<u8>) -> Output {
-        let asker = RequestKey {
+        let requester = RequestKey {
             client: NodeId(client),
             request: RequestId(request),
             session_index: LogIndex(0),
         };
         self.apply(Command::Client(
-            asker,
+            requester,
             ClientChange::Submit { job: id, record, stored_round: 0 },
         ))
     }
@@ -185,14 +185,14 @@ fn a_submission_without_tasks_is_refused() {
 }
 
 fn set_name(driven: &mut AppliedCluster, name: &str, value: Option<Vec<u8>>) {
-    let asker = RequestKey {
+    let requester = RequestKey {
         client: NodeId(3),
         request: RequestId(driven.index + 1),
         session_index: LogIndex(0),
     };
     let writes = vec![Write { key: name::key(name).expect("a name"), value }];
     let change = ClientChange::Transaction { compares: Vec::new(), writes, stored_round: 0 };
-    let output = driven.apply(Command::Client(asker, change));
+    let output = driven.apply(Command::Client(requester, change));
     assert!(matches!(output, Output::Transaction { is_applied: true, .. }));
 }
 
@@ -307,8 +307,9 @@ fn a_cancelled_job_ignores_later_outcomes() {
     let mut driven = AppliedCluster::new();
     driven.submit(1, 1, id, job_record(id, 10, |_| {}));
     driven.report(reported(id, 0..4, 1, TaskState::Done));
-    let asker = RequestKey { client: NodeId(1), request: RequestId(2), session_index: LogIndex(0) };
-    driven.apply(Command::Client(asker, ClientChange::Cancel { job: id }));
+    let requester =
+        RequestKey { client: NodeId(1), request: RequestId(2), session_index: LogIndex(0) };
+    driven.apply(Command::Client(requester, ClientChange::Cancel { job: id }));
     assert!(driven.report(reported(id, 4..10, 1, TaskState::Done)).is_empty());
     let job = &driven.cluster.jobs[&id];
     assert_eq!((job.state, job.done.len()), (JobState::Cancelled, 4));

@@ -19,9 +19,9 @@ const QUOTA: u128 = FINISHED_JOBS as u128;
 /// Applies a change from a new client, one microsecond after the previous entry.
 fn change(cluster: &mut Cluster, change: ClientChange) -> Output {
     let index = cluster.applied.next();
-    let asker =
+    let requester =
         RequestKey { client: NodeId(index.0.into()), request: RequestId(1), session_index: index };
-    cluster.apply(index, index.0, Command::Client(asker, change))
+    cluster.apply(index, index.0, Command::Client(requester, change))
 }
 
 fn submit(cluster: &mut Cluster, job: JobId, owner: &str, name: &str) -> Output {
@@ -105,8 +105,9 @@ fn read_jobs_are_remembered_as_ranges_and_never_run_again() {
 fn format_2_encoding_is_stable_and_a_later_format_is_refused() {
     assert_eq!(Command::Upgrade { format: 2 }.encode(), [1, 16, 2]);
     assert_eq!(Command::Expire { jobs: vec![JobId(7)] }.encode(), [1, 17, 1, 7]);
-    let asker = RequestKey { client: NodeId(3), request: RequestId(4), session_index: LogIndex(5) };
-    let message = Command::Client(asker, ClientChange::Message { record: vec![9] });
+    let requester =
+        RequestKey { client: NodeId(3), request: RequestId(4), session_index: LogIndex(5) };
+    let message = Command::Client(requester, ClientChange::Message { record: vec![9] });
     assert_eq!(message.encode(), [1, 0, 3, 4, 5, 8, 1, 9]);
 
     let tail = |cluster: &Cluster| {

@@ -102,18 +102,18 @@ fn add_worker(nodes: &mut Nodes, number: u128, slot_count: u32, index: u64) -> u
 }
 
 /// Returns `(number, primary, auxiliary)` for each group.
-fn seats(nodes: &Nodes) -> Vec<(u64, u128, u128)> {
+fn roles(nodes: &Nodes) -> Vec<(u64, u128, u128)> {
     let id = |seat: Option<NodeId>| seat.map_or(0, |node| node.0);
     nodes.groups.iter().map(|(&it, group)| (it, id(group.primary), id(group.auxiliary))).collect()
 }
 
 #[test]
 fn balancers_form_groups_of_two() {
-    assert_eq!(seats(&balancers(1)), [(1, 1, 0)]);
-    assert_eq!(seats(&balancers(2)), [(1, 1, 2)]);
-    assert_eq!(seats(&balancers(3)), [(1, 1, 2), (2, 3, 0)]);
-    assert_eq!(seats(&balancers(4)), [(1, 1, 2), (2, 3, 4)]);
-    assert_eq!(seats(&balancers(5)), [(1, 1, 2), (2, 3, 4), (3, 5, 0)]);
+    assert_eq!(roles(&balancers(1)), [(1, 1, 0)]);
+    assert_eq!(roles(&balancers(2)), [(1, 1, 2)]);
+    assert_eq!(roles(&balancers(3)), [(1, 1, 2), (2, 3, 0)]);
+    assert_eq!(roles(&balancers(4)), [(1, 1, 2), (2, 3, 4)]);
+    assert_eq!(roles(&balancers(5)), [(1, 1, 2), (2, 3, 4), (3, 5, 0)]);
     let nodes = balancers(5);
     let epochs: Vec<u64> = nodes.groups.values().map(|group| group.epoch.0).collect();
     assert_eq!(epochs, [1, 2, 3], "one counter for all groups");
@@ -122,10 +122,10 @@ fn balancers_form_groups_of_two() {
 #[test]
 fn a_restarted_balancer_keeps_its_role() {
     let mut nodes = balancers(5);
-    let before = seats(&nodes);
+    let before = roles(&nodes);
     for (at, node) in [3, 4, 5, 1, 2].into_iter().enumerate() {
         register(&mut nodes, NodeId(node), 2, 10 + at as u64);
-        assert_eq!(seats(&nodes), before);
+        assert_eq!(roles(&nodes), before);
     }
     assert_eq!(nodes.groups[&2].epoch, Epoch(4), "a primary has a new epoch");
     assert!(nodes.groups[&2].is_all_dealt);
@@ -148,13 +148,13 @@ fn a_removed_auxiliary_can_be_replaced_and_joins_another_group() {
     assert_eq!(nodes, same, "another epoch, incarnation, seat or group is meant");
     nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
     nodes.check_invariants();
-    assert_eq!(seats(&nodes), [(1, 1, 0)]);
+    assert_eq!(roles(&nodes), [(1, 1, 0)]);
     assert!(nodes.nodes[&SECOND].has_lost_group());
     // A balancer that has left the group cannot be promoted.
     assert!(!nodes.expire_lease(1, Epoch(1), (SECOND, Incarnation(1)), LogIndex(8)));
     // The balancer returns in the same incarnation, and its role is still vacant.
     register(&mut nodes, SECOND, 1, 9);
-    assert_eq!(seats(&nodes), [(1, 1, 2)]);
+    assert_eq!(roles(&nodes), [(1, 1, 2)]);
     assert_eq!(nodes.nodes[&SECOND].index, LogIndex(9));
     let group = nodes.groups[&1].clone();
     assert_eq!(nodes.auxiliary_of(&group), Some((SECOND, Incarnation(1))));
@@ -162,10 +162,10 @@ fn a_removed_auxiliary_can_be_replaced_and_joins_another_group() {
     nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
     register(&mut nodes, NodeId(3), 1, 10);
     register(&mut nodes, SECOND, 1, 11);
-    assert_eq!(seats(&nodes), [(1, 1, 3), (2, 2, 0)]);
+    assert_eq!(roles(&nodes), [(1, 1, 3), (2, 2, 0)]);
     // A removal that names the previous auxiliary is ignored.
     nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
-    assert_eq!(seats(&nodes), [(1, 1, 3), (2, 2, 0)]);
+    assert_eq!(roles(&nodes), [(1, 1, 3), (2, 2, 0)]);
 }
 
 #[test]
@@ -174,13 +174,13 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     let groups: Vec<u64> = (0..6).map(|it| add_worker(&mut nodes, it, 4, 20 + it as u64)).collect();
     assert_eq!(groups, [1, 2, 3, 1, 2, 3], "a new worker goes to the lightest group");
     let same = nodes.clone();
-    for (epoch, heir) in [(1, 1), (9, 1), (2, 2), (2, 7)] {
-        assert_eq!(nodes.dissolve_group(2, Epoch(epoch), heir, LogIndex(30)), None);
-        assert_eq!(nodes, same, "epoch {epoch}, heir {heir}");
+    for (epoch, next_group) in [(1, 1), (9, 1), (2, 2), (2, 7)] {
+        assert_eq!(nodes.dissolve_group(2, Epoch(epoch), next_group, LogIndex(30)), None);
+        assert_eq!(nodes, same, "epoch {epoch}, heir {next_group}");
     }
     assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(30)), Some(Epoch(4)));
     nodes.check_invariants();
-    assert_eq!(seats(&nodes), [(1, 1, 2), (3, 5, 0)]);
+    assert_eq!(roles(&nodes), [(1, 1, 2), (3, 5, 0)]);
     let slots: Vec<u64> = nodes.groups.values().map(|group| group.slot_count).collect();
     assert_eq!((slots, nodes.last_move), (vec![16, 8], LogIndex(30)));
     for (worker, index) in [(101, 30), (104, 30), (100, 20), (102, 22)] {
@@ -193,7 +193,7 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     // Both balancers return in the same incarnation and fill the vacancies in order.
     register(&mut nodes, NodeId(4), 1, 32);
     register(&mut nodes, NodeId(3), 1, 33);
-    assert_eq!(seats(&nodes), [(1, 1, 2), (3, 5, 4), (4, 3, 0)], "no number is given twice");
+    assert_eq!(roles(&nodes), [(1, 1, 2), (3, 5, 4), (4, 3, 0)], "no number is given twice");
     let group = &nodes.groups[&4];
     assert_eq!((group.epoch, group.is_all_dealt), (Epoch(5), false));
     assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(34)), None, "that was another one");

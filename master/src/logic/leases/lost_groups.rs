@@ -52,7 +52,7 @@ impl Leases {
     /// that have slots. `is_left` means that the lost group has no live balancer. In that case, if
     /// no group reaches workers, any group with an active primary qualifies, because it inherits
     /// the workers too.
-    pub(super) fn heir(
+    pub(super) fn next_group(
         &self,
         now: Instant,
         lost: u64,
@@ -98,8 +98,8 @@ impl Leases {
     fn is_backing_off(&self, now: Instant, number: u64, nodes: &Nodes) -> bool {
         let Some(group) = nodes.groups.get(&number) else { return false };
         let is_off = |node: NodeId| self.back_offs.get(&node).is_some_and(|it| now < it.until);
-        let mut seats = [group.primary, group.auxiliary].into_iter().flatten();
-        seats.all(is_off) && self.is_other_reaching(now, number, nodes)
+        let mut roles = [group.primary, group.auxiliary].into_iter().flatten();
+        roles.all(is_off) && self.is_other_reaching(now, number, nodes)
     }
 
     /// Returns true if a group's primary reaches none of its workers while another group reaches

@@ -28,7 +28,7 @@ pub enum CollectError {
 
 /// A tree file that is still needed.
 #[derive(Debug)]
-struct Missing {
+struct NeededTree {
     /// The file's length, if known.
     length: Option<u64>,
     /// The indexes of the folders that its entries fill.
@@ -39,7 +39,7 @@ struct Missing {
 #[derive(Debug)]
 pub struct NodeCollector {
     nodes: Vec<Node>,
-    missing: BTreeMap<FileId, Missing>,
+    missing: BTreeMap<FileId, NeededTree>,
 }
 
 impl NodeCollector {
@@ -60,7 +60,7 @@ impl NodeCollector {
     #[must_use]
     pub fn of_tree(tree: FileId, length: Option<u64>) -> NodeCollector {
         let mut gathering = NodeCollector::empty();
-        gathering.missing.insert(tree, Missing { length, folders: vec![0] });
+        gathering.missing.insert(tree, NeededTree { length, folders: vec![0] });
         gathering
     }
 
@@ -134,7 +134,7 @@ impl NodeCollector {
     fn need(&mut self, tree: FileId, length: u64, folder: u32) {
         let length = Some(length);
         let missing = self.missing.entry(tree);
-        missing.or_insert(Missing { length, folders: Vec::new() }).folders.push(folder);
+        missing.or_insert(NeededTree { length, folders: Vec::new() }).folders.push(folder);
     }
 }
 

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proto::ids::FileId;
 
 use super::*;
-use reader::{Seen, What, walk};
+use reader::{NodeContent, Seen, walk};
 
 const OWNER: (u32, u32) = (1_000, 1_001);
 
@@ -57,12 +57,12 @@ fn expected(nodes: &[Node], image: &Image) -> Vec<Seen> {
                 child.parent as usize == index && child.kind == NodeKind::Folder
             });
             let (links, what) = match &node.kind {
-                NodeKind::Folder => (2 + folders.count(), What::Folder),
+                NodeKind::Folder => (2 + folders.count(), NodeContent::Folder),
                 NodeKind::File { file, length } => {
                     let (length, at) = (*length, place(*file, *length));
-                    (1, What::File { length, at, is_big: length >= BIG_FILE_BYTES })
+                    (1, NodeContent::File { length, at, is_big: length >= BIG_FILE_BYTES })
                 }
-                NodeKind::Link { target } => (1, What::Link { target: target.clone() }),
+                NodeKind::Link { target } => (1, NodeContent::Link { target: target.clone() }),
             };
             let (mode, mtime) = (node.mode, node.mtime);
             Seen { path: path(index), mode, mtime, links: links as u32, owner: OWNER, what }

@@ -20,19 +20,19 @@ const POLICY: CallPolicy = CallPolicy {
 };
 
 /// A [`Calls`] in virtual time, with the effects and failures that it produced.
-struct Asker {
+struct TestCaller {
     now: Instant,
     calls: Calls,
     effects: Vec<NetworkEffect>,
     failed: Vec<FailedCall>,
 }
 
-impl Asker {
-    fn new(addresses: &[&str]) -> Asker {
+impl TestCaller {
+    fn new(addresses: &[&str]) -> TestCaller {
         let limits = CallLimits { calls: 3, bytes: 10_000 };
         let mut calls = Calls::new(BACKOFF, limits, fastrand::Rng::with_seed(5));
         calls.set_endpoint(LINE, addresses.iter().map(ToString::to_string).collect());
-        Asker { now: Instant(1_000), calls, effects: Vec::new(), failed: Vec::new() }
+        TestCaller { now: Instant(1_000), calls, effects: Vec::new(), failed: Vec::new() }
     }
 
     fn call(&mut self, request: u64) -> Result<(), CallError> {
@@ -97,7 +97,7 @@ fn reply(request: u64) -> Vec<u8> {
 
 #[test]
 fn an_answer_ends_a_request_and_a_second_one_is_late() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     asker.call(1).unwrap();
     assert_eq!(asker.done(), ["open a", "send 1"]);
     assert_eq!(asker.hear(&reply(1)), Handled::Reply(RequestId(1)));
@@ -116,7 +116,7 @@ fn an_answer_ends_a_request_and_a_second_one_is_late() {
 
 #[test]
 fn a_timeout_reconnects_to_the_next_address_until_attempts_run_out() {
-    let mut asker = Asker::new(&["a", "b"]);
+    let mut asker = TestCaller::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.call(2).unwrap();
     assert_eq!(asker.done(), ["open a", "send 1", "send 2"]);
@@ -139,7 +139,7 @@ fn a_timeout_reconnects_to_the_next_address_until_attempts_run_out() {
 
 #[test]
 fn reconnect_backoff_grows_to_the_cap_and_a_reply_resets_it() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     let patient =
         CallPolicy { attempts: u32::MAX, total_timeout: Duration::from_secs(9999), ..POLICY };
     asker.call_with(1, patient).unwrap();
@@ -163,7 +163,7 @@ fn reconnect_backoff_grows_to_the_cap_and_a_reply_resets_it() {
 
 #[test]
 fn a_reply_to_an_earlier_attempt_is_accepted() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     asker.call(1).unwrap();
     asker.wait();
     // The request is waiting for a new socket, but a reply that still arrives is valid.
@@ -183,7 +183,7 @@ fn a_reply_to_an_earlier_attempt_is_accepted() {
 fn the_overall_timeout_ends_a_request_in_any_state() {
     let short = CallPolicy { total_timeout: Duration::from_millis(60), attempts: 100, ..POLICY };
     for code in [None, Some(ErrorCode::Busy)] {
-        let mut asker = Asker::new(&["a"]);
+        let mut asker = TestCaller::new(&["a"]);
         let began = asker.now;
         asker.call_with(1, short).unwrap();
         while asker.failed.is_empty() {
@@ -200,7 +200,7 @@ fn the_overall_timeout_ends_a_request_in_any_state() {
 
 #[test]
 fn a_final_refusal_fails_only_its_own_request() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     asker.call(1).unwrap();
     asker.call(2).unwrap();
     assert_eq!(asker.refuse(1, ErrorCode::NotFound, ""), Handled::Done);
@@ -215,7 +215,7 @@ fn a_final_refusal_fails_only_its_own_request() {
 
 #[test]
 fn busy_is_retried_on_the_same_socket_after_retry_after() {
-    let mut asker = Asker::new(&["a", "b"]);
+    let mut asker = TestCaller::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.done();
     let mut refusal = Refusal::new(ErrorCode::Busy, 1, "later");
@@ -227,7 +227,7 @@ fn busy_is_retried_on_the_same_socket_after_retry_after() {
 
 #[test]
 fn a_redirect_to_the_leader_is_followed_at_once() {
-    let mut asker = Asker::new(&["a", "b"]);
+    let mut asker = TestCaller::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.done();
     asker.refuse(1, ErrorCode::NotLeader, "leader");
@@ -250,7 +250,7 @@ fn a_redirect_to_the_leader_is_followed_at_once() {
 
 #[test]
 fn requests_are_resent_at_once_to_a_restarted_peer() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     asker.call(1).unwrap();
     asker.done();
     let sender = Sender {
@@ -282,12 +282,12 @@ fn a_refused_hello_is_final_only_without_other_addresses() {
         code: ErrorCode::OtherCluster,
         text: "another cluster".into(),
     };
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     asker.call(1).unwrap();
     asker.event(&refused);
     assert!(matches!(&asker.failed[..], [FailedCall { error: CallError::Refused(_), .. }]));
 
-    let mut asker = Asker::new(&["a", "b"]);
+    let mut asker = TestCaller::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.event(&refused);
     asker.wait();
@@ -297,7 +297,7 @@ fn a_refused_hello_is_final_only_without_other_addresses() {
 
 #[test]
 fn the_table_is_bounded_and_needs_an_address() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     for request in 1..=3 {
         asker.call(request).unwrap();
     }
@@ -317,7 +317,7 @@ fn the_table_is_bounded_and_needs_an_address() {
 
 #[test]
 fn removing_a_link_fails_its_requests() {
-    let mut asker = Asker::new(&["a"]);
+    let mut asker = TestCaller::new(&["a"]);
     asker.call(1).unwrap();
     asker.done();
     asker.calls.remove_endpoint(LINE, &mut asker.effects, &mut asker.failed);
@@ -329,7 +329,7 @@ fn removing_a_link_fails_its_requests() {
 
 #[test]
 fn new_addresses_leave_an_open_connection_alone() {
-    let mut asker = Asker::new(&["a", "b"]);
+    let mut asker = TestCaller::new(&["a", "b"]);
     asker.call(1).unwrap();
     asker.calls.set_endpoint(LINE, vec!["c".into(), "a".into()]);
     assert_eq!(asker.done(), ["open a", "send 1"]);

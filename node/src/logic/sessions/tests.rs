@@ -109,17 +109,17 @@ impl Pair {
         self.client.take_frame().map(|(_, frame)| frame)
     }
 
-    fn server_hears(&mut self, frame: &[u8]) {
-        self.server_hears_from(RoutingId::of(NodeId(1)).as_bytes(), frame);
+    fn server_receives(&mut self, frame: &[u8]) {
+        self.server_receives_from(RoutingId::of(NodeId(1)).as_bytes(), frame);
     }
 
-    fn server_hears_from(&mut self, id: &[u8], frame: &[u8]) {
+    fn server_receives_from(&mut self, id: &[u8], frame: &[u8]) {
         let at_server = &mut self.at_server;
         self.server.receive(self.now, Source::Bound(id), frame, &mut |it| at_server.push(seen(it)));
         self.server.check_invariants();
     }
 
-    fn client_hears(&mut self, generation: Generation, frame: &[u8]) {
+    fn client_receives(&mut self, generation: Generation, frame: &[u8]) {
         let source = Source::Link(LINK, generation);
         let at_client = &mut self.at_client;
         self.client.receive(self.now, source, frame, &mut |it| at_client.push(seen(it)));
@@ -139,10 +139,10 @@ impl Pair {
                 return;
             }
             if let Some(frame) = up {
-                self.server_hears(&frame);
+                self.server_receives(&frame);
             }
             if let Some((_, frame)) = down {
-                self.client_hears(self.generation(), &frame);
+                self.client_receives(self.generation(), &frame);
             }
         }
     }
@@ -216,7 +216,7 @@ fn records_share_the_frame_of_the_hello_and_arrive_in_order() {
     }
     let frame = pair.next_frame().unwrap();
     assert_eq!(pair.next_frame(), None);
-    pair.server_hears(&frame);
+    pair.server_receives(&frame);
     let Seen::Joined(sender) = pair.at_server[0] else { panic!("{:?}", pair.at_server) };
     assert_eq!((sender.node, sender.role), (NodeId(1), Role::Worker));
     assert_eq!(sender.incarnation, Incarnation(1));
@@ -250,7 +250,7 @@ fn connected_peers_learn_of_a_new_master() {
     // A client that does not use generations gets no unsolicited reply.
     let mut foreign = encode(&Hello { protocol_version: 1, ..Hello::default() }, &[b"", b""]);
     stamp(&mut foreign, NodeId(9), 0, 0);
-    pair.server_hears_from(b"foreign", &foreign);
+    pair.server_receives_from(b"foreign", &foreign);
     while pair.server.take_frame().is_some() {}
     let greeting = Greeting { masters: "b,c,d".into(), ..Greeting::default() };
     pair.server.set_greeting(greeting);
@@ -283,8 +283,8 @@ fn a_restarted_server_gets_exactly_one_new_hello() {
     let first = pair.next_frame().unwrap();
     pair.client.send(Peer::Link(LINK), record(2));
     let second = pair.next_frame().unwrap();
-    pair.server_hears(&first);
-    pair.server_hears(&second);
+    pair.server_receives(&first);
+    pair.server_receives(&second);
     assert_eq!(pair.at_server, []);
     pair.exchange();
     let [Seen::Connected { again: true, sender }] = pair.at_client[..] else {
@@ -335,9 +335,9 @@ fn records_of_an_earlier_connection_are_dropped() {
     pair.at_server.clear();
     pair.at_client.clear();
 
-    pair.server_hears(&late_request);
-    pair.server_hears_from(b"\0rest of the old connection", &late_request);
-    pair.client_hears(old_generation, &late_answer);
+    pair.server_receives(&late_request);
+    pair.server_receives_from(b"\0rest of the old connection", &late_request);
+    pair.client_receives(old_generation, &late_answer);
     assert_eq!(pair.at_server, []);
     assert_eq!(pair.at_client, []);
     assert_eq!(pair.server.counters().old_generation, 2);
@@ -347,29 +347,29 @@ fn records_of_an_earlier_connection_are_dropped() {
     assert_eq!(pair.server.take_frame(), None);
     assert_eq!(pair.server.counters().unroutable, 1);
     // A reply from the old server session is dropped even on the new socket.
-    pair.client_hears(pair.generation(), &late_answer);
+    pair.client_receives(pair.generation(), &late_answer);
     assert_eq!(pair.at_client, []);
 }
 
 #[test]
 fn a_late_hello_does_not_bring_an_earlier_connection_back() {
     let mut pair = Pair::new();
-    pair.server_hears(&hello(1, 5, 1, Role::Worker));
-    pair.server_hears(&hello(1, 4, 1, Role::Worker));
-    pair.server_hears_from(b"other", &hello(1, 4, 1, Role::Worker));
+    pair.server_receives(&hello(1, 5, 1, Role::Worker));
+    pair.server_receives(&hello(1, 4, 1, Role::Worker));
+    pair.server_receives_from(b"other", &hello(1, 4, 1, Role::Worker));
     assert_eq!(pair.at_server.len(), 1);
     assert_eq!(pair.server.counters().old_generation, 2);
     // A newer hello under another routing ID ends the older session.
-    pair.server_hears_from(b"other", &hello(1, 6, 1, Role::Worker));
+    pair.server_receives_from(b"other", &hello(1, 6, 1, Role::Worker));
     assert!(matches!(pair.at_server[1..], [Seen::Gone(_), Seen::Joined(_)]));
 }
 
 #[test]
 fn a_higher_generation_begins_with_hello() {
     let mut pair = Pair::new();
-    pair.server_hears(&hello(1, 5, 1, Role::Worker));
+    pair.server_receives(&hello(1, 5, 1, Role::Worker));
     pair.errors_of_server();
-    pair.server_hears(&stamped(1, 6, 1));
+    pair.server_receives(&stamped(1, 6, 1));
     assert_eq!(pair.errors_of_server(), [(ErrorCode::HelloFirst, JobQuery::TYPE, 1)]);
     assert_eq!(pair.requests_at_server(), []);
 }
@@ -377,9 +377,9 @@ fn a_higher_generation_begins_with_hello() {
 #[test]
 fn repeated_numbers_are_dropped_and_gaps_counted() {
     let mut pair = Pair::new();
-    pair.server_hears(&hello(1, 5, 1, Role::Worker));
+    pair.server_receives(&hello(1, 5, 1, Role::Worker));
     for sequence in [2, 2, 5, 4, 6] {
-        pair.server_hears(&stamped(1, 5, sequence));
+        pair.server_receives(&stamped(1, 5, sequence));
     }
     assert_eq!(pair.requests_at_server(), [2, 5, 6]);
     assert_eq!(pair.server.counters().repeated, 2);
@@ -390,7 +390,7 @@ fn repeated_numbers_are_dropped_and_gaps_counted() {
 fn a_third_party_client_needs_no_sequence_numbers_and_may_skip_hello() {
     let mut pair = Pair::new();
     let given = encode_given(&FileRequest::default(), &[]);
-    pair.server_hears_from(b"\0foreign", &given);
+    pair.server_receives_from(b"\0foreign", &given);
     let Seen::Record { type_, sender, .. } = pair.at_server[0] else {
         panic!("{:?}", pair.at_server)
     };
@@ -403,9 +403,9 @@ fn a_third_party_client_needs_no_sequence_numbers_and_may_skip_hello() {
     }
     // After a hello, the connection becomes a session and keeps its handle.
     pair.at_server.clear();
-    pair.server_hears_from(b"\0foreign", &hello(0, 0, 0, Role::Client));
-    pair.server_hears_from(b"\0foreign", &stamped(0, 0, 0));
-    pair.server_hears_from(b"\0foreign", &stamped(0, 0, 0));
+    pair.server_receives_from(b"\0foreign", &hello(0, 0, 0, Role::Client));
+    pair.server_receives_from(b"\0foreign", &stamped(0, 0, 0));
+    pair.server_receives_from(b"\0foreign", &stamped(0, 0, 0));
     let [Seen::Joined(joined), Seen::Record { .. }, Seen::Record { .. }] = pair.at_server[..]
     else {
         panic!("{:?}", pair.at_server)
@@ -472,11 +472,11 @@ fn each_malformed_record_gets_its_error_code_and_is_counted() {
     for said_hello in [false, true] {
         let mut pair = Pair::new();
         if said_hello {
-            pair.server_hears(&hello(1, 5, 1, Role::Worker));
+            pair.server_receives(&hello(1, 5, 1, Role::Worker));
             pair.errors_of_server();
         }
         for (frame, code, refused) in &expected {
-            pair.server_hears(frame);
+            pair.server_receives(frame);
             assert_eq!(pair.errors_of_server(), [(*code, *refused, 0)]);
         }
         let malformed = pair.server.counters().malformed;
@@ -490,19 +490,19 @@ fn each_malformed_record_gets_its_error_code_and_is_counted() {
 #[test]
 fn records_after_an_unknown_one_are_read_and_error_replies_are_bounded() {
     let mut pair = Pair::new();
-    pair.server_hears(&hello(1, 5, 1, Role::Worker));
+    pair.server_receives(&hello(1, 5, 1, Role::Worker));
     pair.errors_of_server();
     let mut unknown = stamped(1, 5, 2);
     unknown[0] = 0xee;
     let mut frame = unknown.clone();
     frame.extend(stamped(1, 5, 3));
-    pair.server_hears(&frame);
+    pair.server_receives(&frame);
     assert_eq!(pair.requests_at_server(), [3]);
     assert_eq!(pair.errors_of_server().len(), 1);
 
     let mut frame = unknown.repeat(1000);
     frame.extend(stamped(1, 5, 4));
-    pair.server_hears(&frame);
+    pair.server_receives(&frame);
     assert_eq!(pair.errors_of_server().len(), ANSWERED_ERRORS_PER_FRAME as usize);
     assert_eq!(pair.requests_at_server(), []);
     assert_eq!(pair.server.counters().abandoned_frames, 1);
@@ -512,8 +512,8 @@ fn records_after_an_unknown_one_are_read_and_error_replies_are_bounded() {
 fn an_error_reply_is_never_answered_with_another() {
     let mut pair = Pair::new();
     let reply = Refusal::new(ErrorCode::Malformed, 1, "no").to_record(RequestId(3));
-    pair.server_hears(&reply);
-    pair.server_hears(&reply[..reply.len() - 1]);
+    pair.server_receives(&reply);
+    pair.server_receives(&reply[..reply.len() - 1]);
     assert_eq!(pair.errors_of_server(), []);
     assert_eq!(pair.server.counters().without_hello, 1);
     assert_eq!(pair.server.counters().malformed.truncated, 1);
@@ -522,8 +522,8 @@ fn an_error_reply_is_never_answered_with_another() {
 #[test]
 fn garbage_on_a_link_is_counted_and_not_answered() {
     let mut pair = Pair::connected();
-    pair.client_hears(pair.generation(), b"garbage");
-    pair.client_hears(pair.generation(), &[0xff; 1000]);
+    pair.client_receives(pair.generation(), b"garbage");
+    pair.client_receives(pair.generation(), &[0xff; 1000]);
     assert_eq!(pair.client.take_frame(), None);
     assert_eq!(pair.client.counters().malformed.total(), 2);
     assert_eq!(pair.at_client, []);
@@ -532,9 +532,9 @@ fn garbage_on_a_link_is_counted_and_not_answered() {
 #[test]
 fn a_record_of_another_node_is_refused() {
     let mut pair = Pair::new();
-    pair.server_hears(&hello(1, 5, 1, Role::Worker));
+    pair.server_receives(&hello(1, 5, 1, Role::Worker));
     pair.errors_of_server();
-    pair.server_hears(&stamped(9, 5, 2));
+    pair.server_receives(&stamped(9, 5, 2));
     assert_eq!(pair.errors_of_server(), [(ErrorCode::NotAllowed, JobQuery::TYPE, 2)]);
     assert_eq!(pair.requests_at_server(), []);
 }
@@ -542,20 +542,20 @@ fn a_record_of_another_node_is_refused() {
 #[test]
 fn the_longest_idle_client_is_evicted_first_and_nodes_last() {
     let mut pair = Pair::new();
-    pair.server_hears_from(b"worker", &hello(1, 1, 1, Role::Worker));
+    pair.server_receives_from(b"worker", &hello(1, 1, 1, Role::Worker));
     for (node, id) in [(2, b"a"), (3, b"b"), (4, b"c")] {
-        pair.server_hears_from(id, &hello(node, 1, 1, Role::Client));
+        pair.server_receives_from(id, &hello(node, 1, 1, Role::Client));
     }
-    pair.server_hears_from(b"a", &stamped(2, 1, 2));
+    pair.server_receives_from(b"a", &stamped(2, 1, 2));
     pair.at_server.clear();
-    pair.server_hears_from(b"d", &hello(5, 1, 1, Role::Client));
+    pair.server_receives_from(b"d", &hello(5, 1, 1, Role::Client));
     let [Seen::Gone(gone), Seen::Joined(joined)] = pair.at_server[..] else {
         panic!("{:?}", pair.at_server)
     };
     assert_eq!((gone.node, joined.node), (NodeId(3), NodeId(5)));
     // The evicted client must send hello again when it returns.
     while pair.server.take_frame().is_some() {}
-    pair.server_hears_from(b"b", &stamped(3, 1, 2));
+    pair.server_receives_from(b"b", &stamped(3, 1, 2));
     assert_eq!(pair.errors_of_server(), [(ErrorCode::HelloFirst, JobQuery::TYPE, 2)]);
     assert_eq!(pair.server.counters().forgotten, 2);
 }
@@ -579,8 +579,8 @@ fn a_peer_that_does_not_read_is_reported_once() {
 #[test]
 fn a_full_socket_keeps_the_order_and_does_not_block_other_peers() {
     let mut pair = Pair::new();
-    pair.server_hears_from(b"a", &hello(1, 1, 1, Role::Worker));
-    pair.server_hears_from(b"b", &hello(2, 1, 1, Role::Worker));
+    pair.server_receives_from(b"a", &hello(1, 1, 1, Role::Worker));
+    pair.server_receives_from(b"b", &hello(2, 1, 1, Role::Worker));
     let peers: Vec<Peer> = ["a", "b"]
         .map(|id| Peer::Inbound(pair.server.routes[&RoutingId::from_bytes(id.as_bytes())]))
         .into();
@@ -634,8 +634,8 @@ fn random_input_keeps_the_state_consistent_and_valid_peers_working() {
         }
         frame.truncate(random.usize(..=frame.len()));
         let id = [random.u8(..3)];
-        pair.server_hears_from(&id, &frame);
-        pair.client_hears(pair.generation(), &frame);
+        pair.server_receives_from(&id, &frame);
+        pair.client_receives(pair.generation(), &frame);
         if random.u8(..) < 8 {
             sent += 1;
             pair.client.send(Peer::Link(LINK), record(1_000_000 + sent));

@@ -12,7 +12,7 @@ use proto::status::ErrorCode;
 use proto::time::Duration;
 use proto::{limits, record};
 
-use self::world::{Got, World};
+use self::world::{ReplicaReply, World};
 use super::frames;
 use crate::logic::register_changes::{Recovered, Register};
 
@@ -26,8 +26,8 @@ fn register(address: u64, tag: Tag, value: &str) -> Register {
     Register { address, tag, value: Arc::from(value.as_bytes()) }
 }
 
-fn value(tag: Tag, value: &str) -> Got {
-    Got::Value(tag, value.as_bytes().to_vec())
+fn value(tag: Tag, value: &str) -> ReplicaReply {
+    ReplicaReply::Value(tag, value.as_bytes().to_vec())
 }
 
 /// Creates a world with three replicas and one shard.
@@ -42,15 +42,23 @@ fn three() -> World {
 fn retrying_an_interrupted_write_does_not_undo_a_later_write() {
     let mut world = three();
     let first = register(5, tag(1, 1), "first");
-    assert_eq!(world.write_at(1, 1, &first), Got::Written, "and there the writer is interrupted");
+    assert_eq!(
+        world.write_at(1, 1, &first),
+        ReplicaReply::Written,
+        "and there the writer is interrupted"
+    );
     // A reader that sees the value must write it back, so that later readers see it too.
     assert_eq!(world.read(5), Some((first.tag, b"first".to_vec())));
     assert_eq!(world.read_at(3, 1, 5), value(first.tag, "first"));
     let second = register(5, tag(2, 2), "second");
-    assert_eq!(world.write_at(2, 1, &second), Got::Written);
-    assert_eq!(world.write_at(3, 1, &second), Got::Written);
+    assert_eq!(world.write_at(2, 1, &second), ReplicaReply::Written);
+    assert_eq!(world.write_at(3, 1, &second), ReplicaReply::Written);
     for to in 1..=3 {
-        assert_eq!(world.write_at(to, 1, &first), Got::Written, "the retry under the old tag");
+        assert_eq!(
+            world.write_at(to, 1, &first),
+            ReplicaReply::Written,
+            "the retry under the old tag"
+        );
     }
     assert_eq!(world.read(5), Some((second.tag, b"second".to_vec())));
 }
@@ -58,15 +66,15 @@ fn retrying_an_interrupted_write_does_not_undo_a_later_write() {
 #[test]
 fn an_unsynced_write_is_invisible_and_lost_in_a_crash() {
     let mut world = three();
-    assert_eq!(world.write_at(1, 1, &register(5, tag(1, 1), "old")), Got::Written);
+    assert_eq!(world.write_at(1, 1, &register(5, tag(1, 1), "old")), ReplicaReply::Written);
     world.replica(1).is_held = true;
     let request = world.begin_write(1, 1, &register(5, tag(2, 1), "new"));
-    assert_eq!(world.outcome(1, request), Got::Nothing);
+    assert_eq!(world.outcome(1, request), ReplicaReply::Nothing);
     assert_eq!(world.read_at(1, 1, 5), value(tag(1, 1), "old"));
     assert_eq!(world.read_at(1, 0, 5), value(tag(1, 1), "old"), "nor as its own copy");
     world.restart(1, StoreId(1));
     assert_eq!(world.read_at(1, 1, 5), value(tag(1, 1), "old"));
-    assert_eq!(world.write_at(1, 1, &register(5, tag(2, 1), "new")), Got::Written);
+    assert_eq!(world.write_at(1, 1, &register(5, tag(2, 1), "new")), ReplicaReply::Written);
     assert_eq!(world.read_at(1, 1, 5), value(tag(2, 1), "new"));
 }
 
@@ -75,16 +83,16 @@ fn a_register_that_was_never_written_has_the_lowest_tag() {
     let mut world = three();
     assert_eq!(world.read(9), Some((Tag::default(), Vec::new())));
     let zero = register(9, Tag::default(), "?");
-    assert_eq!(world.write_at(1, 1, &zero), Got::Refused(ErrorCode::Invalid));
+    assert_eq!(world.write_at(1, 1, &zero), ReplicaReply::Refused(ErrorCode::Invalid));
 }
 
 #[test]
 fn a_value_over_the_limit_is_refused() {
     let mut world = three();
     let largest = "x".repeat(limits::REGISTER_VALUE_BYTES);
-    assert_eq!(world.write_at(1, 1, &register(1, tag(1, 1), &largest)), Got::Written);
+    assert_eq!(world.write_at(1, 1, &register(1, tag(1, 1), &largest)), ReplicaReply::Written);
     let longer = register(1, tag(2, 1), &(largest + "x"));
-    assert_eq!(world.write_at(1, 1, &longer), Got::Refused(ErrorCode::TooLarge));
+    assert_eq!(world.write_at(1, 1, &longer), ReplicaReply::Refused(ErrorCode::TooLarge));
 }
 
 #[test]
@@ -98,10 +106,10 @@ fn a_write_pending_at_the_seal_is_included_in_the_page() {
     world.settle();
     let late = register(5, tag(2, 1), "late");
     let refused = world.write_at(2, 1, &late);
-    assert_eq!(refused, Got::Refused(ErrorCode::StaleRing), "the seal is not durable yet");
+    assert_eq!(refused, ReplicaReply::Refused(ErrorCode::StaleRing), "the seal is not durable yet");
     (1..=3).for_each(|number| world.replica(number).is_held = false);
     for (to, request) in requests {
-        assert_eq!(world.outcome(to, request), Got::Written);
+        assert_eq!(world.outcome(to, request), ReplicaReply::Written);
     }
     world.run(SECOND);
     assert!(world.is_moved());
@@ -115,7 +123,7 @@ fn sealing_only_a_minority_blocks_no_writes_and_loses_none() {
     [2, 3].iter().for_each(|&number| world.replica(number).is_cut = true);
     world.announce(&[1, 2, 4]);
     world.run(SECOND.times(5));
-    assert_eq!(world.read_at(1, 1, 5), Got::Refused(ErrorCode::StaleRing));
+    assert_eq!(world.read_at(1, 1, 5), ReplicaReply::Refused(ErrorCode::StaleRing));
     world.replica(1).is_cut = true;
     world.replica(4).is_cut = true;
     [2, 3].iter().for_each(|&number| world.replica(number).is_cut = false);
@@ -176,15 +184,19 @@ fn a_replica_that_lags_cannot_be_a_majority_alone() {
     world.replica(3).is_cut = false;
     let new = register(5, tag(2, 1), "new");
     assert!(world.write(&new));
-    let stale: Vec<Got> = (1..=3).map(|to| world.read_at(to, 1, 5)).collect();
-    let refused = Got::Refused(ErrorCode::StaleRing);
+    let stale: Vec<ReplicaReply> = (1..=3).map(|to| world.read_at(to, 1, 5)).collect();
+    let refused = ReplicaReply::Refused(ErrorCode::StaleRing);
     assert_eq!(stale, [refused.clone(), refused, value(it.tag, "old")], "one of three");
-    let refused = Got::Refused(ErrorCode::Unavailable);
+    let refused = ReplicaReply::Refused(ErrorCode::Unavailable);
     assert_eq!(world.read_at(3, 2, 5), refused, "it does not know that version");
     world.replica(3).is_deaf = false;
     assert_eq!(world.read_at(3, 2, 5), refused);
     world.run(SECOND.times(2));
-    assert_eq!(world.read_at(3, 1, 5), Got::Refused(ErrorCode::StaleRing), "it asked for the ring");
+    assert_eq!(
+        world.read_at(3, 1, 5),
+        ReplicaReply::Refused(ErrorCode::StaleRing),
+        "it asked for the ring"
+    );
 }
 
 #[test]
@@ -207,7 +219,7 @@ fn two_overlapping_ring_changes_end_at_the_last_version() {
     assert!(world.is_moved());
     assert_eq!(world.read(5), Some((it.tag, b"kept".to_vec())));
     for gone in [1, 2] {
-        let empty = Got::Value(Tag::default(), Vec::new());
+        let empty = ReplicaReply::Value(Tag::default(), Vec::new());
         assert_eq!(world.read_at(gone, 0, 5), empty, "{gone} keeps nothing any more");
     }
 }
@@ -247,7 +259,7 @@ fn a_write_between_two_activations_is_not_lost() {
     world.activate(&held[0]);
     world.tell_all();
     let it = register(5, tag(1, 1), "between");
-    let written = (2..=4).filter(|&to| world.write_at(to, 2, &it) == Got::Written).count();
+    let written = (2..=4).filter(|&to| world.write_at(to, 2, &it) == ReplicaReply::Written).count();
     world.are_masters_silent = false;
     world.run(SECOND.times(20));
     assert!(world.is_moved());
@@ -297,11 +309,11 @@ fn a_node_with_an_empty_folder_does_not_count_as_its_old_replica() {
     let mut world = three();
     let it = register(5, tag(1, 1), "kept");
     // Two replicas acknowledge the write, and one of them loses its disk.
-    assert_eq!(world.write_at(1, 1, &it), Got::Written);
-    assert_eq!(world.write_at(2, 1, &it), Got::Written);
+    assert_eq!(world.write_at(1, 1, &it), ReplicaReply::Written);
+    assert_eq!(world.write_at(2, 1, &it), ReplicaReply::Written);
     world.replica(1).is_cut = true;
     world.restart(2, StoreId(99));
-    assert_eq!(world.read_at(2, 1, 5), Got::Refused(ErrorCode::Unavailable));
+    assert_eq!(world.read_at(2, 1, 5), ReplicaReply::Refused(ErrorCode::Unavailable));
     assert_eq!(world.read(5), None, "two with nothing are no majority");
     world.announce_stores(&[(1, 1), (2, 99), (3, 3)]);
     world.run(SECOND.times(20));
@@ -318,7 +330,7 @@ fn a_replica_with_a_damaged_log_refuses_all_requests() {
     assert!(world.write(&register(5, tag(1, 1), "kept")));
     let damaged = Recovered { is_damaged: true, ..Recovered::default() };
     world.replica(2).registers.recover(damaged);
-    let refused = Got::Refused(ErrorCode::Unavailable);
+    let refused = ReplicaReply::Refused(ErrorCode::Unavailable);
     assert_eq!(world.read_at(2, 1, 5), refused);
     assert_eq!(world.read_at(2, 0, 5), refused);
     assert_eq!(world.write_at(2, 1, &register(5, tag(2, 1), "new")), refused);
@@ -334,7 +346,7 @@ fn a_shard_with_many_pages_is_moved_completely() {
         assert!(world.write(&it));
         // Pages of different replicas end at different addresses.
         let lone = register(1000 + address, tag(1, 2), &large[..(address as usize % 3) * 20_000]);
-        assert_eq!(world.write_at(address as u32 % 3 + 1, 1, &lone), Got::Written);
+        assert_eq!(world.write_at(address as u32 % 3 + 1, 1, &lone), ReplicaReply::Written);
     }
     world.announce(&[4, 5, 6]);
     world.run(SECOND.times(5));
@@ -343,7 +355,7 @@ fn a_shard_with_many_pages_is_moved_completely() {
         let (found, value) = world.read(address * 7).expect("a majority");
         assert_eq!((found, value.len()), (tag(address + 1, 1), 30_000 + address as usize));
     }
-    let empty = Got::Value(Tag::default(), Vec::new());
+    let empty = ReplicaReply::Value(Tag::default(), Vec::new());
     assert_eq!(world.read_at(1, 0, 7), empty, "who keeps it no longer has forgotten it");
 }
 
@@ -371,13 +383,13 @@ fn seals_and_copies_for_the_wrong_version_are_refused() {
     world.announce(&[1, 2, 4]);
     world.run(SECOND.times(5));
     let newest = frames::encode_seal(Part(0), RingVersion(2), 0);
-    assert_eq!(world.ask_raw(1, newest), Got::Refused(ErrorCode::Unavailable));
+    assert_eq!(world.ask_raw(1, newest), ReplicaReply::Refused(ErrorCode::Unavailable));
     let left = frames::encode_seal(Part(0), RingVersion(1), 0);
-    assert_eq!(world.ask_raw(1, left), Got::Refused(ErrorCode::StaleRing));
+    assert_eq!(world.ask_raw(1, left), ReplicaReply::Refused(ErrorCode::StaleRing));
     let copies = [register(5, tag(1, 1), "?")];
     for (version, code) in [(2, ErrorCode::StaleRing), (3, ErrorCode::Unavailable)] {
         let copy = frames::encode_copy(Part(0), RingVersion(version), &copies);
-        assert_eq!(world.ask_raw(1, copy), Got::Refused(code));
+        assert_eq!(world.ask_raw(1, copy), ReplicaReply::Refused(code));
     }
 }
 
@@ -388,13 +400,13 @@ fn invalid_seal_and_copy_requests_are_refused() {
     world.announce(&[1, 2, 4]);
     let seal = RegisterSeal { part: 9, ring_version: 1, ..RegisterSeal::default() };
     let got = world.ask_raw(1, record::encode(&seal, &[]));
-    assert_eq!(got, Got::Refused(ErrorCode::Invalid));
+    assert_eq!(got, ReplicaReply::Refused(ErrorCode::Invalid));
     let (entries, values) = frames::encode_registers(&[register(1, tag(1, 1), "abc")]);
     let other = (0..4).find(|&part| Part(part) != world.part(1)).unwrap();
     for (part, values) in [(world.part(1).0, &values[..2]), (other, &values[..])] {
         let copy = RegisterCopy { part, ring_version: 2, ..RegisterCopy::default() };
         let copy = record::encode(&copy, &[proto::wire::bytes_of(&entries), values]);
-        assert_eq!(world.ask_raw(1, copy), Got::Refused(ErrorCode::Invalid));
+        assert_eq!(world.ask_raw(1, copy), ReplicaReply::Refused(ErrorCode::Invalid));
     }
 }
 

@@ -6,7 +6,7 @@ use proto::time::Instant;
 use super::Storage;
 use crate::logic::effects::UnusedBlocks;
 use crate::logic::pending_effects::Pending;
-use crate::logic::sweep::{REST, Step};
+use crate::logic::sweep::{RETRY_DELAY, Step};
 use crate::logic::{Effect, Ticket};
 
 impl Storage {
@@ -40,7 +40,7 @@ impl Storage {
     pub(in crate::logic) fn page_failed(&mut self, now: Instant, ticket: Ticket) {
         self.works.end(ticket);
         if self.sweep.step == Step::Reads(ticket) {
-            self.sweep.step = Step::Rests(now + REST);
+            self.sweep.step = Step::Rests(now + RETRY_DELAY);
         }
     }
 

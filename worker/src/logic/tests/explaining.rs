@@ -13,10 +13,10 @@ fn why(
     first: Option<RunningStage>,
 ) -> Vec<(Reason, u64, u64, u64)> {
     let stage = |_: JobId, task: TaskIndex| first.filter(|_| task.0 == 0);
-    let whys = bench.worker.explain_tasks(JOB, task.map(TaskIndex), &stage);
-    assert!(whys.iter().all(|it| it.subject == NodeId(0xa)), "it speaks of itself: {whys:?}");
+    let reasons = bench.worker.explain_tasks(JOB, task.map(TaskIndex), &stage);
+    assert!(reasons.iter().all(|it| it.subject == NodeId(0xa)), "it speaks of itself: {reasons:?}");
     let shown = |it: TaskReason| (it.reason, it.first_task, it.task_count, it.number);
-    whys.into_iter().map(shown).collect()
+    reasons.into_iter().map(shown).collect()
 }
 
 #[test]

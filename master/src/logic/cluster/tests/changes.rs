@@ -5,9 +5,9 @@ use crate::logic::commands::JobChange;
 use crate::logic::retention::{FINISHED_JOBS, RETENTION_US, YOUNGEST_US};
 
 fn ask(driven: &mut AppliedCluster, request: u64, change: ClientChange) -> Output {
-    let asker =
+    let requester =
         RequestKey { client: NodeId(8), request: RequestId(request), session_index: LogIndex(0) };
-    driven.apply(Command::Client(asker, change))
+    driven.apply(Command::Client(requester, change))
 }
 
 /// Requests a change under a new request number.
@@ -141,12 +141,12 @@ fn jobs_beyond_ten_thousand_are_forgotten_only_after_a_minimum_age() {
     };
     let count = FINISHED_JOBS as u128 + 5;
     for id in (1..=count).map(JobId) {
-        let asker =
+        let requester =
             RequestKey { client: NodeId(1), request: RequestId(1), session_index: LogIndex(0) };
-        let asker = RequestKey { request: RequestId(id.0 as u64), ..asker };
+        let requester = RequestKey { request: RequestId(id.0 as u64), ..requester };
         let change =
             ClientChange::Submit { job: id, record: job_record(id, 1, |_| {}), stored_round: 0 };
-        apply(&mut cluster, 10, Command::Client(asker, change));
+        apply(&mut cluster, 10, Command::Client(requester, change));
         let runs = vec![reported(id, 0..1, 1, TaskState::Done)];
         apply(&mut cluster, 20, Command::RunsLost { runs });
     }

@@ -31,9 +31,9 @@ impl AppliedCluster {
 
     fn forget_node(&mut self, node: NodeId, incarnation: u64) -> Output {
         let request = RequestId(self.index + 1);
-        let asker = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
+        let requester = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
         let incarnation = Incarnation(incarnation);
-        self.apply(Command::Client(asker, ClientChange::ForgetNode { node, incarnation }))
+        self.apply(Command::Client(requester, ClientChange::ForgetNode { node, incarnation }))
     }
 
     /// Tries to forget a node, asserts that the roster is unchanged, and returns the refusal.
@@ -77,12 +77,13 @@ fn a_forgotten_worker_loses_its_slots_and_returns_as_a_new_node() {
 #[test]
 fn a_repeated_forget_request_takes_effect_once() {
     let mut driven = AppliedCluster::with_pair();
-    let asker = RequestKey { client: NodeId(3), request: RequestId(1), session_index: LogIndex(0) };
+    let requester =
+        RequestKey { client: NodeId(3), request: RequestId(1), session_index: LogIndex(0) };
     let change = ClientChange::ForgetNode { node: WORKER, incarnation: Incarnation(1) };
-    let first = driven.apply(Command::Client(asker, change.clone()));
+    let first = driven.apply(Command::Client(requester, change.clone()));
     assert!(matches!(first, Output::NodeForgotten { .. }), "{first:?}");
     driven.worker(WORKER, 1);
-    assert_eq!(driven.apply(Command::Client(asker, change)), first);
+    assert_eq!(driven.apply(Command::Client(requester, change)), first);
     assert!(driven.cluster.nodes.is_worker(WORKER, Incarnation(1)), "it came back meanwhile");
 }
 
@@ -192,8 +193,9 @@ fn a_group_whose_workers_are_all_unresponsive_is_granted_nothing() {
     };
     driven.submit(1, 1, JOB, job_record(JOB, 1_000, |_| {}));
     assert_eq!(shares(&driven), [true, true]);
-    let asker = RequestKey { client: NodeId(3), request: RequestId(9), session_index: LogIndex(0) };
-    driven.apply(Command::Client(asker, ClientChange::Cancel { job: JOB }));
+    let requester =
+        RequestKey { client: NodeId(3), request: RequestId(9), session_index: LogIndex(0) };
+    driven.apply(Command::Client(requester, ClientChange::Cancel { job: JOB }));
     let epoch = driven.cluster.nodes.groups[&2].epoch;
     let workers = vec![(third, Incarnation(1))];
     driven.apply(Command::WorkersSilent { group: 2, epoch, workers });

@@ -72,15 +72,15 @@ fn held_retried_ungranted_and_finished_tasks_are_explained() {
     assert_eq!(why(&driven, Some(5)).0, [(Reason::Retried, 5, 1, 2)]);
     assert_eq!(why(&driven, Some(0)).0, [(Reason::Finished, 0, 1, 0)]);
     assert_eq!(why(&driven, None).0, [later, (Reason::Retried, 4, 2, 2)]);
-    let asker = |request| RequestKey {
+    let requester = |request| RequestKey {
         client: NodeId(8),
         request: RequestId(request),
         session_index: LogIndex(0),
     };
     let hold = ClientChange::Change { job: JOB, change: JobChange::Hold };
-    driven.apply(Command::Client(asker(1), hold));
+    driven.apply(Command::Client(requester(1), hold));
     assert_eq!(why(&driven, Some(7)).0, [(Reason::Held, 7, 1, 0)]);
-    driven.apply(Command::Client(asker(2), ClientChange::Cancel { job: JOB }));
+    driven.apply(Command::Client(requester(2), ClientChange::Cancel { job: JOB }));
     assert_eq!(why(&driven, Some(7)).0, [(Reason::Cancelled, 7, 1, 0)]);
     let over = [(Reason::Cancelled, 0, count - 1, 0), (Reason::Finished, 0, 1, 0)];
     assert_eq!(why(&driven, None).0, over);

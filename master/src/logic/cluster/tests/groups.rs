@@ -36,9 +36,9 @@ impl AppliedCluster {
         self.apply(Command::Register(Registration { slot_count, ..bare }));
     }
 
-    fn lose(&mut self, group: u64, heir: u64) {
+    fn lose(&mut self, group: u64, next_group: u64) {
         let epoch = self.cluster.nodes.groups.get(&group).map_or(Epoch(0), |group| group.epoch);
-        self.apply(Command::GroupLost { group, epoch, heir });
+        self.apply(Command::GroupLost { group, epoch, next_group });
     }
 
     fn submit_tasks(&mut self, id: JobId, count: u64) {
@@ -162,7 +162,7 @@ fn grants_of_a_lost_group_move_to_its_successor_with_a_new_move_number() {
     assert!(driven.cluster.nodes.last_epoch.0 == moved, "later leases have higher ones still");
     // A late entry from the same leader changes only the applied index.
     let mut same = driven.cluster.clone();
-    driven.apply(Command::GroupLost { group: 2, epoch: Epoch(2), heir: 3 });
+    driven.apply(Command::GroupLost { group: 2, epoch: Epoch(2), next_group: 3 });
     same.applied = driven.cluster.applied;
     assert_eq!(driven.cluster, same);
     // The outcome of an attempt from before the move is still recorded.
@@ -263,7 +263,7 @@ impl AppliedCluster {
                 let command = Command::GroupLost {
                     group: number,
                     epoch: epoch(number),
-                    heir: if c % 8 == 0 { 77 } else { group(b) },
+                    next_group: if c % 8 == 0 { 77 } else { group(b) },
                 };
                 self.twice(command);
             }
@@ -297,8 +297,8 @@ impl AppliedCluster {
 
     fn ask(&mut self, change: ClientChange) {
         let request = RequestId(self.index + 1);
-        let asker = RequestKey { client: NodeId(2), request, session_index: LogIndex(0) };
-        self.apply(Command::Client(asker, change));
+        let requester = RequestKey { client: NodeId(2), request, session_index: LogIndex(0) };
+        self.apply(Command::Client(requester, change));
     }
 
     /// Applies a command twice and asserts that the repetition has no effect. A leader may propose

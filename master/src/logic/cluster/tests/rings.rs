@@ -13,7 +13,7 @@ use crate::logic::commands::RingChange;
 use crate::logic::ring::ShardMove;
 
 /// The contents of a `ring_reply`.
-struct Told {
+struct DecodedRing {
     newest: Ring,
     /// The older versions, newest first, each with the reason why it is kept.
     older: Vec<(Ring, RingUse)>,
@@ -73,8 +73,8 @@ impl AppliedCluster {
 
     fn ring(&mut self, change: RingChange, is_forced: bool) -> Output {
         let request = RequestId(self.index + 1);
-        let asker = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
-        self.apply(Command::Client(asker, ClientChange::Ring { change, is_forced }))
+        let requester = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
+        self.apply(Command::Client(requester, ClientChange::Ring { change, is_forced }))
     }
 
     /// Applies a change and asserts that it succeeds.
@@ -98,9 +98,9 @@ impl AppliedCluster {
 
     fn forget_storage(&mut self, node: u128) -> Output {
         let request = RequestId(self.index + 1);
-        let asker = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
+        let requester = RequestKey { client: NodeId(3), request, session_index: LogIndex(0) };
         let (node, incarnation) = (NodeId(node), Incarnation(1));
-        self.apply(Command::Client(asker, ClientChange::ForgetNode { node, incarnation }))
+        self.apply(Command::Client(requester, ClientChange::ForgetNode { node, incarnation }))
     }
 
     /// Returns the oldest and the newest version.
@@ -118,7 +118,7 @@ impl AppliedCluster {
         self.cluster.rings.state(NodeId(node))
     }
 
-    fn told(&self) -> Told {
+    fn told(&self) -> DecodedRing {
         let bytes = self.cluster.rings.reply(&self.cluster.nodes, 1);
         let record = Records::of(&bytes).next().unwrap().unwrap();
         let (reply, [members, addresses, older, older_members, runs]) =
@@ -139,7 +139,7 @@ impl AppliedCluster {
         let parts = runs.iter().flat_map(|run| {
             std::iter::repeat_n(RingVersion(run.ring_version), run.part_count as usize)
         });
-        Told {
+        DecodedRing {
             newest: ring(reply.ring_version, items_of::<RingMember>(members).unwrap()),
             older,
             parts: parts.collect(),
@@ -362,11 +362,11 @@ fn changes_to_non_members_are_refused() {
 #[test]
 fn a_repeated_change_takes_effect_once() {
     let mut driven = AppliedCluster::with_storage(3);
-    let asker =
+    let requester =
         RequestKey { client: NodeId(3), request: RequestId(900), session_index: LogIndex(0) };
     let change = ClientChange::Ring { change: RingChange::Rebalance, is_forced: false };
-    let first = driven.apply(Command::Client(asker, change.clone()));
-    assert_eq!(driven.apply(Command::Client(asker, change)), first);
+    let first = driven.apply(Command::Client(requester, change.clone()));
+    assert_eq!(driven.apply(Command::Client(requester, change)), first);
     assert_eq!(driven.cluster.rings.rounds(), (1, 0));
 }
 

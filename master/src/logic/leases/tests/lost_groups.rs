@@ -56,8 +56,10 @@ impl Scene {
                 self.nodes.remove_auxiliary(group, epoch, (node, incarnation));
                 group
             }
-            Command::GroupLost { group, epoch, heir } => {
-                assert!(self.nodes.dissolve_group(group, epoch, heir, LogIndex(50)).is_some());
+            Command::GroupLost { group, epoch, next_group } => {
+                assert!(
+                    self.nodes.dissolve_group(group, epoch, next_group, LogIndex(50)).is_some()
+                );
                 group
             }
             Command::WorkersMoved { moves } => {
@@ -76,8 +78,8 @@ impl Scene {
     }
 }
 
-fn lost(group: u64, epoch: u64, heir: u64) -> Command {
-    Command::GroupLost { group, epoch: Epoch(epoch), heir }
+fn lost(group: u64, epoch: u64, next_group: u64) -> Command {
+    Command::GroupLost { group, epoch: Epoch(epoch), next_group }
 }
 
 fn vacated(group: u64, epoch: u64, node: u128) -> Command {
@@ -283,11 +285,12 @@ fn the_smallest_group_that_reaches_workers_takes_over() {
     let pairs: Vec<(u64, u128)> =
         scene.nodes.groups.iter().map(|(&it, group)| (it, group.primary.unwrap().0)).collect();
     assert_eq!(pairs, [(1, 1), (2, 3), (3, 5), (4, 7)]);
-    let heir = |scene: &Scene, is_left| scene.leases.heir(scene.now, 4, is_left, &scene.nodes);
+    let next_group =
+        |scene: &Scene, is_left| scene.leases.next_group(scene.now, 4, is_left, &scene.nodes);
     scene.pass(1_000, &[(1, 1), (3, 0), (5, 1), (7, 1)]);
-    assert_eq!(heir(&scene, true), Some(3), "the second reaches none");
+    assert_eq!(next_group(&scene, true), Some(3), "the second reaches none");
     scene.pass(1_000, &[(1, 0), (3, 0), (5, 0), (7, 1)]);
-    assert_eq!((heir(&scene, false), heir(&scene, true)), (None, Some(2)));
+    assert_eq!((next_group(&scene, false), next_group(&scene, true)), (None, Some(2)));
 }
 
 #[test]

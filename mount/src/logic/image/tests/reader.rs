@@ -10,11 +10,11 @@ pub(super) struct Seen {
     pub(super) mtime: (i64, u32),
     pub(super) links: u32,
     pub(super) owner: (u32, u32),
-    pub(super) what: What,
+    pub(super) what: NodeContent,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum What {
+pub(super) enum NodeContent {
     Folder,
     File { length: u64, at: u64, is_big: bool },
     Link { target: Vec<u8> },
@@ -152,16 +152,18 @@ impl Inode {
     fn seen(&self, bytes: &[u8], path: Vec<Vec<u8>>) -> Seen {
         let length = self.size;
         let what = match (self.kind, self.layout) {
-            (0o040_000, _) => What::Folder,
-            (0o120_000, _) => What::Link { target: self.content(bytes) },
+            (0o040_000, _) => NodeContent::Folder,
+            (0o120_000, _) => NodeContent::Link { target: self.content(bytes) },
             (0o100_000, 4) => {
                 let index = &bytes[self.at + 64..self.at + 72];
                 assert_eq!((number::<2>(index, 0), number::<2>(index, 2)), (0, 1));
                 assert_eq!(self.place & !0x1f, 0x20);
                 assert!(length <= BLOCK_BYTES << (self.place & 0x1f), "one chunk is enough");
-                What::File { length, at: number::<4>(index, 4) * BLOCK_BYTES, is_big: true }
+                NodeContent::File { length, at: number::<4>(index, 4) * BLOCK_BYTES, is_big: true }
             }
-            (0o100_000, 0) => What::File { length, at: self.place * BLOCK_BYTES, is_big: false },
+            (0o100_000, 0) => {
+                NodeContent::File { length, at: self.place * BLOCK_BYTES, is_big: false }
+            }
             other => panic!("an inode of kind and layout {other:?}"),
         };
         let (seconds, nanoseconds, links, user, group) = self.seen;

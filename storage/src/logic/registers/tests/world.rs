@@ -27,7 +27,7 @@ const CLIENT: u32 = 0;
 
 /// A replica's reply to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Got {
+pub(super) enum ReplicaReply {
     Value(Tag, Vec<u8>),
     Written,
     Refused(ErrorCode),
@@ -94,7 +94,7 @@ pub(super) struct World {
     pub(super) are_masters_silent: bool,
     pub(super) held_activations: Vec<Vec<u8>>,
     pub(super) activations: usize,
-    answers: BTreeMap<(u32, RequestId), Got>,
+    answers: BTreeMap<(u32, RequestId), ReplicaReply>,
     next_request: u64,
     rng: Rng,
     /// One in this many messages is lost; 0 means none.
@@ -282,10 +282,10 @@ impl World {
                     let (head, [value]) = record.open::<RegisterValue, 1>().unwrap();
                     let (sequence, operation) = (head.sequence, head.operation);
                     let writer = head.writer_uuid.value();
-                    Got::Value(Tag { sequence, writer, operation }, value.to_vec())
+                    ReplicaReply::Value(Tag { sequence, writer, operation }, value.to_vec())
                 }
-                RegisterWritten::TYPE => Got::Written,
-                _ => Got::Refused(Refusal::from_record(&record).unwrap().code),
+                RegisterWritten::TYPE => ReplicaReply::Written,
+                _ => ReplicaReply::Refused(Refusal::from_record(&record).unwrap().code),
             };
             self.answers.insert((from, request_id), got);
             return;
@@ -379,18 +379,18 @@ impl World {
     }
 
     /// Sends a record to one replica and returns the reply.
-    pub(super) fn ask_raw(&mut self, to: u32, record: Vec<u8>) -> Got {
+    pub(super) fn ask_raw(&mut self, to: u32, record: Vec<u8>) -> ReplicaReply {
         let request = self.ask(to, record);
         self.settle();
         self.answered(to, request)
     }
 
-    fn answered(&mut self, from: u32, request_id: RequestId) -> Got {
-        self.answers.remove(&(from, request_id)).unwrap_or(Got::Nothing)
+    fn answered(&mut self, from: u32, request_id: RequestId) -> ReplicaReply {
+        self.answers.remove(&(from, request_id)).unwrap_or(ReplicaReply::Nothing)
     }
 
     /// Reads a register from one replica under `version`. Version 0 reads the local copy.
-    pub(super) fn read_at(&mut self, to: u32, version: u64, address: u64) -> Got {
+    pub(super) fn read_at(&mut self, to: u32, version: u64, address: u64) -> ReplicaReply {
         let read = RegisterRead {
             register_address: address,
             ring_version: version,
@@ -414,13 +414,13 @@ impl World {
         self.ask(to, record::encode(&write, &[&it.value]))
     }
 
-    pub(super) fn write_at(&mut self, to: u32, version: u64, it: &Register) -> Got {
+    pub(super) fn write_at(&mut self, to: u32, version: u64, it: &Register) -> ReplicaReply {
         let request = self.begin_write(to, version, it);
         self.settle();
         self.answered(to, request)
     }
 
-    pub(super) fn outcome(&mut self, from: u32, request: RequestId) -> Got {
+    pub(super) fn outcome(&mut self, from: u32, request: RequestId) -> ReplicaReply {
         self.settle();
         self.answered(from, request)
     }
@@ -445,7 +445,8 @@ impl World {
 
     fn try_write(&mut self, it: &Register) -> bool {
         let (version, owners) = self.owners(it.address);
-        let written = owners.iter().filter(|&&to| self.write_at(to, version, it) == Got::Written);
+        let written =
+            owners.iter().filter(|&&to| self.write_at(to, version, it) == ReplicaReply::Written);
         written.count() >= majority(owners.len())
     }
 
@@ -458,7 +459,7 @@ impl World {
         let (version, owners) = self.owners(address);
         let answers = owners.iter().map(|&to| self.read_at(to, version, address));
         let values = answers.filter_map(|got| match got {
-            Got::Value(tag, value) => Some((tag, value)),
+            ReplicaReply::Value(tag, value) => Some((tag, value)),
             _ => None,
         });
         let values: Vec<(Tag, Vec<u8>)> = values.collect();
