@@ -15,7 +15,7 @@ from ._connection import Connection
 from ._options import Options
 from ._stored import Stored, cached
 
-# Every job carries these, so they are no local modules.
+# Every job carries these, so they are not local modules.
 _RUNTIME = ("remuda", "cloudpickle")
 
 # A loop of `submit` looks at the files of local modules this often, in seconds.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ids::{BlockId, FileId, RingVersion};
 
-use crate::checkers::{Violation, check};
+use super::violation::{Violation, check};
 
 /// Identifies a disk by its machine's process and the number of disks that the machine lost before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

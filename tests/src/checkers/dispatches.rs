@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use proto::ids::{Epoch, Incarnation, JobId, NodeId};
 
-use super::{Violation, check};
+use super::violation::{Violation, check};
 
 /// A dispatch of tasks to a worker.
 #[derive(Clone, Debug)]

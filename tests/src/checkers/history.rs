@@ -3,8 +3,8 @@
 
 use proto::time::Instant;
 
-use crate::checkers::{Violation, check};
 use crate::trace::digest;
+use super::violation::{Violation, check};
 
 /// A member's report after it applied an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::checkers::{Violation, check};
+use super::violation::{Violation, check};
 
 /// Leaders by term.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::bank::{ACCOUNTS, Answer, Bank, Effect, INITIAL, Transfer, Verdict};
-use crate::checkers::history::Applied;
-use crate::checkers::{Violation, check};
+use super::history::Applied;
+use super::violation::{Violation, check};
 
 /// Identifies a request by (client, number).
 type Request = (u64, u64);

@@ -1,5 +1,5 @@
-//! What a worker's folder knows of the tasks that run, as the marks in a real worker's folders: the
-//! next life reports what ran when this one died.
+//! Records a simulated worker's running tasks on its disk, as the pid files of a real worker do. After
+//! a restart, the worker reports them as crashed.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use proto::ids::{JobId, TaskIndex};
 
 use crate::disk::SimFiles;
 
-/// Where the marks are on a worker's machine.
+/// The folder of the file on a worker's machine.
 const FOLDER: &str = "/data";
 
-/// Bytes of a mark: job, task, attempt.
+/// The size of an entry: job, task and attempt.
 const LENGTH: usize = 32;
 
-/// The marks of one worker.
+/// The running tasks of one worker.
 pub(super) struct PidFiles {
     file: Box<dyn File>,
     written: Vec<u8>,
@@ -36,7 +36,7 @@ fn decode(mark: &[u8; LENGTH]) -> CrashedTask {
 }
 
 impl PidFiles {
-    /// Opens the marks. Returns also what ran when the life before ended.
+    /// Opens the file. Also returns the tasks that ran when the last process ended.
     pub(super) fn open(files: &SimFiles) -> (PidFiles, Vec<CrashedTask>) {
         let path = Path::new(FOLDER).join("marks");
         let trouble = "a worker's disk is always well";

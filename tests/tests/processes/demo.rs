@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 
 use crate::cluster::{Cluster, program};
-use crate::foreign::repository;
+use crate::third_party::repository;
 
 /// The number of tasks, small enough for `make test`, and a pause that makes them outlast the four
 /// kills.

@@ -15,7 +15,7 @@ use proto::ids::JobId;
 use proto::time::Duration;
 
 use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
-use crate::foreign::repository;
+use crate::third_party::repository;
 use crate::work::{ended, until_it_goes_on};
 
 /// Unpacks the C header, clients, configurations, help and JSON fields of the first release.

@@ -4,13 +4,15 @@
 //! with file and line. Length budgets for files and functions are printed but not enforced. Checks
 //! that the compiler or clippy does are not repeated.
 
+mod modules;
+mod prose;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use source::{Source, functions, has_word, imports, public_items, root, tree};
 
-/// The workspace crates that each crate may depend on. Planned crates are listed too.
+/// The workspace crates that each crate may depend on.
 const EDGES: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("node", &["proto"]),
@@ -21,24 +23,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("client", &["proto", "node"]),
     ("mount", &["proto", "node", "client"]),
     ("worker", &["proto", "node", "client", "mount"]),
-    ("gateway", &["proto", "node", "client"]),
     ("python", &["proto", "node", "client"]),
     ("cli", EVERY_TIER),
     ("cluster-tests", EVERY_TIER),
 ];
 
-const EVERY_TIER: &[&str] = &[
-    "proto",
-    "node",
-    "consensus",
-    "master",
-    "balancer",
-    "storage",
-    "client",
-    "mount",
-    "worker",
-    "gateway",
-];
+const EVERY_TIER: &[&str] =
+    &["proto", "node", "consensus", "master", "balancer", "storage", "client", "mount", "worker"];
 
 /// Third-party crates, and the only workspace crates that may use them.
 const CONFINED: &[(&str, &[&str])] = &[
@@ -224,7 +215,7 @@ fn flags_are_parsed_in_programs_only() {
 fn tiers_speak_zeromq_and_nothing_else() {
     let found = rust_files()
         .iter()
-        .filter(|file| !file.path.starts_with("gateway/") && !file.path.starts_with("tests/"))
+        .filter(|file| !file.path.starts_with("tests/"))
         .flat_map(|file| file.uses_of(&["std::net", "tokio::net"]))
         .collect();
     none("a socket of its own", found);

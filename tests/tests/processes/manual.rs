@@ -1,0 +1,98 @@
+//! Runs the commands of the README and of the manual. `python/tests/test_package.py` runs those of
+//! the Python pages.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::cluster::Cluster;
+use crate::third_party::repository;
+
+/// Returns a block of a page. `number` counts the blocks of that language from 0.
+fn block(page: &str, language: &str, number: usize) -> String {
+    let text = std::fs::read_to_string(repository(page)).expect("a page");
+    let rest = text.split(&format!("```{language}\n")).nth(number + 1).expect("a block");
+    rest.split("```").next().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn the_first_job_of_the_readme_runs() {
+    let cluster = Cluster::home();
+    let copy = format!("cp -r '{}' .\n", repository("docs").display());
+    let printed = cluster.shell(&(copy + &block("README.md", "sh", 1))).ok();
+    assert!(printed.contains(" glossary.md\n") && printed.contains("done"), "{printed}");
+}
+
+#[test]
+fn the_examples_of_the_page_on_jobs_run() {
+    let cluster = Cluster::small();
+    let files = r#"
+printf 'sample\na\nb\n' >samples.csv; printf 'a\nb\n' >samples.txt
+printf '#!/bin/sh\necho "$1" >out.bam\n' >align.sh
+printf '#!/bin/sh\nls "$REMUDA_INPUTS"/parts\n' >merge.sh
+chmod +x *.sh
+"#;
+    // The test machine may be smaller than the example needs.
+    let example = block("docs/jobs.md", "sh", 0).replace("8G", "8M").replace("32G", "320M");
+    let lines: Vec<&str> = example.lines().collect();
+    let hungry = "[ $1 = a ] || python3 -c 'x = b\"x\" * (100 << 20); import time; time.sleep(1)'";
+    std::fs::write(cluster.place().join("hungry"), hungry).expect("a file");
+    let (submit, retry) = (lines[..2].join("\n"), lines[2]);
+    let script = format!(
+        "{files}cat hungry >>align.sh\n{{\n{submit}\n! remuda wait align\n{retry}\nremuda wait merge\n}} >&2\n\
+         remuda logs merge --stdout"
+    );
+    cluster.prints(&script, "0\n1\n");
+    let flow = block("docs/jobs.md", "toml", 0);
+    std::fs::write(cluster.place().join("flow.toml"), &flow).expect("a file");
+    let command = flow.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a command");
+    cluster.prints(&format!("{files}{command} >&2; remuda logs merge --stdout"), "0\n1\n");
+}
+
+fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            pages(&path, found);
+        } else if path.extension().is_some_and(|it| it == "md") {
+            found.push(path);
+        }
+    }
+}
+
+/// Commands inside a sentence have placeholders, so only their words and flags can be checked.
+#[test]
+fn commands_and_flags_inside_sentences_exist() {
+    let cluster = Cluster::home();
+    let mut all = vec![repository("README.md"), repository("CONTRIBUTING.md")];
+    ["docs", "deploy", "integrations"]
+        .iter()
+        .for_each(|it| pages(&repository(it), &mut all));
+    let (mut helps, mut wrong) = (BTreeMap::<Vec<String>, String>::new(), Vec::new());
+    let mut help = |command: &[String]| {
+        let words: Vec<&str> = command.iter().map(String::as_str).chain(["--help"]).collect();
+        helps.entry(command.to_vec()).or_insert_with(|| cluster.run(&words).ok()).clone()
+    };
+    for page in all {
+        let text = std::fs::read_to_string(&page).expect("a page");
+        for span in text.split("`remuda ").skip(1).filter_map(|rest| rest.split('`').next()) {
+            let words = span.split_whitespace().take_while(|word| !["--", "|"].contains(word));
+            let words: Vec<&str> = words.map(|word| word.trim_matches(['[', ']', ';'])).collect();
+            let mut command = Vec::new();
+            for word in &words {
+                if !help(&command).contains(&format!("\n  {word} ")) || word.starts_with('-') {
+                    break;
+                }
+                command.push((*word).to_owned());
+            }
+            let is_word =
+                words.first().is_some_and(|it| it.bytes().all(|it| it.is_ascii_lowercase()));
+            let text = help(&command);
+            let mut flags = words.iter().filter(|word| word.starts_with("--"));
+            let is_unknown = |flag: &&str| !text.contains(flag.split('=').next().unwrap_or(flag));
+            if (command.is_empty() && is_word) || flags.any(is_unknown) {
+                wrong.push(format!("{}: remuda {span}", page.display()));
+            }
+        }
+    }
+    assert!(helps.len() > 30 && wrong.is_empty(), "{wrong:#?}");
+}
