@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install dist check wheel demo test test-python test-install test-snakemake test-slurm sim bench images test-containers
+.PHONY: help setup setup-tests build install dist check wheel demo test test-rust test-python test-install test-snakemake test-slurm sim bench images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -61,6 +61,10 @@ test: setup-tests check ## run setup, check and all tests, then list the skipped
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@status=0; scripts/test $(TEST_TIMEOUT) $(SKIPPED) || status=$$?; \
 	scripts/skipped $(SKIPPED); exit $$status
+
+test-rust: setup-tests ## build everything and run the Rust tests whose names contain TESTS, such as TESTS=jobs::
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(TEST_TIMEOUT) cargo test --locked --workspace --lib --bins --tests -- $(TESTS)
 
 test-python: setup-tests ## run only the tests of the Python package; TESTS="-k resume" selects some
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

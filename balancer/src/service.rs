@@ -152,8 +152,10 @@ impl Service {
         let Some(status) = status else { return };
         if status.is_primary != self.shown.is_primary || status.epoch != self.shown.epoch {
             let text = match status.is_primary {
-                true => format!("deals in group {} under epoch {}", status.group, status.epoch),
-                false => format!("does not deal in group {}", status.group),
+                true => {
+                    format!("dispatches in group {} under epoch {}", status.group, status.epoch)
+                }
+                false => format!("does not dispatch in group {}", status.group),
             };
             tracing::info!(group = status.group, epoch = status.epoch, "the balancer {text}");
             self.daemon.publisher.alert(AlertLevel::Change, &text);

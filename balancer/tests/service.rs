@@ -161,7 +161,7 @@ fn it_dispatches_to_a_worker_and_stops() {
     }
     stop.request();
     balancer.join().unwrap().unwrap();
-    let dispatched = dispatched.expect("a deal");
+    let dispatched = dispatched.expect("a dispatch");
     assert_eq!(JobId::from(dispatched.job_uuid), JOB);
     assert_eq!(
         ({ dispatched.first_task }, { dispatched.task_count }, { dispatched.job_task_count }),

@@ -116,7 +116,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub fn wait_at_most(&self, job: JobId, longest: Duration) -> Result<(), ClientError> {
-        let longest = longest.clamp(Duration(1), JobWatch::PATIENCE);
+        let longest = longest.clamp(Duration(1), JobWatch::LONGEST_WAIT);
         let watch = JobWatch { patience_us: longest.as_micros(), ..JobWatch::default() };
         let record = encode(&watch, &[bytes_of(&[watched(job, Interest::End)])]);
         self.begin_exchange::<JobNews>(record, Some(longest))
@@ -187,7 +187,7 @@ impl Watch<'_> {
         let asked = self.asked.get_or_insert_with(|| {
             let jobs: Vec<WatchedJob> = self.jobs.values().map(|(known, _)| *known).collect();
             let record = encode(&JobWatch::default(), &[bytes_of(&jobs)]);
-            self.client.begin_exchange(record, Some(JobWatch::PATIENCE))
+            self.client.begin_exchange(record, Some(JobWatch::LONGEST_WAIT))
         });
         let Some(reply) = asked.wait_for(longest)? else { return Ok(Vec::new()) };
         self.asked = None;

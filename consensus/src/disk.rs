@@ -97,8 +97,8 @@ impl Disk {
     /// This is the only way to create a cluster. Every other member uses [`Disk::join`].
     ///
     /// # Errors
-    /// [`DiskError::AlreadyInitialized`] if the folder already belongs to a member, or an I/O error. A
-    /// failed attempt can be repeated.
+    /// [`DiskError::AlreadyInitialized`] if the folder already belongs to a member, or an I/O
+    /// error. A failed attempt can be repeated.
     pub fn bootstrap<S: StateMachine>(
         files: &Arc<dyn Files>,
         folder: &Path,
@@ -137,8 +137,8 @@ impl Disk {
     /// Opens a member's folder and recovers its state.
     ///
     /// # Errors
-    /// [`DiskError::NotInitialized`] if the folder does not belong to a member. If durable data is missing
-    /// or damaged, an error that names the file and position. Otherwise an I/O error.
+    /// [`DiskError::NotInitialized`] if the folder does not belong to a member. If durable data is
+    /// missing or damaged, an error that names the file and position. Otherwise an I/O error.
     pub fn open(files: &Arc<dyn Files>, folder: &Path) -> Result<(Disk, Recovered), DiskError> {
         let io = |operation| {
             move |source| DiskError::Io { operation, folder: folder.to_owned(), source }

@@ -184,7 +184,7 @@ fn become_member(
     settings: &NodeConfig,
     folder: &mut DataFolder,
     files: &Arc<dyn Files>,
-    backpressure: SearchLimit<'_>,
+    limit: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
     if settings.masters.is_empty() {
         return Err(MasterError::NoCluster(settings.data.clone()));
@@ -192,7 +192,7 @@ fn become_member(
     if fixed_address(settings).is_none() {
         return Err(MasterError::NoFixedPort);
     }
-    let cluster = discover(settings, folder, backpressure)?;
+    let cluster = discover(settings, folder, limit)?;
     folder.join(cluster).map_err(DaemonError::DataFolder)?;
     let bits = || node::random::bits().map_err(system("draw randomness"));
     let member = MemberIdentity::new(cluster, MemberId::from_random(bits()?), bits()?);
@@ -204,14 +204,13 @@ fn become_member(
 fn discover(
     settings: &NodeConfig,
     folder: &DataFolder,
-    backpressure: SearchLimit<'_>,
+    limit: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
     let clock = Clock::start();
     let identity = daemon::identity(folder, Role::Master, String::new());
     let mut network = Network::client(identity, clock).map_err(DaemonError::Network)?;
-    let is_stopped =
-        || matches!(backpressure, SearchLimit::UntilStopped(stop) if stop.is_requested());
-    if let SearchLimit::UntilStopped(stop) = backpressure {
+    let is_stopped = || matches!(limit, SearchLimit::UntilStopped(stop) if stop.is_requested());
+    if let SearchLimit::UntilStopped(stop) = limit {
         let waker = network.waker();
         stop.on_request(move || waker.wake());
     }
@@ -235,7 +234,7 @@ fn discover(
                 return Ok(cluster);
             }
         }
-        match backpressure {
+        match limit {
             SearchLimit::UntilStopped(stop) if !stop.is_requested() => {}
             SearchLimit::UntilStopped(_) => return Err(MasterError::Stopped),
             SearchLimit::OneRound => {

@@ -179,7 +179,7 @@ fn two_masters_join_the_first_and_a_job_survives_the_loss_of_one() {
     told.sort();
     let mut expected = addresses.clone();
     expected.sort();
-    assert_eq!(told, expected, "whoever was connected before is told as well");
+    assert_eq!(told, expected, "earlier connections learn it too");
 
     let job = JobId(4711);
     let description = JobDescription::new(Runtime::Noop(Noop::default()));

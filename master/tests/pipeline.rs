@@ -410,7 +410,7 @@ fn an_auxiliary_learns_of_its_promotion_with_its_next_renewal() {
     let promoted = replies.iter().position(|reply| reply.is_primary == 1).expect("a promotion");
     assert!(promoted >= 3, "the lease lasts for 900 ms");
     assert_eq!({ replies[promoted].epoch }, 2);
-    assert_eq!(replies[promoted].is_all_dealt, 1, "a successor of 0.1.0 doubts all");
+    assert_eq!(replies[promoted].is_all_dealt, 1, "a successor of 0.1.0 waits for every worker");
     assert_eq!(NodeId::from(replies[promoted].auxiliary_uuid), NodeId(600));
     // The old primary was only frozen. Its epoch has ended, and it is now the auxiliary.
     let thawed = renew(&mut driven, BALANCER, 1);
@@ -561,7 +561,7 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
     // It registers in the same incarnation and fills the vacancy in the other group.
     let [seat] = driven.register([BALANCER]);
     assert_eq!((seat.group, seat.is_primary), (2, 0));
-    assert!(seat.index > before.index, "a seat has a number of its own");
+    assert!(seat.index > before.index, "each balancer has its own number");
 }
 
 #[test]

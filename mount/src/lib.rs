@@ -3,8 +3,8 @@
 //! The mount has `files/<uuid>`, `names/<name>/…` and `jobs/<job>/inputs/NAME/…`. `trees` leads to
 //! the same content, mounted as kernel file systems.
 //!
-//! - [`Mount`] owns a mount from start to end. `fuse_session` runs a FUSE connection, and `mounting`
-//!   makes the system calls.
+//! - [`Mount`] owns a mount from start to end. `fuse_session` runs a FUSE connection, and
+//!   `mounting` makes the system calls.
 //! - A request passes from `fuse` to `view` (paths), `files` (trees and byte ranges) and `blocks`.
 //!   Blocks come from `cache` (the local disk) or `remote_store` (the cluster).
 //! - [`logic`] has the parts without I/O: inode lifetimes, the layout of a job's folder, read-ahead

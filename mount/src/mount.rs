@@ -210,8 +210,8 @@ impl Mount {
         self.serving.on_end(run);
     }
 
-    /// Starts serving trees as images in `folder`, from a second mount at `hidden`. `readers` is the
-    /// user and group that own them.
+    /// Starts serving trees as images in `folder`, from a second mount at `hidden`. `readers` is
+    /// the user and group that own them.
     ///
     /// # Errors
     /// [`ImagesError`] if the kernel or this process's privileges do not allow it.

@@ -25,8 +25,8 @@ pub use read::{OutputRef, Section, Segment, read_index, read_tail};
 /// The first bytes of a segment. The last byte is the format version.
 pub const MAGIC: [u8; 8] = *b"RmdSegm\x01";
 
-/// The name of an output of the kind *folder* whose content is a tree file. The tree holds the outputs of
-/// a task that has too many to list. No other output is below `stdout`.
+/// The name of an output of the kind *folder* whose content is a tree file. The tree holds the
+/// outputs of a task that has too many to list. No other output is below `stdout`.
 pub const TREE_OUTPUT: &[u8] = b"stdout/outputs";
 
 /// The size of an [`AccountingEntry`] in bytes.
@@ -308,8 +308,7 @@ fn place(task: &TaskOutputs, output: &Output, offset: u64, contents: &mut Vec<u8
         kind: output.kind.to_wire(),
         mode: output.mode,
         is_cut: u8::from(output.is_cut),
-        name_length: u16::try_from(output.name.len())
-            .expect("whoever gathers outputs checks names"),
+        name_length: u16::try_from(output.name.len()).expect("the caller checks names"),
         name_offset,
         content_length,
         content_offset,

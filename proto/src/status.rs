@@ -290,9 +290,9 @@ wire_enum! {
     AuxiliaryState: u8 {
         /// The state is unknown, or the group has no auxiliary.
         Unknown = 0 "unknown",
-        /// The auxiliary is in sync: it knows every dispatch limit of the primary.
+        /// The auxiliary is ready to take over.
         InStep = 1 "in_step",
-        /// The auxiliary is unresponsive; the primary dispatches without it.
+        /// Only release 0.1.0 sends this: the auxiliary is unresponsive.
         Absent = 2 "absent",
     }
 }

@@ -50,11 +50,15 @@ class Client:
 
     def __init__(self, cluster: StrPath | None = None, *, connect_timeout: float = 10) -> None:
         if not connect_timeout > 0:
-            raise ValueError(f"connect_timeout is a number of seconds above 0, not {connect_timeout!r}")
+            raise ValueError(
+                f"connect_timeout is a number of seconds above 0, not {connect_timeout!r}"
+            )
         if cluster is None and _task.header:
             self._connector = _in_call.setdefault(connect_timeout, Connector(None, connect_timeout))
         else:
-            self._connector = Connector(None if cluster is None else os.fspath(cluster), connect_timeout)
+            self._connector = Connector(
+                None if cluster is None else os.fspath(cluster), connect_timeout
+            )
         self._options = Options()
 
     def _connection(self) -> Connection:

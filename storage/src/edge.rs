@@ -1,8 +1,8 @@
 //! Performs the logic's effects, independently of threads and sockets.
 //!
 //! An effect that reads the disk becomes [`Work`], which any thread can perform. The data that was
-//! read waits in [`ReadBuffers`] until the reply is sent. The service performs work on a thread pool; the
-//! simulator performs the same work sequentially. See [`crate::disk::Disk`] for writes.
+//! read waits in [`ReadBuffers`] until the reply is sent. The service performs work on a thread
+//! pool; the simulator performs the same work sequentially. See [`crate::disk::Disk`] for writes.
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;

@@ -131,7 +131,7 @@ happenings! {
     /// Workers that moved to another group.
     WorkersMoved = "workers moved",
     /// Dispatched tasks that another group had dispatched before.
-    DispatchedAfterMove = "tasks dealt by heirs",
+    DispatchedAfterMove = "tasks dispatched after a move",
     /// Tasks that a restarted worker reported as running when it died.
     CrashedTasks = "tasks crashed",
     /// Tasks that two attempts finished, with the later completion discarded by the masters.
@@ -161,7 +161,7 @@ happenings! {
     /// Requests refused because their ring version was too old.
     StaleRings = "stale ring refusals",
     /// Damaged blocks that were repaired from another node.
-    BlocksRepaired = "blocks mended",
+    BlocksRepaired = "blocks repaired",
     /// Disks that were full for a while.
     FullDisks = "full disks",
     /// Members and storage nodes whose disk was lost.

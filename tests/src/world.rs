@@ -6,7 +6,8 @@
 //!
 //! A run has two phases. In the first, faults occur and no guarantee may be broken. In the second,
 //! all faults end, except that a minority may stay down, and all requested work must finish. See
-//! `fault_injection.rs` for fault injection, and `seen.rs` for the checkers' and scenarios' observations.
+//! `fault_injection.rs` for fault injection, and `seen.rs` for the checkers' and scenarios'
+//! observations.
 
 mod fault_injection;
 mod ring;

@@ -8,7 +8,8 @@
 //! - [`cgroup`] enforces memory and process limits, if cgroups are available.
 //! - [`running`] lists the running tasks. [`progress`] and `live.rs` serve their progress and
 //!   output on request.
-//! - `crash_reports.rs` records the tasks that were running at a crash until the masters know of them.
+//! - `crash_reports.rs` records the tasks that were running at a crash until the masters know of
+//!   them.
 //! - `resources.rs` finds the GPUs and other named resources of the machine.
 //! - `allocation.rs` finds the time, CPUs and memory that a batch system grants.
 //! - `disk_space.rs` checks for free disk space.

@@ -159,16 +159,16 @@ mod tests {
 
     const JOB: JobId = JobId(0x0b);
 
-    struct Bench {
+    struct Fixture {
         folder: tempfile::TempDir,
         running: Running,
         listed: Vec<RunningGuard>,
     }
 
-    impl Bench {
-        fn new() -> Bench {
+    impl Fixture {
+        fn new() -> Fixture {
             let folder = tempfile::tempdir().unwrap();
-            Bench { folder, running: Running::default(), listed: Vec::new() }
+            Fixture { folder, running: Running::default(), listed: Vec::new() }
         }
 
         /// Registers a running task whose files are `stdout-N`, `stderr-N` and `progress-N`.
@@ -239,35 +239,35 @@ mod tests {
 
     #[test]
     fn running_tasks_are_listed_with_their_progress() {
-        let mut bench = Bench::new();
-        assert_eq!(bench.activities(WireUuid::default()), []);
-        bench.begin(JOB, 3, 1);
-        bench.begin(JobId(0x0c), 4, 2);
-        bench.begin(JOB, 5, 6);
-        bench.write("progress-3", b"3/4 nearly\n");
-        bench.write("progress-4", b"what?\n");
-        bench.write("progress-5", "50% größer".as_bytes());
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.activities(WireUuid::default()), []);
+        fixture.begin(JOB, 3, 1);
+        fixture.begin(JobId(0x0c), 4, 2);
+        fixture.begin(JOB, 5, 6);
+        fixture.write("progress-3", b"3/4 nearly\n");
+        fixture.write("progress-4", b"what?\n");
+        fixture.write("progress-5", "50% größer".as_bytes());
         let third = (3, 1, 1_003, 750, "nearly".to_owned());
         let fifth = (5, 6, 1_005, 500, "größer".to_owned());
         let fourth = (4, 2, 1_004, NO_PROGRESS, String::new());
-        let all = bench.activities(WireUuid::default());
+        let all = fixture.activities(WireUuid::default());
         assert_eq!(all, [third.clone(), fourth, fifth.clone()]);
-        assert_eq!(bench.activities(JOB.to_wire()), [third, fifth.clone()]);
-        bench.listed.remove(0);
-        assert_eq!(bench.activities(JOB.to_wire()), [fifth]);
+        assert_eq!(fixture.activities(JOB.to_wire()), [third, fifth.clone()]);
+        fixture.listed.remove(0);
+        assert_eq!(fixture.activities(JOB.to_wire()), [fifth]);
     }
 
     #[test]
     fn output_is_served_in_bounded_chunks_from_any_offset() {
-        let mut bench = Bench::new();
-        bench.begin(JOB, 3, 1);
-        assert_eq!(bench.pull(3, OutputKind::Stdout, 0), Ok(Vec::new()), "nothing is there yet");
+        let mut fixture = Fixture::new();
+        fixture.begin(JOB, 3, 1);
+        assert_eq!(fixture.pull(3, OutputKind::Stdout, 0), Ok(Vec::new()), "nothing is there yet");
         let content: Vec<u8> = (0..200_000u32).map(|at| (at % 251) as u8).collect();
-        bench.write("stdout-3", &content);
-        bench.write("stderr-3", b"oh");
+        fixture.write("stdout-3", &content);
+        fixture.write("stderr-3", b"oh");
         let mut read = Vec::new();
         loop {
-            let piece = bench.pull(3, OutputKind::Stdout, read.len() as u64).unwrap();
+            let piece = fixture.pull(3, OutputKind::Stdout, read.len() as u64).unwrap();
             assert!(piece.len() <= OUTPUT_CHUNK_BYTES);
             if piece.is_empty() {
                 break;
@@ -275,21 +275,21 @@ mod tests {
             read.extend(piece);
         }
         assert!(read == content);
-        assert_eq!(bench.pull(3, OutputKind::Stderr, 1), Ok(b"h".to_vec()));
-        assert_eq!(bench.pull(3, OutputKind::Stdout, u64::MAX), Ok(Vec::new()));
-        assert_eq!(bench.pull(4, OutputKind::Stdout, 0), Err(ErrorCode::NotFound));
-        assert_eq!(bench.pull(3, OutputKind::File, 0), Err(ErrorCode::Invalid));
+        assert_eq!(fixture.pull(3, OutputKind::Stderr, 1), Ok(b"h".to_vec()));
+        assert_eq!(fixture.pull(3, OutputKind::Stdout, u64::MAX), Ok(Vec::new()));
+        assert_eq!(fixture.pull(4, OutputKind::Stdout, 0), Err(ErrorCode::NotFound));
+        assert_eq!(fixture.pull(3, OutputKind::File, 0), Err(ErrorCode::Invalid));
         // Output that may be truncated later is not served while the task runs.
-        let stdout = File::options().write(true).open(bench.folder.path().join("stdout-3"));
+        let stdout = File::options().write(true).open(fixture.folder.path().join("stdout-3"));
         stdout.unwrap().set_len(END_BYTES + 10).unwrap();
-        assert_eq!(bench.pull(3, OutputKind::Stdout, END_BYTES - 3).unwrap().len(), 3);
-        assert_eq!(bench.pull(3, OutputKind::Stdout, END_BYTES), Ok(Vec::new()));
+        assert_eq!(fixture.pull(3, OutputKind::Stdout, END_BYTES - 3).unwrap().len(), 3);
+        assert_eq!(fixture.pull(3, OutputKind::Stdout, END_BYTES), Ok(Vec::new()));
     }
 
     #[test]
     fn links_pipes_and_folders_in_place_of_task_files_are_not_read() {
-        let mut bench = Bench::new();
-        let path = |name: &str| bench.folder.path().join(name);
+        let mut fixture = Fixture::new();
+        let path = |name: &str| fixture.folder.path().join(name);
         fs::write(path("secret"), b"40% secret").unwrap();
         symlink(path("secret"), path("stdout-1")).unwrap();
         fs::hard_link(path("secret"), path("stderr-1")).unwrap();
@@ -297,14 +297,18 @@ mod tests {
         let pipe = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
         rustix::fs::mkfifoat(rustix::fs::CWD, path("stdout-2"), pipe).unwrap();
         fs::create_dir(path("stderr-2")).unwrap();
-        bench.begin(JOB, 1, 1);
-        bench.begin(JOB, 2, 1);
+        fixture.begin(JOB, 1, 1);
+        fixture.begin(JOB, 2, 1);
         for task in [1, 2] {
             for kind in [OutputKind::Stdout, OutputKind::Stderr] {
-                assert_eq!(bench.pull(task, kind, 0), Err(ErrorCode::Unavailable), "{task} {kind}");
+                assert_eq!(
+                    fixture.pull(task, kind, 0),
+                    Err(ErrorCode::Unavailable),
+                    "{task} {kind}"
+                );
             }
         }
-        let activities = bench.activities(WireUuid::default());
+        let activities = fixture.activities(WireUuid::default());
         assert!(activities.iter().all(|it| it.3 == NO_PROGRESS && it.4.is_empty()));
     }
 

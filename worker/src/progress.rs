@@ -151,7 +151,7 @@ mod tests {
             progress.write(&file).unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap().parse(), Ok(progress));
         }
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "nothing is left beside it");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "no other file is left");
         assert!(Progress::default().write(&folder.path().join("absent/progress")).is_err());
     }
 }

@@ -422,14 +422,14 @@ mod tests {
         })
     }
 
-    struct Bench {
+    struct Fixture {
         slots: Slots,
         woken: mpsc::Receiver<()>,
         _data: tempfile::TempDir,
     }
 
-    impl Bench {
-        fn new(count: u32) -> Bench {
+    impl Fixture {
+        fn new(count: u32) -> Fixture {
             let (wake, woken) = mpsc::channel();
             let wake = move || {
                 // The receiver may be gone while the slots are dropped.
@@ -446,7 +446,7 @@ mod tests {
             let inputs = Inputs::open(data.path(), incarnation, &settings, clock, reader);
             let context = RuntimeContext::new(clock, spawner, client, inputs.unwrap(), &[]);
             let slots = Slots::start(count, &context, wake).unwrap();
-            Bench { slots, woken, _data: data }
+            Fixture { slots, woken, _data: data }
         }
 
         /// Waits until `end_count` tasks have ended and `given_up_count` slots have given up.
@@ -466,12 +466,12 @@ mod tests {
     #[test]
     fn every_task_runs_once_in_order_with_its_own_outcome_and_times() {
         let noop = Noop { seed: 3, failed_per_million: 300_000, ..Noop::default() };
-        let mut bench = Bench::new(2);
+        let mut fixture = Fixture::new(2);
         let before = time_of_day();
         for round in 0..20 {
             for slot in 0..2 {
                 let first = 1_000 * u64::from(round * 2 + slot);
-                bench.slots.execute(
+                fixture.slots.execute(
                     slot,
                     spec(Runtime::Noop(noop)),
                     first..first + 1_000,
@@ -479,7 +479,7 @@ mod tests {
                     Vec::new(),
                 );
             }
-            let (ends, given_up) = bench.wait(2_000, 0);
+            let (ends, given_up) = fixture.wait(2_000, 0);
             assert!(given_up.is_empty());
             for slot in 0..2 {
                 let of_slot: Vec<&TaskEnd> = ends.iter().filter(|end| end.slot == slot).collect();
@@ -499,9 +499,9 @@ mod tests {
     fn a_task_runs_for_its_specified_duration() {
         let span = Duration::from_millis(3);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
-        let mut bench = Bench::new(1);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 0..2, 1, Vec::new());
-        let (ends, _) = bench.wait(2, 0);
+        let mut fixture = Fixture::new(1);
+        fixture.slots.execute(0, spec(Runtime::Noop(noop)), 0..2, 1, Vec::new());
+        let (ends, _) = fixture.wait(2, 0);
         assert!(ends.iter().all(|end| end.wall >= span));
         assert!(ends[1].start_unix_us >= ends[0].start_unix_us + span.as_micros());
     }
@@ -510,39 +510,39 @@ mod tests {
     fn tasks_after_a_long_one_are_taken_back_once() {
         let span = Duration::from_secs(3_600);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
-        let mut bench = Bench::new(1);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1, Vec::new());
+        let mut fixture = Fixture::new(1);
+        fixture.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1, Vec::new());
         let taken_back = loop {
-            if let Some(event) = bench.slots.take_back() {
+            if let Some(event) = fixture.slots.take_back() {
                 break event;
             }
             std::thread::yield_now();
         };
         let Event::TakenBack { slot: 0, tasks } = taken_back else { panic!("{taken_back:?}") };
         assert_eq!(tasks, 6..9);
-        assert!(bench.slots.take_back().is_none());
-        bench.slots.cancel(0);
-        let (ends, given_up) = bench.wait(1, 0);
+        assert!(fixture.slots.take_back().is_none());
+        fixture.slots.cancel(0);
+        let (ends, given_up) = fixture.wait(1, 0);
         assert!(ends[0].task.0 == 5 && ends.len() == 1 && given_up.is_empty());
     }
 
     #[test]
     fn pieces_never_mix_regardless_of_when_the_loop_polls_or_takes_back() {
-        let mut bench = Bench::new(1);
+        let mut fixture = Fixture::new(1);
         for seed in 0..5_000 {
             // Outcomes depend on the seed, which shows which piece a task came from.
             let noop = Noop { seed, failed_per_million: 500_000, ..Noop::default() };
             let mut wanted = 10 * seed..10 * seed + 1 + seed % 7;
-            bench.slots.execute(0, spec(Runtime::Noop(noop)), wanted.clone(), 1, Vec::new());
+            fixture.slots.execute(0, spec(Runtime::Noop(noop)), wanted.clone(), 1, Vec::new());
             while !wanted.is_empty() {
-                if let Some(Event::Ended { ends, .. }) = bench.slots.take() {
+                if let Some(Event::Ended { ends, .. }) = fixture.slots.take() {
                     for end in ends {
                         assert_eq!(Some(end.task.0), wanted.next());
                         assert_eq!(end.exit_code, noop.outcome(end.task).exit_code, "{end:?}");
                     }
                 }
-                bench.slots.slots[0].moved_at = Instant(0);
-                if let Some(Event::TakenBack { tasks, .. }) = bench.slots.take_back() {
+                fixture.slots.slots[0].moved_at = Instant(0);
+                if let Some(Event::TakenBack { tasks, .. }) = fixture.slots.take_back() {
                     assert!(tasks.start > wanted.start && tasks.end == wanted.end, "{tasks:?}");
                     wanted.end = tasks.start;
                 }
@@ -554,22 +554,22 @@ mod tests {
     fn a_cancelled_slot_stops_its_task_and_gives_up_the_rest() {
         let span = Duration::from_secs(3_600);
         let noop = Noop { shortest: span, longest: span, ..Noop::default() };
-        let mut bench = Bench::new(2);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1, Vec::new());
-        bench.slots.execute(1, spec(Runtime::Noop(Noop::default())), 0..1, 1, Vec::new());
-        assert_eq!(bench.wait(1, 0).0[0].slot, 1);
-        assert!(bench.slots.next_deadline().is_some(), "a piece of several tasks is out");
-        bench.slots.cancel(0);
-        let (ends, given_up) = bench.wait(0, 1);
+        let mut fixture = Fixture::new(2);
+        fixture.slots.execute(0, spec(Runtime::Noop(noop)), 5..9, 1, Vec::new());
+        fixture.slots.execute(1, spec(Runtime::Noop(Noop::default())), 0..1, 1, Vec::new());
+        assert_eq!(fixture.wait(1, 0).0[0].slot, 1);
+        assert!(fixture.slots.next_deadline().is_some(), "a piece of several tasks is out");
+        fixture.slots.cancel(0);
+        let (ends, given_up) = fixture.wait(0, 1);
         // The slot may have been cancelled before it started the first task.
         assert!(ends.len() <= 1 && given_up == [0]);
         assert!(
             ends.iter().all(|end| (end.state, end.cause) == (TaskState::Lost, Cause::Cancelled))
         );
-        assert_eq!(bench.slots.next_deadline(), None);
+        assert_eq!(fixture.slots.next_deadline(), None);
         // The next piece is not cancelled, and dropping the slots does not wait for an hour.
-        bench.slots.execute(0, spec(Runtime::Noop(Noop::default())), 0..1, 2, Vec::new());
-        assert_eq!(bench.wait(1, 0).0[0].state, TaskState::Done);
-        bench.slots.execute(0, spec(Runtime::Noop(noop)), 9..10, 3, Vec::new());
+        fixture.slots.execute(0, spec(Runtime::Noop(Noop::default())), 0..1, 2, Vec::new());
+        assert_eq!(fixture.wait(1, 0).0[0].state, TaskState::Done);
+        fixture.slots.execute(0, spec(Runtime::Noop(noop)), 9..10, 3, Vec::new());
     }
 }

@@ -250,15 +250,18 @@ impl Balancer {
     /// Checks the whole state and panics if an invariant is broken.
     pub fn check_invariants(&self) {
         self.tasks.check_invariants();
-        assert!(!self.was_dispatching || self.role.is_some(), "a balancer without a seat deals");
+        assert!(
+            !self.was_dispatching || self.role.is_some(),
+            "a balancer without a group dispatches"
+        );
         assert!(
             !self.was_dispatching || self.replan == Replan::Nothing,
             "what changed was not planned for"
         );
     }
 
-    /// Returns true if this balancer may dispatch, recall and kill tasks and query outcomes. It must
-    /// hold the lease and know every grant that an earlier primary had.
+    /// Returns true if this balancer may dispatch, recall and kill tasks and query outcomes. It
+    /// must hold the lease and know every grant that an earlier primary had.
     pub(super) fn may_dispatch(&self, now: Instant) -> bool {
         let holder = self.role.as_ref().filter(|role| role.holds_lease(now));
         holder.is_some_and(|role| self.feed.reaches(role.known_from()))

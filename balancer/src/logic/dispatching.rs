@@ -199,7 +199,7 @@ impl Balancer {
                 end: tasks.end,
                 attempt: (role.epoch.max(moved).0 << 32) | sequence,
                 worker: dispatch.worker,
-                dispatch: worker.last_deal,
+                dispatch: worker.last_dispatch,
                 stage: DispatchState::Busy,
                 locality,
             };
@@ -222,7 +222,7 @@ impl Balancer {
                 task_count: tasks.end - tasks.start,
                 attempt: dispatched.attempt,
                 epoch: role.epoch.0,
-                deal: worker.last_deal,
+                deal: worker.last_dispatch,
                 worker_incarnation: worker.incarnation.0,
                 assignment: worker.assignment,
                 group: role.group,

@@ -147,7 +147,7 @@ impl Balancer {
         let epoch = self.role.as_ref().filter(|role| knows_group && role.holds_lease(now));
         let reply = WorkerHeartbeatReply {
             epoch: epoch.map_or(0, |role| role.epoch.0),
-            last_deal: self.workers.get(worker).map_or(0, |worker| worker.last_deal),
+            last_deal: self.workers.get(worker).map_or(0, |worker| worker.last_dispatch),
             assignment: epoch.map_or(0, |_| heartbeat.assignment),
             ..WorkerHeartbeatReply::default()
         };

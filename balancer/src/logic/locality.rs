@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(near.question(late, &waiting, 5_000), None);
         assert_eq!(near.take_here(HERE, &mut waiting, 800), Some(0..800));
         assert_eq!(near.question(late, &waiting, 5_000), Some(1_024..2_048));
-        assert_eq!(near.held_until(late), None, "dealing goes on meanwhile");
+        assert_eq!(near.held_until(late), None, "dispatching goes on meanwhile");
         // If the machine does not matter, no further query is sent.
         assert!(near.answered(&(1_024..2_048), std::iter::empty()));
         assert_eq!(near.take_here(HERE, &mut waiting, 800), Some(800..1_024));

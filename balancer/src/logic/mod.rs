@@ -1,8 +1,7 @@
-//! Decides which worker gets which tasks. It has no sockets, clock, threads or randomness of its
-//! own.
+//! Decides which worker gets which tasks, without sockets, clock, threads or randomness.
 //!
-//! [`Balancer`] handles each event. Grants arrive through `feed.rs` and are kept in [`tasks`];
-//! `inventory.rs` adds the tasks that [`plan`] must not assign because a worker has them. The pure
+//! [`Balancer`] handles each event. Grants arrive through `feed.rs` and are kept in [`tasks`].
+//! `workers.rs` reads heartbeats, and `inventory.rs` the tasks that workers have. The pure
 //! function in [`plan`] matches waiting tasks with free slots, and `dispatching.rs` sends them.
 //! `group_role.rs` holds the lease, `outcome_query.rs` asks the masters about tasks that vanished,
 //! and [`explain`] answers `remuda explain`. All of this state is soft: a new primary rebuilds it.

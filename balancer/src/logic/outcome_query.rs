@@ -4,8 +4,8 @@
 //! dispatched tasks of a job that is unknown here. One query is outstanding at a time and is resent
 //! until it is answered.
 //!
-//! `tasks.rs` and `other_group.rs` own the lists of such tasks, so this module cannot lose any. Only
-//! the primary sends queries; an auxiliary keeps them until it is promoted.
+//! `tasks.rs` and `other_group.rs` own the lists of such tasks, so this module cannot lose any.
+//! Only the primary sends queries; an auxiliary keeps them until it is promoted.
 
 use proto::ids::{Epoch, JobId, NodeId, RequestId};
 use proto::messages::node::RunsLost;

@@ -122,7 +122,8 @@ impl WorkerView {
         self.idle_slots().min(cpu).min(memory).min(resources)
     }
 
-    /// Returns the fraction of the prefetch window that is filled.
+    /// Returns the fraction of the prefetch window that is filled. `busy_us` subtracts the round
+    /// trip, so the value is negative for an idle worker, and lowest for the most distant one.
     fn filled(&self) -> f64 {
         self.busy_us / window_us(self)
     }

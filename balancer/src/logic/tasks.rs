@@ -218,8 +218,8 @@ impl Tasks {
     /// Takes up to `limit` waiting tasks of a job, with the preference `from`, and records them as
     /// dispatched.
     ///
-    /// `dispatched` builds the entry from the tasks, their locality and their move number (0 if they did
-    /// not move).
+    /// `dispatched` builds the entry from the tasks, their locality and their move number (0 if
+    /// they did not move).
     pub(super) fn dispatch(
         &mut self,
         id: JobId,
@@ -517,15 +517,18 @@ impl Tasks {
             let mut end_before = 0;
             let mut busy = 0;
             for (&first, dispatched) in &job.dispatched {
-                assert!(first >= end_before && first < dispatched.end, "a task is dealt twice");
+                assert!(
+                    first >= end_before && first < dispatched.end,
+                    "a task is dispatched twice"
+                );
                 end_before = dispatched.end;
                 index.add(id, first, dispatched);
                 if dispatched.stage == DispatchState::Busy {
                     busy += dispatched.end - first;
                 }
                 let range = first..dispatched.end;
-                assert!(job.waiting.within(&range).is_empty(), "dealt and waiting");
-                assert!(job.granted.missing(&range).is_empty(), "dealt and not granted");
+                assert!(job.waiting.within(&range).is_empty(), "dispatched and waiting");
+                assert!(job.granted.missing(&range).is_empty(), "dispatched and not granted");
             }
             for range in job.waiting.within(&(0..u64::MAX)) {
                 assert!(job.granted.missing(&range).is_empty(), "waits and was not granted");

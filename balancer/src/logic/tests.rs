@@ -129,7 +129,7 @@ fn a_worker_that_returns_during_the_outcome_query_keeps_its_tasks() {
     scene.heartbeat(&worker, 1, dispatch.number, &[run(JOB, 0..1, dispatch.attempt)]);
     assert!(scene.orders(&worker).is_empty(), "a healthy run is not killed");
     scene.outcomes(request, &runs);
-    assert!(scene.dispatches().is_empty(), "it is not dealt twice");
+    assert!(scene.dispatches().is_empty(), "it is not dispatched twice");
     assert_eq!(scene.explain(JOB, 0), Some(Reason::AtWorker));
 }
 
@@ -156,7 +156,7 @@ fn an_older_attempt_is_not_killed_while_the_newer_one_has_no_worker() {
     scene.heartbeat(&first, 1, old.number, &[run(JOB, 0..1, old.attempt)]);
     let orders = scene.orders(&first);
     let third = scene.dispatches();
-    assert_eq!(orders.len(), third.len(), "superseded only by what is dealt");
+    assert_eq!(orders.len(), third.len(), "superseded only by what is dispatched");
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub(super) struct Worker {
     foreign: OtherGroupTasks,
     pub(super) standing: WorkerState,
     /// The sequence number of the last dispatch on this connection.
-    pub(super) last_deal: u64,
+    pub(super) last_dispatch: u64,
     /// The job in each occupied slot, as of the last heartbeat.
     running: Vec<JobId>,
     /// The deadline for the worker's reply to a recall.
@@ -91,7 +91,7 @@ impl Worker {
     pub(super) fn notice(&self, epoch: Epoch, orders: &[TaskRun]) -> NetworkEffect {
         let reply = WorkerHeartbeatReply {
             epoch: epoch.0,
-            last_deal: self.last_deal,
+            last_deal: self.last_dispatch,
             assignment: self.assignment,
             ..WorkerHeartbeatReply::default()
         };
@@ -242,7 +242,7 @@ impl Workers {
             },
             foreign: before.map_or_else(OtherGroupTasks::default, |before| before.foreign.judged()),
             running: Vec::new(),
-            last_deal: before.map_or(0, |before| before.last_deal),
+            last_dispatch: before.map_or(0, |before| before.last_dispatch),
             recall_until: before.map_or(Instant(0), |before| before.recall_until),
         };
         if !worker.machine.is_nil() && worker.machine != self.machine {
@@ -420,7 +420,7 @@ impl Workers {
     /// Increments a worker's dispatch sequence number and returns the worker.
     pub(super) fn next_dispatch(&mut self, worker: NodeId) -> Option<&Worker> {
         let worker = self.workers.get_mut(&worker)?;
-        worker.last_deal += 1;
+        worker.last_dispatch += 1;
         Some(worker)
     }
 

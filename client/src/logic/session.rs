@@ -5,8 +5,9 @@
 //! never returns a state older than one that it has seen. See [`Calls`] for timeouts and failover,
 //! [`super::jobs`] for requests and [`super::answers`] for replies.
 //!
-//! This file accepts and sends requests. `incoming.rs` handles replies and failures, `hedged_connect.rs`
-//! tries a second address in parallel, and `call.rs` defines the results of a call.
+//! This file accepts and sends requests. `incoming.rs` handles replies and failures,
+//! `hedged_connect.rs` tries a second address in parallel, and `call.rs` defines the results of a
+//! call.
 
 mod call;
 mod exchange;

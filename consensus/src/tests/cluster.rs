@@ -214,7 +214,7 @@ impl Cluster {
         }
         let node = &self.nodes[&member];
         let known = node.member.as_ref().map(Member::members);
-        assert_eq!(known, Some(&node.told), "whoever follows the effects knows the members");
+        assert_eq!(known, Some(&node.told), "the effects name the members");
     }
 
     fn perform(&mut self, member: MemberId, effect: EffectOf<Ledger>) {

@@ -1,7 +1,7 @@
 //! Jobs that wait for other jobs, or read their results.
 //!
-//! A waiting job is granted to no balancer group. When a job ends, the jobs that name it or one of its
-//! retries are checked. Part of the replicated state since format 2.
+//! A waiting job is granted to no balancer group. When a job ends, the jobs that name it or one of
+//! its retries are checked. Part of the replicated state since format 2.
 
 use imbl::{OrdMap, OrdSet};
 use proto::description::After;

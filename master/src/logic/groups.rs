@@ -1,5 +1,5 @@
-//! The replicated state of balancer groups: the lease holder and its epoch, whether the auxiliary
-//! is in sync, and the workers of each group.
+//! The replicated state of balancer groups: the lease holder and its epoch, the auxiliary, and the
+//! workers of each group.
 //!
 //! The leader decides when a lease expires, an auxiliary is removed or a group is lost; see
 //! `leases.rs`. This module applies those decisions.
@@ -121,10 +121,11 @@ impl Nodes {
         }
     }
 
-    /// Dissolves a group and moves all its workers to `next_group`. Its balancers must register again.
+    /// Dissolves a group and moves all its workers to `next_group`. Its balancers must register
+    /// again.
     ///
-    /// The grants go to `next_group` as well, so running tasks stay in the group that dispatches their
-    /// range. The workers are rebalanced later.
+    /// The grants go to `next_group` as well, so running tasks stay in the group that dispatches
+    /// their range. The workers are rebalanced later.
     ///
     /// Returns the number from which attempts of the moved tasks are counted. Returns `None` and
     /// changes nothing if `epoch` is outdated or `next_group` does not exist.
@@ -185,8 +186,8 @@ impl Nodes {
             let counted = workers.get(&number).copied().unwrap_or(0);
             assert_eq!(group.worker_count, counted, "its workers");
             for balancer in [group.primary, group.auxiliary].into_iter().flatten() {
-                assert_eq!(roles.insert(balancer, number), None, "a balancer has one seat");
-                let node = self.nodes.get(&balancer).expect("a seat is that of a node");
+                assert_eq!(roles.insert(balancer, number), None, "a balancer is in one group");
+                let node = self.nodes.get(&balancer).expect("a group's balancer is a node");
                 assert_eq!(node.group, number, "a balancer knows its group");
             }
         }
@@ -194,7 +195,7 @@ impl Nodes {
         assert!(!slots.keys().any(without), "a worker of a group that is gone");
         for node in self.nodes.values().filter(|it| it.registration.role == Role::Balancer) {
             let seat = roles.get(&node.registration.node).copied().unwrap_or(0);
-            assert_eq!(node.group, seat, "a balancer that has a group has a seat");
+            assert_eq!(node.group, seat, "a balancer's group lists it");
         }
     }
 

@@ -1,4 +1,5 @@
-//! Keeps each job with `--at-most` in one balancer group, because only a balancer counts running tasks.
+//! Keeps each job with `--at-most` in one balancer group, because only a balancer counts running
+//! tasks.
 //!
 //! All jobs with named limits share one group: a job may have several names. Part of the replicated
 //! state since format 2.

@@ -52,7 +52,7 @@ pub struct Master {
     /// The reports of storage nodes. Used only by the leader.
     pub(super) storage: StorageWatch,
     /// How long frames with segments have been refused. Used only by the leader.
-    pub(super) segment_timeout: MergeBackpressure,
+    pub(super) backpressure: MergeBackpressure,
     /// The latest log time, and the local time at which this master learned it.
     log_clock: (LogTime, Instant),
     /// The time of the latest event.
@@ -102,7 +102,7 @@ impl Master {
             frames: Frames::default(),
             leases: Leases::default(),
             storage,
-            segment_timeout: MergeBackpressure::default(),
+            backpressure: MergeBackpressure::default(),
             log_clock: (LogTime::default(), Instant(0)),
             now: Instant(0),
             is_retaining: false,

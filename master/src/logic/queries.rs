@@ -45,7 +45,7 @@ pub(super) fn answer(
             let id = meant(cluster, query.job_uuid, selector)?;
             let job = job(cluster, id)?;
             if query.until_final == 1 && !job.state.is_final() {
-                return Ok(Answer::Later { jobs: vec![id], backpressure: None });
+                return Ok(Answer::Later { jobs: vec![id], timeout: None });
             }
             vec![job_status(cluster, id, job, (around.running)(id), around.log_time_us)]
         }

@@ -54,8 +54,8 @@ impl Master {
             Ok(Answer::Later { .. }) if self.questions.is_full() => {
                 self.send_busy(&asked, FULL, effects);
             }
-            Ok(Answer::Later { jobs, backpressure }) => {
-                let until = backpressure.map(|backpressure| self.now + backpressure);
+            Ok(Answer::Later { jobs, timeout }) => {
+                let until = timeout.map(|timeout| self.now + timeout);
                 if let Some(oldest) = self.questions.park(Parked { asked, jobs, until }) {
                     let text =
                         "this client waits for too many jobs at a time: wait for some of them";

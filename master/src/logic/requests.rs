@@ -474,7 +474,7 @@ impl Master {
             !frame.segments.is_empty() || frame.runs.iter().any(|run| !run.segment.is_nil());
         // Only the leader applies backpressure. A follower can only point to the leader.
         let must_wait =
-            is_listing && self.leads() && self.segment_timeout.must_wait(now, self.member.state());
+            is_listing && self.leads() && self.backpressure.must_wait(now, self.member.state());
         if must_wait {
             self.refuse_segments(sender.peer, record.request_id(), effects);
             return;

@@ -84,7 +84,7 @@ fn a_watch_is_answered_when_a_job_ends_or_it_times_out() {
     let asked = driven.now;
     driven.say(CLIENT, watch(1..4));
     driven.run(|driven| !driven.sent.is_empty());
-    assert!(driven.now >= asked + JobWatch::PATIENCE);
+    assert!(driven.now >= asked + JobWatch::LONGEST_WAIT);
     assert_eq!(driven.heard(CLIENT, |_, end: ListEnd| end.count), 0);
 
     driven.say(CLIENT, watch(1..4));

@@ -1,8 +1,9 @@
 //! Finds the leader among the masters, for nodes and for clients.
 //!
 //! [`Addresses`] chooses the next master to try. [`Masters`] keeps a node's one link to that master
-//! and applies one rule to refusals. The node decides which requests it sends and when they time out;
-//! every request must be safe to repeat. Clients use [`super::calls`], which repeats requests itself.
+//! and applies one rule to refusals. The node decides which requests it sends and when they time
+//! out; every request must be safe to repeat. Clients use [`super::calls`], which repeats requests
+//! itself.
 
 use fastrand::Rng;
 use proto::status::ErrorCode;

@@ -2,7 +2,8 @@
 //!
 //! A second connection from the same node would replace the first at the other end, so all parts of
 //! a node share this table. Any part may close a connection that it finds broken. The other parts
-//! then lose their open requests, as on any broken connection, and get a new one when they next send.
+//! then lose their open requests, as on any broken connection, and get a new one when they next
+//! send.
 
 use std::collections::BTreeMap;
 

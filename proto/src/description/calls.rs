@@ -1,8 +1,8 @@
 //! Jobs whose tasks are calls of a function in a warm interpreter.
 //!
 //! Only the job's own code reads functions, arguments and results. The submission's `program` holds
-//! the function, and the description's `lines` hold one item for each task unless `program` has them
-//! too. See `docs/decisions/tasks/calls.md`.
+//! the function, and the description's `lines` hold one item for each task unless `program` has
+//! them too. See `docs/decisions/tasks/calls.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -20,8 +20,8 @@ pub struct Noop {
     pub longest: Duration,
     /// The number of tasks per million that end with a non-zero exit code.
     pub failed_per_million: u32,
-    /// Bytes that each task prints, at most [`PACKED_OUTPUT_BYTES`](crate::limits::PACKED_OUTPUT_BYTES);
-    /// see [`Noop::printed`].
+    /// Bytes that each task prints, at most
+    /// [`PACKED_OUTPUT_BYTES`](crate::limits::PACKED_OUTPUT_BYTES); see [`Noop::printed`].
     pub output_bytes: u32,
 }
 

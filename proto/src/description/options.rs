@@ -18,8 +18,8 @@ pub const STDIN_INPUT: &str = ".stdin";
 /// A program path with this prefix is relative to the folder in which the task starts.
 pub const IN_START_FOLDER: &[u8] = b"/proc/self/cwd/";
 
-/// The variable that carries the submitter's umask, in octal. It is not a setting because users do not
-/// ask for it: a node that does not know it must still run the job.
+/// The variable that carries the submitter's umask, in octal. It is not a setting because users do
+/// not ask for it: a node that does not know it must still run the job.
 pub const UMASK_VARIABLE: &str = "_REMUDA_UMASK";
 
 /// The umask of tasks without [`UMASK_VARIABLE`].
@@ -28,8 +28,8 @@ pub const DEFAULT_UMASK: u32 = 0o022;
 /// Declares the settings. A number is never reused, and its type never changes.
 macro_rules! options {
     ($($(#[doc = $doc:literal])+ $number:literal $name:ident: $kind:ty,)+) => {
-        /// Everything that a job can ask for in addition to the fields of its description. A field with
-        /// its default value takes no bytes.
+        /// Everything that a job can ask for in addition to the fields of its description. A field
+        /// with its default value takes no bytes.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct Options {
@@ -65,8 +65,8 @@ macro_rules! options {
 }
 
 options! {
-    /// For `--table`: the position and name of each column that the job uses. NUL bytes separate the
-    /// fields of a line.
+    /// For `--table`: the position and name of each column that the job uses. NUL bytes separate
+    /// the fields of a line.
     1 columns: Option<Vec<(u32, String)>>,
     /// The folder in which tasks start.
     2 start: Start,
@@ -121,7 +121,8 @@ pub struct ResultsInput {
     pub name: String,
     /// The job.
     pub job: JobId,
-    /// `TASK[/PATH]`, in which `{task}` and the other placeholders are replaced; empty for all tasks.
+    /// `TASK[/PATH]`, in which `{task}` and the other placeholders are replaced; empty for all
+    /// tasks.
     pub path: String,
 }
 

@@ -439,7 +439,7 @@ impl JobWatch {
     pub const JOBS: usize = 256;
     /// The longest time that a master holds a request without a change. A lost reply delays the
     /// client by this much.
-    pub const PATIENCE: crate::time::Duration = crate::time::Duration::from_secs(10);
+    pub const LONGEST_WAIT: crate::time::Duration = crate::time::Duration::from_secs(10);
 }
 
 message! {

@@ -6,7 +6,7 @@
 //! [`raft`], [`sweep`] and [`telemetry`] cover consensus, garbage collection and monitoring.
 //!
 //! The doc comments of the structs are copied into `docs/protocol.md` and the C header. After
-//! changing one, run `UPDATE=1 cargo test -p proto`.
+//! changing one, run `UPDATE=1 cargo test --workspace --test protocol`.
 
 pub mod file;
 pub mod job;

@@ -7,7 +7,7 @@ use crate::{c_header, markdown};
 /// Resolves a path relative to the root of the repository.
 pub(crate) fn repository(path: &str) -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.parent().expect("the package lies in the repository").join(path)
+    package.parent().expect("the package is in the repository").join(path)
 }
 
 /// Asserts that a file in the repository holds `content`. With `UPDATE=1`, writes the file instead.
@@ -22,7 +22,7 @@ pub(crate) fn check(path: &str, content: &str) {
     let different = found.lines().zip(content.lines()).position(|(a, b)| a != b);
     assert!(
         found == content,
-        "{path} is stale from line {}: run `UPDATE=1 cargo test -p proto` and review the changes",
+        "{path} is stale from line {}: run `UPDATE=1 cargo test --workspace --test protocol` and review the changes",
         different.unwrap_or(found.lines().count().min(content.lines().count())) + 1
     );
 }

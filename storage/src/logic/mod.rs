@@ -2,8 +2,8 @@
 //!
 //! [`Storage`] does no I/O: it takes the time and events, and returns effects. `blocks`, `assembly`
 //! and `registers` serve requests within the limits of `admission`. `membership` keeps the ring and
-//! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `repair` find
-//! and repair damage, and `sweep` collects garbage.
+//! the lease. In the background, `reconcile` and `offers` replicate blocks, `scrub` and `repair`
+//! find and repair damage, and `sweep` collects garbage.
 //!
 //! Block content passes through only on its way to the disk. Data that was read stays at the edge
 //! under a ticket until it is sent or discarded. See `disk.rs` for the disk layout, and `edge.rs`

@@ -51,7 +51,7 @@ impl BlockRepairs {
         let fetched = self.damaged.values().filter(|damage| damage.is_fetched).count();
         assert!(
             fetched <= CONCURRENT_REPAIRS,
-            "more blocks mended at the same time than the bound"
+            "more blocks repaired at the same time than the bound"
         );
     }
 }

@@ -7,8 +7,8 @@
 //! - [`thread`] runs the store on its own thread.
 //!
 //! All I/O goes through [`node::files::Files`]. [`crate::logic`] decides which changes are allowed,
-//! and answers reads from its own copy of the durable state. See `docs/decisions/storage/registers.md` for
-//! the protocol.
+//! and answers reads from its own copy of the durable state. See
+//! `docs/decisions/storage/registers.md` for the protocol.
 
 mod log;
 mod record;

@@ -291,7 +291,10 @@ fn a_third_owner_repairs_a_block_that_a_read_finds_damaged() {
     let whole = BlockGet { block_uuid: block.to_wire(), ..BlockGet::default() };
     let answer = world.ask(owners[2], encode(&whole, &[]));
     let (_, [got]) = answer.record().open::<BlockContent, 1>().unwrap();
-    assert!(got.len() == content.len() && got != content, "whoever gets all of it proves it");
+    assert!(
+        got.len() == content.len() && got != content,
+        "a node that gets the whole block verifies it"
+    );
     let piece = BlockGet { length: 1, ..whole };
     assert_eq!(world.ask(owners[2], encode(&piece, &[])).code(), ErrorCode::Unavailable);
     world.pass(Duration::from_millis(100));

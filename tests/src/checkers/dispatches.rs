@@ -47,7 +47,7 @@ impl DispatchChecker {
         let known = *self.dispatchers.entry(under).or_insert(by);
         let promise = "invariant 6: at most one balancer of a group acts in an epoch";
         check(known == by, promise, || {
-            format!("{known:?} and {by:?} deal under group and epoch {under:?}")
+            format!("{known:?} and {by:?} dispatch under group and epoch {under:?}")
         })?;
         let attempts = self.attempts.entry(job).or_default();
         let length = attempts.len().max(tasks.end as usize);
@@ -59,7 +59,7 @@ impl DispatchChecker {
             check(before.0 < attempt, "a later attempt is always the higher one", || {
                 let (number, group) = before;
                 format!(
-                    "task {task} of job {job}: group {group} dealt {number:x}, then {dispatch:x?}"
+                    "task {task} of job {job}: group {group} dispatched {number:x}, then {dispatch:x?}"
                 )
             })?;
         }

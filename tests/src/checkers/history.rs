@@ -3,8 +3,8 @@
 
 use proto::time::Instant;
 
-use crate::trace::digest;
 use super::violation::{Violation, check};
+use crate::trace::digest;
 
 /// A member's report after it applied an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

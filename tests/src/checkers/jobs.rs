@@ -16,8 +16,8 @@ use master::logic::jobs::Job;
 use proto::ids::{JobId, NodeId, TaskIndex};
 use proto::status::{Cause, JobState};
 
-use crate::plans::{JobPlan, KEYS};
 use super::violation::{Violation, check};
+use crate::plans::{JobPlan, KEYS};
 
 /// A planned job and the observations about it so far.
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 //!
 //! The world passes its observations to each checker, which returns a `Violation` with the broken
 //! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
-//! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, and `linear` the registers.
+//! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, and `linear` the
+//! registers.
 
-mod violation;
 pub(crate) mod blocks;
 pub(crate) mod dispatches;
 pub(crate) mod history;
@@ -13,5 +13,6 @@ pub(crate) mod leaders;
 pub mod linear;
 pub(crate) mod order;
 pub(crate) mod transfers;
+mod violation;
 
 pub(crate) use self::violation::{Violation, check};

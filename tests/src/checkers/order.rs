@@ -7,9 +7,9 @@ use master::logic::cluster::Cluster;
 use proto::ids::{JobId, TaskIndex};
 use proto::time::{Duration, Instant};
 
-use crate::plans::JobPlan;
 use super::dispatches::DispatchChecker;
 use super::violation::{Violation, check};
+use crate::plans::JobPlan;
 
 /// A started task of a job with a concurrency limit.
 #[derive(Debug)]

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::{ACCOUNTS, Answer, Bank, Effect, INITIAL, Transfer, Verdict};
 use super::history::Applied;
 use super::violation::{Violation, check};
+use crate::bank::{ACCOUNTS, Answer, Bank, Effect, INITIAL, Transfer, Verdict};
 
 /// Identifies a request by (client, number).
 type Request = (u64, u64);

@@ -165,7 +165,7 @@ impl Tier for BalancerProcess {
     }
 
     fn describe(&self) -> String {
-        let verb = if self.logic.is_primary(self.now) { "deals" } else { "does not deal" };
+        let verb = if self.logic.is_primary(self.now) { "dispatches" } else { "does not dispatch" };
         format!("{verb}, group and epoch {:?}", self.logic.group())
     }
 

@@ -1,5 +1,5 @@
-//! Records a simulated worker's running tasks on its disk, as the pid files of a real worker do. After
-//! a restart, the worker reports them as crashed.
+//! Records a simulated worker's running tasks on its disk, as the pid files of a real worker do.
+//! After a restart, the worker reports them as crashed.
 
 use std::path::Path;
 

@@ -54,7 +54,7 @@ impl Watcher {
         }
         if !self.is_asking && !self.is_over {
             let record = encode(&JobWatch::default(), &[bytes_of(&[self.known])]);
-            let exchange = Exchange::new(record, Some(JobWatch::PATIENCE)).expect("a request");
+            let exchange = Exchange::new(record, Some(JobWatch::LONGEST_WAIT)).expect("a request");
             self.is_asking = session.ask(now, exchange, Duration::ZERO, effects).is_ok();
         }
     }

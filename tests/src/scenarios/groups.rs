@@ -26,8 +26,8 @@ impl LastDispatches {
         let before = before.filter(|(_, group, _)| *group != request.group);
         let Some((_, _, epoch)) = before else { return };
         turn.fact(match request.epoch < epoch {
-            true => "a worker was dealt to by another group, under a lower epoch",
-            false => "a worker was dealt to by another group, under a higher epoch",
+            true => "a worker got tasks from another group, under a lower epoch",
+            false => "a worker got tasks from another group, under a higher epoch",
         });
     }
 
@@ -130,10 +130,10 @@ pub fn a_group_is_lost_while_its_balancers_stand_still() -> ScenarioResult {
                 && scene.now >= Instant(0) + Duration::from_secs(28)
                 && frozen.iter().any(|name| name == from)
             {
-                turn.fact("a balancer that stood still deals again");
+                turn.fact("a balancer that was frozen dispatches again");
             }
             if begins(scene) && frozen.is_empty() && dispatchers.of_group(2).is_some() {
-                turn.fact("a group stood still");
+                turn.fact("a group was frozen");
                 frozen = seats(scene, 2);
                 for name in &frozen {
                     let (process, lasts) = (scene.named(name), Duration::from_secs(10));

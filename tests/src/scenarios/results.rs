@@ -163,7 +163,7 @@ pub fn a_dispatch_is_lost_on_its_way_to_a_living_worker() -> ScenarioResult {
         world,
         Box::new(move |scene, turn| {
             if arrives::<WorkerRequest>(scene).is_some() && !std::mem::replace(&mut is_lost, true) {
-                turn.lose("a deal was lost");
+                turn.lose("a dispatch was lost");
             }
             if let ScenarioEvent::Arrives(_, record) = scene.what {
                 let lost = runs_of::<RunsLost>(record);

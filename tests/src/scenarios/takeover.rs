@@ -28,8 +28,8 @@ impl Group {
             self.epoch = request.epoch;
         } else if request.epoch > self.epoch {
             turn.fact(match *primary == from {
-                true => "the same balancer dealt under a higher epoch",
-                false => "the other balancer dealt under a higher epoch",
+                true => "the same balancer dispatched under a higher epoch",
+                false => "the other balancer dispatched under a higher epoch",
             });
         }
         is_first
@@ -79,7 +79,7 @@ pub fn a_primary_dies_while_tasks_run() -> ScenarioResult {
                 && from != group.primary()
                 && died_at.is_some_and(|at| scene.now.since(at) < Duration::from_secs(3))
             {
-                turn.fact("the other balancer dealt before the workers' time was over");
+                turn.fact("the other balancer dispatched before the workers' time was over");
             }
         }),
     )

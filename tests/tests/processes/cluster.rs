@@ -27,14 +27,25 @@ const KILLED: &str = "the worker died with tasks the last time";
 /// Returns the path of the `remuda` binary, next to the folder of the test binaries.
 pub(crate) fn program() -> PathBuf {
     let test = std::env::current_exe().expect("a test has a path");
-    let deps = test.parent().expect("a test lies in a folder");
-    let program = deps.parent().expect("which lies in another").join("remuda");
-    assert!(
-        program.is_file(),
-        "{} is missing: build it before these tests, `cargo build -p cli`",
-        program.display()
-    );
+    let deps = test.parent().expect("a test has a folder");
+    let program = deps.parent().expect("that folder has a parent").join("remuda");
+    static FAULT: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
+    if let Some(fault) = FAULT.get_or_init(|| build_fault(&program)) {
+        panic!("{} {fault}; run `make test-rust TESTS=NAME`, which builds it", program.display());
+    }
     program
+}
+
+/// Returns why `program` cannot be tested. `cargo test --test processes` does not build it, and a
+/// test of an old program passes or fails for the wrong reason.
+fn build_fault(program: &Path) -> Option<String> {
+    let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    let Some(built) = modified(program) else { return Some("is missing".to_owned()) };
+    // Cargo lists a program's sources in this file.
+    let sources = std::fs::read_to_string(program.with_extension("d")).ok()?;
+    let is_newer = |source: &&str| modified(Path::new(source)).is_some_and(|time| time > built);
+    let newer = sources.split_whitespace().filter(|it| it.ends_with(".rs")).find(is_newer)?;
+    Some(format!("is older than {newer}"))
 }
 
 /// The output and exit code of a command.

@@ -48,13 +48,13 @@ fn jobs_survive_a_partition_of_any_node_and_the_node_rejoins() {
     // Primaries that reach only some tiers. The second starts from the state that the first left.
     let primary = islands.leader("balancer");
     strike(&islands, primary, &islands.all(&["master"]));
-    assert_ne!(islands.leader("balancer"), primary, "another one deals now");
+    assert_ne!(islands.leader("balancer"), primary, "another one dispatches now");
     until("the one that was cut off", LONG, || {
-        (islands.log(primary).matches("does not deal").count() > 1).then_some(())
+        (islands.log(primary).matches("does not dispatch").count() > 1).then_some(())
     });
     let primary = islands.leader("balancer");
     strike(&islands, primary, &islands.all(&["worker"]));
-    assert_ne!(islands.leader("balancer"), primary, "another one deals now");
+    assert_ne!(islands.leader("balancer"), primary, "another one dispatches now");
     strike(&islands, "storage-2", &everybody);
     // All nodes are back and working.
     let job = submit(&islands, 300);

@@ -36,7 +36,7 @@ fn the_demo_gives_the_same_result_as_a_plain_script() {
         "killed a storage node",
         "killed a worker",
         "equal to the plain script",
-        "dealt under epochs",
+        "dispatched under epochs",
         "nothing is left behind",
     ] {
         assert!(said.contains(what), "no {what:?} in:\n{said}\n{complaints}");

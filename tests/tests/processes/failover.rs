@@ -140,7 +140,7 @@ fn a_job_waits_for_a_balancer_if_both_are_dead() {
     };
     until("idle workers", LONG, || cluster.tier("worker").iter().all(idle).then_some(()));
     let before = ended(&cluster, &job);
-    assert!(before < TASKS, "there is something left to deal");
+    assert!(before < TASKS, "there is something left to dispatch");
     // Either balancer can resume the job.
     cluster.start_again(&balancers[1].name);
     until_it_goes_on(&cluster, &job, before, RECOVERY);

@@ -127,7 +127,7 @@ fn four_balancers_are_two_groups_that_share_a_job() {
     job.assert_once(24);
     for group in [1, 2] {
         let workers = workers_of(&cluster, group);
-        assert!(!job.workers().is_disjoint(&workers), "group {group} dealt nothing");
+        assert!(!job.workers().is_disjoint(&workers), "group {group} dispatched nothing");
     }
     let job = submit(&cluster, 3_000);
     assert_ends(&cluster, &job, 3_000);

@@ -23,26 +23,26 @@ const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "2", "--workers", "2", "--slots", "2"];
 
 /// A cluster, a client, and a folder that the tasks write to.
-struct Bench {
+struct Fixture {
     cluster: Cluster,
     client: Client,
     told: PathBuf,
     last_job: std::cell::Cell<u128>,
 }
 
-impl Bench {
+impl Fixture {
     #[track_caller]
-    fn start(shape: &[&str]) -> Bench {
-        Bench::of(Cluster::start(shape))
+    fn start(shape: &[&str]) -> Fixture {
+        Fixture::of(Cluster::start(shape))
     }
 
     #[track_caller]
-    fn of(cluster: Cluster) -> Bench {
+    fn of(cluster: Cluster) -> Fixture {
         let masters = cluster.tier("master").into_iter().map(|it| it.address);
         let client = Client::connect(masters.collect()).expect("a client");
         let told = cluster.place().join("told");
         std::fs::create_dir(&told).expect("make a folder");
-        Bench { cluster, client, told, last_job: 0.into() }
+        Fixture { cluster, client, told, last_job: 0.into() }
     }
 
     /// Submits a job whose tasks get the path of the shared folder in `$TOLD`.
@@ -165,14 +165,14 @@ fn materialised_files_and_trees_are_read_only() {
 
 #[track_caller]
 fn check_inputs(way: &str, beside: &str) {
-    let bench = Bench::start(&[SMALL, &["--inputs", way]].concat());
-    let folder = bench.cluster.place().join("folder");
+    let fixture = Fixture::start(&[SMALL, &["--inputs", way]].concat());
+    let folder = fixture.cluster.place().join("folder");
     make_folder(&folder);
-    let stored = bench.client.put_tree(&folder, Times::Without, &mut |_| {});
+    let stored = fixture.client.put_tree(&folder, Times::Without, &mut |_| {});
     let pointer = stored.expect("it is stored").pointer;
     let large: Vec<u8> = (0..9_500_000u32).map(|at| (at % 251) as u8).collect();
-    std::fs::write(bench.cluster.place().join("large"), &large).expect("it is written");
-    let InputSource::File { file, length, .. } = bench.put(b"#!/bin/sh\necho called\n") else {
+    std::fs::write(fixture.cluster.place().join("large"), &large).expect("it is written");
+    let InputSource::File { file, length, .. } = fixture.put(b"#!/bin/sh\necho called\n") else {
         panic!("bytes are a file");
     };
     let mut description = shell(&format!(
@@ -195,37 +195,37 @@ fn check_inputs(way: &str, beside: &str) {
     ));
     description.array.first = 100;
     description.inputs = vec![
-        input("large", bench.put(&large)),
-        input("none", bench.put(b"")),
-        input("in/side/few", bench.put(b"few")),
+        input("large", fixture.put(&large)),
+        input("none", fixture.put(b"")),
+        input("in/side/few", fixture.put(b"few")),
         input("in/tool", InputSource::File { file, length, is_executable: true }),
         input("tree", tree(pointer)),
     ];
-    bench.execute(description, 20, b"");
-    let told: BTreeSet<String> = (100..120).map(|it| bench.told(&it.to_string())).collect();
+    fixture.execute(description, 20, b"");
+    let told: BTreeSet<String> = (100..120).map(|it| fixture.told(&it.to_string())).collect();
     assert_eq!(told.len(), 1, "all see the same");
     assert_eq!(told.first().expect("somebody told").lines().count(), 302);
 }
 
 #[test]
 fn stored_and_inline_programs_run() {
-    let bench = Bench::start(SMALL);
+    let fixture = Fixture::start(SMALL);
     let script = b"#!/bin/sh\necho \"$REMUDA_TASK $1\" >> $TOLD/lines\n";
-    let InputSource::File { file, .. } = bench.put(script) else { panic!("bytes are a file") };
-    bench.execute(command(Program::File(file), &["{index}"]), 40, b"");
-    bench.execute(command(Program::Inline, &["{index}"]), 40, script);
-    let lines = bench.told("lines");
+    let InputSource::File { file, .. } = fixture.put(script) else { panic!("bytes are a file") };
+    fixture.execute(command(Program::File(file), &["{index}"]), 40, b"");
+    fixture.execute(command(Program::Inline, &["{index}"]), 40, script);
+    let lines = fixture.told("lines");
     let lines: BTreeSet<&str> = lines.lines().collect();
     assert_eq!(lines.len(), 40);
     // All slots start this real executable as soon as it is fetched.
     let program = std::fs::read("/bin/sh").unwrap();
-    let InputSource::File { file, .. } = bench.put(&program) else { panic!("bytes are a file") };
-    bench.execute(command(Program::File(file), &["-c", "exit 0"]), 40, b"");
+    let InputSource::File { file, .. } = fixture.put(&program) else { panic!("bytes are a file") };
+    fixture.execute(command(Program::File(file), &["-c", "exit 0"]), 40, b"");
 }
 
 #[test]
 fn every_task_gets_its_line() {
-    let bench = Bench::start(SMALL);
+    let fixture = Fixture::start(SMALL);
     let mut lines: Vec<Vec<u8>> = (0..200).map(|it| format!("line {it}").into_bytes()).collect();
     lines[3] = b"raw \xff $HOME `false` {index}".to_vec();
     lines[4].clear();
@@ -242,42 +242,45 @@ fn every_task_gets_its_line() {
     offsets.extend((text.len() as u64).to_le_bytes());
     assert!(text.len() > 4 << 20);
     let text_length = text.len() as u64;
-    let text = bench.client.put_bytes(text).unwrap();
-    let offsets = bench.client.put_bytes(offsets).unwrap();
+    let text = fixture.client.put_bytes(text).unwrap();
+    let offsets = fixture.client.put_bytes(offsets).unwrap();
     let script = "test \"$1\" = \"$REMUDA_LINE\"; printf %s \"$1\" > $TOLD/$REMUDA_INDEX";
     let mut description = command(Program::Path("sh".into()), &["-euc", script, "sh", "{line}"]);
     description.lines = Some(Lines { text, text_length, offsets });
     let count = lines.len() as u64;
-    bench.execute(description.clone(), count, b"");
+    fixture.execute(description.clone(), count, b"");
     for (line, number) in lines.iter().zip(0..) {
-        assert!(&std::fs::read(bench.told.join(format!("{number}"))).unwrap() == line, "{number}");
+        assert!(
+            &std::fs::read(fixture.told.join(format!("{number}"))).unwrap() == line,
+            "{number}"
+        );
     }
     // An extra task has no line and fails.
-    let job = bench.submit(description, count + 1, b"");
-    assert_eq!(bench.wait(job), JobState::Failed);
-    let last = bench.outcomes(job).pop().unwrap();
+    let job = fixture.submit(description, count + 1, b"");
+    assert_eq!(fixture.wait(job), JobState::Failed);
+    let last = fixture.outcomes(job).pop().unwrap();
     assert_eq!((last.tasks, last.cause), (count..count + 1, Cause::InputFailed));
-    let said = bench.complaints(job);
+    let said = fixture.complaints(job);
     assert_eq!(said, format!("remuda: line {} of the list does not exist\n", count + 1));
 }
 
 #[test]
 fn a_long_description_is_fetched() {
-    let bench = Bench::start(SMALL);
+    let fixture = Fixture::start(SMALL);
     let mut stored = shell("test \"$(cat $REMUDA_INPUTS/one/few)\" = few; echo $LONG > $TOLD/$1");
     let Runtime::Command { arguments, .. } = &mut stored.runtime else { panic!("it is a shell") };
     arguments.extend([b"sh".to_vec(), b"{index}".to_vec()]);
     stored.environment = vec![
         ("LONG".to_owned(), "x".repeat(20_000)),
-        ("TOLD".to_owned(), bench.told.to_str().unwrap().to_owned()),
+        ("TOLD".to_owned(), fixture.told.to_str().unwrap().to_owned()),
     ];
-    stored.inputs = vec![input("one/few", bench.put(b"few"))];
+    stored.inputs = vec![input("one/few", fixture.put(b"few"))];
     let encoded = stored.encode().unwrap();
     let length = encoded.len() as u64;
-    let file = bench.client.put_bytes(encoded).unwrap();
+    let file = fixture.client.put_bytes(encoded).unwrap();
     let description = JobDescription::new(Runtime::Stored { file, length });
-    bench.execute(description, 3, b"");
-    assert_eq!(bench.told("2"), "x".repeat(20_000) + "\n");
+    fixture.execute(description, 3, b"");
+    assert_eq!(fixture.told("2"), "x".repeat(20_000) + "\n");
 }
 
 #[test]
@@ -290,11 +293,11 @@ fn a_missing_or_invalid_input_fails_the_task_with_a_message() {
 
 #[track_caller]
 fn check_missing(way: &str) {
-    let bench = Bench::start(&[SMALL, &["--inputs", way]].concat());
+    let fixture = Fixture::start(&[SMALL, &["--inputs", way]].concat());
     let absent = FileId(u128::from_be_bytes(
         *b"\x01\x02\x03\x04\x05\x06\x87\x08\x89\x0a\x0b\x0c\x0d\x0e\x0f\x01",
     ));
-    let few = bench.client.put_bytes(b"few".as_slice()).expect("it is stored");
+    let few = fixture.client.put_bytes(b"few".as_slice()).expect("it is stored");
     let with = |source| {
         let mut description = shell("exit 0");
         description.inputs = vec![input("data/x", source)];
@@ -320,12 +323,12 @@ fn check_missing(way: &str) {
             "the description ",
         ),
     ] {
-        let job = bench.submit(description, 3, b"");
-        assert_eq!(bench.wait(job), JobState::Failed);
-        for run in bench.outcomes(job) {
+        let job = fixture.submit(description, 3, b"");
+        assert_eq!(fixture.wait(job), JobState::Failed);
+        for run in fixture.outcomes(job) {
             assert_eq!((run.state, run.cause), (TaskState::Failed, cause), "{said}");
         }
-        let complaints = bench.complaints(job);
+        let complaints = fixture.complaints(job);
         assert_eq!(complaints.lines().count(), 3, "{complaints}");
         assert!(complaints.lines().all(|line| line.starts_with("remuda: ")), "{complaints}");
         assert!(complaints.contains(said), "{said}: {complaints}");
@@ -333,8 +336,8 @@ fn check_missing(way: &str) {
 }
 
 /// Returns the input folders of the first worker.
-fn fetched(bench: &Bench) -> Vec<PathBuf> {
-    let inputs = bench.cluster.folder().join("worker-1/inputs");
+fn fetched(fixture: &Fixture) -> Vec<PathBuf> {
+    let inputs = fixture.cluster.folder().join("worker-1/inputs");
     let incarnations = std::fs::read_dir(inputs).into_iter().flatten();
     let jobs = incarnations.filter_map(|it| std::fs::read_dir(it.ok()?.path()).ok());
     jobs.flatten().map(|it| it.expect("a folder").path()).collect()
@@ -343,27 +346,27 @@ fn fetched(bench: &Bench) -> Vec<PathBuf> {
 #[test]
 fn killing_a_worker_during_a_fetch_retries_the_task_and_cleans_up() {
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
-    let bench = Bench::start(&shape);
+    let fixture = Fixture::start(&shape);
     let large: Vec<u8> = (0..9_500_000u32).map(|at| (at % 251) as u8).collect();
     let mut description = shell("wc -c < $REMUDA_INPUTS/large > $TOLD/told");
-    description.inputs = vec![input("large", bench.put(&large))];
-    let storage = bench.cluster.tier("storage").remove(0).pid.unwrap();
+    description.inputs = vec![input("large", fixture.put(&large))];
+    let storage = fixture.cluster.tier("storage").remove(0).pid.unwrap();
     let storage = Pid::from_raw(i32::try_from(storage).unwrap()).unwrap();
     // Freeze the storage node, so that the fetch stays in progress.
     kill_process(storage, Signal::STOP).unwrap();
-    let job = bench.submit(description, 1, b"");
-    let before = until("a fetch", LONG, || fetched(&bench).pop());
-    let worker = bench.cluster.tier("worker").remove(0);
+    let job = fixture.submit(description, 1, b"");
+    let before = until("a fetch", LONG, || fetched(&fixture).pop());
+    let worker = fixture.cluster.tier("worker").remove(0);
     kill(worker.pid.unwrap());
     until("another start", LONG, || {
-        let again = bench.cluster.tier("worker").remove(0);
+        let again = fixture.cluster.tier("worker").remove(0);
         (again.starts > worker.starts && again.pid.is_some()).then_some(())
     });
     kill_process(storage, Signal::CONT).unwrap();
-    assert_eq!(bench.wait(job), JobState::Done, "{}", bench.complaints(job));
-    assert_eq!(bench.told("told"), "9500000\n");
+    assert_eq!(fixture.wait(job), JobState::Done, "{}", fixture.complaints(job));
+    assert_eq!(fixture.told("told"), "9500000\n");
     until("what was left is removed", LONG, || (!before.exists()).then_some(()));
-    assert_eq!(fetched(&bench).len(), 1, "what the second start fetched is there");
+    assert_eq!(fetched(&fixture).len(), 1, "what the second start fetched is there");
 }
 
 #[test]
@@ -373,9 +376,9 @@ fn a_task_that_cannot_read_a_mounted_input_is_retried() {
     }
     let shape = ["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1"];
     // The task uses a direct read so that it reads only once. EROFS does not support direct reads.
-    let bench = Bench::start(&[&shape[..], &["--inputs", "plain"]].concat());
-    bench.cluster.allow_warning("inputs could not be read while a task ran");
-    bench.cluster.allow_warning("a block cannot be read");
+    let fixture = Fixture::start(&[&shape[..], &["--inputs", "plain"]].concat());
+    fixture.cluster.allow_warning("inputs could not be read while a task ran");
+    fixture.cluster.allow_warning("a block cannot be read");
     let large: Vec<u8> = (0..13_000_000u32).map(|at| (at % 251) as u8).collect();
     let mut description = shell(
         "echo begun >> $TOLD/begun
@@ -383,22 +386,22 @@ fn a_task_that_cannot_read_a_mounted_input_is_retried() {
          dd if=$REMUDA_INPUTS/large of=$TOLD/head bs=4096 count=1 iflag=direct
          cmp $REMUDA_INPUTS/large $TOLD/../large",
     );
-    std::fs::write(bench.cluster.place().join("large"), &large).unwrap();
-    description.inputs = vec![input("large", bench.put(&large))];
-    let storage = bench.cluster.tier("storage").remove(0).pid.unwrap();
+    std::fs::write(fixture.cluster.place().join("large"), &large).unwrap();
+    description.inputs = vec![input("large", fixture.put(&large))];
+    let storage = fixture.cluster.tier("storage").remove(0).pid.unwrap();
     let storage = Pid::from_raw(i32::try_from(storage).unwrap()).unwrap();
-    let job = bench.submit(description, 1, b"");
-    until("the task", LONG, || (bench.told("begun") == "begun\n").then_some(()));
+    let job = fixture.submit(description, 1, b"");
+    until("the task", LONG, || (fixture.told("begun") == "begun\n").then_some(()));
     // A storage timeout causes an I/O error, which does not count against the task.
     kill_process(storage, Signal::STOP).unwrap();
-    std::fs::write(bench.told.join("go"), "").unwrap();
+    std::fs::write(fixture.told.join("go"), "").unwrap();
     // The kernel would try a cached read twice, and each try takes half a minute.
     until("a lost attempt", Duration::from_secs(120), || {
-        let status = bench.client.status(JobSelector::Id(job)).unwrap();
+        let status = fixture.client.status(JobSelector::Id(job)).unwrap();
         (status.lost_attempts > 0).then_some(())
     });
     kill_process(storage, Signal::CONT).unwrap();
-    assert_eq!(bench.wait(job), JobState::Done, "{}", bench.complaints(job));
+    assert_eq!(fixture.wait(job), JobState::Done, "{}", fixture.complaints(job));
 }
 
 /// A worker that is started separately from the local cluster, as an operator would start it.
@@ -421,29 +424,29 @@ fn a_root_worker_runs_tasks_as_another_user() {
     // Other users may be unable to traverse the folder that contains this repository.
     let cluster = Cluster::home_in(&std::env::temp_dir());
     cluster.dev(&["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "0"]).ok();
-    let bench = Bench::of(cluster);
-    let master = bench.cluster.tier("master").remove(0).address;
-    let data = bench.cluster.place().join("worker");
-    let config = bench.cluster.place().join("worker.toml");
+    let fixture = Fixture::of(cluster);
+    let master = fixture.cluster.tier("master").remove(0).address;
+    let data = fixture.cluster.place().join("worker");
+    let config = fixture.cluster.place().join("worker.toml");
     let text = format!(
         "[node]\ndata = {data:?}\nlisten = \"tcp://127.0.0.1:0\"\n\
          telemetry = \"tcp://127.0.0.1:0\"\nmasters = [{master:?}]\n[worker]\nslots = 2\n"
     );
     std::fs::write(&config, text).unwrap();
-    let mut command = bench.cluster.command(&["serve", "worker", "--config"]);
+    let mut command = fixture.cluster.command(&["serve", "worker", "--config"]);
     command.arg(&config).stderr(std::process::Stdio::null());
     // The worker refuses to start if other users cannot traverse its folder.
     let closed = std::fs::Permissions::from_mode(0o700);
-    std::fs::set_permissions(bench.cluster.place(), closed).unwrap();
+    std::fs::set_permissions(fixture.cluster.place(), closed).unwrap();
     let status = command.status().unwrap();
     assert!(!status.success());
     let passable = std::fs::Permissions::from_mode(0o711);
-    std::fs::set_permissions(bench.cluster.place(), passable).unwrap();
+    std::fs::set_permissions(fixture.cluster.place(), passable).unwrap();
     let all = std::fs::Permissions::from_mode(0o777);
-    std::fs::set_permissions(&bench.told, all).unwrap();
+    std::fs::set_permissions(&fixture.told, all).unwrap();
     let worker = Worker(command.spawn().unwrap());
 
-    let InputSource::File { file, .. } = bench.put(b"#!/bin/sh\nid -u\nid -G\n") else {
+    let InputSource::File { file, .. } = fixture.put(b"#!/bin/sh\nid -u\nid -G\n") else {
         panic!("bytes are a file")
     };
     let mut description = shell(
@@ -457,12 +460,12 @@ fn a_root_worker_runs_tasks_as_another_user() {
          echo kept > $REMUDA_OUTPUTS/kept
          echo done > $TOLD/$REMUDA_TASK",
     );
-    description.inputs = vec![input("few", bench.put(b"few"))];
-    bench.execute(description, 4, b"");
-    assert_eq!(bench.told("3"), "done\n");
+    description.inputs = vec![input("few", fixture.put(b"few"))];
+    fixture.execute(description, 4, b"");
+    assert_eq!(fixture.told("3"), "done\n");
 
     // A file that only its owner can read works like any other input.
-    let closed = bench.cluster.place().join("closed");
+    let closed = fixture.cluster.place().join("closed");
     std::fs::create_dir(&closed).unwrap();
     std::fs::write(closed.join("file"), "closed").unwrap();
     for (path, mode) in [(closed.join("file"), 0o600), (closed, 0o700)] {
@@ -470,16 +473,16 @@ fn a_root_worker_runs_tasks_as_another_user() {
     }
     let read = "test \"$(cat $REMUDA_INPUTS/closed/file)\" = closed";
     let submit = ["submit", "--wait", "--input", "closed", "--", "/bin/sh", "-c", read];
-    bench.cluster.run(&submit).ok();
+    fixture.cluster.run(&submit).ok();
     let write = "cd $REMUDA_INPUTS; echo more >> closed/file && echo > closed/new && echo > beside";
     let submit = ["submit", "--wait", "--writable-inputs", "--input", "closed", "--", "sh", "-c"];
-    bench.cluster.run(&[&submit[..], &[write]].concat()).ok();
-    bench.execute(program(file), 1, b"");
+    fixture.cluster.run(&[&submit[..], &[write]].concat()).ok();
+    fixture.execute(program(file), 1, b"");
     // The time limit also stops processes that run as the other user.
     let mut description = shell("sleep 3600 & wait");
     description.time_limit = Some(Duration::from_secs(1));
-    let job = bench.submit(description, 1, b"");
-    assert_eq!(bench.wait(job), JobState::Failed);
-    assert_eq!(bench.outcomes(job)[0].cause, Cause::TimeLimit);
+    let job = fixture.submit(description, 1, b"");
+    assert_eq!(fixture.wait(job), JobState::Failed);
+    assert_eq!(fixture.outcomes(job)[0].cause, Cause::TimeLimit);
     drop(worker);
 }

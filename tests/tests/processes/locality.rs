@@ -19,7 +19,7 @@ fn a_task_runs_on_the_machine_of_its_input_and_reads_it_locally() {
     let place = cluster.place();
     let mut number = 0u8;
     // If the locality lookup is slow, the task is dispatched to any worker, so retry.
-    until("a task beside its input", LONG, || {
+    until("a task next to its input", LONG, || {
         number += 1;
         let (name, read) = (format!("data-{number}"), place.join(format!("read-{number}")));
         fs::write(place.join(&name), vec![number; BYTES]).expect("make an input");
@@ -46,7 +46,7 @@ fn a_task_runs_on_the_machine_of_its_input_and_reads_it_locally() {
 
     // A register has replicas on three of the four machines.
     cluster.run(&["register", "set", "7", "x"]).ok();
-    until("a task beside its register", LONG, || {
+    until("a task next to its register", LONG, || {
         let job = cluster.submit(&["--register", "7", "--", "sleep", "600"]);
         let reasons = until("the task runs", LONG, || {
             let told = cluster.run(&["explain", &job, "0", "--json"]).json();

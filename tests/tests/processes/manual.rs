@@ -64,9 +64,7 @@ fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
 fn commands_and_flags_inside_sentences_exist() {
     let cluster = Cluster::home();
     let mut all = vec![repository("README.md"), repository("CONTRIBUTING.md")];
-    ["docs", "deploy", "integrations"]
-        .iter()
-        .for_each(|it| pages(&repository(it), &mut all));
+    ["docs", "deploy", "integrations"].iter().for_each(|it| pages(&repository(it), &mut all));
     let (mut helps, mut wrong) = (BTreeMap::<Vec<String>, String>::new(), Vec::new());
     let mut help = |command: &[String]| {
         let words: Vec<&str> = command.iter().map(String::as_str).chain(["--help"]).collect();

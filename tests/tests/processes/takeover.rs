@@ -11,14 +11,14 @@ const SHAPE: &[&str] =
 
 /// Parses the epoch from a line of a balancer's log.
 fn epoch_in(line: &str) -> Option<u64> {
-    let (_, behind) = line.split_once("deals in group 1 under epoch ")?;
+    let (_, behind) = line.split_once("dispatches in group 1 under epoch ")?;
     behind.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
 /// Returns the epochs in which a balancer dispatched tasks, in log order.
 fn epochs(cluster: &Cluster, name: &str) -> Vec<u64> {
     let log = cluster.log(name);
-    log.lines().filter(|line| !line.contains("does not deal")).filter_map(epoch_in).collect()
+    log.lines().filter(|line| !line.contains("does not dispatch")).filter_map(epoch_in).collect()
 }
 
 /// Returns the primary and the auxiliary.

@@ -22,17 +22,17 @@ fn command(program: Program) -> Runtime {
     Runtime::Command { program, arguments: Vec::new() }
 }
 
-struct Bench {
+struct Fixture {
     inputs: Inputs,
     cancel: Cancel,
     data: tempfile::TempDir,
 }
 
-impl Bench {
-    fn new(limit: u64) -> Bench {
+impl Fixture {
+    fn new(limit: u64) -> Fixture {
         let data = tempfile::tempdir().unwrap();
         let inputs = open(data.path(), 1, limit);
-        Bench { inputs, cancel: Cancel::new(std::thread::current()), data }
+        Fixture { inputs, cancel: Cancel::new(std::thread::current()), data }
     }
 
     fn prepare(&self, spec: &JobSpec) -> Result<Prepared, InputError> {
@@ -70,72 +70,72 @@ fn contradictory_settings_are_refused_at_startup() {
 
 #[test]
 fn a_job_that_needs_nothing_does_not_wait() {
-    let bench = Bench::new(0);
-    let prepared = bench.prepare(&spec(1, command(Program::Path("sh".into())))).unwrap();
-    assert!(prepared.view().is_none() && bench.folders() == 0);
-    assert_eq!(prepared.line(TaskIndex(0), &bench.cancel), Ok(None));
-    assert!(bench.inputs.status().limit > 0);
+    let fixture = Fixture::new(0);
+    let prepared = fixture.prepare(&spec(1, command(Program::Path("sh".into())))).unwrap();
+    assert!(prepared.view().is_none() && fixture.folders() == 0);
+    assert_eq!(prepared.line(TaskIndex(0), &fixture.cancel), Ok(None));
+    assert!(fixture.inputs.status().limit > 0);
 }
 
 #[test]
 fn an_inline_program_is_written_once_for_all_tasks() {
-    let bench = Bench::new(0);
+    let fixture = Fixture::new(0);
     let mut spec = spec(1, command(Program::Inline));
     spec.program = b"#!/bin/sh\n".to_vec();
-    let (first, second) = (bench.prepare(&spec).unwrap(), bench.prepare(&spec).unwrap());
+    let (first, second) = (fixture.prepare(&spec).unwrap(), fixture.prepare(&spec).unwrap());
     let path = |prepared: &Prepared| prepared.view().unwrap().program.clone().unwrap();
     assert_eq!(path(&first), path(&second));
     assert_eq!(fs::read(path(&first)).unwrap(), spec.program);
-    assert_eq!(bench.folders(), 1);
-    let state = |bench: &Bench| bench.inputs.owner.0.state().jobs[&JobId(1)].user_count;
-    assert_eq!(state(&bench), 2);
+    assert_eq!(fixture.folders(), 1);
+    let state = |fixture: &Fixture| fixture.inputs.owner.0.state().jobs[&JobId(1)].user_count;
+    assert_eq!(state(&fixture), 2);
     drop((first, second));
-    assert_eq!(state(&bench), 0);
+    assert_eq!(state(&fixture), 0);
 }
 
 #[test]
 fn a_cancelled_task_stops_waiting_for_its_inputs() {
-    let bench = Bench::new(0);
+    let fixture = Fixture::new(0);
     let spec = spec(1, command(Program::File(FileId(7))));
-    let (inputs, cancel) = (bench.inputs.clone(), bench.cancel.clone());
+    let (inputs, cancel) = (fixture.inputs.clone(), fixture.cancel.clone());
     let waiting = std::thread::spawn(move || inputs.prepare(&spec, &cancel).map(|_| ()));
-    while bench.inputs.status().jobs == 0 {
+    while fixture.inputs.status().jobs == 0 {
         std::thread::yield_now();
     }
-    bench.cancel.cancel();
+    fixture.cancel.cancel();
     assert_eq!(waiting.join().unwrap(), Err(InputError::Cancelled));
 }
 
 #[test]
 fn an_error_of_the_job_is_reported_to_all_its_tasks() {
-    let bench = Bench::new(0);
+    let fixture = Fixture::new(0);
     let mut spec = spec(1, command(Program::Path("sh".into())));
     let source = InputSource::Name("data".to_owned());
     spec.description.inputs = vec![Input::whole("a/b", source)];
     for _ in 0..2 {
-        let Err(InputError::Job(Cause::InputFailed, text)) = bench.prepare(&spec) else {
+        let Err(InputError::Job(Cause::InputFailed, text)) = fixture.prepare(&spec) else {
             panic!("a name is an input");
         };
         assert!(text.contains("\"a/b\" is still the name \"data\""), "{text}");
     }
-    assert_eq!(bench.folders(), 0);
+    assert_eq!(fixture.folders(), 0);
 }
 
 #[test]
 fn an_empty_program_does_not_start() {
-    let bench = Bench::new(0);
-    let missing = bench.prepare(&spec(1, command(Program::Inline))).unwrap_err();
+    let fixture = Fixture::new(0);
+    let missing = fixture.prepare(&spec(1, command(Program::Inline))).unwrap_err();
     let wanted = "the program of the job is empty".to_owned();
     assert_eq!(missing, InputError::Job(Cause::NotStarted, wanted));
 }
 
 #[test]
 fn only_idle_inputs_are_evicted() {
-    let bench = Bench::new(100);
+    let fixture = Fixture::new(100);
     let mut spec = spec(1, command(Program::Inline));
     spec.program = b"#!/bin/sh\n".to_vec();
-    let used = bench.prepare(&spec).unwrap();
-    let shared = &bench.inputs.owner.0;
+    let used = fixture.prepare(&spec).unwrap();
+    let shared = &fixture.inputs.owner.0;
     let number = shared.state().jobs[&JobId(1)].number;
     shared.reserve(JobId(1), number, 90).unwrap();
     let Err(InputError::Trouble(text)) = shared.reserve(JobId(2), 7, 20) else {
@@ -144,7 +144,7 @@ fn only_idle_inputs_are_evicted() {
     assert!(text.contains("90 of 100 bytes"), "{text}");
     drop(used);
     shared.reserve(JobId(2), 7, 20).unwrap();
-    assert_eq!((bench.inputs.status().bytes, bench.folders()), (20, 0));
+    assert_eq!((fixture.inputs.status().bytes, fixture.folders()), (20, 0));
 }
 
 #[test]

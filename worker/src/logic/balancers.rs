@@ -87,7 +87,7 @@ struct Balancer {
     /// The time when the link is reopened unless a reply arrives first.
     silent_at: Instant,
     /// The number of the last dispatch that the balancer says it sent on this connection.
-    last_deal: u64,
+    last_dispatch: u64,
     /// The round-trip time, which the balancer adds to the prefetch window.
     round_trip: RoundTrip,
 }
@@ -180,7 +180,7 @@ impl Balancers {
                 is_connected: false,
                 heartbeat_due: now,
                 silent_at: now + SILENCE,
-                last_deal: 0,
+                last_dispatch: 0,
                 round_trip: RoundTrip::default(),
             });
         }
@@ -209,7 +209,7 @@ impl Balancers {
     pub(super) fn connected(&mut self, now: Instant, link: Link) {
         if let Some(balancer) = self.of(link) {
             balancer.is_connected = true;
-            balancer.last_deal = 0;
+            balancer.last_dispatch = 0;
             balancer.round_trip.connected();
             balancer.heartbeat_due = now;
             balancer.silent_at = now + SILENCE;
@@ -228,10 +228,10 @@ impl Balancers {
     }
 
     /// Records a reply to a heartbeat.
-    pub(super) fn answered(&mut self, now: Instant, link: Link, last_deal: u64) {
+    pub(super) fn answered(&mut self, now: Instant, link: Link, last_dispatch: u64) {
         if let Some(balancer) = self.of(link) {
             balancer.silent_at = now + SILENCE;
-            balancer.last_deal = last_deal;
+            balancer.last_dispatch = last_dispatch;
             balancer.round_trip.answered(now);
         }
     }
@@ -337,7 +337,7 @@ impl Heartbeat {
             worker_incarnation: self.incarnation.0,
             assignment: membership.assignment,
             epoch: membership.epoch.0,
-            deal_echo: balancer.last_deal,
+            deal_echo: balancer.last_dispatch,
             slot_count: self.slot_count,
             free_slot_count: self.free_slot_count,
             cpu_milli: self.cpu_milli,

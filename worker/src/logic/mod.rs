@@ -1,11 +1,11 @@
 //! The worker's state machine: which dispatches it accepts, which slot runs what, and what it
 //! reports.
 //!
-//! `dispatches.rs` decodes the [`job`] of a dispatch and queues its tasks in [`inventory`]. `execution.rs`
-//! starts them when [`capacity`] allows. Outcomes wait in [`results`] until `reports.rs` has
-//! delivered them to the masters. [`packing`] and [`accounting`] build segments, which `storing.rs`
-//! sends to the storage nodes. `balancers.rs` sends heartbeats, `round_trip.rs` times them, and
-//! `explain.rs` explains the state of tasks.
+//! `dispatches.rs` decodes the [`job`] of a dispatch and queues its tasks in [`inventory`].
+//! `execution.rs` starts them when [`capacity`] allows. Outcomes wait in [`results`] until
+//! `reports.rs` has delivered them to the masters. [`packing`] and [`accounting`] build segments,
+//! which `storing.rs` sends to the storage nodes. `balancers.rs` sends heartbeats, `round_trip.rs`
+//! times them, and `explain.rs` explains the state of tasks.
 //!
 //! This module has no sockets, clock, threads or randomness of its own. It knows when a task starts
 //! and how it ends, but not how it is executed.

@@ -1,7 +1,7 @@
 //! Tests of the worker's logic against scripted masters, balancers and storage nodes.
 
-mod bench;
 mod explaining;
+mod fixture;
 mod groups;
 mod loans;
 mod room;
@@ -28,8 +28,8 @@ use proto::status::{Cause, ErrorCode, Order, TaskState, Verdict};
 use proto::time::{Duration, Instant};
 use proto::wire::{bytes_of, items_of};
 
-use self::bench::{
-    ASSIGNMENT, AUXILIARY, Bench, Dispatch, EPOCH, JOB, PRIMARY, dispatch, heartbeats,
+use self::fixture::{
+    ASSIGNMENT, AUXILIARY, Dispatch, EPOCH, Fixture, JOB, PRIMARY, dispatch, heartbeats,
 };
 use super::inventory::{WaitingRun, task_run, tasks_of};
 use super::job::JobSpec;
@@ -41,19 +41,19 @@ use super::*;
 
 #[test]
 fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
-    let mut bench = Bench::registered();
-    assert_eq!(bench.sent::<NodeRegister>(MASTER_LINK).len(), 1);
-    assert!(bench.effects.contains(&Effect::Join { cluster: ClusterId(9) }));
+    let mut fixture = Fixture::registered();
+    assert_eq!(fixture.sent::<NodeRegister>(MASTER_LINK).len(), 1);
+    assert!(fixture.effects.contains(&Effect::Join { cluster: ClusterId(9) }));
     for link in [PRIMARY, AUXILIARY] {
-        let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(link));
+        let beats = heartbeats(&fixture.sent::<WorkerHeartbeat>(link));
         assert_eq!(beats.len(), 1, "at once when a balancer is there");
         assert_eq!(({ beats[0].assignment }, { beats[0].epoch }), (ASSIGNMENT, EPOCH));
         assert_eq!(({ beats[0].slot_count }, { beats[0].free_slot_count }), (2, 2));
     }
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[]);
-    bench.pass(Duration::from_millis(500));
-    let records = bench.sent::<WorkerHeartbeat>(PRIMARY);
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[]);
+    fixture.pass(Duration::from_millis(500));
+    let records = fixture.sent::<WorkerHeartbeat>(PRIMARY);
     let beat = heartbeats(&records)[0];
     assert_eq!(({ beat.deal_echo }, { beat.free_slot_count }), (1, 0));
     let record = Records::of(&records[0]).next().unwrap().unwrap();
@@ -64,222 +64,222 @@ fn a_worker_registers_joins_and_sends_both_balancers_its_inventory() {
 
 #[test]
 fn each_balancer_gets_its_own_round_trip_time() {
-    let mut bench = Bench::registered();
-    let told = |bench: &mut Bench| {
+    let mut fixture = Fixture::registered();
+    let told = |fixture: &mut Fixture| {
         [PRIMARY, AUXILIARY].map(|link| {
-            let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(link));
+            let beats = heartbeats(&fixture.sent::<WorkerHeartbeat>(link));
             beats.iter().map(|beat| beat.round_trip_us).collect::<Vec<_>>()
         })
     };
-    assert_eq!(told(&mut bench), [[0], [0]], "nothing was measured yet");
-    bench.pass(Duration::from_millis(40));
-    bench.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
-    bench.pass(HEARTBEAT - Duration::from_millis(40));
-    assert_eq!(told(&mut bench), [[40_000], [0]]);
-    bench.pass(Duration::from_millis(80));
-    bench.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
+    assert_eq!(told(&mut fixture), [[0], [0]], "nothing was measured yet");
+    fixture.pass(Duration::from_millis(40));
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
+    fixture.pass(HEARTBEAT - Duration::from_millis(40));
+    assert_eq!(told(&mut fixture), [[40_000], [0]]);
+    fixture.pass(Duration::from_millis(80));
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
     // A new connection triggers a heartbeat immediately.
-    bench.connect(PRIMARY, "");
-    assert_eq!(told(&mut bench), [vec![50_000], vec![]], "the way is the same");
+    fixture.connect(PRIMARY, "");
+    assert_eq!(told(&mut fixture), [vec![50_000], vec![]], "the way is the same");
 }
 
 #[test]
 fn an_older_epoch_is_refused_once_a_newer_one_was_seen() {
-    let mut bench = Bench::registered();
-    bench.sent::<WorkerHeartbeat>(AUXILIARY);
-    bench.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
+    let mut fixture = Fixture::registered();
+    fixture.sent::<WorkerHeartbeat>(AUXILIARY);
+    fixture.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
     // The barrier: the inventory is sent immediately, with the new epoch.
-    let beats = heartbeats(&bench.sent::<WorkerHeartbeat>(AUXILIARY));
+    let beats = heartbeats(&fixture.sent::<WorkerHeartbeat>(AUXILIARY));
     assert_eq!(beats.iter().map(|beat| beat.epoch).collect::<Vec<_>>(), [EPOCH + 1]);
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    let refusals = bench.sent::<ErrorReply>(PRIMARY);
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    let refusals = fixture.sent::<ErrorReply>(PRIMARY);
     let refusal =
         Refusal::from_record(&Records::of(&refusals[0]).next().unwrap().unwrap()).unwrap();
     assert_eq!(refusal.code, ErrorCode::OldEpoch);
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
-    bench.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..5) }.record());
-    assert_eq!(bench.started().len(), 2);
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
+    fixture.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..5) }.record());
+    assert_eq!(fixture.started().len(), 2);
 }
 
 #[test]
 fn a_dispatch_for_another_incarnation_or_assignment_is_returned() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &Dispatch { incarnation: 6, ..dispatch(0..5) }.record());
-    bench.hear(
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &Dispatch { incarnation: 6, ..dispatch(0..5) }.record());
+    fixture.hear(
         PRIMARY,
         &Dispatch { assignment: ASSIGNMENT - 1, epoch: 99, ..dispatch(5..6) }.record(),
     );
     let returned: Vec<_> =
-        bench.runs::<TaskReturned>(PRIMARY).into_iter().map(|(tasks, ..)| tasks).collect();
+        fixture.runs::<TaskReturned>(PRIMARY).into_iter().map(|(tasks, ..)| tasks).collect();
     assert_eq!(returned, [0..5, 5..6]);
     assert_eq!(
-        bench.worker.membership.epoch,
+        fixture.worker.membership.epoch,
         Epoch(EPOCH),
         "another assignment's epoch says nothing"
     );
-    assert!(bench.started().is_empty());
+    assert!(fixture.started().is_empty());
     // A later assignment makes the worker register again.
-    bench.sent::<NodeRegister>(MASTER_LINK);
-    bench.hear(PRIMARY, &Dispatch { assignment: ASSIGNMENT + 1, ..dispatch(6..7) }.record());
-    assert_eq!(bench.sent::<NodeRegister>(MASTER_LINK).len(), 1);
+    fixture.sent::<NodeRegister>(MASTER_LINK);
+    fixture.hear(PRIMARY, &Dispatch { assignment: ASSIGNMENT + 1, ..dispatch(6..7) }.record());
+    assert_eq!(fixture.sent::<NodeRegister>(MASTER_LINK).len(), 1);
 }
 
 #[test]
 fn invalid_dispatches_are_refused_and_duplicates_are_returned() {
-    let mut bench = Bench::registered();
+    let mut fixture = Fixture::registered();
     for tasks in [5..5, 999_999..1_000_001] {
-        bench.hear(PRIMARY, &dispatch(tasks).record());
-        assert_eq!(bench.sent::<ErrorReply>(PRIMARY).len(), 1);
+        fixture.hear(PRIMARY, &dispatch(tasks).record());
+        assert_eq!(fixture.sent::<ErrorReply>(PRIMARY).len(), 1);
     }
-    bench.hear(PRIMARY, &Dispatch { cpu_milli: 3_000, ..dispatch(0..1) }.record());
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1, "it needs more CPUs than there are");
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    bench.hear(PRIMARY, &dispatch(4..9).record());
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
+    fixture.hear(PRIMARY, &Dispatch { cpu_milli: 3_000, ..dispatch(0..1) }.record());
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1, "it needs more CPUs than there are");
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    fixture.hear(PRIMARY, &dispatch(4..9).record());
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1);
 }
 
 #[test]
 fn a_job_that_cannot_be_decoded_fails_and_is_reported() {
-    let mut bench = Bench::registered();
+    let mut fixture = Fixture::registered();
     let mut record = dispatch(3..9).record();
     *record.last_mut().unwrap() ^= 0xff;
     let length = record.len();
     record[length - 8..].fill(0xff);
-    bench.hear(PRIMARY, &record);
-    assert_eq!(bench.frame(), (1, vec![(3..9, TaskState::Failed.to_wire())]));
-    assert_eq!(bench.runs::<TaskFree>(PRIMARY).len(), 1);
-    bench.acknowledge(1, &[]);
-    let settled = bench.runs::<TaskSettled>(PRIMARY);
+    fixture.hear(PRIMARY, &record);
+    assert_eq!(fixture.frame(), (1, vec![(3..9, TaskState::Failed.to_wire())]));
+    assert_eq!(fixture.runs::<TaskFree>(PRIMARY).len(), 1);
+    fixture.acknowledge(1, &[]);
+    let settled = fixture.runs::<TaskSettled>(PRIMARY);
     assert_eq!(settled, [(3..9, EPOCH << 32 | 1, Verdict::Final.to_wire())]);
-    assert_eq!(bench.worker.held.run_count(), 0);
+    assert_eq!(fixture.worker.held.run_count(), 0);
 }
 
 #[test]
 fn only_unstarted_tasks_are_recalled() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..10).record());
-    assert_eq!(bench.started(), [(0, 0..1), (1, 1..2)]);
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..10).record());
+    assert_eq!(fixture.started(), [(0, 0..1), (1, 1..2)]);
     let all = task_run(JOB, &(0..10), EPOCH << 32 | 1, 0);
     let recall =
         |epoch| encode(&TaskRecall { epoch, ..TaskRecall::default() }, &[bytes_of(&[all])]);
-    bench.hear(PRIMARY, &recall(EPOCH - 1));
-    assert!(bench.runs::<TaskReturned>(PRIMARY).is_empty(), "of an older epoch");
-    bench.hear(PRIMARY, &recall(EPOCH));
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
-    assert_eq!(bench.worker.held.waiting_count(), 0);
+    fixture.hear(PRIMARY, &recall(EPOCH - 1));
+    assert!(fixture.runs::<TaskReturned>(PRIMARY).is_empty(), "of an older epoch");
+    fixture.hear(PRIMARY, &recall(EPOCH));
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
+    assert_eq!(fixture.worker.held.waiting_count(), 0);
 }
 
 #[test]
 fn a_kill_order_drops_waiting_tasks_and_cancels_running_ones() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..10).record());
-    bench.started();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..10).record());
+    fixture.started();
     let order = |tasks: Range<u64>| task_run(JOB, &tasks, EPOCH << 32 | 1, Order::Kill.to_wire());
-    bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
-    assert_eq!(bench.cancelled(), [1]);
-    bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
-    assert_eq!(bench.cancelled(), [1], "asked once");
-    assert_eq!(bench.worker.held.waiting_count(), 5);
-    bench.end(1, 1, TaskState::Lost);
-    assert_eq!(bench.frame().1, [(1..2, TaskState::Lost.to_wire())]);
-    assert_eq!(bench.started(), [(1, 5..6)]);
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
+    assert_eq!(fixture.cancelled(), [1]);
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[order(1..5)]);
+    assert_eq!(fixture.cancelled(), [1], "asked once");
+    assert_eq!(fixture.worker.held.waiting_count(), 5);
+    fixture.end(1, 1, TaskState::Lost);
+    assert_eq!(fixture.frame().1, [(1..2, TaskState::Lost.to_wire())]);
+    assert_eq!(fixture.started(), [(1, 5..6)]);
 }
 
 #[test]
 fn a_kill_order_from_an_old_epoch_is_ignored() {
-    let mut bench = Bench::registered();
-    bench.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
-    bench.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..10) }.record());
-    bench.started();
+    let mut fixture = Fixture::registered();
+    fixture.heartbeat_reply(AUXILIARY, EPOCH + 1, 0, &[]);
+    fixture.hear(AUXILIARY, &Dispatch { epoch: EPOCH + 1, ..dispatch(0..10) }.record());
+    fixture.started();
     let order = task_run(JOB, &(0..10), EPOCH << 32 | 1, Order::Kill.to_wire());
     for epoch in [EPOCH, 0] {
-        bench.heartbeat_reply(PRIMARY, epoch, 1, &[order]);
-        assert!(bench.cancelled().is_empty(), "epoch {epoch} is over");
-        assert_eq!(bench.worker.held.waiting_count(), 8);
+        fixture.heartbeat_reply(PRIMARY, epoch, 1, &[order]);
+        assert!(fixture.cancelled().is_empty(), "epoch {epoch} is over");
+        assert_eq!(fixture.worker.held.waiting_count(), 8);
     }
-    bench.heartbeat_reply(AUXILIARY, EPOCH + 1, 1, &[order]);
-    assert_eq!(bench.cancelled(), [0, 1]);
-    assert_eq!(bench.worker.held.waiting_count(), 0);
+    fixture.heartbeat_reply(AUXILIARY, EPOCH + 1, 1, &[order]);
+    assert_eq!(fixture.cancelled(), [0, 1]);
+    assert_eq!(fixture.worker.held.waiting_count(), 0);
 }
 
 /// Returns a worker whose two slots each have a piece of twenty short tasks.
-fn two_pieces() -> Bench {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..2).record());
-    bench.end(0, 1, TaskState::Done);
-    bench.end(1, 1, TaskState::Done);
-    bench.started();
-    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(100..140) }.record());
-    assert_eq!(bench.started(), [(0, 100..120), (1, 120..140)]);
-    bench
+fn two_pieces() -> Fixture {
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..2).record());
+    fixture.end(0, 1, TaskState::Done);
+    fixture.end(1, 1, TaskState::Done);
+    fixture.started();
+    fixture.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(100..140) }.record());
+    assert_eq!(fixture.started(), [(0, 100..120), (1, 120..140)]);
+    fixture
 }
 
 #[test]
 fn a_cancelled_slot_requeues_the_tasks_that_were_not_killed() {
-    let mut bench = two_pieces();
+    let mut fixture = two_pieces();
     let order = task_run(JOB, &(110..115), 9, Order::Kill.to_wire());
-    bench.heartbeat_reply(PRIMARY, EPOCH, 1, &[order]);
-    bench.end(0, 5, TaskState::Done);
-    bench.handle(Event::Ended { ends: Vec::new(), given_up: vec![0] });
-    assert_eq!(bench.started(), [(0, 105..110)]);
-    bench.end(0, 5, TaskState::Done);
-    assert_eq!(bench.started(), [(0, 115..120)]);
+    fixture.heartbeat_reply(PRIMARY, EPOCH, 1, &[order]);
+    fixture.end(0, 5, TaskState::Done);
+    fixture.handle(Event::Ended { ends: Vec::new(), given_up: vec![0] });
+    assert_eq!(fixture.started(), [(0, 105..110)]);
+    fixture.end(0, 5, TaskState::Done);
+    assert_eq!(fixture.started(), [(0, 115..120)]);
 }
 
 #[test]
 fn tasks_after_a_long_one_move_to_another_slot_or_are_returned() {
-    let mut bench = two_pieces();
-    bench.handle(Event::TakenBack { slot: 0, tasks: 103..120 });
-    assert!(bench.started().is_empty(), "both slots have tasks");
-    assert_eq!(bench.worker.held.waiting_count(), 17);
+    let mut fixture = two_pieces();
+    fixture.handle(Event::TakenBack { slot: 0, tasks: 103..120 });
+    assert!(fixture.started().is_empty(), "both slots have tasks");
+    assert_eq!(fixture.worker.held.waiting_count(), 17);
     // Tasks that ended before the rest was taken back may be reported afterwards.
-    bench.end(0, 2, TaskState::Done);
-    bench.end(1, 20, TaskState::Done);
-    assert_eq!(bench.started(), [(1, 103..120)]);
+    fixture.end(0, 2, TaskState::Done);
+    fixture.end(1, 20, TaskState::Done);
+    assert_eq!(fixture.started(), [(1, 103..120)]);
     let recall = TaskRecall { epoch: EPOCH, ..TaskRecall::default() };
-    bench.handle(Event::TakenBack { slot: 1, tasks: 104..120 });
-    bench.hear(PRIMARY, &encode(&recall, &[bytes_of(&[task_run(JOB, &(110..120), 9, 0)])]));
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(110..120, 9, 0)]);
+    fixture.handle(Event::TakenBack { slot: 1, tasks: 104..120 });
+    fixture.hear(PRIMARY, &encode(&recall, &[bytes_of(&[task_run(JOB, &(110..120), 9, 0)])]));
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(110..120, 9, 0)]);
     // Tasks that are not in the slot's current piece are ignored.
-    bench.handle(Event::TakenBack { slot: 1, tasks: 200..210 });
-    bench.end(1, 1, TaskState::Done);
-    assert_eq!(bench.started(), [(1, 104..110)]);
-    bench.handle(Event::Stop);
-    bench.runs::<TaskReturned>(PRIMARY);
-    bench.handle(Event::TakenBack { slot: 1, tasks: 105..110 });
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(105..110, 9, 0)], "it stops");
+    fixture.handle(Event::TakenBack { slot: 1, tasks: 200..210 });
+    fixture.end(1, 1, TaskState::Done);
+    assert_eq!(fixture.started(), [(1, 104..110)]);
+    fixture.handle(Event::Stop);
+    fixture.runs::<TaskReturned>(PRIMARY);
+    fixture.handle(Event::TakenBack { slot: 1, tasks: 105..110 });
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(105..110, 9, 0)], "it stops");
 }
 
 #[test]
 fn runs_are_split_by_outcome_and_one_frame_is_in_flight() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..2).record());
-    bench.end(0, 1, TaskState::Done);
-    assert_eq!(bench.frame(), (1, vec![(0..1, TaskState::Done.to_wire())]), "at once when idle");
-    bench.end(1, 1, TaskState::Done);
-    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(100..140) }.record());
-    bench.end(0, 20, TaskState::Done);
-    bench.end(1, 3, TaskState::Done);
-    bench.end(1, 1, TaskState::Failed);
-    bench.end(1, 16, TaskState::Done);
-    assert_eq!(bench.frame(), (0, vec![]), "nothing while one is under way");
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..2).record());
+    fixture.end(0, 1, TaskState::Done);
+    assert_eq!(fixture.frame(), (1, vec![(0..1, TaskState::Done.to_wire())]), "at once when idle");
+    fixture.end(1, 1, TaskState::Done);
+    fixture.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(100..140) }.record());
+    fixture.end(0, 20, TaskState::Done);
+    fixture.end(1, 3, TaskState::Done);
+    fixture.end(1, 1, TaskState::Failed);
+    fixture.end(1, 16, TaskState::Done);
+    assert_eq!(fixture.frame(), (0, vec![]), "nothing while one is under way");
     let freed: u64 =
-        bench.runs::<TaskFree>(PRIMARY).iter().map(|(tasks, ..)| tasks.end - tasks.start).sum();
+        fixture.runs::<TaskFree>(PRIMARY).iter().map(|(tasks, ..)| tasks.end - tasks.start).sum();
     assert_eq!(freed, 42, "the slots are free before the masters know");
-    bench.acknowledge(1, &[]);
+    fixture.acknowledge(1, &[]);
     let [done, failed] = [TaskState::Done, TaskState::Failed].map(TaskState::to_wire);
     let runs = vec![(1..2, done), (100..123, done), (123..124, failed), (124..140, done)];
-    assert_eq!(bench.frame(), (2, runs));
+    assert_eq!(fixture.frame(), (2, runs));
 }
 
 #[test]
 fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..1).record());
-    bench.end(0, 1, TaskState::Done);
-    let (number, runs) = bench.frame();
-    bench.pass(Duration::from_millis(800));
-    let opened: Vec<String> = bench
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.end(0, 1, TaskState::Done);
+    let (number, runs) = fixture.frame();
+    fixture.pass(Duration::from_millis(800));
+    let opened: Vec<String> = fixture
         .effects
         .iter()
         .filter_map(|effect| match effect {
@@ -291,88 +291,88 @@ fn a_frame_is_resent_to_the_next_master_with_the_same_number() {
         .collect();
     assert_eq!(opened.len(), 2, "{opened:?}");
     assert_ne!(opened[0], opened[1]);
-    bench.connect(MASTER_LINK, "m1,m2");
-    assert_eq!(bench.frame(), (number, runs));
-    bench.acknowledge(number + 5, &[]);
-    assert!(bench.runs::<TaskSettled>(PRIMARY).is_empty(), "of no frame that was sent");
-    bench.acknowledge(number, &[]);
-    assert_eq!(bench.runs::<TaskSettled>(PRIMARY).len(), 1);
-    assert_eq!(bench.worker.held.run_count(), 0);
+    fixture.connect(MASTER_LINK, "m1,m2");
+    assert_eq!(fixture.frame(), (number, runs));
+    fixture.acknowledge(number + 5, &[]);
+    assert!(fixture.runs::<TaskSettled>(PRIMARY).is_empty(), "of no frame that was sent");
+    fixture.acknowledge(number, &[]);
+    assert_eq!(fixture.runs::<TaskSettled>(PRIMARY).len(), 1);
+    assert_eq!(fixture.worker.held.run_count(), 0);
 }
 
 #[test]
 fn a_busy_worker_batches_reports_and_an_idle_one_does_not_wait() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..3).record());
-    bench.end(0, 1, TaskState::Done);
-    let (number, _) = bench.frame();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..3).record());
+    fixture.end(0, 1, TaskState::Done);
+    let (number, _) = fixture.frame();
     assert_eq!(number, 1, "nothing was reported lately");
-    bench.acknowledge(number, &[]);
+    fixture.acknowledge(number, &[]);
     // Another task is still running and will end soon.
-    bench.end(0, 1, TaskState::Done);
-    assert_eq!(bench.frame().0, 0);
-    assert_eq!(bench.worker.next_deadline(bench.now), Some(bench.now + FRAME_PAUSE));
-    bench.pass(FRAME_PAUSE);
-    let (number, _) = bench.frame();
+    fixture.end(0, 1, TaskState::Done);
+    assert_eq!(fixture.frame().0, 0);
+    assert_eq!(fixture.worker.next_deadline(fixture.now), Some(fixture.now + FRAME_PAUSE));
+    fixture.pass(FRAME_PAUSE);
+    let (number, _) = fixture.frame();
     assert_eq!(number, 2);
-    bench.acknowledge(number, &[]);
-    bench.end(1, 1, TaskState::Done);
-    assert_eq!(bench.frame().0, 3, "nothing else runs");
+    fixture.acknowledge(number, &[]);
+    fixture.end(1, 1, TaskState::Done);
+    assert_eq!(fixture.frame().0, 3, "nothing else runs");
 }
 
 #[test]
 fn a_worker_waits_for_a_busy_master_and_follows_a_redirect() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..1).record());
-    bench.end(0, 1, TaskState::Done);
-    let (number, runs) = bench.frame();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.end(0, 1, TaskState::Done);
+    let (number, runs) = fixture.frame();
     let mut refusal = Refusal::new(ErrorCode::Busy, WorkerStatus::TYPE, "too much at a time");
     refusal.retry_after = Duration::from_millis(300);
-    bench.effects.clear();
-    bench.hear(MASTER_LINK, &refusal.to_record(RequestId(1)));
-    bench.pass(Duration::from_millis(299));
-    assert_eq!(bench.frame().0, 0);
-    bench.pass(Duration::from_millis(1));
-    assert_eq!(bench.frame(), (number, runs), "on the same link");
+    fixture.effects.clear();
+    fixture.hear(MASTER_LINK, &refusal.to_record(RequestId(1)));
+    fixture.pass(Duration::from_millis(299));
+    assert_eq!(fixture.frame().0, 0);
+    fixture.pass(Duration::from_millis(1));
+    assert_eq!(fixture.frame(), (number, runs), "on the same link");
     let mut refusal = Refusal::new(ErrorCode::NotLeader, WorkerStatus::TYPE, "ask the leader");
     refusal.instead = "m2".into();
-    bench.hear(MASTER_LINK, &refusal.to_record(RequestId(1)));
+    fixture.hear(MASTER_LINK, &refusal.to_record(RequestId(1)));
     let open = NetworkEffect::Open { link: MASTER_LINK, address: "m2".into() };
-    assert!(bench.effects.contains(&Effect::Network(open)));
+    assert!(fixture.effects.contains(&Effect::Network(open)));
 }
 
 #[test]
 fn verdicts_reach_the_balancer_before_the_next_inventory() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..2).record());
-    bench.end(0, 1, TaskState::Done);
-    let (number, _) = bench.frame();
-    bench.acknowledge(number, &[]);
-    bench.end(1, 1, TaskState::Done);
-    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(10..30) }.record());
-    bench.end(0, 10, TaskState::Failed);
-    let (number, _) = bench.frame();
-    bench.acknowledge(number, &[]);
-    bench.pass(FRAME_PAUSE);
-    let (number, runs) = bench.frame();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..2).record());
+    fixture.end(0, 1, TaskState::Done);
+    let (number, _) = fixture.frame();
+    fixture.acknowledge(number, &[]);
+    fixture.end(1, 1, TaskState::Done);
+    fixture.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(10..30) }.record());
+    fixture.end(0, 10, TaskState::Failed);
+    let (number, _) = fixture.frame();
+    fixture.acknowledge(number, &[]);
+    fixture.pass(FRAME_PAUSE);
+    let (number, runs) = fixture.frame();
     assert_eq!(runs, [(10..20, TaskState::Failed.to_wire())]);
-    bench.runs::<TaskSettled>(PRIMARY);
-    bench.effects.clear();
-    bench.worker.balancers.flush_at_once(bench.now);
-    bench.acknowledge(number, &[task_run(JOB, &(12..15), 9, Verdict::Again.to_wire())]);
+    fixture.runs::<TaskSettled>(PRIMARY);
+    fixture.effects.clear();
+    fixture.worker.balancers.flush_at_once(fixture.now);
+    fixture.acknowledge(number, &[task_run(JOB, &(12..15), 9, Verdict::Again.to_wire())]);
     let to_primary = |effect: &Effect| match effect {
         Effect::Network(NetworkEffect::Send { to: Peer::Link(PRIMARY), record }) => Some(record[0]),
         _ => None,
     };
-    let order: Vec<u8> = bench.effects.iter().filter_map(to_primary).collect();
+    let order: Vec<u8> = fixture.effects.iter().filter_map(to_primary).collect();
     assert_eq!(order, [TaskSettled::TYPE, WorkerHeartbeat::TYPE]);
     let [settled, again] = [Verdict::Final, Verdict::Again].map(Verdict::to_wire);
-    let runs = bench.runs::<TaskSettled>(PRIMARY);
+    let runs = fixture.runs::<TaskSettled>(PRIMARY);
     assert_eq!(runs, [(12..15, 9, again), (10..12, 9, settled), (15..20, 9, settled)]);
     // Tasks that will be dispatched again get their accounting from the next attempt.
     let mut entries = Vec::new();
-    bench.now += Duration::from_secs(2);
-    if let Some(segment) = bench.worker.accounting.next_segment(bench.now) {
+    fixture.now += Duration::from_secs(2);
+    if let Some(segment) = fixture.worker.accounting.next_segment(fixture.now) {
         let segment = Segment::open(&segment.content).unwrap();
         entries.extend(segment.sections().iter().flat_map(|section| section.entries.to_vec()));
     }
@@ -382,23 +382,23 @@ fn verdicts_reach_the_balancer_before_the_next_inventory() {
 
 #[test]
 fn at_the_result_limit_a_worker_refuses_tasks_and_reports_it() {
-    let mut bench = Bench::registered();
-    bench.sent::<WorkerHeartbeat>(PRIMARY);
-    bench.fill_results();
-    bench.tick();
-    assert_eq!(heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
+    let mut fixture = Fixture::registered();
+    fixture.sent::<WorkerHeartbeat>(PRIMARY);
+    fixture.fill_results();
+    fixture.tick();
+    assert_eq!(heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(0..5, EPOCH << 32 | 1, 0)]);
     // Accounting that is not stored counts like outcomes that are not acknowledged.
-    bench.acknowledge(1, &[]);
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
-    assert!(bench.worker.explain().contains("not acknowledged"));
+    fixture.acknowledge(1, &[]);
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1);
+    assert!(fixture.worker.explain().contains("not acknowledged"));
 }
 
 #[test]
 fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
-    let mut bench = Bench::registered();
+    let mut fixture = Fixture::registered();
     let description = JobDescription::new(Runtime::Noop(Noop::default()));
     let spec = Arc::new(JobSpec {
         options: Default::default(),
@@ -415,44 +415,44 @@ fn a_worker_holds_no_more_runs_than_a_heartbeat_lists() {
             attempt: 1,
             assignment: 1,
         };
-        bench.worker.held.wait(run);
+        fixture.worker.held.wait(run);
     }
-    bench.tick();
-    assert_eq!(bench.started().len(), 2);
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY).len(), 1);
-    bench.end(0, 1, TaskState::Done);
-    bench.acknowledge(1, &[]);
-    bench.end(1, 1, TaskState::Done);
-    bench.pass(FRAME_PAUSE);
-    bench.acknowledge(2, &[]);
-    bench.hear(PRIMARY, &dispatch(0..5).record());
-    assert!(bench.runs::<TaskReturned>(PRIMARY).is_empty());
+    fixture.tick();
+    assert_eq!(fixture.started().len(), 2);
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY).len(), 1);
+    fixture.end(0, 1, TaskState::Done);
+    fixture.acknowledge(1, &[]);
+    fixture.end(1, 1, TaskState::Done);
+    fixture.pass(FRAME_PAUSE);
+    fixture.acknowledge(2, &[]);
+    fixture.hear(PRIMARY, &dispatch(0..5).record());
+    assert!(fixture.runs::<TaskReturned>(PRIMARY).is_empty());
 }
 
 #[test]
 fn a_stopping_worker_returns_waiting_tasks_and_exits_after_delivery() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..10).record());
-    bench.sent::<WorkerHeartbeat>(PRIMARY);
-    bench.handle(Event::Stop);
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
-    assert_eq!(bench.cancelled(), [0, 1]);
-    assert_eq!(heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 2);
-    bench.end(0, 1, TaskState::Lost);
-    bench.end(1, 1, TaskState::Lost);
-    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(20..21) }.record());
-    assert_eq!(bench.runs::<TaskReturned>(PRIMARY), [(20..21, 9, 0)]);
-    assert!(!bench.worker.is_finished(bench.now));
-    bench.acknowledge(1, &[task_run(JOB, &(0..1), EPOCH << 32 | 1, Verdict::Again.to_wire())]);
-    bench.acknowledge(2, &[]);
-    assert!(bench.worker.is_finished(bench.now));
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..1).record());
-    bench.handle(Event::Stop);
-    assert!(!bench.worker.is_finished(bench.now));
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..10).record());
+    fixture.sent::<WorkerHeartbeat>(PRIMARY);
+    fixture.handle(Event::Stop);
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(2..10, EPOCH << 32 | 1, 0)]);
+    assert_eq!(fixture.cancelled(), [0, 1]);
+    assert_eq!(heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 2);
+    fixture.end(0, 1, TaskState::Lost);
+    fixture.end(1, 1, TaskState::Lost);
+    fixture.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(20..21) }.record());
+    assert_eq!(fixture.runs::<TaskReturned>(PRIMARY), [(20..21, 9, 0)]);
+    assert!(!fixture.worker.is_finished(fixture.now));
+    fixture.acknowledge(1, &[task_run(JOB, &(0..1), EPOCH << 32 | 1, Verdict::Again.to_wire())]);
+    fixture.acknowledge(2, &[]);
+    assert!(fixture.worker.is_finished(fixture.now));
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.handle(Event::Stop);
+    assert!(!fixture.worker.is_finished(fixture.now));
     assert!(
-        bench.worker.is_finished(bench.now + proto::description::DEFAULT_GRACE + STOP_TIMEOUT),
+        fixture.worker.is_finished(fixture.now + proto::description::DEFAULT_GRACE + STOP_TIMEOUT),
         "not without end"
     );
 }
@@ -503,7 +503,7 @@ struct Known {
 }
 
 fn live(steps: Vec<Step>) {
-    let mut bench = Bench::registered();
+    let mut fixture = Fixture::registered();
     let mut known = Known::default();
     let mut attempt = EPOCH << 32;
     for step in steps {
@@ -513,7 +513,7 @@ fn live(steps: Vec<Step>) {
                 let epoch = if is_old { EPOCH - 1 } else { EPOCH };
                 let dispatched = Dispatch { attempt, epoch, ..dispatch(first..first + count) };
                 known.dispatched.extend((first..first + count).map(|task| (task, attempt)));
-                bench.hear(PRIMARY, &dispatched.record());
+                fixture.hear(PRIMARY, &dispatched.record());
             }
             Step::End { slot, count, state, printed } => {
                 let Some((tasks, _)) = known.busy.get_mut(&slot) else { continue };
@@ -522,12 +522,12 @@ fn live(steps: Vec<Step>) {
                 if tasks.is_empty() {
                     known.busy.remove(&slot);
                 }
-                bench.end_with(slot, count, state, printed);
+                fixture.end_with(slot, count, state, printed);
             }
-            Step::Store => bench.serve_storage(),
+            Step::Store => fixture.serve_storage(),
             Step::GiveUp { slot } => {
                 if known.busy.remove(&slot).is_some() {
-                    bench.handle(Event::Ended { ends: Vec::new(), given_up: vec![slot] });
+                    fixture.handle(Event::Ended { ends: Vec::new(), given_up: vec![slot] });
                 }
             }
             Step::TakeBack { slot } => {
@@ -535,11 +535,11 @@ fn live(steps: Vec<Step>) {
                 let rest = tasks.start + 1..tasks.end;
                 if !rest.is_empty() {
                     tasks.end = rest.start;
-                    bench.handle(Event::TakenBack { slot, tasks: rest });
+                    fixture.handle(Event::TakenBack { slot, tasks: rest });
                 }
             }
             Step::Acknowledge { refused } => {
-                let Some(frame) = bench.worker.results.under_way() else { continue };
+                let Some(frame) = fixture.worker.results.under_way() else { continue };
                 let number = frame.number;
                 let refused: Vec<TaskRun> = frame
                     .outcomes
@@ -557,21 +557,21 @@ fn live(steps: Vec<Step>) {
                     .iter()
                     .flat_map(|outcome| outcome.tasks.clone().map(|task| (task, outcome.attempt)));
                 known.gone.extend(ended);
-                bench.acknowledge(number, &refused);
+                fixture.acknowledge(number, &refused);
             }
             Step::Recall { tasks } => {
                 let run = task_run(JOB, &tasks, attempt, 0);
                 let recall = TaskRecall { epoch: EPOCH, ..TaskRecall::default() };
-                bench.hear(PRIMARY, &encode(&recall, &[bytes_of(&[run])]));
+                fixture.hear(PRIMARY, &encode(&recall, &[bytes_of(&[run])]));
             }
             Step::Kill { tasks } => {
                 let run = task_run(JOB, &tasks, attempt, Order::Kill.to_wire());
-                let waiting = bench.worker.held.inventory();
+                let waiting = fixture.worker.held.inventory();
                 let waiting =
                     waiting.iter().filter(|held| held.state == 0 && { held.attempt } == attempt);
                 let killed = waiting.flat_map(tasks_of).filter(|task| tasks.contains(task));
                 known.gone.extend(killed.map(|task| (task, attempt)));
-                bench.heartbeat_reply(PRIMARY, EPOCH, 0, &[run]);
+                fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[run]);
                 // Killed tasks that a slot gives up later are gone too.
                 let busy = known.busy.values().filter(|(_, of)| *of == attempt);
                 let killed =
@@ -579,24 +579,24 @@ fn live(steps: Vec<Step>) {
                 known.gone.extend(killed.map(|task| (task, attempt)));
             }
             Step::Pass(micros) => {
-                bench.pass(Duration(micros));
-                bench.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
-                bench.heartbeat_reply(AUXILIARY, EPOCH, 0, &[]);
+                fixture.pass(Duration(micros));
+                fixture.heartbeat_reply(PRIMARY, EPOCH, 0, &[]);
+                fixture.heartbeat_reply(AUXILIARY, EPOCH, 0, &[]);
             }
-            Step::Reconnect(link) => bench.connect(Link(link), "m1,m2"),
-            Step::Stop => bench.handle(Event::Stop),
+            Step::Reconnect(link) => fixture.connect(Link(link), "m1,m2"),
+            Step::Stop => fixture.handle(Event::Stop),
         }
-        for effect in &bench.effects {
+        for effect in &fixture.effects {
             if let Effect::Start { slot, tasks, attempt, .. } = effect {
                 let before = known.busy.insert(*slot, (tasks.clone(), *attempt));
                 assert!(before.is_none(), "slot {slot} is booked twice");
             }
         }
-        for (tasks, attempt, _) in bench.runs::<TaskReturned>(PRIMARY) {
+        for (tasks, attempt, _) in fixture.runs::<TaskReturned>(PRIMARY) {
             known.gone.extend(tasks.map(|task| (task, attempt)));
         }
-        bench.effects.clear();
-        let held: BTreeSet<(u64, u64)> = bench
+        fixture.effects.clear();
+        let held: BTreeSet<(u64, u64)> = fixture
             .worker
             .held
             .inventory()
@@ -604,7 +604,10 @@ fn live(steps: Vec<Step>) {
             .flat_map(|run| tasks_of(run).map(|task| (task, run.attempt)))
             .collect();
         for task in known.dispatched.difference(&known.gone) {
-            assert!(held.contains(task), "{task:?} was dealt and nobody was told that it is gone");
+            assert!(
+                held.contains(task),
+                "{task:?} was dispatched and nobody was told that it is gone"
+            );
         }
     }
 }
@@ -618,33 +621,34 @@ proptest! {
 
 #[test]
 fn completions_are_batched_only_while_enough_tasks_wait() {
-    let freed = |bench: &mut Bench| -> u64 {
-        let runs = bench.runs::<TaskFree>(PRIMARY);
+    let freed = |fixture: &mut Fixture| -> u64 {
+        let runs = fixture.runs::<TaskFree>(PRIMARY);
         runs.into_iter().map(|(tasks, ..)| tasks.end - tasks.start).sum()
     };
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..20).record());
-    bench.hear(PRIMARY, &Dispatch { attempt: EPOCH << 32 | 2, ..dispatch(20..1_020) }.record());
-    bench.end(0, 1, TaskState::Done);
-    assert_eq!(freed(&mut bench), 0, "hundreds wait");
-    bench.end(1, 1, TaskState::Done);
-    bench.pass(Duration::from_millis(19));
-    assert_eq!(freed(&mut bench), 0);
-    bench.pass(Duration::from_millis(1));
-    assert_eq!(freed(&mut bench), 2, "what is gathered does not wait for more");
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..20).record());
+    fixture.hear(PRIMARY, &Dispatch { attempt: EPOCH << 32 | 2, ..dispatch(20..1_020) }.record());
+    fixture.end(0, 1, TaskState::Done);
+    assert_eq!(freed(&mut fixture), 0, "hundreds wait");
+    fixture.end(1, 1, TaskState::Done);
+    fixture.pass(Duration::from_millis(19));
+    assert_eq!(freed(&mut fixture), 0);
+    fixture.pass(Duration::from_millis(1));
+    assert_eq!(freed(&mut fixture), 2, "what is gathered does not wait for more");
     // An incoming message flushes the earlier completions first.
-    bench.end(0, 1, TaskState::Done);
-    bench.hear(PRIMARY, &Dispatch { attempt: EPOCH << 32 | 3, ..dispatch(2_000..2_001) }.record());
-    assert_eq!(freed(&mut bench), 1);
+    fixture.end(0, 1, TaskState::Done);
+    fixture
+        .hear(PRIMARY, &Dispatch { attempt: EPOCH << 32 | 3, ..dispatch(2_000..2_001) }.record());
+    assert_eq!(freed(&mut fixture), 1);
     // Once as many tasks have finished as are waiting, the worker needs more.
     let mut rounds = 0;
-    while bench.worker.held().waiting_count() > 0 {
-        bench.end(rounds % 2, 1, TaskState::Done);
+    while fixture.worker.held().waiting_count() > 0 {
+        fixture.end(rounds % 2, 1, TaskState::Done);
         rounds += 1;
     }
-    assert!(freed(&mut bench) > 0);
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..2).record());
-    bench.end(0, 1, TaskState::Done);
-    assert_eq!(freed(&mut bench), 1, "nothing waits");
+    assert!(freed(&mut fixture) > 0);
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..2).record());
+    fixture.end(0, 1, TaskState::Done);
+    assert_eq!(freed(&mut fixture), 1, "nothing waits");
 }

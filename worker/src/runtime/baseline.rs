@@ -24,7 +24,8 @@ const LIST_BYTES: usize = 512;
 /// An upper bound on the size of the extended attribute names of a new file.
 const ATTRIBUTES_BYTES: usize = 256;
 
-/// An upper bound on the disk space of a PID file on any file system, in the blocks of [`DiskUsage`].
+/// An upper bound on the disk space of a PID file on any file system, in the blocks of
+/// [`DiskUsage`].
 const MARK_BLOCKS: u64 = 2048;
 
 /// The age in nanoseconds after which a ctime is sure to differ from that of any later change. The

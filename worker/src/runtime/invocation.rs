@@ -51,7 +51,7 @@ impl Invocation<'_> {
     pub(super) fn command(&self) -> Result<Command, InputError> {
         let RuntimeKind::Command { program, arguments } = &self.task.spec.description.runtime
         else {
-            unreachable!("whoever chooses the runtime goes by the description");
+            unreachable!("the description selects the runtime");
         };
         let mut environment = self.environment();
         let umask = environment.remove(OsStr::new(UMASK_VARIABLE));

@@ -95,7 +95,7 @@ impl LiveSetRuntime {
 impl Runtime for LiveSetRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let RuntimeKind::Mark { round } = task.spec.description.runtime else {
-            unreachable!("whoever chooses the runtime goes by the description");
+            unreachable!("the description selects the runtime");
         };
         match self.mark(round, cancel) {
             Ok(()) => Ending::exit(0),

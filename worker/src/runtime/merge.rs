@@ -110,7 +110,7 @@ impl MergeRuntime {
 impl Runtime for MergeRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let RuntimeKind::Fold { job, fold } = task.spec.description.runtime else {
-            unreachable!("whoever chooses the runtime goes by the description");
+            unreachable!("the description selects the runtime");
         };
         ending(self.fold(job, fold, cancel), |error| {
             let error = node::log::chain(&error);

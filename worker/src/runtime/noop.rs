@@ -25,7 +25,7 @@ impl NoopRuntime {
 impl Runtime for NoopRuntime {
     fn execute(&mut self, task: &Task<'_>, cancel: &Cancel) -> Ending {
         let RuntimeKind::Noop(noop) = &task.spec.description.runtime else {
-            unreachable!("whoever chooses the runtime goes by the description");
+            unreachable!("the description selects the runtime");
         };
         let outcome = noop.outcome(task.index);
         if outcome.duration > Duration::ZERO {

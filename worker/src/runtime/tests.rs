@@ -35,16 +35,16 @@ fn helper_process() {
     let _ = helper_main();
 }
 
-struct Bench {
+struct Fixture {
     data: tempfile::TempDir,
     spawner: Spawner,
 }
 
-impl Bench {
-    fn new() -> Bench {
+impl Fixture {
+    fn new() -> Fixture {
         let data = tempfile::tempdir().unwrap();
         let spawner = open(data.path());
-        Bench { data, spawner }
+        Fixture { data, spawner }
     }
 
     fn runtimes(&self) -> Runtimes {
@@ -164,7 +164,7 @@ fn expect_end(pid: &str) {
 
 #[test]
 fn exit_codes_and_signals_are_reported() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (script, wanted) in [
         ("exit 0", (TaskState::Done, 0, Cause::None)),
         ("exit 7", (TaskState::Failed, 7, Cause::None)),
@@ -172,21 +172,21 @@ fn exit_codes_and_signals_are_reported() {
         ("kill -TERM $$", (TaskState::Failed, -15, Cause::Signal)),
         ("kill -KILL $$", (TaskState::Failed, -9, Cause::Signal)),
     ] {
-        assert_eq!(how(&bench.execute(&shell(script), 0)), wanted, "{script}");
+        assert_eq!(how(&fixture.execute(&shell(script), 0)), wanted, "{script}");
     }
 }
 
 #[test]
 fn cpu_time_and_peak_memory_are_reported() {
-    let bench = Bench::new();
-    let end = bench.execute(&shell("i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done"), 0);
+    let fixture = Fixture::new();
+    let end = fixture.execute(&shell("i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done"), 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
     assert!(end.cpu > Duration::ZERO && end.peak_memory_bytes > 100_000, "{end:?}");
 }
 
 #[test]
 fn a_task_has_its_folder_arguments_and_environment() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let script = "pwd; echo $1; echo $REMUDA_JOB $REMUDA_TASK $REMUDA_ATTEMPT; echo $OWN; \
                   echo $REMUDA_INPUTS; echo $REMUDA_OUTPUTS; ls $REMUDA_OUTPUTS $REMUDA_INPUTS; \
                   echo $LC_ALL; echo $REMUDA_INDEX $REMUDA_CLUSTER; test -n \"$HOME\" && test -n \"$CARGO_MANIFEST_DIR\"; echo $?; cat; \
@@ -198,53 +198,53 @@ fn a_task_has_its_folder_arguments_and_environment() {
         ("LC_ALL".into(), "C".into()),
     ];
     spec.description.array = Array { first: 100, step: 2 };
-    assert_eq!(how(&bench.execute(&spec, 5)), (TaskState::Done, 0, Cause::None));
-    let folder = bench.spawner.folder().join(format!("{}-5-3", JobId(1)));
+    assert_eq!(how(&fixture.execute(&spec, 5)), (TaskState::Done, 0, Cause::None));
+    let folder = fixture.spawner.folder().join(format!("{}-5-3", JobId(1)));
     let folder = folder.display();
     let wanted = format!(
         "{folder}/scratch\nno. 110\n{} 5 3\n2 3\n{folder}/inputs\n{folder}/scratch/outputs\n\
          {folder}/inputs:\n\n{folder}/scratch/outputs:\nC\n110 tcp://127.0.0.1:1\n1\n",
         JobId(1)
     );
-    assert_eq!(fs::read_to_string(bench.kept(5).join("stdout")).unwrap(), wanted);
-    assert_eq!(fs::read_to_string(bench.kept(5).join("stderr")).unwrap(), "problem\n");
+    assert_eq!(fs::read_to_string(fixture.kept(5).join("stdout")).unwrap(), wanted);
+    assert_eq!(fs::read_to_string(fixture.kept(5).join("stderr")).unwrap(), "problem\n");
 }
 
 #[test]
 fn a_retried_task_keeps_its_original_index() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let mut spec = named("sh", &["-c", "echo {index} $REMUDA_INDEX $REMUDA_TASK"]);
     spec.description.array = Array { first: 100, step: 2 };
     spec.description.retry = Some(Retry { job: JobId(9), tasks: vec![3..4, 7..9] });
-    assert_eq!(how(&bench.execute(&spec, 2)), (TaskState::Done, 0, Cause::None));
-    assert_eq!(fs::read_to_string(bench.kept(2).join("stdout")).unwrap(), "116 116 2\n");
+    assert_eq!(how(&fixture.execute(&spec, 2)), (TaskState::Done, 0, Cause::None));
+    assert_eq!(fs::read_to_string(fixture.kept(2).join("stdout")).unwrap(), "116 116 2\n");
     // A task without an original does not start.
-    let ending = bench.execute(&spec, 3);
+    let ending = fixture.execute(&spec, 3);
     assert_eq!(how(&ending), (TaskState::Failed, EXIT_NOT_STARTED, Cause::NotStarted));
 }
 
 #[test]
 fn folders_are_removed_regardless_of_their_permissions() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let mut spec = shell("mkdir -p a/b && touch a/b/c && chmod 500 a/b a . && exit 1");
     spec.description.keep_scratch = false;
-    assert_eq!(how(&bench.execute(&spec, 0)), (TaskState::Failed, 1, Cause::None));
-    assert!(bench.folders().is_empty() && !bench.file("kept").exists());
+    assert_eq!(how(&fixture.execute(&spec, 0)), (TaskState::Failed, 1, Cause::None));
+    assert!(fixture.folders().is_empty() && !fixture.file("kept").exists());
 }
 
 #[test]
 fn a_script_runs_with_its_shebang() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let mut spec = job(Program::Inline, &["{index}"]);
     spec.program = b"#!/bin/sh\necho \"script $1\"\nexit 4\n".to_vec();
-    assert_eq!(how(&bench.execute(&spec, 9)), (TaskState::Failed, 4, Cause::None));
-    assert_eq!(fs::read_to_string(bench.kept(9).join("stdout")).unwrap(), "script 9\n");
+    assert_eq!(how(&fixture.execute(&spec, 9)), (TaskState::Failed, 4, Cause::None));
+    assert_eq!(fs::read_to_string(fixture.kept(9).join("stdout")).unwrap(), "script 9\n");
 }
 
 #[test]
 fn a_program_that_cannot_start_fails_with_a_reason() {
-    let bench = Bench::new();
-    let plain = bench.file("plain");
+    let fixture = Fixture::new();
+    let plain = fixture.file("plain");
     fs::write(&plain, "text").unwrap();
     fs::set_permissions(&plain, fs::Permissions::from_mode(0o644)).unwrap();
     let mut text = job(Program::Inline, &[]);
@@ -256,21 +256,21 @@ fn a_program_that_cannot_start_fails_with_a_reason() {
         (text, "Exec format error"),
         (job(Program::Inline, &[]), "is empty"),
     ] {
-        let end = bench.execute(&spec, 0);
+        let end = fixture.execute(&spec, 0);
         assert_eq!(how(&end), (TaskState::Failed, EXIT_NOT_STARTED, Cause::NotStarted));
-        let told = fs::read_to_string(bench.kept(0).join("stderr")).unwrap();
+        let told = fs::read_to_string(fixture.kept(0).join("stderr")).unwrap();
         assert!(told.contains(reason), "{told}");
     }
 }
 
 #[test]
 fn a_time_limit_kills_grandchildren_too() {
-    let bench = Bench::new();
-    let child = bench.file("child");
+    let fixture = Fixture::new();
+    let child = fixture.file("child");
     let mut spec = shell(&format!("sleep 3600 & echo $! > {}; wait", child.display()));
     // Long enough for the child to start first.
     spec.description.time_limit = Some(Duration::from_secs(2));
-    let end = bench.execute(&spec, 0);
+    let end = fixture.execute(&spec, 0);
     assert_eq!(how(&end), (TaskState::Failed, -15, Cause::TimeLimit));
     assert!(end.wall >= Duration::from_secs(2));
     expect_end(&line_of(&child));
@@ -278,22 +278,22 @@ fn a_time_limit_kills_grandchildren_too() {
 
 #[test]
 fn a_memory_limit_kills() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     // The shell holds the whole value of the variable in memory.
     let mut spec =
         shell("x=0123456789abcdef; while [ ${#x} -lt 67108864 ]; do x=$x$x; done; sleep 3600");
     spec.description.memory_bytes = 32 << 20;
-    let end = bench.execute(&spec, 0);
+    let end = fixture.execute(&spec, 0);
     assert_eq!(how(&end), (TaskState::Failed, -9, Cause::MemoryLimit));
     assert!(end.peak_memory_bytes > 32 << 20);
 }
 
 #[test]
 fn cancelling_kills_the_group() {
-    let bench = Bench::new();
-    let child = bench.file("child");
+    let fixture = Fixture::new();
+    let child = fixture.file("child");
     let script = format!("sleep 3600 & echo $! > {}; wait", child.display());
-    let (cancel, thread) = bench.start(shell(&script));
+    let (cancel, thread) = fixture.start(shell(&script));
     let pid = line_of(&child);
     cancel.cancel();
     assert_eq!(how(&thread.join().unwrap()), (TaskState::Lost, -15, Cause::Cancelled));
@@ -302,11 +302,11 @@ fn cancelling_kills_the_group() {
 
 #[test]
 fn cancelling_kills_a_leader_that_left_its_group() {
-    let bench = Bench::new();
-    let marker = bench.file("marker");
+    let fixture = Fixture::new();
+    let marker = fixture.file("marker");
     let perl =
         "setpgrp(0, getppid()) or die; open F, '>', shift; print F qq($$\\n); close F; sleep";
-    let (cancel, thread) = bench.start(named("perl", &["-e", perl, marker.to_str().unwrap()]));
+    let (cancel, thread) = fixture.start(named("perl", &["-e", perl, marker.to_str().unwrap()]));
     let pid = line_of(&marker);
     cancel.cancel();
     assert_eq!(how(&thread.join().unwrap()), (TaskState::Lost, -9, Cause::Cancelled));
@@ -315,30 +315,30 @@ fn cancelling_kills_a_leader_that_left_its_group() {
 
 #[test]
 fn processes_left_in_the_group_die_with_the_leader() {
-    let bench = Bench::new();
-    let child = bench.file("child");
+    let fixture = Fixture::new();
+    let child = fixture.file("child");
     let script = format!("sleep 3600 & echo $! > {}", child.display());
-    assert_eq!(how(&bench.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::None));
+    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::None));
     expect_end(&line_of(&child));
 }
 
 #[test]
 fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
-    let bench = Bench::new();
-    let child = bench.file("child");
+    let fixture = Fixture::new();
+    let child = fixture.file("child");
     let script = format!(
         "setsid env -i /bin/sh -c 'echo $$ > {child}; exec sleep 3600' & \
          while ! [ -s {child} ]; do sleep 0.01; done",
         child = child.display()
     );
-    assert_eq!(how(&bench.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::None));
+    assert_eq!(how(&fixture.execute(&shell(&script), 0)), (TaskState::Done, 0, Cause::None));
     expect_end(&line_of(&child));
 }
 
 #[test]
 fn a_task_sees_nothing_of_the_previous_task() {
-    let bench = Bench::new();
-    let mut runtimes = bench.runtimes();
+    let fixture = Fixture::new();
+    let mut runtimes = fixture.runtimes();
     let cancel = Cancel::new(std::thread::current());
     let script = "ls -A . .. $REMUDA_OUTPUTS $REMUDA_INPUTS | tr '\\n' ' '; stat -c %a .; pwd";
     let mut spec = shell(&format!("{script}; test $REMUDA_TASK -lt 4 || touch a ../told/b"));
@@ -360,7 +360,7 @@ fn a_task_sees_nothing_of_the_previous_task() {
         let text = String::from_utf8(text.clone()).unwrap();
         printed.push(text.replace(&format!("{}-{index}-3", JobId(1)), "TASK"));
         // The first four tasks leave the folder unchanged.
-        assert_eq!(bench.folders().len(), usize::from(index < 4));
+        assert_eq!(fixture.folders().len(), usize::from(index < 4));
     }
     assert!(printed.iter().all(|text| text == &printed[0]), "{printed:?}");
     assert!(printed[0].contains("TASK/scratch\n"));
@@ -368,26 +368,26 @@ fn a_task_sees_nothing_of_the_previous_task() {
 
 #[test]
 fn a_dead_helper_loses_its_task_and_is_replaced() {
-    let bench = Bench::new();
-    let child = bench.file("child");
+    let fixture = Fixture::new();
+    let child = fixture.file("child");
     let script = format!("echo $$ > {}; exec sleep 3600", child.display());
-    let (_, thread) = bench.start(shell(&script));
+    let (_, thread) = fixture.start(shell(&script));
     let pid = line_of(&child);
-    kill_process(bench.spawner.helper().unwrap(), Signal::KILL).unwrap();
+    kill_process(fixture.spawner.helper().unwrap(), Signal::KILL).unwrap();
     assert_eq!(how(&thread.join().unwrap()), (TaskState::Lost, 0, Cause::CutOff));
     expect_end(&pid);
-    assert_eq!(how(&bench.execute(&shell("exit 3"), 1)), (TaskState::Failed, 3, Cause::None));
+    assert_eq!(how(&fixture.execute(&shell("exit 3"), 1)), (TaskState::Failed, 3, Cause::None));
 }
 
 #[test]
 fn a_helper_exits_with_its_worker_and_kills_its_task() {
-    let bench = Bench::new();
-    let child = bench.file("child");
+    let fixture = Fixture::new();
+    let child = fixture.file("child");
     let script = format!("sleep 3600 & echo $! > {}; wait", child.display());
-    let (_, thread) = bench.start(shell(&script));
+    let (_, thread) = fixture.start(shell(&script));
     let pid = line_of(&child);
-    let helper = bench.spawner.helper().unwrap();
-    bench.spawner.hang_up();
+    let helper = fixture.spawner.helper().unwrap();
+    fixture.spawner.hang_up();
     assert_eq!(how(&thread.join().unwrap()), (TaskState::Lost, 0, Cause::CutOff));
     expect_end(&pid);
     expect_end(&helper.to_string());
@@ -449,13 +449,13 @@ fn a_starting_worker_kills_the_processes_of_its_predecessor() {
 
 #[test]
 fn two_hundred_tasks_share_four_slots() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let (wake, woken) = mpsc::channel();
     let wake = move || {
         // The receiver may be gone while the slots are dropped.
         let _ = wake.send(());
     };
-    let mut slots = Slots::start(4, &context(bench.data.path(), &bench.spawner), wake).unwrap();
+    let mut slots = Slots::start(4, &context(fixture.data.path(), &fixture.spawner), wake).unwrap();
     let mut spec = shell("exit $((REMUDA_TASK % 3))");
     spec.description.keep_scratch = false;
     let spec = Arc::new(spec);
@@ -474,10 +474,10 @@ fn two_hundred_tasks_share_four_slots() {
     for (end, index) in ends.iter().zip(0..) {
         assert_eq!((end.task, end.exit_code), (TaskIndex(index), (index % 3) as i32));
     }
-    assert!(bench.folders().len() <= 4, "one at most waits for the next task of a slot");
-    let helper: Pid = bench.spawner.helper().unwrap();
+    assert!(fixture.folders().len() <= 4, "one at most waits for the next task of a slot");
+    let helper: Pid = fixture.spawner.helper().unwrap();
     drop(slots);
-    assert!(bench.folders().is_empty());
-    drop(bench);
+    assert!(fixture.folders().is_empty());
+    drop(fixture);
     expect_end(&helper.to_string());
 }

@@ -23,7 +23,8 @@ fn look_up(uid: u32) -> Option<[OsString; 3]> {
     // SAFETY: all zeros is a valid value of this struct of integers and pointers.
     let mut entry: libc::passwd = unsafe { std::mem::zeroed() };
     let (mut texts, mut found) = (vec![0; 16 << 10], std::ptr::null_mut());
-    // SAFETY: the pointers are to locals that outlive the call, and the length is that of the buffer.
+    // SAFETY: the pointers are to locals that outlive the call, and the length is that of the
+    // buffer.
     unsafe {
         libc::getpwuid_r(uid, &raw mut entry, texts.as_mut_ptr(), texts.len(), &raw mut found)
     };

@@ -164,7 +164,8 @@ impl Incoming {
     }
 }
 
-/// Sends a record together with up to two descriptors, which arrive no later than the record's first byte.
+/// Sends a record together with up to two descriptors, which arrive no later than the record's
+/// first byte.
 pub(super) fn send_with(
     mut stream: &UnixStream,
     bytes: &[u8],

@@ -72,7 +72,7 @@ impl Scene {
 #[test]
 fn unfinished_moved_tasks_are_dispatched_after_the_worker_timeout() {
     let (mut scene, worker) = heir();
-    assert!(scene.dispatches().is_empty(), "whoever has it may list it");
+    assert!(scene.dispatches().is_empty(), "a worker that has it may list it");
     let place = scene.explain(JOB, 50);
     assert_eq!(place, Some(Reason::TakingOver), "{place:?}");
     // Ordinary grants are still dispatched in the meantime.

@@ -129,7 +129,8 @@ pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
         .map(|turn| {
             let runs = [run(JOB, turn.tasks.clone(), turn.attempt)];
             let free = TaskFree { busy_us: 10_000_000, ..TaskFree::default() };
-            let worker = workers.iter().find(|it| it.node == turn.worker).expect("it was dealt");
+            let worker =
+                workers.iter().find(|it| it.node == turn.worker).expect("it was dispatched");
             (*worker, encode(&free, &[bytes_of(&runs)]))
         })
         .collect();
@@ -140,6 +141,6 @@ pub(crate) fn decision_us(machines: u64, is_near: bool) -> f64 {
         scene.balancer.handle(scene.now, event, &mut scene.effects);
     }
     let time = clock.now();
-    assert!(scene.dispatches().len() >= ended.len(), "each end brings a deal");
+    assert!(scene.dispatches().len() >= ended.len(), "each end brings a dispatch");
     time.0 as f64 / ended.len() as f64
 }

@@ -193,7 +193,7 @@ impl World {
                 let earlier = self.attempts.entry(task).or_default();
                 assert!(
                     earlier.iter().all(|&earlier| earlier < dispatch.attempt),
-                    "task {task} is dealt as attempt {} after {earlier:?}",
+                    "task {task} is dispatched as attempt {} after {earlier:?}",
                     { dispatch.attempt }
                 );
                 earlier.push(dispatch.attempt);
@@ -615,7 +615,7 @@ fn the_random_steps_reach_every_way_of_losing_a_task() {
     let total = |count: fn(&Counters) -> u64| seen.iter().map(count).sum::<u64>();
     assert!(restarts > 0);
     assert!(total(|counters| counters.asked) > 0, "no fate was ever asked for");
-    assert!(total(|counters| counters.requeued) > 0, "nothing was ever dealt again");
+    assert!(total(|counters| counters.requeued) > 0, "nothing was ever dispatched again");
     assert!(total(|counters| counters.silent_workers) > 0, "no worker was ever silent");
     assert!(total(|counters| counters.kill_orders) > 0, "nothing was ever superseded");
     assert!(total(|counters| counters.recalls) > 0, "nothing was ever recalled");

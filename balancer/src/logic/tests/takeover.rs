@@ -215,7 +215,11 @@ fn a_new_primary_holds_back_earlier_grants_only() {
     scene.wait_renewing(Duration::from_millis(300));
     assert!(scene.dispatches().is_empty());
     scene.feed(12, &[grant(OTHER, 12, 0..1)], &[job_record(1)]);
-    assert_eq!(scene.dispatches().remove(0).job, OTHER, "nobody can have dealt what came later");
+    assert_eq!(
+        scene.dispatches().remove(0).job,
+        OTHER,
+        "nobody can have dispatched what came later"
+    );
 }
 
 #[test]
@@ -237,7 +241,7 @@ fn the_grace_period_begins_when_the_feed_has_been_read() {
     }
     let request = scene.pull().0;
     scene.batch(request, 10, 1, None, &[grant(JOB, 7, 0..4)], &[job_record(4)]);
-    assert!(scene.dispatches().is_empty(), "a predecessor dealt of it");
+    assert!(scene.dispatches().is_empty(), "a predecessor dispatched of it");
     scene.wait_renewing(Duration::from_millis(500));
     scene.heartbeat(&worker, 4, 0, &held);
     assert!(scene.dispatches().is_empty());
@@ -272,7 +276,7 @@ fn a_complete_feed_from_a_lagging_master_puts_all_tasks_in_doubt() {
     scene.feed(10, &[newer], &[job_record(1)]);
     let other = scene.worker(2, 1);
     scene.heartbeat(&other, 4, 0, &[]);
-    assert!(scene.dispatches().is_empty(), "either may have been dealt a moment ago");
+    assert!(scene.dispatches().is_empty(), "either may have been dispatched a moment ago");
 }
 
 #[test]

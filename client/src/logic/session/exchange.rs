@@ -42,8 +42,8 @@ pub(super) enum CompleteReply {
 }
 
 impl Exchange {
-    /// Creates an exchange from an encoded request. With `long_poll_timeout`, the request is a long poll
-    /// that a master may hold for that long, and it is retried without a time limit.
+    /// Creates an exchange from an encoded request. With `long_poll_timeout`, the request is a long
+    /// poll that a master may hold for that long, and it is retried without a time limit.
     ///
     /// # Errors
     /// [`NotSendable`] if the record is not a request of the catalogue or is too large.

@@ -46,7 +46,8 @@ impl Cluster {
     }
 
     /// Dissolves a group that has no live balancer or reaches no worker. Its workers and unfinished
-    /// grants go to `next_group`. Does nothing if `epoch` is outdated or `next_group` does not exist.
+    /// grants go to `next_group`. Does nothing if `epoch` is outdated or `next_group` does not
+    /// exist.
     pub(in crate::logic) fn dissolve_group(
         &mut self,
         group: u64,

@@ -49,7 +49,7 @@ impl Cluster {
     /// Returns false if new segments should wait, because too many are listed and a running merge
     /// will reduce their number.
     ///
-    /// Waiting is useless if no merge is running. [`backpressure::Timeout`] limits the wait.
+    /// Waiting is useless if no merge is running. `MergeBackpressure` limits the wait.
     #[must_use]
     pub fn has_room_for_segments(&self) -> bool {
         let is_merging = || self.merges.merges.values().any(|fold| fold.task.is_some());

@@ -67,7 +67,7 @@ fn a_restarted_auxiliary_is_out_of_sync() {
 #[test]
 fn a_restarted_primary_gets_a_new_epoch_with_all_tasks_in_doubt() {
     let mut nodes = pair();
-    assert!(!nodes.groups[&1].is_all_dealt, "nobody dealt before the first");
+    assert!(!nodes.groups[&1].is_all_dealt, "nobody dispatched before the first");
     nodes.note_auxiliary(1, Epoch(1), Incarnation(1), true);
     register(&mut nodes, FIRST, 2, 7);
     let group = nodes.groups[&1].clone();
@@ -145,7 +145,7 @@ fn a_removed_auxiliary_can_be_replaced_and_joins_another_group() {
     nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(7)));
     nodes.remove_auxiliary(1, Epoch(1), (FIRST, Incarnation(1)));
     nodes.remove_auxiliary(2, Epoch(1), (SECOND, Incarnation(1)));
-    assert_eq!(nodes, same, "another epoch, incarnation, seat or group is meant");
+    assert_eq!(nodes, same, "another epoch, incarnation, balancer or group is meant");
     nodes.remove_auxiliary(1, Epoch(1), (SECOND, Incarnation(1)));
     nodes.check_invariants();
     assert_eq!(roles(&nodes), [(1, 1, 0)]);
@@ -176,7 +176,7 @@ fn a_lost_groups_workers_move_and_its_balancers_register_again() {
     let same = nodes.clone();
     for (epoch, next_group) in [(1, 1), (9, 1), (2, 2), (2, 7)] {
         assert_eq!(nodes.dissolve_group(2, Epoch(epoch), next_group, LogIndex(30)), None);
-        assert_eq!(nodes, same, "epoch {epoch}, heir {next_group}");
+        assert_eq!(nodes, same, "epoch {epoch}, next group {next_group}");
     }
     assert_eq!(nodes.dissolve_group(2, Epoch(2), 1, LogIndex(30)), Some(Epoch(4)));
     nodes.check_invariants();

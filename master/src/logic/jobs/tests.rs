@@ -198,7 +198,7 @@ fn a_job_fails_when_it_exceeds_max_fails() {
     report(&mut job, 2, 1, TaskState::Failed);
     assert!(job.settle(9));
     assert_eq!((job.state, job.finished_us), (JobState::Failed, 9));
-    assert!(job.unfinished(0..TASKS).is_empty(), "nothing more is dealt");
+    assert!(job.unfinished(0..TASKS).is_empty(), "nothing more is dispatched");
 }
 
 #[test]

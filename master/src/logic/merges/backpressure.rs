@@ -1,8 +1,8 @@
 //! Limits how long the leader makes workers wait for a merge to free room for their segments.
 //!
 //! A merge may be slow, wait for a slot itself, or never succeed, and results must not depend on
-//! it. This is soft state, so a new leader starts over. See `merges.rs` for how the replicated state
-//! decides whether there is room.
+//! it. This is soft state, so a new leader starts over. See `merges.rs` for how the replicated
+//! state decides whether there is room.
 
 use proto::time::{Duration, Instant};
 

@@ -22,9 +22,9 @@ pub(in crate::logic) enum Answer {
     Now(Vec<Vec<u8>>),
     /// No answer yet. The master evaluates the query again when one of `jobs` ends.
     ///
-    /// If `backpressure` is set, the master also evaluates it when jobs make progress, and sends an
+    /// If `timeout` is set, the master also evaluates it when jobs make progress, and sends an
     /// empty list after that timeout.
-    Later { jobs: Vec<JobId>, backpressure: Option<Duration> },
+    Later { jobs: Vec<JobId>, timeout: Option<Duration> },
 }
 
 /// The information from outside the replicated state that answers need.

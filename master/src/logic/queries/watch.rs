@@ -34,8 +34,8 @@ pub(super) fn answer(
     if records.is_empty() {
         let jobs = watched.iter().map(|known| known.job_uuid.into()).collect();
         let asked = Some(Duration(watch.patience_us)).filter(|it| *it > Duration::ZERO);
-        let backpressure = asked.map_or(JobWatch::PATIENCE, |it| it.min(JobWatch::PATIENCE));
-        return Ok(Answer::Later { jobs, backpressure: Some(backpressure) });
+        let timeout = asked.map_or(JobWatch::LONGEST_WAIT, |it| it.min(JobWatch::LONGEST_WAIT));
+        return Ok(Answer::Later { jobs, timeout: Some(timeout) });
     }
     records.push(list_end(cluster, records.len(), 0));
     Ok(Answer::Now(records))

@@ -56,7 +56,7 @@ fn the_bank_simulation_keeps_every_invariant() {
         "groups lost",
         "ranges moved",
         "workers moved",
-        "tasks dealt by heirs",
+        "tasks dispatched after a move",
         "tasks crashed",
         "duplicate completions",
         "refused epochs",
@@ -71,7 +71,7 @@ fn the_bank_simulation_keeps_every_invariant() {
         "offers expected",
         "offers refused",
         "stale ring refusals",
-        "blocks mended",
+        "blocks repaired",
     ];
     assert_eq!(summary.missing(), of_pipelines, "what never happened was not tested");
 }
@@ -94,7 +94,7 @@ fn the_pipeline_simulation_keeps_every_invariant() {
         // All candidate nodes would have to be full at once, which a separate scenario covers.
         "files refused",
         // Only about one seed in 200 repairs a block, so the disk corruption scenario covers this.
-        "blocks mended",
+        "blocks repaired",
     ];
     let missing: Vec<&str> =
         summary.missing().into_iter().filter(|name| !of_the_bank.contains(name)).collect();

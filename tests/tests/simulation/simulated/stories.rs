@@ -64,7 +64,7 @@ fn tasks_of_a_worker_that_is_restarted_run_once_more() {
 #[test]
 fn a_dispatch_lost_on_its_way_to_a_live_worker_is_repeated() {
     let told = results::a_dispatch_is_lost_on_its_way_to_a_living_worker();
-    happened(&told, &["a deal was lost", "the balancer asked for it as never begun"]);
+    happened(&told, &["a dispatch was lost", "the balancer asked for it as never begun"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1, 1, 1]);
     assert_eq!(told.job(JOB).lost_attempts, 0, "what never began is no lost attempt");
@@ -146,7 +146,7 @@ fn a_request_repeated_after_its_reply_left_the_window_has_no_second_effect() {
 #[test]
 fn a_balancer_restarted_within_its_lease_dispatches_nothing_twice() {
     let told = takeover::a_balancer_is_killed_and_back_within_its_own_lease();
-    happened(&told, &["the same balancer dealt under a higher epoch"]);
+    happened(&told, &["the same balancer dispatched under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 20], "{}", told.notes);
 }
@@ -154,7 +154,7 @@ fn a_balancer_restarted_within_its_lease_dispatches_nothing_twice() {
 #[test]
 fn takeover_of_a_small_job_waits_only_for_the_workers_task_lists() {
     let told = takeover::a_primary_dies_while_tasks_run();
-    happened(&told, &["the other balancer dealt before the workers' time was over"]);
+    happened(&told, &["the other balancer dispatched before the workers' time was over"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 20], "{}", told.notes);
 }
@@ -162,14 +162,14 @@ fn takeover_of_a_small_job_waits_only_for_the_workers_task_lists() {
 #[test]
 fn a_primary_that_reaches_no_worker_is_replaced() {
     let told = takeover::a_balancer_renews_its_lease_and_reaches_no_worker();
-    happened(&told, &["the other balancer dealt under a higher epoch"]);
+    happened(&told, &["the other balancer dispatched under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
 }
 
 #[test]
 fn tasks_at_a_worker_that_the_new_primary_cannot_reach_are_waited_for() {
     let told = takeover::the_new_primary_cannot_reach_a_worker(None);
-    happened(&told, &["the other balancer dealt under a higher epoch"]);
+    happened(&told, &["the other balancer dispatched under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     let again = "a task began again while its worker was waited for";
     assert_eq!(told.count(again), 0, "{}", told.notes);
@@ -178,7 +178,7 @@ fn tasks_at_a_worker_that_the_new_primary_cannot_reach_are_waited_for() {
 #[test]
 fn an_auxiliary_that_restarted_empty_treats_all_tasks_as_in_doubt() {
     let told = takeover::an_auxiliary_restarts_just_before_the_primary_dies();
-    happened(&told, &["the other balancer dealt under a higher epoch"]);
+    happened(&told, &["the other balancer dispatched under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     let again = "a task began again while its worker was waited for";
     assert_eq!(told.count(again), 0, "{}", told.notes);
@@ -187,7 +187,7 @@ fn an_auxiliary_that_restarted_empty_treats_all_tasks_as_in_doubt() {
 #[test]
 fn a_worker_of_a_lost_group_accepts_a_lower_epoch_and_keeps_its_tasks() {
     let told = groups::a_worker_is_moved_to_a_group_whose_epoch_is_lower();
-    let moved = "a worker was dealt to by another group, under a lower epoch";
+    let moved = "a worker got tasks from another group, under a lower epoch";
     happened(&told, &["the only balancer of a group died", moved]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 12], "{}", told.notes);
@@ -205,7 +205,7 @@ fn tasks_of_a_job_cancelled_while_its_group_had_no_balancer_are_killed() {
 #[test]
 fn balancers_of_a_group_lost_while_frozen_dispatch_again_in_a_new_role() {
     let told = groups::a_group_is_lost_while_its_balancers_stand_still();
-    happened(&told, &["a group stood still", "a balancer that stood still deals again"]);
+    happened(&told, &["a group was frozen", "a balancer that was frozen dispatches again"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 20], "{}", told.notes);
     assert_eq!(told.notes.attempts(SECOND_JOB), [1; 20], "{}", told.notes);
@@ -214,7 +214,7 @@ fn balancers_of_a_group_lost_while_frozen_dispatch_again_in_a_new_role() {
 #[test]
 fn workers_move_to_a_late_balancer_with_their_running_tasks() {
     let told = groups::a_third_balancer_comes_while_tasks_run();
-    happened(&told, &["a worker was dealt to by another group, under a higher epoch"]);
+    happened(&told, &["a worker got tasks from another group, under a higher epoch"]);
     assert_eq!(told.job(JOB).state, JobState::Done);
     assert_eq!(told.notes.attempts(JOB), [1; 60], "{}", told.notes);
 }

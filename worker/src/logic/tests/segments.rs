@@ -34,7 +34,7 @@ impl Put {
     }
 }
 
-impl Bench {
+impl Fixture {
     /// Answers a pending ring query with a ring of one storage node, and connects that node.
     fn tell_ring(&mut self) {
         if self.sent::<RingQuery>(MASTER_LINK).is_empty() {
@@ -62,7 +62,7 @@ impl Bench {
     fn hear_storage(&mut self, mut record: Vec<u8>, request: RequestId) {
         set_request_id(&mut record, request);
         let record = Records::of(&record).next().unwrap().unwrap();
-        let sender = Sender { node: NodeId(1), ..Bench::sender(STORAGE) };
+        let sender = Sender { node: NodeId(1), ..Fixture::sender(STORAGE) };
         self.handle(Event::Network(NetworkEvent::Record { sender, record }));
     }
 
@@ -124,79 +124,79 @@ impl Bench {
 
 #[test]
 fn accounting_is_stored_on_the_ring_and_then_reported() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..1).record());
-    bench.end(0, 1, TaskState::Done);
-    bench.acknowledge(1, &[]);
-    assert!(bench.puts().is_empty());
-    bench.pass(Duration::from_secs(2));
-    let puts = bench.puts();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.end(0, 1, TaskState::Done);
+    fixture.acknowledge(1, &[]);
+    assert!(fixture.puts().is_empty());
+    fixture.pass(Duration::from_secs(2));
+    let puts = fixture.puts();
     assert_eq!(puts[0].tasks(), [(JOB, 0, 0)]);
     let segment = Segment::open(&puts[0].content).unwrap();
     assert_eq!({ segment.sections()[0].entries[0].node_uuid }, NodeId(0xa).to_wire());
-    assert!(bench.sent::<WorkerSegment>(MASTER_LINK).is_empty(), "not before it is durable");
-    bench.stored(&puts[0]);
-    let reports = bench.sent::<WorkerSegment>(MASTER_LINK);
+    assert!(fixture.sent::<WorkerSegment>(MASTER_LINK).is_empty(), "not before it is durable");
+    fixture.stored(&puts[0]);
+    let reports = fixture.sent::<WorkerSegment>(MASTER_LINK);
     let (report, [runs]) =
         Records::of(&reports[0]).next().unwrap().unwrap().open::<WorkerSegment, 1>().unwrap();
     assert_eq!(FileId::from(report.segment_uuid).0, puts[0].block.0);
     assert_eq!(items_of::<TaskRun>(runs).unwrap(), [task_run(JOB, &(0..1), 0, 0)]);
-    bench.acknowledge(2, &[]);
-    assert!(bench.worker.results.is_empty() && bench.worker.accounting.is_empty());
+    fixture.acknowledge(2, &[]);
+    assert!(fixture.worker.results.is_empty() && fixture.worker.accounting.is_empty());
 }
 
 #[test]
 fn a_task_with_outputs_is_reported_when_durable_and_accounted_once() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..2).record());
-    bench.runs::<TaskFree>(PRIMARY);
-    bench.end_with(0, 1, TaskState::Failed, 20);
-    assert_eq!(bench.runs::<TaskFree>(PRIMARY).len(), 1, "the slot is free at once");
-    bench.end(1, 1, TaskState::Done);
-    let (number, runs) = bench.reported();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..2).record());
+    fixture.runs::<TaskFree>(PRIMARY);
+    fixture.end_with(0, 1, TaskState::Failed, 20);
+    assert_eq!(fixture.runs::<TaskFree>(PRIMARY).len(), 1, "the slot is free at once");
+    fixture.end(1, 1, TaskState::Done);
+    let (number, runs) = fixture.reported();
     assert_eq!(runs, [(1..2, FileId(0))], "what wrote nothing waits for nothing");
-    bench.acknowledge(number, &[]);
-    let puts = bench.puts();
+    fixture.acknowledge(number, &[]);
+    let puts = fixture.puts();
     assert_eq!(puts[0].tasks(), [(JOB, 0, 20)]);
-    assert_eq!(bench.reported().1, [], "not before it is durable");
-    assert_eq!(bench.worker.held.run_count(), 1);
-    bench.stored(&puts[0]);
-    let (number, runs) = bench.reported();
+    assert_eq!(fixture.reported().1, [], "not before it is durable");
+    assert_eq!(fixture.worker.held.run_count(), 1);
+    fixture.stored(&puts[0]);
+    let (number, runs) = fixture.reported();
     assert_eq!(runs, [(0..1, FileId(puts[0].block.0))]);
-    bench.acknowledge(number, &[]);
-    assert_eq!(bench.worker.held.run_count(), 0);
-    bench.pass(Duration::from_secs(3));
-    let puts = bench.puts();
+    fixture.acknowledge(number, &[]);
+    assert_eq!(fixture.worker.held.run_count(), 0);
+    fixture.pass(Duration::from_secs(3));
+    let puts = fixture.puts();
     assert_eq!(puts[0].tasks(), [(JOB, 1, 0)], "the other one's accounting alone");
 }
 
 #[test]
 fn a_busy_worker_fills_its_segments_and_an_idle_one_does_not_wait() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..40).record());
-    let started = bench.now;
-    bench.end_with(0, 1, TaskState::Done, 20);
-    let puts = bench.puts();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..40).record());
+    let started = fixture.now;
+    fixture.end_with(0, 1, TaskState::Done, 20);
+    let puts = fixture.puts();
     assert_eq!(puts[0].tasks(), [(JOB, 0, 20)], "the first one waits for nothing");
-    bench.stored(&puts[0]);
-    bench.end_with(0, 5, TaskState::Done, 20);
-    bench.pass(Duration::from_millis(999));
-    assert!(bench.puts().is_empty());
-    bench.end_with(1, 1, TaskState::Done, 20);
-    bench.pass((started + Duration::from_millis(1_000)).since(bench.now));
-    let puts = bench.puts();
+    fixture.stored(&puts[0]);
+    fixture.end_with(0, 5, TaskState::Done, 20);
+    fixture.pass(Duration::from_millis(999));
+    assert!(fixture.puts().is_empty());
+    fixture.end_with(1, 1, TaskState::Done, 20);
+    fixture.pass((started + Duration::from_millis(1_000)).since(fixture.now));
+    let puts = fixture.puts();
     let mut tasks: Vec<u64> = puts[0].tasks().iter().map(|(_, task, _)| *task).collect();
     assert_eq!((puts.len(), tasks.len()), (1, 6), "all that there is, in one");
-    bench.stored(&puts[0]);
-    while let Some((slot, left)) = bench.first_busy() {
-        assert!(bench.puts().is_empty());
-        bench.end_with(slot, left, TaskState::Done, 20);
+    fixture.stored(&puts[0]);
+    while let Some((slot, left)) = fixture.first_busy() {
+        assert!(fixture.puts().is_empty());
+        fixture.end_with(slot, left, TaskState::Done, 20);
     }
     // The worker is idle, and no new tasks arrive for a moment.
-    assert!(bench.puts().is_empty());
-    bench.pass(Duration::from_millis(50));
+    assert!(fixture.puts().is_empty());
+    fixture.pass(Duration::from_millis(50));
     tasks.push(0);
-    let puts = bench.puts();
+    let puts = fixture.puts();
     tasks.extend(puts[0].tasks().iter().map(|(_, task, _)| *task));
     tasks.sort_unstable();
     assert!(tasks.into_iter().eq(0..40));
@@ -204,73 +204,73 @@ fn a_busy_worker_fills_its_segments_and_an_idle_one_does_not_wait() {
 
 #[test]
 fn a_failed_upload_logs_a_warning_and_is_retried_unchanged() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..1).record());
-    bench.end_with(0, 1, TaskState::Done, 20);
-    let first = bench.puts();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..1).record());
+    fixture.end_with(0, 1, TaskState::Done, 20);
+    let first = fixture.puts();
     assert_eq!(first.len(), 1);
     let refusal = Refusal::new(ErrorCode::NotAllowed, BlockPut::TYPE, "not now");
-    bench.hear_storage(refusal.to_record(first[0].request), first[0].request);
-    assert_eq!(bench.warnings(), 1);
-    assert!(bench.worker.result_bytes() > 0);
-    bench.pass(Duration::from_millis(999));
-    assert!(bench.puts().is_empty());
-    bench.pass(Duration::from_millis(1));
-    let again = bench.puts().remove(0);
-    assert_eq!(bench.reported().1, []);
+    fixture.hear_storage(refusal.to_record(first[0].request), first[0].request);
+    assert_eq!(fixture.warnings(), 1);
+    assert!(fixture.worker.result_bytes() > 0);
+    fixture.pass(Duration::from_millis(999));
+    assert!(fixture.puts().is_empty());
+    fixture.pass(Duration::from_millis(1));
+    let again = fixture.puts().remove(0);
+    assert_eq!(fixture.reported().1, []);
     assert_eq!((again.block, &again.content), (first[0].block, &first[0].content));
-    bench.stored(&again);
-    let (number, runs) = bench.reported();
+    fixture.stored(&again);
+    let (number, runs) = fixture.reported();
     assert_eq!(runs, [(0..1, FileId(again.block.0))]);
-    bench.acknowledge(number, &[]);
-    assert_eq!(bench.worker.result_bytes(), 0);
+    fixture.acknowledge(number, &[]);
+    assert_eq!(fixture.worker.result_bytes(), 0);
 }
 
 #[test]
 fn no_task_is_started_or_accepted_while_the_output_buffer_is_full() {
     const LARGE: usize = 1_000_000;
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..200).record());
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..200).record());
     let mut printed = 0;
-    while let Some((slot, count)) = bench.first_busy() {
+    while let Some((slot, count)) = fixture.first_busy() {
         assert!(count <= 2, "a piece is bounded by what it is expected to write");
-        bench.end_with(slot, count, TaskState::Done, LARGE);
+        fixture.end_with(slot, count, TaskState::Done, LARGE);
         printed += count as usize * LARGE;
     }
     assert!((OUTPUT_BYTES..OUTPUT_BYTES + (8 << 20)).contains(&printed), "{printed}");
-    assert!(bench.worker.held.waiting_count() > 100);
-    bench.sent::<WorkerHeartbeat>(PRIMARY);
-    bench.pass(Duration::from_millis(500));
-    assert_eq!(heartbeats(&bench.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
-    assert!(bench.worker.explain().contains("not on storage"), "{}", bench.worker.explain());
-    let puts = bench.puts();
+    assert!(fixture.worker.held.waiting_count() > 100);
+    fixture.sent::<WorkerHeartbeat>(PRIMARY);
+    fixture.pass(Duration::from_millis(500));
+    assert_eq!(heartbeats(&fixture.sent::<WorkerHeartbeat>(PRIMARY))[0].refusing, 1);
+    assert!(fixture.worker.explain().contains("not on storage"), "{}", fixture.worker.explain());
+    let puts = fixture.puts();
     assert_eq!(puts.len(), 1);
-    bench.stored(&puts[0]);
-    assert_eq!(bench.worker.held.slots().count(), 2, "there is room again");
+    fixture.stored(&puts[0]);
+    assert_eq!(fixture.worker.held.slots().count(), 2, "there is room again");
 }
 
 #[test]
 fn a_stopping_worker_delivers_its_outputs_before_it_exits() {
-    let mut bench = Bench::registered();
-    bench.hear(PRIMARY, &dispatch(0..2).record());
-    bench.end_with(0, 1, TaskState::Done, 20);
-    let first = bench.puts();
-    bench.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(2..3) }.record());
-    bench.end_with(0, 1, TaskState::Done, 20);
-    bench.handle(Event::Stop);
-    bench.end_with(1, 1, TaskState::Lost, 0);
-    let (number, runs) = bench.reported();
+    let mut fixture = Fixture::registered();
+    fixture.hear(PRIMARY, &dispatch(0..2).record());
+    fixture.end_with(0, 1, TaskState::Done, 20);
+    let first = fixture.puts();
+    fixture.hear(PRIMARY, &Dispatch { attempt: 9, ..dispatch(2..3) }.record());
+    fixture.end_with(0, 1, TaskState::Done, 20);
+    fixture.handle(Event::Stop);
+    fixture.end_with(1, 1, TaskState::Lost, 0);
+    let (number, runs) = fixture.reported();
     assert_eq!(runs, [(1..2, FileId(0))]);
-    bench.acknowledge(number, &[]);
-    assert!(!bench.worker.is_finished(bench.now));
-    bench.stored(&first[0]);
+    fixture.acknowledge(number, &[]);
+    assert!(!fixture.worker.is_finished(fixture.now));
+    fixture.stored(&first[0]);
     // The second segment follows immediately, without a timer.
-    let second = bench.puts();
+    let second = fixture.puts();
     assert_eq!(second[0].tasks(), [(JOB, 2, 20)]);
-    bench.stored(&second[0]);
+    fixture.stored(&second[0]);
     for number in [2, 3] {
-        assert!(!bench.worker.is_finished(bench.now));
-        bench.acknowledge(number, &[]);
+        assert!(!fixture.worker.is_finished(fixture.now));
+        fixture.acknowledge(number, &[]);
     }
-    assert!(bench.worker.is_finished(bench.now));
+    assert!(fixture.worker.is_finished(fixture.now));
 }

@@ -1,7 +1,7 @@
 //! The messages between a worker and the agent in an interpreter (`agent.py`).
 //!
-//! A message is a letter, the length of its body as four bytes, and the body. Numbers are little-endian.
-//! A call can write to the socket too, so the worker trusts nothing that it reads.
+//! A message is a letter, the length of its body as four bytes, and the body. Numbers are
+//! little-endian. A call can write to the socket too, so the worker trusts nothing that it reads.
 
 use proto::ids::{FileId, JobId};
 use proto::limits::PACKED_OUTPUT_BYTES;

@@ -16,16 +16,16 @@ fn joined(thread: JoinHandle<TaskEnd>) -> TaskEnd {
 
 #[test]
 fn a_task_that_stops_its_helper_does_not_keep_its_slot() {
-    let Bench { data, spawner } = Bench::new();
-    let bench = Bench { data, spawner: spawner.with_timeout(Duration::from_millis(300)) };
-    let marker = bench.file("marker");
+    let Fixture { data, spawner } = Fixture::new();
+    let fixture = Fixture { data, spawner: spawner.with_timeout(Duration::from_millis(300)) };
+    let marker = fixture.file("marker");
     let script = format!(
         "echo $$ > {}; while kill -STOP $PPID; do sleep 0.01; done; exec sleep 3600",
         marker.display()
     );
-    let (cancel, thread) = bench.start(shell(&script));
+    let (cancel, thread) = fixture.start(shell(&script));
     let pid = line_of(&marker);
-    let helper = bench.spawner.helper().unwrap();
+    let helper = fixture.spawner.helper().unwrap();
     cancel.cancel();
     // The helper may have read the request between two stops.
     let (state, _, cause) = how(&joined(thread));
@@ -35,34 +35,34 @@ fn a_task_that_stops_its_helper_does_not_keep_its_slot() {
     if cause == Cause::CutOff {
         expect_end(&helper.to_string());
     }
-    assert_eq!(how(&bench.execute(&shell("exit 3"), 1)), (TaskState::Failed, 3, Cause::None));
+    assert_eq!(how(&fixture.execute(&shell("exit 3"), 1)), (TaskState::Failed, 3, Cause::None));
 }
 
 #[test]
 fn a_helper_that_was_stopped_while_idle_starts_the_next_task() {
-    let bench = Bench::new();
-    assert_eq!(how(&bench.execute(&shell("exit 0"), 0)), (TaskState::Done, 0, Cause::None));
-    let helper = bench.spawner.helper().unwrap();
+    let fixture = Fixture::new();
+    assert_eq!(how(&fixture.execute(&shell("exit 0"), 0)), (TaskState::Done, 0, Cause::None));
+    let helper = fixture.spawner.helper().unwrap();
     kill_process(helper, Signal::STOP).unwrap();
     // The task has no time limit, so it would hold its slot forever unless the helper is resumed.
-    let (_cancel, thread) = bench.start(shell("exit 0"));
+    let (_cancel, thread) = fixture.start(shell("exit 0"));
     assert_eq!(how(&joined(thread)), (TaskState::Done, 0, Cause::None));
-    assert_eq!(bench.spawner.helper(), Some(helper), "the same one");
+    assert_eq!(fixture.spawner.helper(), Some(helper), "the same one");
 }
 
 #[test]
 fn a_helper_that_is_stopped_repeatedly_is_replaced() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let (_cancel, thread) =
-        bench.start(shell("while kill -STOP $PPID; do sleep 0.01; done; exec sleep 3600"));
+        fixture.start(shell("while kill -STOP $PPID; do sleep 0.01; done; exec sleep 3600"));
     assert_eq!(how(&joined(thread)), (TaskState::Lost, 0, Cause::CutOff));
-    assert_eq!(how(&bench.execute(&shell("exit 3"), 1)), (TaskState::Failed, 3, Cause::None));
+    assert_eq!(how(&fixture.execute(&shell("exit 3"), 1)), (TaskState::Failed, 3, Cause::None));
 }
 
 #[test]
 fn a_task_traced_by_its_own_child_can_be_cancelled() {
-    let bench = Bench::new();
-    let marker = bench.file("marker");
+    let fixture = Fixture::new();
+    let marker = fixture.file("marker");
     // PTRACE_SEIZE, which stops nothing.
     let perl = format!(
         "my $is_ours = syscall({}, 0x4206, $ARGV[0] + 0, 0, 0) == 0; \
@@ -71,7 +71,7 @@ fn a_task_traced_by_its_own_child_can_be_cancelled() {
     );
     let script = "setsid perl -e \"$1\" $$ \"$2\" & wait";
     let spec = named("sh", &["-c", script, "sh", &perl, marker.to_str().unwrap()]);
-    let (cancel, thread) = bench.start(spec);
+    let (cancel, thread) = fixture.start(spec);
     let told = line_of(&marker);
     if !told.ends_with(" 1") {
         eprintln!("skipped: a process may not trace its parent here");
@@ -88,8 +88,8 @@ fn a_task_cannot_inspect_its_helper() {
     let user = is_root.then_some(TaskUser { uid: 65_534, gid: 65_534 });
     let program = HelperProgram { program: "/proc/self/exe".into(), user, ..helper_program() };
     let spawner = Spawner::open(data.path(), program).unwrap();
-    let bench = Bench { data, spawner };
+    let fixture = Fixture { data, spawner };
     let script = "cat /proc/$$/environ > /dev/null || exit 4; \
                   if cat /proc/$PPID/environ > /dev/null; then exit 5; fi";
-    assert_eq!(how(&bench.execute(&shell(script), 0)), (TaskState::Done, 0, Cause::None));
+    assert_eq!(how(&fixture.execute(&shell(script), 0)), (TaskState::Done, 0, Cause::None));
 }

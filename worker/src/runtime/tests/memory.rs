@@ -17,7 +17,7 @@ const GREEDY: &str = "head -c 600M /dev/zero | tail";
 const NOBODY: TaskUser = TaskUser { uid: 65_534, gid: 65_534 };
 
 /// Returns a fixture with cgroups, or `None` if they are unavailable.
-fn limited(user: Option<TaskUser>) -> Option<(Bench, Cgroups)> {
+fn limited(user: Option<TaskUser>) -> Option<(Fixture, Cgroups)> {
     let cgroups = Cgroups::open(NodeId::from_random(fastrand::u128(..)));
     if cgroups.way() == "measured" {
         eprintln!("skipped: this process may not make cgroups with a memory limit");
@@ -27,7 +27,7 @@ fn limited(user: Option<TaskUser>) -> Option<(Bench, Cgroups)> {
     // A path that the other user can also execute.
     let program = HelperProgram { program: "/proc/self/exe".into(), user, ..helper_program() };
     let spawner = Spawner::open(data.path(), program).unwrap().with_cgroups(cgroups.clone());
-    Some((Bench { data, spawner }, cgroups))
+    Some((Fixture { data, spawner }, cgroups))
 }
 
 fn of_limit(script: &str) -> JobSpec {
@@ -40,8 +40,8 @@ fn of_limit(script: &str) -> JobSpec {
 fn a_task_that_allocates_fast_cannot_exceed_its_limit() {
     let other = rustix::process::geteuid().is_root().then_some(NOBODY);
     for user in [None].into_iter().chain(other.map(Some)) {
-        let Some((bench, cgroups)) = limited(user) else { return };
-        let end = bench.execute(&of_limit(GREEDY), 0);
+        let Some((fixture, cgroups)) = limited(user) else { return };
+        let end = fixture.execute(&of_limit(GREEDY), 0);
         assert_eq!(how(&end), (TaskState::Failed, -9, Cause::MemoryLimit), "{user:?}");
         assert!((LIMIT / 2..100 << 20).contains(&end.peak_memory_bytes), "{end:?}");
         assert!(cgroups.made().is_empty());
@@ -50,43 +50,43 @@ fn a_task_that_allocates_fast_cannot_exceed_its_limit() {
 
 #[test]
 fn a_task_whose_child_reached_the_limit_is_killed() {
-    let Some((bench, _cgroups)) = limited(None) else { return };
+    let Some((fixture, _cgroups)) = limited(None) else { return };
     let wanted = (TaskState::Failed, -9, Cause::MemoryLimit);
-    let went_on = bench.file("went_on");
+    let went_on = fixture.file("went_on");
     let script = format!("{GREEDY}; sleep 60; touch {}", went_on.display());
-    assert_eq!(how(&bench.execute(&of_limit(&script), 0)), wanted);
+    assert_eq!(how(&fixture.execute(&of_limit(&script), 0)), wanted);
     assert!(!went_on.exists());
     // The task also fails if it exits before the next sample.
-    assert_eq!(how(&bench.execute(&of_limit(&format!("{GREEDY}; exit 0")), 1)), wanted);
+    assert_eq!(how(&fixture.execute(&of_limit(&format!("{GREEDY}; exit 0")), 1)), wanted);
 }
 
 #[test]
 fn a_task_below_its_limit_is_left_alone() {
-    let Some((bench, cgroups)) = limited(None) else { return };
-    let end = bench.execute(&of_limit("head -c 30M /dev/zero | tail | wc -c"), 0);
+    let Some((fixture, cgroups)) = limited(None) else { return };
+    let end = fixture.execute(&of_limit("head -c 30M /dev/zero | tail | wc -c"), 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
     assert!((30 << 20..LIMIT).contains(&end.peak_memory_bytes), "{end:?}");
-    assert_eq!(fs::read_to_string(bench.kept(0).join("stdout")).unwrap(), "31457280\n");
+    assert_eq!(fs::read_to_string(fixture.kept(0).join("stdout")).unwrap(), "31457280\n");
     // A limit does not change the cause of other failures.
-    let killed = bench.execute(&of_limit("kill -KILL $$"), 1);
+    let killed = fixture.execute(&of_limit("kill -KILL $$"), 1);
     assert_eq!(how(&killed), (TaskState::Failed, -9, Cause::Signal));
     let mut spec = of_limit("true");
     spec.description.runtime = named("/no/such/program", &[]).description.runtime;
-    let (state, _, cause) = how(&bench.execute(&spec, 2));
+    let (state, _, cause) = how(&fixture.execute(&spec, 2));
     assert_eq!((state, cause), (TaskState::Failed, Cause::NotStarted));
     assert!(cgroups.made().is_empty());
 }
 
 #[test]
 fn a_process_that_left_its_group_and_environment_dies_with_its_task() {
-    let Some((bench, cgroups)) = limited(None) else { return };
-    let child = bench.file("child");
+    let Some((fixture, cgroups)) = limited(None) else { return };
+    let child = fixture.file("child");
     let script = format!(
         "setsid env -i /bin/sh -c 'echo $$ > {child}; exec sleep 3600' & \
          while ! [ -s {child} ]; do sleep 0.01; done",
         child = child.display()
     );
-    assert_eq!(how(&bench.execute(&of_limit(&script), 0)), (TaskState::Done, 0, Cause::None));
+    assert_eq!(how(&fixture.execute(&of_limit(&script), 0)), (TaskState::Done, 0, Cause::None));
     expect_end(&line_of(&child));
     assert!(cgroups.made().is_empty());
 }

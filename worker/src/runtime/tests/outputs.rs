@@ -28,14 +28,14 @@ fn names(end: &TaskEnd) -> Vec<String> {
 
 #[test]
 fn everything_that_a_task_wrote_is_kept_and_nothing_else() {
-    let bench = Bench::new();
-    let end = bench.execute(&shell("exit 0"), 0);
+    let fixture = Fixture::new();
+    let end = fixture.execute(&shell("exit 0"), 0);
     assert!(end.outputs.is_empty(), "an empty stream is no output");
     let script = "umask 022; echo out; echo err >&2; echo scratch > left; cd $REMUDA_OUTPUTS; \
                   printf 1 > b; printf 2 > a; chmod 750 a; mkdir -p d/e empty d/closed; \
                   printf 3 > d/e/f; : > none; ln -s ../../outside link; ln -s d folder-link; \
                   chmod 500 d/closed; exit 4";
-    let end = bench.execute(&shell(script), 0);
+    let end = fixture.execute(&shell(script), 0);
     assert_eq!(how(&end), (TaskState::Failed, 4, Cause::None), "what failed is kept as well");
     let wanted = [
         (OutputKind::Stdout, "", 0, "out\n"),
@@ -51,23 +51,23 @@ fn everything_that_a_task_wrote_is_kept_and_nothing_else() {
     ];
     let wanted = wanted.map(|(kind, name, mode, text)| (kind, name.into(), mode, text.into()));
     assert_eq!(kept(&end), wanted);
-    let end = bench.execute(&shell("rmdir $REMUDA_OUTPUTS"), 0);
+    let end = fixture.execute(&shell("rmdir $REMUDA_OUTPUTS"), 0);
     assert_eq!((how(&end).0, end.outputs.len()), (TaskState::Done, 0));
 }
 
 #[test]
 fn patterns_choose_files_of_the_scratch_folder() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let script = "mkdir -p results/deep .git sub; touch a.txt b.txt c.log .hidden.txt; \
                   touch results/deep/x .git/y.txt sub/z.txt outputs/own.txt; ln -s a.txt l.txt; \
                   mkfifo pipe";
     let mut spec = shell(script);
     spec.description.outputs = vec!["*.txt".into(), "results".into(), "outputs/*.txt".into()];
-    let end = bench.execute(&spec, 0);
+    let end = fixture.execute(&spec, 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None));
     assert_eq!(names(&end), ["a.txt", "b.txt", "l.txt", "own.txt", "results/deep/x"]);
     spec.description.outputs = vec!["**/*.txt".into(), "no*thing".into()];
-    let end = bench.execute(&spec, 0);
+    let end = fixture.execute(&spec, 0);
     assert_eq!(how(&end), (TaskState::Done, 0, Cause::None), "it may mean nothing");
     assert_eq!(names(&end), ["", "a.txt", "b.txt", "l.txt", "own.txt", "sub/z.txt"]);
     assert_eq!(stderr(&end), "remuda: nothing in the working folder matches --output no*thing\n");
@@ -75,7 +75,7 @@ fn patterns_choose_files_of_the_scratch_folder() {
 
 #[test]
 fn bad_outputs_do_not_affect_others_and_lost_ones_fail_the_task() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (script, note, is_done) in [
         ("mkfifo $REMUDA_OUTPUTS/p", "p is a pipe", true),
         ("touch $REMUDA_OUTPUTS/stdout", "stdout.1", true),
@@ -86,7 +86,7 @@ fn bad_outputs_do_not_affect_others_and_lost_ones_fail_the_task() {
     ] {
         let mut spec = shell(&format!("echo printed; echo 1 >$REMUDA_OUTPUTS/good; {script}"));
         spec.description.outputs = vec!["x".into()];
-        let end = bench.execute(&spec, 0);
+        let end = fixture.execute(&spec, 0);
         let failed = (TaskState::Failed, 0, Cause::OutputFailed);
         let wanted = if is_done { (TaskState::Done, 0, Cause::None) } else { failed };
         assert_eq!(how(&end), wanted, "{script}");
@@ -94,16 +94,16 @@ fn bad_outputs_do_not_affect_others_and_lost_ones_fail_the_task() {
         assert_eq!(kept(&end)[0].3, "printed\n");
         assert!(kept(&end).iter().any(|it| it.3 == "1\n"), "{script}");
     }
-    let end = bench.execute(&shell("mkfifo $REMUDA_OUTPUTS/p; exit 3"), 0);
+    let end = fixture.execute(&shell("mkfifo $REMUDA_OUTPUTS/p; exit 3"), 0);
     assert_eq!(how(&end), (TaskState::Failed, 3, Cause::None));
 }
 
 #[test]
 fn a_task_cannot_make_the_worker_read_other_files() {
-    let bench = Bench::new();
-    let secret = bench.file("secret");
+    let fixture = Fixture::new();
+    let secret = fixture.file("secret");
     fs::write(&secret, "not yours").unwrap();
-    symlink("/", bench.file("root")).unwrap();
+    symlink("/", fixture.file("root")).unwrap();
     let secret = secret.display();
     for (script, reason) in [
         ("echo printed; rm ../stdout; ln -s SECRET ../stdout", "stdout"),
@@ -111,17 +111,17 @@ fn a_task_cannot_make_the_worker_read_other_files() {
         ("rm -r ../scratch; ln -s ROOT ../scratch", "cannot read"),
     ] {
         let script = script.replace("SECRET", &secret.to_string());
-        let script = script.replace("ROOT", &bench.file("root").display().to_string());
-        let end = bench.execute(&shell(&script), 0);
+        let script = script.replace("ROOT", &fixture.file("root").display().to_string());
+        let end = fixture.execute(&shell(&script), 0);
         assert_eq!(how(&end), (TaskState::Failed, 0, Cause::OutputFailed), "{script}");
         assert!(stderr(&end).contains(reason), "{script}: {}", stderr(&end));
         assert!(kept(&end).iter().all(|(.., text)| !text.contains("not yours")));
     }
     // If the task replaced its standard error, the reason is lost.
-    let end = bench.execute(&shell("rm ../stderr; mkfifo ../stderr"), 0);
+    let end = fixture.execute(&shell("rm ../stderr; mkfifo ../stderr"), 0);
     assert_eq!(how(&end), (TaskState::Failed, 0, Cause::OutputFailed));
     assert!(end.outputs.is_empty());
-    let end = bench.execute(&shell(&format!("ln -sf {secret} $REMUDA_OUTPUTS/a")), 0);
+    let end = fixture.execute(&shell(&format!("ln -sf {secret} $REMUDA_OUTPUTS/a")), 0);
     let link = kept(&end).into_iter().find(|(kind, ..)| *kind == OutputKind::Link).unwrap();
     assert_eq!(link.3, secret.to_string());
     assert!(stderr(&end).contains("stays a link"));
@@ -129,18 +129,19 @@ fn a_task_cannot_make_the_worker_read_other_files() {
 
 #[test]
 fn streams_are_bounded_and_waiting_for_storage_can_be_cancelled() {
-    let bench = Bench::new();
-    let marker = bench.file("marker");
+    let fixture = Fixture::new();
+    let marker = fixture.file("marker");
     let script = "head -c 40000000 /dev/zero; echo few >&2; echo > MARKER";
-    let (cancel, thread) = bench.start(shell(&script.replace("MARKER", marker.to_str().unwrap())));
+    let (cancel, thread) =
+        fixture.start(shell(&script.replace("MARKER", marker.to_str().unwrap())));
     line_of(&marker);
     // There is no storage node, so a large output waits until it is cancelled.
     cancel.cancel();
     let end = thread.join().unwrap();
     assert_eq!((end.state, end.cause), (TaskState::Lost, Cause::Cancelled));
-    let stdout = fs::read(bench.kept(0).join("stdout")).unwrap();
+    let stdout = fs::read(fixture.kept(0).join("stdout")).unwrap();
     assert!(stdout.starts_with(&[0; 4096]) && stdout.ends_with(&[0; 4096]));
-    let room = fs::metadata(bench.kept(0).join("stdout")).unwrap();
+    let room = fs::metadata(fixture.kept(0).join("stdout")).unwrap();
     assert!(std::os::unix::fs::MetadataExt::blocks(&room) * 512 < 18 << 20);
-    assert_eq!(fs::read(bench.kept(0).join("stderr")).unwrap(), b"few\n");
+    assert_eq!(fs::read(fixture.kept(0).join("stderr")).unwrap(), b"few\n");
 }

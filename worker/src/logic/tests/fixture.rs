@@ -54,13 +54,13 @@ impl Dispatch {
 }
 
 /// A worker with two slots, and the effects that it has produced so far.
-pub(super) struct Bench {
+pub(super) struct Fixture {
     pub(super) worker: Worker,
     pub(super) now: Instant,
     pub(super) effects: Vec<Effect>,
 }
 
-impl Bench {
+impl Fixture {
     /// Fills the worker with unacknowledged results up to its limit.
     pub(super) fn fill_results(&mut self) {
         let count = (RESULT_BYTES / size_of::<AccountingEntry>()) as u64;
@@ -78,7 +78,7 @@ impl Bench {
         });
     }
 
-    pub(super) fn new() -> Bench {
+    pub(super) fn new() -> Fixture {
         let setting = WorkerParams {
             node: NodeId(0xa),
             incarnation: Incarnation(7),
@@ -94,24 +94,24 @@ impl Bench {
             offer: Default::default(),
         };
         let worker = Worker::new(setting, fastrand::Rng::with_seed(5));
-        Bench { worker, now: Instant(1_000), effects: Vec::new() }
+        Fixture { worker, now: Instant(1_000), effects: Vec::new() }
     }
 
     /// Returns a worker that is registered and connected to both balancers of its group.
-    pub(super) fn registered() -> Bench {
-        let mut bench = Bench::new();
-        bench.tick();
-        bench.connect(MASTER_LINK, "m1,m2");
+    pub(super) fn registered() -> Fixture {
+        let mut fixture = Fixture::new();
+        fixture.tick();
+        fixture.connect(MASTER_LINK, "m1,m2");
         let registered = NodeRegistered {
             index: ASSIGNMENT,
             group: 1,
             epoch: EPOCH,
             ..NodeRegistered::default()
         };
-        bench.hear(MASTER_LINK, &encode(&registered, &[b"b1,b2"]));
-        bench.connect(PRIMARY, "");
-        bench.connect(AUXILIARY, "");
-        bench
+        fixture.hear(MASTER_LINK, &encode(&registered, &[b"b1,b2"]));
+        fixture.connect(PRIMARY, "");
+        fixture.connect(AUXILIARY, "");
+        fixture
     }
 
     pub(super) fn handle(&mut self, event: Event<'_>) {
@@ -144,9 +144,9 @@ impl Bench {
     pub(super) fn connect(&mut self, link: Link, masters: &str) {
         let sender = match link.0 {
             number if number >= balancers::LINKS_END => {
-                Sender { node: NodeId(1), ..Bench::sender(link) }
+                Sender { node: NodeId(1), ..Fixture::sender(link) }
             }
-            _ => Bench::sender(link),
+            _ => Fixture::sender(link),
         };
         self.handle(Event::Network(NetworkEvent::Connected {
             link,
@@ -161,7 +161,7 @@ impl Bench {
 
     pub(super) fn hear(&mut self, link: Link, record: &[u8]) {
         let record = Records::of(record).next().unwrap().unwrap();
-        let sender = Bench::sender(link);
+        let sender = Fixture::sender(link);
         self.handle(Event::Network(NetworkEvent::Record { sender, record }));
     }
 
