@@ -382,7 +382,7 @@ fn a_worker_with_a_newer_epoch_makes_the_primary_confirm_its_lease() {
     scene.feed(10, &[grant(JOB, 6, 0..1)], &[job_record(1)]);
     assert_eq!(scene.dispatches().len(), 1);
     let refusal = ErrorReply { code: ErrorCode::OldEpoch.to_wire(), ..ErrorReply::default() };
-    scene.from_worker(&worker, &encode(&refusal, &[b"", b""]));
+    scene.receive_from_worker(&worker, &encode(&refusal, &[b"", b""]));
     assert!(!scene.balancer.is_primary(scene.now));
     assert_eq!(scene.balancer.counters().step_downs, 1);
     scene.answer_lease();
@@ -396,7 +396,7 @@ fn a_worker_with_a_newer_epoch_makes_the_primary_confirm_its_lease() {
         group: 1,
         ..WorkerHeartbeat::default()
     };
-    scene.from_worker(&worker, &encode(&newer, &[b""]));
+    scene.receive_from_worker(&worker, &encode(&newer, &[b""]));
     scene.feed(20, &[grant(OTHER, 12, 0..1)], &[job_record(1)]);
     assert!(scene.dispatches().is_empty());
 }
@@ -520,7 +520,7 @@ fn a_message_for_another_role_is_refused() {
     let mut scene = Scene::primary(1);
     let client = scene.client(7);
     let pull = encode(&FeedPull::default(), &[]);
-    scene.from_worker(&client, &pull);
+    scene.receive_from_worker(&client, &pull);
     let refused = scene.effects.iter().find_map(|effect| match effect {
         NetworkEffect::Send { to, record } if *to == client.peer => {
             scene::read::<ErrorReply>(record)

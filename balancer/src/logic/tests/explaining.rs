@@ -32,7 +32,7 @@ impl Scene {
             group: 1,
             ..WorkerHeartbeat::default()
         };
-        self.from_worker(worker, &encode(&heartbeat, &[b""]));
+        self.receive_from_worker(worker, &encode(&heartbeat, &[b""]));
     }
 }
 
@@ -102,7 +102,7 @@ fn a_balancer_that_is_not_dispatching_reports_why() {
     let client = scene.client(1);
     let query =
         ExplainQuery { job_uuid: JOB.to_wire(), task_index: u64::MAX, ..ExplainQuery::default() };
-    scene.from_worker(&client, &encode(&query, &[]));
+    scene.receive_from_worker(&client, &encode(&query, &[]));
     let answer = scene.effects.iter().rev().find_map(|effect| match effect {
         NetworkEffect::Send { to, record } if *to == client.peer => Some(record.clone()),
         _ => None,

@@ -33,7 +33,7 @@ impl Scene {
         foreign: &[TaskRun],
     ) {
         let beat = WorkerHeartbeat { foreign_count: foreign.len() as u64, ..beat };
-        self.from_worker(worker, &encode(&beat, &[bytes_of(&[own, foreign].concat())]));
+        self.receive_from_worker(worker, &encode(&beat, &[bytes_of(&[own, foreign].concat())]));
     }
 
     /// Advances time while the leader renews the lease and a worker repeats the same heartbeat.

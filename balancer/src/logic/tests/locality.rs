@@ -29,7 +29,7 @@ impl Scene {
             let worker = scene.worker(machine, 1);
             let machine_uuid = MachineId(machine).to_wire();
             let heartbeat = WorkerHeartbeat { machine_uuid, ..scene.beat(&worker, 2) };
-            scene.from_worker(&worker, &encode(&heartbeat, &[b""]));
+            scene.receive_from_worker(&worker, &encode(&heartbeat, &[b""]));
             worker
         };
         (1..=count).map(|machine| beat(self, machine)).collect()
@@ -55,7 +55,7 @@ impl Scene {
         let runs: Vec<NearRun> = near.iter().map(run).collect();
         let job_uuid = JOB.to_wire();
         let reply = LocalityReply { job_uuid, task_count, ..LocalityReply::default() };
-        self.from_worker(worker, &encode(&reply, &[bytes_of(&runs)]));
+        self.receive_from_worker(worker, &encode(&reply, &[bytes_of(&runs)]));
     }
 
     /// Returns the first task, task count and worker of each dispatch, sorted.

@@ -276,7 +276,7 @@ impl Scene {
 
     // The masters.
 
-    fn from_master(&mut self, mut record: Vec<u8>, request: RequestId) {
+    fn receive_from_master(&mut self, mut record: Vec<u8>, request: RequestId) {
         set_request_id(&mut record, request);
         let record = Records::of(&record).next().unwrap().unwrap();
         self.event(NetworkEvent::Record { sender: master(), record });
@@ -307,7 +307,7 @@ impl Scene {
         self.effects.clear();
         let registered =
             NodeRegistered { index, group, epoch, is_primary, ..NodeRegistered::default() };
-        self.from_master(encode(&registered, &[b""]), request);
+        self.receive_from_master(encode(&registered, &[b""]), request);
     }
 
     pub(super) fn lease(&mut self, epoch: u64, is_primary: u8, feed_index: u64) {
@@ -337,7 +337,7 @@ impl Scene {
             group_worker_count: self.worker_count,
             ..LeaseReply::default()
         };
-        self.from_master(encode(&reply, &[b""]), request);
+        self.receive_from_master(encode(&reply, &[b""]), request);
     }
 
     /// Removes the outstanding pull from the sent records and returns it.
@@ -371,19 +371,19 @@ impl Scene {
             next_task,
             ..FeedBatch::default()
         };
-        self.from_master(encode(&batch, &[bytes_of(items), &jobs.concat()]), request);
+        self.receive_from_master(encode(&batch, &[bytes_of(items), &jobs.concat()]), request);
     }
 
     /// Answers an outcome query. The runs in `again` have no outcome.
     pub(super) fn outcomes(&mut self, request: RequestId, again: &[TaskRun]) {
         self.forget::<proto::messages::node::RunsLost>();
-        self.from_master(encode(&RunsUnfinished::default(), &[bytes_of(again)]), request);
+        self.receive_from_master(encode(&RunsUnfinished::default(), &[bytes_of(again)]), request);
     }
 
     pub(super) fn refuse_request(&mut self, request: RequestId, code: ErrorCode, instead: &str) {
         self.effects.clear();
         let refusal = ErrorReply { code: code.to_wire(), ..ErrorReply::default() };
-        self.from_master(encode(&refusal, &[b"", instead.as_bytes()]), request);
+        self.receive_from_master(encode(&refusal, &[b"", instead.as_bytes()]), request);
     }
 
     fn sent_to_masters(&self) -> impl Iterator<Item = &Vec<u8>> {
@@ -435,14 +435,14 @@ impl Scene {
         self.door.open(NodeId(0xc0 + number), Role::Client, 1)
     }
 
-    pub(super) fn from_worker(&mut self, sender: &Sender, record: &[u8]) {
+    pub(super) fn receive_from_worker(&mut self, sender: &Sender, record: &[u8]) {
         let record = Records::of(record).next().unwrap().unwrap();
         self.event(NetworkEvent::Record { sender: *sender, record });
     }
 
     pub(super) fn heartbeat(&mut self, sender: &Sender, slots: u32, echo: u64, runs: &[TaskRun]) {
         let heartbeat = WorkerHeartbeat { deal_echo: echo, ..self.beat(sender, slots) };
-        self.from_worker(sender, &encode(&heartbeat, &[bytes_of(runs)]));
+        self.receive_from_worker(sender, &encode(&heartbeat, &[bytes_of(runs)]));
     }
 
     /// Returns the heartbeat of a worker in group 1 that accepts tasks and has seen no dispatch.
@@ -472,17 +472,17 @@ impl Scene {
 
     pub(super) fn free(&mut self, sender: &Sender, busy_us: u64, runs: &[TaskRun]) {
         let free = TaskFree { busy_us, ..TaskFree::default() };
-        self.from_worker(sender, &encode(&free, &[bytes_of(runs)]));
+        self.receive_from_worker(sender, &encode(&free, &[bytes_of(runs)]));
     }
 
     pub(super) fn settled(&mut self, sender: &Sender, runs: &[TaskRun], verdict: Verdict) {
         let judged = |run: &TaskRun| TaskRun { state: verdict.to_wire(), ..*run };
         let runs: Vec<TaskRun> = runs.iter().map(judged).collect();
-        self.from_worker(sender, &encode(&TaskSettled::default(), &[bytes_of(&runs)]));
+        self.receive_from_worker(sender, &encode(&TaskSettled::default(), &[bytes_of(&runs)]));
     }
 
     pub(super) fn returned(&mut self, sender: &Sender, runs: &[TaskRun]) {
-        self.from_worker(sender, &encode(&TaskReturned::default(), &[bytes_of(runs)]));
+        self.receive_from_worker(sender, &encode(&TaskReturned::default(), &[bytes_of(runs)]));
     }
 
     /// Returns the dispatches since the last call.

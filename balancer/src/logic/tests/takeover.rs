@@ -62,7 +62,7 @@ impl Scene {
     fn lists(&mut self, worker: &Sender, epoch: u64, runs: &[TaskRun]) {
         self.wait(Duration::from_millis(1));
         let beat = WorkerHeartbeat { epoch, ..self.beat(worker, 2) };
-        self.from_worker(worker, &encode(&beat, &[bytes_of(runs)]));
+        self.receive_from_worker(worker, &encode(&beat, &[bytes_of(runs)]));
     }
 
     /// Returns the runs of the outstanding query, each as its first task and task count.
