@@ -1887,9 +1887,9 @@ enum remuda_job_change_kind {
 enum remuda_auxiliary_state {
     /* The state is unknown, or the group has no auxiliary. */
     REMUDA_AUXILIARY_STATE_UNKNOWN = 0,
-    /* The auxiliary is in sync: it knows every dispatch limit of the primary. */
+    /* The auxiliary is ready to take over. */
     REMUDA_AUXILIARY_STATE_IN_STEP = 1,
-    /* The auxiliary is unresponsive; the primary dispatches without it. */
+    /* Only release 0.1.0 sends this: the auxiliary is unresponsive. */
     REMUDA_AUXILIARY_STATE_ABSENT = 2,
 };
 

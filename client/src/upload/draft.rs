@@ -229,7 +229,7 @@ impl Draft {
             if let InputFrom::Local(path) = &input.from {
                 check_input(path)?;
                 if !input.entry.is_empty() && !path.is_dir() {
-                    let (what, path, found) = ("input", path.clone(), "no folder");
+                    let (what, path, found) = ("input", path.clone(), "not a folder");
                     return Err(DraftError::OtherKind { what, path, found });
                 }
             }
@@ -420,7 +420,7 @@ mod tests {
         };
         assert!(with(&[("a", &path), ("b/c", folder.path())]).check().is_ok());
         refused(with(&[("a", &folder.path().join("absent"))]), "No such file");
-        refused(with(&[("a", Path::new("/dev/null"))]), "is no ordinary file");
+        refused(with(&[("a", Path::new("/dev/null"))]), "is not an ordinary file");
         refused(with(&[("../a", &path)]), "must be a path inside the inputs");
         refused(with(&[("a", &path), ("a", &path)]), "two inputs are named \"a\"");
         refused(with(&[("a", &path), ("a/b", &path)]), "would lie inside the input");

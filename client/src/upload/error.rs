@@ -79,7 +79,7 @@ pub(super) fn open_file(what: &'static str, path: &Path) -> Result<(File, Metada
     // Check the type first, because opening a pipe would block until it has a writer.
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
-        let found = if metadata.is_dir() { "a folder" } else { "no ordinary file" };
+        let found = if metadata.is_dir() { "a folder" } else { "not an ordinary file" };
         return Err(DraftError::OtherKind { what, path: path.to_owned(), found });
     }
     let file = File::open(path).map_err(unreadable)?;

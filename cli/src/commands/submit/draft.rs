@@ -365,7 +365,7 @@ fn refused(error: &DraftError) -> Failure {
         }
         DraftError::Unreadable { what: "input", .. } => failure
             .hint("for data on the cluster, write name:N or file:UUID; list it with: remuda ls"),
-        DraftError::OtherKind { what: "file of lines", found: "no ordinary file", .. } => {
+        DraftError::OtherKind { what: "file of lines", found: "not an ordinary file", .. } => {
             failure.hint("pipe the lines into it: COMMAND | remuda submit --each-line - ...")
         }
         DraftError::NotExecutable(path) => {
