@@ -3,6 +3,7 @@
 //! This module covers only the syntax. The commands interpret and validate the values.
 
 mod change;
+mod coordination;
 mod live;
 mod overview;
 mod register;
@@ -18,6 +19,7 @@ use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::status::Role;
 
 pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
+pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::live::{Logs, Progress};
 pub(crate) use self::overview::{command, parse};
 pub(crate) use self::register::{GetRegister, Register, SetRegister, WatchRegister};
@@ -84,6 +86,11 @@ pub(crate) enum Command {
     /// Read and write registers: small values that all tasks and clients share
     #[command(subcommand)]
     Register(Register),
+    /// Read and change keys; several keys can change in one commit
+    #[command(subcommand)]
+    Kv(Kv),
+    /// Run a command while holding a lock of the whole cluster
+    Lock(Lock),
     /// List the nodes of the cluster and whether each of them responds
     Nodes(Nodes),
     /// Check the health of every node; exit code 1 if anything is degraded or down

@@ -51,6 +51,7 @@ pub struct Page<T, N> {
 #[derive(Debug)]
 pub struct Client {
     service: ServiceHandle,
+    addresses: Vec<String>,
     timeout: Duration,
     /// The writer ID for registers. It is new at each start, because a writer numbers its writes.
     writer: u128,
@@ -88,14 +89,20 @@ impl Client {
     /// See [`Client::connect`].
     pub fn connect_from(addresses: Vec<String>, machine: MachineId) -> Result<Client, ClientError> {
         let writer = node::random::bits().map_err(ClientError::Start)?;
-        let service = ServiceHandle::start(addresses, machine)?;
+        let service = ServiceHandle::start(addresses.clone(), machine)?;
         Ok(Client {
             service,
+            addresses,
             timeout: DEFAULT_TIMEOUT,
             writer,
             terms: PutTerms::default(),
             modes: Modes::Exact,
         })
+    }
+
+    /// Opens another connection to the same cluster, with the same timeout.
+    pub(crate) fn connect_again(&self) -> Result<Client, ClientError> {
+        Ok(Client { timeout: self.timeout, ..Client::connect(self.addresses.clone())? })
     }
 
     /// Sets the number of replicas for files that are stored from now on: 1 to

@@ -52,6 +52,7 @@ mod lacking;
 mod live;
 mod local;
 mod local_blocks;
+mod lock;
 pub mod logic;
 pub(crate) mod modes;
 mod names;
@@ -88,6 +89,8 @@ pub use crate::live::{
     Activities, Attempt, FollowEvent, JobLogs, TaskEnded, TaskFollow, WorkerPlace, Workers,
 };
 pub use crate::local::{FileProgress, Stored};
+pub use crate::lock::Lock;
+pub use crate::logic::lock::{LockMode, LockStatus};
 pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};

@@ -15,7 +15,7 @@ use crate::service::Caller;
 /// The reply to a request: one record of type `M`, or any number of them for a listing.
 #[derive(Clone, Debug)]
 pub struct Reply<M> {
-    records: Vec<u8>,
+    pub(crate) records: Vec<u8>,
     message: PhantomData<fn() -> M>,
 }
 

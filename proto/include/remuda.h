@@ -1293,6 +1293,47 @@ struct attempt_list {
     uint64_t attempt_count;
 };
 
+/* Appends a claim to the queue of a lock, unless the holder has one there. Answered by `done`.
+ * Only `lock_state` says that the lock is held. Since data format 2. */
+struct lock_take {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t holder_uuid_upper;
+    uint64_t holder_uuid_lower;
+    uint64_t session_index;
+    uint8_t is_shared;
+    uint64_t name_length;
+};
+
+/* Removes a claim, if it exists. Answered by `done`. Since data format 2. */
+struct lock_release {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t holder_uuid_upper;
+    uint64_t holder_uuid_lower;
+    uint64_t session_index;
+    uint64_t name_length;
+};
+
+/* Keeps a claim for 10 more seconds, without a log entry. Only the leader answers, with
+ * `lock_state`. */
+struct lock_renew {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t holder_uuid_upper;
+    uint64_t holder_uuid_lower;
+    uint64_t name_length;
+};
+
+/* Answers `lock_renew`. */
+struct lock_state {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t token;
+    uint8_t is_held;
+    uint64_t index;
+};
+
 /* Stores a block. Answered by `block_stored` when the block is durable on the receiving node. */
 struct block_put {
     struct generic_message header;
@@ -1675,6 +1716,10 @@ enum remuda_message_type {
     REMUDA_AWAITED_LIST = 0x59,
     REMUDA_ATTEMPT_QUERY = 0x5a,
     REMUDA_ATTEMPT_LIST = 0x5b,
+    REMUDA_LOCK_TAKE = 0x5c,
+    REMUDA_LOCK_RELEASE = 0x5d,
+    REMUDA_LOCK_RENEW = 0x5e,
+    REMUDA_LOCK_STATE = 0x5f,
     REMUDA_BLOCK_PUT = 0x60,
     REMUDA_BLOCK_STORED = 0x61,
     REMUDA_BLOCK_GET = 0x62,
@@ -2151,6 +2196,10 @@ static_assert(sizeof(struct awaited_query) == 74, "packed");
 static_assert(sizeof(struct awaited_list) == 73, "packed");
 static_assert(sizeof(struct attempt_query) == 97, "packed");
 static_assert(sizeof(struct attempt_list) == 73, "packed");
+static_assert(sizeof(struct lock_take) == 90, "packed");
+static_assert(sizeof(struct lock_release) == 89, "packed");
+static_assert(sizeof(struct lock_renew) == 81, "packed");
+static_assert(sizeof(struct lock_state) == 74, "packed");
 static_assert(sizeof(struct block_put) == 115, "packed");
 static_assert(sizeof(struct block_stored) == 90, "packed");
 static_assert(sizeof(struct block_get) == 98, "packed");

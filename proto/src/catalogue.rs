@@ -17,6 +17,7 @@ use crate::messages::job::{
     TaskOutcomes, TaskQuery,
 };
 use crate::messages::keyspace::{KeyEntry, KeyRange, KeyResult, KeyTransaction};
+use crate::messages::lock::{LockRelease, LockRenew, LockState, LockTake};
 use crate::messages::node::{
     DealMark, DealMarkReply, FeedBatch, FeedPull, LeaseRenew, LeaseReply, NodeEntry, NodeForget,
     NodeForgotten, NodeList, NodeRegister, NodeRegistered, RegisterActivate, RegisterActivated,
@@ -172,6 +173,10 @@ catalogue! {
     0x59 awaited_list               AwaitedList              master   -> client;
     0x5a attempt_query              AttemptQuery             client   -> master: Read => AttemptList;
     0x5b attempt_list               AttemptList              master   -> client;
+    0x5c lock_take                  LockTake                 client   -> master: Again => Done;
+    0x5d lock_release               LockRelease              client   -> master: Again => Done;
+    0x5e lock_renew                 LockRenew                client   -> master: Read => LockState;
+    0x5f lock_state                 LockState                master   -> client;
     // Storage.
     0x60 block_put                  BlockPut                 any      -> storage;
     0x61 block_stored               BlockStored              storage  -> any;

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
         ClusterNotFound,
         FunctionChanged,
         JobNotFound,
+        LockLost,
         NotPicklable,
         RemoteError,
     )
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from ._future import Future, gather
     from ._job import Job
     from ._local import LocalCluster
+    from ._lock import Lock
     from ._native import VERSION as __version__  # noqa: F401
     from ._output import TaskOutput
     from ._status import Status
@@ -44,6 +46,8 @@ __all__ = [
     "Job",
     "JobNotFound",
     "LocalCluster",
+    "Lock",
+    "LockLost",
     "NotPicklable",
     "Ref",
     "RemoteError",
@@ -65,6 +69,7 @@ _MODULES = {
     "Future": "._future",
     "Job": "._job",
     "LocalCluster": "._local",
+    "Lock": "._lock",
     "Ref": "._stored",
     "Status": "._status",
     "Task": "._task",

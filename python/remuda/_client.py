@@ -15,6 +15,7 @@ from ._dispatcher import Call, Dispatcher
 from ._errors import ClusterError, ClusterNotFound
 from ._future import Future
 from ._job import Job
+from ._lock import Lock
 from ._options import OptionArguments, Options, StrPath
 from ._output import TaskOutput
 from ._parts import Part
@@ -211,6 +212,14 @@ class Client:
             self.download(f"file:{source._stored().pointer[0]}/{source._inside}", path)
         else:
             _write_whole(path, read_pieces(self._connection(), content))
+
+    def lock(self, name: str, *, shared: bool = False, timeout: float | None = None) -> Lock:
+        """Returns a lock of the whole cluster, for a `with` block.
+
+        Clients get the lock in the order in which they ask. The block raises `TimeoutError` if the
+        lock is not free after `timeout` seconds.
+        """
+        return Lock(self._connection(), name, shared, timeout)
 
     def job(self, job: str | uuid.UUID) -> Job[Any]:
         """Returns a job by its UUID, its name (the newest of that name) or "last"."""

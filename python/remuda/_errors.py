@@ -55,6 +55,10 @@ class FunctionChanged(RuntimeError):
     """`resume=True` found results of another function under the same name."""
 
 
+class LockLost(RuntimeError):
+    """A lock could not be renewed in time, so another client may hold it."""
+
+
 def add_note(error: BaseException, note: str) -> None:
     """Adds a line that tracebacks show from Python 3.11 on."""
     vars(error).setdefault("__notes__", []).append(note)

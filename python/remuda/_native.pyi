@@ -6,6 +6,7 @@ from ._submission import CallsJob
 
 __all__ = [
     "VERSION",
+    "Claim",
     "Connection",
     "Files",
     "Jobs",
@@ -32,6 +33,13 @@ class Connection:
     def __new__(cls, cluster: str | None, timeout: float, replicas: int) -> Connection: ...
     @property
     def address(self) -> str: ...
+
+@final
+class Claim:
+    def __new__(cls, connection: Connection, name: str, shared: bool) -> Claim: ...
+    def wait(self, longest: float) -> str: ...
+    def token(self) -> int | None: ...
+    def release(self) -> None: ...
 
 @final
 class Writer:

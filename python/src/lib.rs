@@ -5,12 +5,13 @@
 //!
 //! - `link.rs` wraps the client, makes its calls interruptible, and converts errors.
 //! - `exit.rs` handles threads that return while the interpreter shuts down.
-//! - `jobs.rs`, `files.rs` and `results.rs` define the classes that Python uses.
+//! - `jobs.rs`, `files.rs`, `lock.rs` and `results.rs` define the classes that Python uses.
 
 mod exit;
 mod files;
 mod jobs;
 mod link;
+mod lock;
 mod results;
 
 use pyo3::prelude::*;
@@ -23,6 +24,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<files::Files>()?;
     module.add_class::<files::Writer>()?;
     module.add_class::<jobs::Jobs>()?;
+    module.add_class::<lock::Claim>()?;
     module.add_class::<results::Results>()?;
     module.add_function(wrap_pyfunction!(jobs::owner, module)?)?;
     module.add_function(wrap_pyfunction!(jobs::parse_size, module)?)?;

@@ -86,6 +86,8 @@ mistakes! {
     SkippedSegments = "skipped-segments" Pipeline "a watch tells of every result",
     /// The masters treat every request as new.
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
+    /// The masters treat an exclusive claim on a lock as shared.
+    SharedLock = "shared-lock" Pipeline "invariant 12",
 }
 
 impl InjectedBug {

@@ -39,6 +39,9 @@ pub(crate) fn cluster(rng: &mut Rng) -> Vec<ProcessSpec> {
     if storage_count > 1 {
         specs.extend(ring_changes(rng, storage_count));
     }
+    if chance(&mut rng.clone(), 250) {
+        specs.extend((0..3).map(|place| ProcessSpec::LockClient { place }));
+    }
     specs
 }
 

@@ -14,6 +14,7 @@ mod gather;
 pub(crate) mod id;
 pub(crate) mod jobs;
 pub(crate) mod keys;
+mod locks;
 pub(crate) mod master;
 pub(crate) mod member;
 mod merging;
@@ -40,6 +41,7 @@ use self::files::FileClient;
 pub(crate) use self::id::{ProcessId, name_of, node_id, place_of};
 use self::jobs::JobClient;
 use self::keys::KeyClient;
+use self::locks::LockClient;
 use self::master::MasterProcess;
 use self::member::MemberProcess;
 use self::rings::RingClient;
@@ -101,6 +103,9 @@ impl Process {
             ProcessSpec::KeyClient { place, after, pause, count, merge_at } => {
                 let about = (*place, *after, *pause, *count, *merge_at);
                 Process::Tier(Box::new(KeyClient::start(about, start, requests)))
+            }
+            ProcessSpec::LockClient { place } => {
+                Process::Tier(Box::new(LockClient::start(*place, start, requests)))
             }
             ProcessSpec::ForeignClient { place, files, node_count } => Process::Tier(Box::new(
                 ThirdPartyClient::start((*place, *node_count), files, start),

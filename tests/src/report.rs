@@ -118,6 +118,8 @@ happenings! {
     Busy = "busy refusals",
     /// Segments named in a committed entry, each verified as durable on every replica.
     Segments = "segments committed",
+    /// Claims that held the lock.
+    LocksHeld = "locks held",
     /// Merges whose segment replaced the old ones.
     Folds = "segments folded",
     /// Tasks whose accounting and outputs were read back and compared.

@@ -27,6 +27,7 @@ use crate::checkers::dispatches::DispatchChecker;
 use crate::checkers::history::History;
 use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
+use crate::checkers::locks::LockHolders;
 use crate::checkers::order::Order;
 use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
@@ -125,6 +126,7 @@ pub(crate) struct World {
     blocks: Blocks,
     dispatches: DispatchChecker,
     order: Order,
+    lock_holders: LockHolders,
     /// The newest primary of each group, and its epoch.
     primaries: BTreeMap<u64, (Epoch, NodeId)>,
     /// The balancers of each group, as of the newest state that a master showed.
@@ -207,6 +209,7 @@ impl World {
             blocks: Blocks::default(),
             dispatches: DispatchChecker::default(),
             order: Order::default(),
+            lock_holders: LockHolders::default(),
             primaries: BTreeMap::new(),
             groups: BTreeMap::new(),
             newest: LogIndex(0),
@@ -250,6 +253,7 @@ impl World {
             ProcessSpec::Client { .. }
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
+            | ProcessSpec::LockClient { .. }
             | ProcessSpec::RingClient { .. }
             | ProcessSpec::ForeignClient { .. } => self.clients.push(id),
             ProcessSpec::Storage { .. } => self.storage.push(id),

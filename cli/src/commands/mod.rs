@@ -19,7 +19,9 @@ mod files;
 mod follow;
 mod health;
 pub(crate) mod jobs;
+mod kv;
 mod lacking;
+mod lock;
 mod logs;
 mod mount;
 mod names;
@@ -34,6 +36,7 @@ mod run;
 pub(crate) mod serve;
 mod source;
 mod submit;
+mod values;
 mod waiting;
 
 pub(crate) use self::run::run;

@@ -1,10 +1,5 @@
 //! `remuda register`: reads, writes and watches the registers that tasks and clients share.
 
-use std::ffi::OsStr;
-use std::io::{IsTerminal, Read};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-
 use client::Client;
 use client::logic::registers::TaggedValue;
 use node::stop::Stop;
@@ -15,12 +10,15 @@ use serde::Serialize;
 
 use super::connect::{OrFail, connect};
 use super::nodes::named;
+use super::values::{self, Capacity, hex, line};
 use crate::failure::{Context, Failure};
 use crate::flags::{GetRegister, Register, SetRegister, WatchRegister};
 use crate::output::{self, json};
 
 /// The maximum delay in noticing Ctrl-C while waiting for replicas.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const CAPACITY: Capacity = ("register", REGISTER_VALUE_BYTES);
 
 /// The JSON form of a register.
 #[derive(Debug, PartialEq, Serialize)]
@@ -51,19 +49,6 @@ impl RegisterJson {
             writer: NodeId(tag.writer).to_string(),
             operation: tag.operation,
         }
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Formats a value on one line: as text if it is UTF-8 without control characters, otherwise in
-/// hexadecimal.
-fn line(value: &[u8]) -> String {
-    match std::str::from_utf8(value) {
-        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
-        _ => format!("0x{}", hex(value)),
     }
 }
 
@@ -98,10 +83,7 @@ fn get(flags: &GetRegister) -> Result<(), Failure> {
     if flags.listing.json {
         return Ok(());
     }
-    output::print_bytes(&found.value)?;
-    let ends_line = found.value.last().is_none_or(|last| *last == b'\n');
-    // Start the shell prompt on a new line.
-    if std::io::stdout().is_terminal() && !ends_line { output::print("\n") } else { Ok(()) }
+    values::print(&found.value)
 }
 
 fn read(client: &Client, address: u64) -> Result<Option<TaggedValue>, Failure> {
@@ -111,13 +93,7 @@ fn read(client: &Client, address: u64) -> Result<Option<TaggedValue>, Failure> {
 }
 
 fn set(flags: &SetRegister) -> Result<(), Failure> {
-    let value = match (&flags.file, &flags.value) {
-        (Some(path), _) => file(path)?,
-        (None, Some(value)) if value == OsStr::new("-") => {
-            limited(std::io::stdin().lock(), "standard input")?
-        }
-        (None, value) => value.as_deref().unwrap_or_default().as_bytes().to_vec(),
-    };
+    let value = values::read(flags.value.as_deref(), flags.file.as_deref(), CAPACITY)?;
     let client = connect(&flags.listing.cluster_args)?;
     let stored = client.begin_register_write(flags.address, value);
     let stored = stored.wait().map_err(Into::into).flatten().or_fail()?;
@@ -125,28 +101,6 @@ fn set(flags: &SetRegister) -> Result<(), Failure> {
         json::print(&RegisterJson::of(flags.address, Some(&stored)))?;
     }
     Ok(())
-}
-
-fn file(path: &Path) -> Result<Vec<u8>, Failure> {
-    let opened = std::fs::File::open(path);
-    let opened =
-        opened.map_err(|error| Failure::usage(format!("open {}: {error}", path.display())));
-    limited(opened?, &path.display().to_string())
-}
-
-/// Reads all of `source`. Fails as soon as it exceeds the size of a register.
-fn limited(source: impl Read, what: &str) -> Result<Vec<u8>, Failure> {
-    let mut value = Vec::new();
-    let mut source = source.take(REGISTER_VALUE_BYTES as u64 + 1);
-    source.read_to_end(&mut value).context(|| format!("read {what}"))?;
-    if value.len() > REGISTER_VALUE_BYTES {
-        return Err(Failure::usage(format!(
-            "{what} is too long: a register holds at most {REGISTER_VALUE_BYTES} \
-                bytes"
-        ))
-        .hint("store it as a file (remuda put) and write the file:UUID to the register"));
-    }
-    Ok(value)
 }
 
 /// Prints each new value until interrupted. Continues if a majority is temporarily unavailable.
@@ -213,7 +167,10 @@ mod tests {
 
     #[test]
     fn input_longer_than_a_register_is_refused() {
-        assert_eq!(limited(&[1; REGISTER_VALUE_BYTES][..], "it").unwrap().len(), 64 << 10);
-        assert!(limited(std::io::repeat(1), "it").is_err());
+        assert_eq!(
+            values::limited(&[1; REGISTER_VALUE_BYTES][..], "it", CAPACITY).unwrap().len(),
+            64 << 10
+        );
+        assert!(values::limited(std::io::repeat(1), "it", CAPACITY).is_err());
     }
 }

@@ -1,8 +1,8 @@
 //! Runs the command that the flags select.
 
 use super::{
-    accounting, change, cluster, completion, config, df, explain, files, follow, health, jobs,
-    logs, mount, names, nodes, progress, register, retry, ring_change, serve, submit,
+    accounting, change, cluster, completion, config, df, explain, files, follow, health, jobs, kv,
+    lock, logs, mount, names, nodes, progress, register, retry, ring_change, serve, submit,
 };
 use crate::failure::Failure;
 use crate::flags::{Command, DevCommand, Flags, NodesCommand};
@@ -33,6 +33,8 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         Command::Rm(flags) => names::remove(&flags),
         Command::Mount(flags) => mount::run(&flags),
         Command::Register(flags) => register::run(&flags),
+        Command::Kv(flags) => kv::run(&flags),
+        Command::Lock(flags) => lock::run(&flags),
         Command::Nodes(flags) => match flags.command {
             Some(NodesCommand::Forget(flags)) => nodes::forget(&flags),
             None if flags.follow => follow::follow(&flags.listing),

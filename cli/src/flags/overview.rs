@@ -17,7 +17,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run jobs", &["submit", "wait", "cancel", "hold", "release", "priority", "retry", "forget"]),
     ("Monitor jobs", &["jobs", "status", "tasks", "logs", "explain", "accounting", "progress"]),
     ("Files and results", &["put", "get", "cat", "ls", "rm", "mount"]),
-    ("Shared values", &["register"]),
+    ("Shared values", &["register", "kv", "lock"]),
     ("Monitor the cluster", &["nodes", "health", "df"]),
     ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
     ("This program", &["completion", "man", "help"]),

@@ -37,8 +37,7 @@ pub(crate) struct GetRegister {
 /// `remuda register set`.
 #[derive(Debug, Args)]
 #[command(after_help = "Returns when a majority of the register's replicas has the value on \
-                disk. Registers have no compare-and-set; use Client::transact of the \
-                Rust library for that.")]
+                disk. Registers have no compare-and-set; use `remuda kv txn` for that.")]
 #[command(group = clap::ArgGroup::new("what").required(true))]
 pub(crate) struct SetRegister {
     /// Address of the register: a 64-bit number, decimal or 0x…

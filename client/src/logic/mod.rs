@@ -13,6 +13,7 @@ mod fields;
 pub mod files;
 pub mod jobs;
 pub mod live;
+pub mod lock;
 pub mod registers;
 pub mod ring_view;
 pub mod rings;

@@ -31,6 +31,7 @@ use super::grants::Grants;
 use super::jobs::Job;
 use super::keyspace::Keyspace;
 use super::limited::Limited;
+use super::locks::Locks;
 use super::merges::SegmentMerges;
 use super::nodes::Nodes;
 use super::output::{AnsweredRun, Output};
@@ -107,6 +108,9 @@ pub struct Cluster {
     /// The output of attempts that produced no outcome.
     #[serde(skip)]
     pub(super) attempt_logs: AttemptLogs,
+    /// The claims on named locks.
+    #[serde(skip)]
+    pub(super) locks: Locks,
 }
 
 impl Cluster {
@@ -210,6 +214,12 @@ impl Cluster {
                 Output::Noted
             }
             Command::Expire { jobs } => self.expire(&jobs, log_time_us),
+            Command::LocksExpired { claims } => {
+                for (name, token) in claims {
+                    self.locks.remove(&name, |claim| claim.token == token);
+                }
+                Output::Noted
+            }
         }
     }
 

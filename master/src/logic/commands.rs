@@ -293,6 +293,11 @@ pub enum Command {
         /// The jobs.
         jobs: Vec<JobId>,
     },
+    /// Removes claims on locks that were not renewed in time. Since format 2.
+    LocksExpired {
+        /// The name of each lock, and the token of the claim.
+        claims: Vec<(Vec<u8>, LogIndex)>,
+    },
 }
 
 /// A segment that a worker reports after the outcomes of its tasks.

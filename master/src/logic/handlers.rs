@@ -6,9 +6,11 @@
 
 use proto::ids::{JobId, LogIndex};
 use proto::messages::job::JobsRead;
+use proto::messages::lock::{LockRelease, LockTake};
 use proto::record::{Message, Record, RecordError};
 
 use super::cluster::Cluster;
+use super::locks::Claim;
 use super::output::Output;
 
 /// The entry that is being applied.
@@ -25,6 +27,8 @@ pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;
 pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
     Ok(match record.message_type() {
         JobsRead::TYPE => (2, jobs_read(record)?),
+        LockTake::TYPE => (2, lock_take(record)?),
+        LockRelease::TYPE => (2, lock_release(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }
@@ -62,4 +66,30 @@ pub(super) fn jobs_read(record: &Record<'_>) -> Result<Change, RecordError> {
         }
         Output::done(entry.index)
     }))
+}
+
+fn lock_take(record: &Record<'_>) -> Result<Change, RecordError> {
+    let (take, [name]) = record.open::<LockTake, 1>()?;
+    let name = lock_name(record, name)?;
+    Ok(Box::new(move |cluster, entry| {
+        let (holder, is_shared) = (take.holder_uuid.into(), take.is_shared != 0);
+        cluster.locks.take(name, Claim { holder, is_shared, token: entry.index });
+        Output::done(entry.index)
+    }))
+}
+
+fn lock_release(record: &Record<'_>) -> Result<Change, RecordError> {
+    let (release, [name]) = record.open::<LockRelease, 1>()?;
+    let name = lock_name(record, name)?;
+    Ok(Box::new(move |cluster, entry| {
+        cluster.locks.remove(&name, |claim| claim.holder == release.holder_uuid.into());
+        Output::done(entry.index)
+    }))
+}
+
+fn lock_name(record: &Record<'_>, name: &[u8]) -> Result<Vec<u8>, RecordError> {
+    if name.is_empty() || name.len() > LockTake::NAME_BYTES {
+        return Err(RecordError::Part { message_type: record.message_type(), part: "name" });
+    }
+    Ok(name.to_vec())
 }

@@ -16,6 +16,7 @@ use super::effects::{Effect, Event, MasterParams, send};
 use super::feeds::Feeds;
 use super::frames::Frames;
 use super::leases::Leases;
+use super::lock_watch::LockWatch;
 use super::members::Members;
 use super::merges::backpressure::MergeBackpressure;
 use super::open_queries::OpenQueries;
@@ -49,6 +50,8 @@ pub struct Master {
     pub(super) frames: Frames,
     /// The balancers' leases. Used only by the leader.
     pub(super) leases: Leases,
+    /// The renewals of claims on locks. Used only by the leader.
+    pub(super) lock_watch: LockWatch,
     /// The reports of storage nodes. Used only by the leader.
     pub(super) storage: StorageWatch,
     /// How long frames with segments have been refused. Used only by the leader.
@@ -101,6 +104,7 @@ impl Master {
             feeds: Feeds::default(),
             frames: Frames::default(),
             leases: Leases::default(),
+            lock_watch: LockWatch::default(),
             storage,
             backpressure: MergeBackpressure::default(),
             log_clock: (LogTime::default(), Instant(0)),
@@ -158,7 +162,7 @@ impl Master {
         let sweep = self.next_sweep().map(|(_, due)| due).filter(|due| *due > self.now);
         let questions = self.questions.next_deadline();
         let deadlines = [member, questions, members, register, leases, storage, retention, sweep];
-        deadlines.into_iter().flatten().min()
+        deadlines.into_iter().chain([self.lock_watch.next_deadline()]).flatten().min()
     }
 
     /// Returns the current log time in microseconds. The leader knows it; a follower extrapolates
@@ -454,6 +458,7 @@ impl Master {
         self.upgrade(now, effects);
         self.retain(now, effects);
         self.sweep(now, effects);
+        self.expire_locks(now, effects);
         self.members.tick(now, &self.setting, self.cluster_uuid, effects);
         self.members.search(now, self.member.leader(), effects);
         let term = self.leads().then(|| self.member.term());

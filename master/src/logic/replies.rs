@@ -255,6 +255,9 @@ impl Master {
             ExpectedReply::StorageReport(wanted) => {
                 return self.reply_to_storage_report(peer, request, &wanted, effects);
             }
+            ExpectedReply::Lock(wanted) => {
+                return self.reply_to_lock_renewal(peer, request, &wanted, effects);
+            }
             ExpectedReply::Lease(wanted) => wanted,
             _ => return,
         };

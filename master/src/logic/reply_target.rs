@@ -51,6 +51,8 @@ pub(super) enum ExpectedReply {
     Unfinished,
     /// The renewal of a balancer's lease.
     Lease(PendingRenewal),
+    /// The renewal of a claim on a lock.
+    Lock(PendingLockRenewal),
     /// The instructions and the lease for a storage node.
     StorageReport(PendingStorageReport),
     /// The activation of register shards that a storage node moved.
@@ -70,6 +72,15 @@ pub(super) struct PendingRenewal {
     pub(super) epoch: Epoch,
     /// The time at which the request arrived, during the Raft term `term`.
     pub(super) asked_at: Instant,
+    pub(super) term: Term,
+}
+
+/// A client's request to renew its claim on a lock.
+#[derive(Clone, Debug)]
+pub(super) struct PendingLockRenewal {
+    pub(super) name: Vec<u8>,
+    pub(super) holder: NodeId,
+    /// The Raft term in which the request arrived.
     pub(super) term: Term,
 }
 

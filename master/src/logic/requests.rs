@@ -9,6 +9,7 @@ use proto::ids::{ClusterId, Epoch, Incarnation, LogIndex};
 use proto::limits::{self, CLIENT_WINDOW};
 use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
 use proto::messages::keyspace::{KeyCompare, KeyTransaction, KeyWrite};
+use proto::messages::lock::{LockRenew, LockTake};
 use proto::messages::node::{
     FeedPull, LeaseRenew, NodeForget, NodeRegister, RegisterActivate, RingChange, RunsLost,
     SilentWorker, StorageReport, WorkersSilent,
@@ -138,6 +139,8 @@ impl Master {
             RegisterActivate::TYPE => self.on_activate(now, sender, record, effects)?,
             NodeRegister::TYPE => self.on_register(now, sender, record, effects)?,
             LeaseRenew::TYPE => self.on_renew(now, sender, record, effects)?,
+            LockTake::TYPE => self.on_lock_take(sender, record, effects)?,
+            LockRenew::TYPE => self.on_lock_renew(sender, record, effects)?,
             FeedPull::TYPE => {
                 let pull = record.read::<FeedPull>()?;
                 self.feeds.pull(sender.peer, record.request_id(), &pull);
@@ -210,7 +213,7 @@ impl Master {
     }
 
     /// Handles any change that `handlers.rs` decodes.
-    fn on_change(
+    pub(super) fn on_change(
         &mut self,
         sender: &Sender,
         record: &Record<'_>,

@@ -54,6 +54,7 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.dependencies, &mut bytes, &mut end);
         write_piece(&snapshot.limited, &mut bytes, &mut end);
         write_piece(&snapshot.attempt_logs, &mut bytes, &mut end);
+        write_piece(&snapshot.locks, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -65,6 +66,7 @@ impl StateMachine for Cluster {
         cluster.dependencies = read_piece(&mut bytes)?;
         cluster.limited = read_piece(&mut bytes)?;
         cluster.attempt_logs = read_piece(&mut bytes)?;
+        cluster.locks = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

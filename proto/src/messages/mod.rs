@@ -1,7 +1,7 @@
 //! The wire structs, grouped by subject.
 //!
-//! Every connection starts with the messages in [`session`]. Clients send [`job`] and [`keyspace`]
-//! requests to the masters, and [`mod@file`] and [`register`] requests to storage nodes. [`node`]
+//! Every connection starts with the messages in [`session`]. Clients send [`job`], [`keyspace`] and
+//! [`lock`] requests to masters, and [`mod@file`] and [`register`] requests to storage. [`node`]
 //! covers membership, leases, grants and the ring, and [`task`] covers dispatch and results.
 //! [`raft`], [`sweep`] and [`telemetry`] cover consensus, garbage collection and monitoring.
 //!
@@ -11,6 +11,7 @@
 pub mod file;
 pub mod job;
 pub mod keyspace;
+pub mod lock;
 pub mod node;
 pub mod raft;
 pub mod register;

@@ -2,8 +2,8 @@
 //!
 //! The world passes its observations to each checker, which returns a `Violation` with the broken
 //! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
-//! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, and `linear` the
-//! registers.
+//! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, `linear` the
+//! registers, and `locks` the named locks.
 
 pub(crate) mod blocks;
 pub(crate) mod dispatches;
@@ -11,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod leaders;
 pub mod linear;
+pub(crate) mod locks;
 pub(crate) mod order;
 pub(crate) mod transfers;
 mod violation;

@@ -6,6 +6,7 @@ use node::logic::network::Sender;
 use proto::ids::{LogIndex, NodeId};
 use proto::messages::job::{JobAccepted, JobQuery, JobSubmit, JobWatch, WatchedJob};
 use proto::messages::keyspace::KeyTransaction;
+use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, RunsUnfinished};
 use proto::messages::task::{WorkerStatus, WorkerStatusReply};
 use proto::record::{Message, Record, encode, set_request_id};
@@ -43,6 +44,10 @@ impl BugInjector {
                 let mut jobs = items_of::<WatchedJob>(jobs)?.to_vec();
                 jobs.iter_mut().for_each(|job| job.position += 20);
                 Some(encode(&watch, &[bytes_of(&jobs)]))
+            }
+            InjectedBug::SharedLock if record.message_type() == LockTake::TYPE => {
+                let (take, parts) = record.open::<LockTake, 1>().ok()?;
+                Some(encode(&LockTake { is_shared: 1, ..take }, &parts))
             }
             InjectedBug::ForgottenWindow if record.message_type() == KeyTransaction::TYPE => {
                 self.strangers += 1;

@@ -127,6 +127,15 @@ pub(crate) enum Observation {
         /// All of its blocks.
         blocks: Vec<BlockId>,
     },
+    /// A client holds or releases the lock.
+    Locks {
+        /// The fencing token.
+        token: u64,
+        /// True for a shared claim.
+        is_shared: bool,
+        /// How much longer the client relies on the lock; zero for a release.
+        time: proto::time::Duration,
+    },
     /// The process detected a violation.
     Broken(Violation),
     /// A stored file was not found, or could not be read after all faults had ended.

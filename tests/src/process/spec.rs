@@ -89,6 +89,11 @@ pub(crate) enum ProcessSpec {
         /// default.
         merge_at: u64,
     },
+    /// A client that repeatedly takes one lock.
+    LockClient {
+        /// The zero-based index among the lock clients.
+        place: usize,
+    },
     /// A client that reads the same files without the client library.
     ForeignClient {
         /// The zero-based index among the clients of this kind.
@@ -111,6 +116,7 @@ impl ProcessSpec {
             }
             ProcessSpec::FileClient { place, .. } => format!("f{}", place + 1),
             ProcessSpec::KeyClient { place, .. } => format!("k{}", place + 1),
+            ProcessSpec::LockClient { place } => format!("l{}", place + 1),
             ProcessSpec::ForeignClient { place, .. } => format!("x{}", place + 1),
             ProcessSpec::Balancer { place } => format!("b{}", place + 1),
             ProcessSpec::Worker { place, .. } => format!("w{}", place + 1),
@@ -126,6 +132,7 @@ impl ProcessSpec {
             | ProcessSpec::JobClient { .. }
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
+            | ProcessSpec::LockClient { .. }
             | ProcessSpec::RingClient { .. }
             | ProcessSpec::ForeignClient { .. } => String::new(),
             _ => format!("sim://{}", self.name()),

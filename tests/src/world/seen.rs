@@ -194,6 +194,11 @@ impl World {
                 self.report.add(Counter::FilesStored, 1);
                 self.blocks.acknowledged(file, blocks)?;
             }
+            Observation::Locks { token, is_shared, time } => {
+                let now = self.agenda.now();
+                let is_new = self.lock_holders.holds((now, now + time), token, is_shared)?;
+                self.report.add(Counter::LocksHeld, u64::from(is_new));
+            }
             Observation::Broken(violation) => return Err(violation),
             Observation::Asked { file } => self.blocks.asked(file),
             Observation::NotFound { file } => self.blocks.not_found(file)?,

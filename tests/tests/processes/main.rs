@@ -12,6 +12,7 @@ mod changes;
 mod cli;
 mod client_api;
 mod cluster;
+mod coordination;
 mod counters;
 mod counting;
 mod crashes;

@@ -48,6 +48,11 @@ chmod +x *.sh
     cluster.prints(&format!("{files}{command} >&2; remuda logs merge --stdout"), "0\n1\n");
 }
 
+#[test]
+fn the_example_of_the_page_on_locks_runs() {
+    Cluster::small().prints(&block("docs/coordination.md", "sh", 0), "one line\nb");
+}
+
 fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("an entry").path();

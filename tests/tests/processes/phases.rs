@@ -14,6 +14,8 @@ use crate::cluster::{Cluster, LONG, program};
 /// The number of tasks in the job that runs during the failures.
 const TASKS: u64 = 60;
 
+const TIERS: &[&str] = &["worker", "storage", "balancer", "master"];
+
 /// Returns the line that task `index` reads from its input and prints.
 fn line(index: u64) -> String {
     format!("{}\n", index * index + 7)
@@ -155,17 +157,17 @@ fn free_ports() -> u32 {
     };
     // Tests of one run start at the same time, so each searches different prefixes.
     static CALLS: AtomicU32 = AtomicU32::new(0);
-    let first = std::process::id() % 20 + 10 * CALLS.fetch_add(1, Ordering::Relaxed);
-    (first..first + 10).map(|prefix| 10 + prefix % 20).find(all_free).expect("free ports")
+    let first = std::process::id() % 20 + 5 * CALLS.fetch_add(1, Ordering::Relaxed);
+    (first..first + 5).map(|prefix| 10 + prefix % 20).find(all_free).expect("free ports")
 }
 
-/// Kills one process of each tier while a job runs. Of masters and balancers, it kills the leader.
+/// Kills one process of each of these tiers while a job runs. It kills the leader, if any.
 #[track_caller]
-fn assert_survives_one_of_each_tier(phase: &Phase) {
+fn assert_survives(phase: &Phase, tiers: &[&str]) {
     let job = phase.submit();
     phase.until_it_works(&job);
     let mut dead = Vec::new();
-    for tier in ["worker", "storage", "balancer", "master"] {
+    for tier in tiers {
         let victim = phase.tier(tier).swap_remove(0);
         phase.script("kill", &[&victim]);
         dead.push(victim);
@@ -189,8 +191,18 @@ fn phase_1_survives_a_worker() {
 }
 
 #[test]
+fn phase_2_survives_the_primary_balancer() {
+    assert_survives(&Phase::start("phase-2/run"), &["balancer"]);
+}
+
+#[test]
+fn phase_3_survives_the_leading_master() {
+    assert_survives(&Phase::start("phase-3/run"), &["master"]);
+}
+
+#[test]
 fn phase_4_survives_one_process_of_each_tier() {
-    assert_survives_one_of_each_tier(&Phase::start("phase-4/run"));
+    assert_survives(&Phase::start("phase-4/run"), TIERS);
 }
 
 #[test]
@@ -199,5 +211,5 @@ fn phase_4_survives_one_container_of_each_tier() {
     let network = format!("172.31.{}", std::process::id() % 256);
     let tag = "test".to_owned();
     let phase = Phase::start_with("images/phase-4", vec![("NETWORK", network), ("TAG", tag)]);
-    assert_survives_one_of_each_tier(&phase);
+    assert_survives(&phase, TIERS);
 }

@@ -375,6 +375,8 @@ const JSON: &[(&str, &[&str])] = &[
     ("remuda register set", &["register", "set", "7", "x", "--json"]),
     ("remuda register get", &["register", "get", "7", "--json"]),
     ("remuda register get", &["register", "get", "8", "--json"]),
+    ("remuda kv get", &["kv", "get", "a", "--json"]),
+    ("remuda kv list", &["kv", "list", "--json"]),
     ("remuda nodes", &["nodes", "--json"]),
     ("remuda health", &["health", "--json"]),
     ("remuda df", &["df", "--json"]),
@@ -398,6 +400,7 @@ fn json_is_as_documented() {
     write(cluster.place(), "folder/inner/file", "x");
     std::os::unix::fs::symlink("file", cluster.place().join("folder/link")).unwrap();
     cluster.run(&["put", "folder", "folder"]).ok();
+    cluster.run(&["kv", "put", "a", "1"]).ok();
     let script = "echo out; echo x > $REMUDA_OUTPUTS/x; ln -s x $REMUDA_OUTPUTS/y; \
                   mkdir $REMUDA_OUTPUTS/z; exit $((REMUDA_TASK * 3))";
     let first = ["submit", "--name", "first", "--array", "0-1", "--wait", "--", "sh", "-c", script];

@@ -50,6 +50,7 @@ fn the_bank_simulation_keeps_every_invariant() {
         "blocks refused",
         "busy refusals",
         "segments committed",
+        "locks held",
         "segments folded",
         "results read back",
         "tasks re-queued",

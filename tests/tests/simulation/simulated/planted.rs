@@ -71,4 +71,5 @@ found! {
     a_master_that_reads_an_old_state_to_a_client_is_found StaleRead;
     a_master_that_skips_segments_of_a_watched_job_is_found SkippedSegments;
     masters_that_forget_which_requests_they_had_are_found ForgottenWindow;
+    two_writers_that_hold_one_lock_are_found SharedLock;
 }

@@ -1,0 +1,69 @@
+//! Reads and prints the small values of registers and keys.
+
+use std::ffi::OsStr;
+use std::io::{IsTerminal, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use crate::failure::{Context, Failure};
+use crate::output;
+
+/// The place that stores a value, for error messages, and its limit in bytes.
+pub(super) type Capacity = (&'static str, usize);
+
+/// Returns the value from `file`, from standard input if `value` is `-`, or else `value` itself.
+pub(super) fn read(
+    value: Option<&OsStr>,
+    file: Option<&Path>,
+    capacity: Capacity,
+) -> Result<Vec<u8>, Failure> {
+    match (file, value.unwrap_or_default().as_bytes()) {
+        (Some(path), _) => {
+            let name = path.display().to_string();
+            let opened = std::fs::File::open(path);
+            let opened = opened.map_err(|error| Failure::usage(format!("open {name}: {error}")))?;
+            limited(opened, &name, capacity)
+        }
+        (None, b"-") => limited(std::io::stdin().lock(), "standard input", capacity),
+        (None, value) => limited(value, "the value", capacity),
+    }
+}
+
+/// Reads all of `source`. Fails as soon as it exceeds the limit.
+pub(super) fn limited(
+    source: impl Read,
+    name: &str,
+    (place, limit): Capacity,
+) -> Result<Vec<u8>, Failure> {
+    let mut value = Vec::new();
+    source.take(limit as u64 + 1).read_to_end(&mut value).context(|| format!("read {name}"))?;
+    if value.len() > limit {
+        let text = format!("{name} is too long: a {place} holds at most {limit} bytes");
+        let hint =
+            format!("store it as a file (remuda put) and write the file:UUID to the {place}");
+        return Err(Failure::usage(text).hint(hint));
+    }
+    Ok(value)
+}
+
+/// Prints the raw value, so that it can be redirected to a file.
+pub(super) fn print(value: &[u8]) -> Result<(), Failure> {
+    output::print_bytes(value)?;
+    let ends_line = value.last().is_none_or(|last| *last == b'\n');
+    // Start the shell prompt on a new line.
+    if std::io::stdout().is_terminal() && !ends_line { output::print("\n") } else { Ok(()) }
+}
+
+/// Formats bytes with two hexadecimal digits each.
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Formats a value on one line: as text if it is UTF-8 without control characters, otherwise in
+/// hexadecimal.
+pub(super) fn line(value: &[u8]) -> String {
+    match std::str::from_utf8(value) {
+        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
+        _ => format!("0x{}", hex(value)),
+    }
+}
