@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install dist check wheel demo test test-rust test-python test-install test-snakemake test-slurm sim bench images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-python test-install test-snakemake test-slurm sim bench images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -40,6 +40,9 @@ PROGRAM ?= target/release/remuda
 
 install: ## install the result of `make build`: binary, manual, completions; PREFIX=/usr/local, DESTDIR=
 	@timeout 120 scripts/install $(PROGRAM) "$(DESTDIR)$(PREFIX)"
+
+uninstall: ## remove the files of `make install`; PREFIX=/usr/local, DESTDIR=
+	@timeout 120 scripts/uninstall "$(DESTDIR)$(PREFIX)"
 
 dist: build ## pack a release archive into target/dist
 	@timeout 300 scripts/dist target/release/remuda target/dist

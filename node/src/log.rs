@@ -1,17 +1,22 @@
 //! Sets up the log's destination and filter.
 //!
 //! Code logs through `tracing`, with fields named after the glossary (`job=`, `task=`, `node=`,
-//! `epoch=`). `REMUDA_LOG` overrides the configured filter. There is no built-in rotation. The file
-//! is opened for appending, so an external tool can copy and truncate it.
+//! `epoch=`). `REMUDA_LOG` overrides the configured filter.
 
-use std::fs::{File, OpenOptions};
+mod rotation;
+
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::Mutex;
 
 use tracing::Subscriber;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+
+use self::rotation::RotatingFile;
+
+/// The default size at which a log file rotates.
+const ROTATE_BYTES: u64 = 64 << 20;
 
 /// The environment variable that overrides the configured log filter.
 pub const VARIABLE: &str = "REMUDA_LOG";
@@ -51,15 +56,22 @@ pub enum LogError {
 /// Starts logging for the whole process, to `file` or else to standard error.
 ///
 /// Output is coloured on a terminal unless `NO_COLOR` is set. A non-empty [`VARIABLE`] overrides
-/// the filter `setting`.
+/// the filter `setting`. The file rotates at `rotate_bytes`, or never if that is 0.
 ///
 /// # Errors
 /// [`LogError`].
-pub fn start(setting: &str, file: Option<&Path>) -> Result<(), LogError> {
+pub fn start(
+    setting: &str,
+    file: Option<&Path>,
+    rotate_bytes: Option<u64>,
+) -> Result<(), LogError> {
     let variable = std::env::var(VARIABLE).ok();
     let filter = filter(variable.as_deref(), setting)?;
     let started = match file {
-        Some(path) => tracing::subscriber::set_global_default(lines(filter, append(path)?, false)),
+        Some(path) => {
+            let file = append(path, rotate_bytes.unwrap_or(ROTATE_BYTES))?;
+            tracing::subscriber::set_global_default(lines(filter, file, false))
+        }
         None => {
             let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
             tracing::subscriber::set_global_default(lines(filter, io::stderr, colours))
@@ -92,9 +104,9 @@ fn filter(variable: Option<&str>, setting: &str) -> Result<EnvFilter, LogError> 
     })
 }
 
-fn append(path: &Path) -> Result<Arc<File>, LogError> {
-    let file = OpenOptions::new().create(true).append(true).open(path);
-    file.map(Arc::new).map_err(|source| LogError::Open { path: path.to_owned(), source })
+fn append(path: &Path, limit: u64) -> Result<Mutex<RotatingFile>, LogError> {
+    let file = RotatingFile::open(path, limit);
+    file.map(Mutex::new).map_err(|source| LogError::Open { path: path.to_owned(), source })
 }
 
 fn lines<W>(filter: EnvFilter, writer: W, colours: bool) -> impl Subscriber + Send + Sync
@@ -119,7 +131,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         std::fs::write(&path, "kept from before\n").unwrap();
-        let subscriber = lines(filter(variable, setting).unwrap(), append(&path).unwrap(), false);
+        let subscriber =
+            lines(filter(variable, setting).unwrap(), append(&path, 0).unwrap(), false);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!(job = 7, "first");
             tracing::debug!("second");
@@ -150,7 +163,7 @@ mod tests {
         assert!(error.to_string().starts_with("REMUDA_LOG: \"node=loud\" does not say"), "{error}");
         let error = filter(None, "node=loud").unwrap_err();
         assert!(error.to_string().starts_with("node.log: "), "{error}");
-        let error = append(Path::new("not/there/log")).unwrap_err();
+        let error = append(Path::new("not/there/log"), 0).unwrap_err();
         assert_eq!(error.to_string(), "open log file not/there/log");
     }
 }

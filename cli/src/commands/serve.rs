@@ -59,7 +59,7 @@ where
         return output::print(&text);
     }
     let settings = node(&loaded.settings);
-    node::log::start(&settings.log, settings.log_file.as_deref())
+    node::log::start(&settings.log, settings.log_file.as_deref(), settings.log_rotate_bytes)
         .map_err(|error| Failure::usage(node::log::chain(&error)))?;
     if let Err(error) = node::descriptors::raise() {
         tracing::warn!(%error, "the limit of open descriptors stays low");

@@ -47,19 +47,22 @@ pub(crate) fn parse() -> Flags {
     Flags::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
 }
 
-/// Improves clap's errors for a value that is not UTF-8, and for a program after `submit` without a
-/// preceding `--`.
+/// Improves clap's errors for a value that is not UTF-8, and for a program without a preceding `--`.
 fn explained(mut error: Error) -> Error {
     if error.kind() == ErrorKind::InvalidUtf8 {
         return not_utf8().unwrap_or(error);
     }
-    let is_submit = std::env::args_os().nth(1).is_some_and(|command| command == "submit");
-    if is_submit
+    let before = match std::env::args_os().nth(1).unwrap_or_default().to_str() {
+        Some("submit") => Some("submit"),
+        Some("lock") => Some("lock NAME"),
+        _ => None,
+    };
+    if let Some(before) = before
         && error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
         && !word.starts_with('-')
     {
-        let tip = format!("put -- before the program and its arguments: submit -- {word}");
+        let tip = format!("put -- before the program and its arguments: {before} -- {word}");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error

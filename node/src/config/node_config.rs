@@ -45,6 +45,9 @@ pub struct NodeConfig {
     /// The file to append the log to. The default is standard error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_file: Option<PathBuf>,
+    /// The size at which `log_file` rotates. The default is 64 MiB; 0 means never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_rotate_bytes: Option<u64>,
 }
 
 impl NodeConfig {
@@ -62,6 +65,7 @@ impl NodeConfig {
             insecure: false,
             log: info(),
             log_file: None,
+            log_rotate_bytes: None,
         }
     }
 

@@ -9,7 +9,8 @@ use crate::cluster::{Cluster, Frozen, kill};
 const AWAIT: &str = "await() { until [ -s $1 ]; do sleep 0.05; done; }\n";
 
 fn client(cluster: &Cluster) -> Client {
-    Client::connect(cluster.tier("master").into_iter().map(|it| it.address).collect()).unwrap()
+    Client::connect(cluster.tier("master").into_iter().map(|it| it.address).collect())
+        .expect("a client")
 }
 
 #[test]
@@ -24,6 +25,7 @@ wait; sort -nuc tokens; cat count"#;
     cluster.prints("run -- sh -c \"$(which remuda) lock count -- echo in a task\"", "in a task\n");
     cluster.prints("echo in | remuda lock a -- sh -c 'cat; exit 7' || echo $?", "in\n7\n");
     cluster.says("remuda lock a -- ./missing", 1, "cannot start ./missing");
+    cluster.says("remuda lock a ls", 2, "lock NAME -- ls");
     cluster.says("remuda lock '' -- true", 2, "1 to 255 bytes");
     cluster.says("remuda lock a --wait 0 -- remuda lock a --wait 0 -- true", 1, "did not run");
     cluster.prints("remuda lock a --shared -- remuda lock a --shared --wait 0 -- echo 2", "2\n");

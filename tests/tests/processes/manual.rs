@@ -53,6 +53,16 @@ fn the_example_of_the_page_on_locks_runs() {
     Cluster::small().prints(&block("docs/coordination.md", "sh", 0), "one line\nb");
 }
 
+#[test]
+fn uninstalling_removes_every_installed_file() {
+    let script = format!(
+        "'{0}/install' \"$(which remuda)\" prefix >&2; test -x prefix/bin/remuda\n\
+         '{0}/uninstall' prefix >&2; find prefix ! -type d",
+        repository("scripts").display()
+    );
+    Cluster::home().prints(&script, "");
+}
+
 fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("an entry").path();
