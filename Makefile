@@ -41,8 +41,8 @@ PROGRAM ?= target/release/remuda
 install: ## install the result of `make build`: binary, manual, completions; PREFIX=/usr/local, DESTDIR=
 	@timeout 120 scripts/install $(PROGRAM) "$(DESTDIR)$(PREFIX)"
 
-uninstall: ## remove the files of `make install`; PREFIX=/usr/local, DESTDIR=
-	@timeout 120 scripts/uninstall "$(DESTDIR)$(PREFIX)"
+uninstall: ## remove the files of `make install`; PURGE=yes also deletes units, configuration, logs and data
+	@timeout 3600 scripts/uninstall "$(DESTDIR)" "$(PREFIX)" "$(PURGE)"
 
 dist: build ## pack a release archive into target/dist
 	@timeout 300 scripts/dist target/release/remuda target/dist

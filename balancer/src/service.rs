@@ -75,7 +75,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), DaemonError> {
     let setting = BalancerParams {
         node: daemon.folder.node(),
         incarnation: daemon.folder.incarnation(),
-        masters: settings.masters,
+        masters: daemon::masters(&settings)?,
         address: daemon.address().to_owned(),
         telemetry_address: daemon.publisher.address().to_owned(),
         zone: balancer.zone,
@@ -112,16 +112,11 @@ impl Service {
         let mut joined = None;
         let deadline = self.logic.next_deadline();
         let wake_at = deadline.map_or(self.shown.due, |deadline| deadline.min(self.shown.due));
-        let Daemon { clock, publisher, network, .. } = &mut self.daemon;
-        let logic = &mut self.logic;
-        network.poll(Some(wake_at), &mut |event| {
+        self.daemon.poll(Some(wake_at), &mut |now, event| {
             note_cluster(&event, &mut joined);
-            match publisher.answer(&event) {
-                Some(answer) => effects.push(answer),
-                None => logic.handle(clock.now(), Event::Network(event), &mut effects),
-            }
+            self.logic.handle(now, Event::Network(event), &mut effects);
         });
-        let now = clock.now();
+        let now = self.daemon.clock.now();
         if self.logic.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.logic.handle(now, Event::Tick, &mut effects);
         }
@@ -174,8 +169,8 @@ impl Service {
             epoch: status.epoch,
             is_primary: status.is_primary,
         };
-        match serde_json::to_vec(&status) {
-            Ok(json) => self.daemon.publisher.status(&json),
+        match serde_json::to_string(&status) {
+            Ok(json) => self.daemon.publish(&json),
             Err(error) => tracing::warn!(%error, "the status has no JSON form"),
         }
     }

@@ -2,7 +2,9 @@
 //!
 //! This module covers only the syntax. The commands interpret and validate the values.
 
+mod access;
 mod change;
+mod cluster;
 mod coordination;
 mod live;
 mod overview;
@@ -18,7 +20,9 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use proto::limits::{REPLICAS, TASKS_PER_JOB};
 use proto::status::Role;
 
+pub(crate) use self::access::{Access, AccessCommand, Invite, Join, Revoke, SetPerson};
 pub(crate) use self::change::{ChangeJob, Forget, Priority, Retry};
+pub(crate) use self::cluster::Cluster;
 pub(crate) use self::coordination::{GetKey, Kv, ListKeys, Lock, Transaction};
 pub(crate) use self::live::{Logs, Progress};
 pub(crate) use self::overview::{command, parse};
@@ -97,7 +101,7 @@ pub(crate) enum Command {
     #[command(after_help = "Exit codes: 0 all is well, 1 something is degraded or down, 2 wrong \
                             usage, 3 no master answers.")]
     Health(OutputArgs),
-    /// Show the used and free space of the storage nodes
+    /// Show the space on the storage nodes, and the shares and use of owners
     Df(OutputArgs),
     /// Add, drain or remove storage nodes, and watch their data move
     #[command(subcommand)]
@@ -108,7 +112,15 @@ pub(crate) enum Command {
     Bench(Bench),
     /// Run one node of a tier in the foreground
     Serve(Serve),
-    /// Create a cluster, or add a master to one
+    /// Invite a person or nodes to a closed cluster
+    Invite(Invite),
+    /// Accept an invitation to a closed cluster
+    Join(Join),
+    /// List the keys of a closed cluster, or change a person's weight and limits
+    Access(Access),
+    /// Take away the access of a person, a node or a key
+    Revoke(Revoke),
+    /// Create, secure, back up or restore a cluster, and change its masters
     #[command(subcommand)]
     Cluster(Cluster),
     /// Check configuration files
@@ -125,7 +137,7 @@ pub(crate) enum Command {
 pub(crate) struct ClusterArgs {
     /// Cluster to use: node addresses (tcp://HOST:PORT, comma-separated), the folder of a local
     /// cluster, a file, or a name [default: $REMUDA_CLUSTER, else the nearest .remuda folder, else
-    /// the only running local cluster]
+    /// the only running local cluster, else the only joined one]
     #[arg(long, value_name = "CLUSTER")]
     pub(crate) cluster: Option<String>,
 }
@@ -438,29 +450,6 @@ pub(crate) struct Serve {
     /// End when this process ends, which must be the one that started this one
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) parent: Option<u32>,
-}
-
-/// `remuda cluster`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Cluster {
-    /// Create a new cluster with this first master, and print the cluster's UUID
-    ///
-    /// Only this command creates a cluster. Every other master joins an existing one.
-    Init {
-        /// Configuration file of the first master
-        #[arg(long, value_name = "FILE")]
-        config: Option<PathBuf>,
-    },
-    /// Prepare an empty data folder for another master of a running cluster, and print the
-    /// cluster's UUID
-    ///
-    /// Start the master with `remuda serve master` afterwards. Starting it with an empty folder and
-    /// `masters` set does the same; this command reports at once whether the masters respond.
-    Join {
-        /// Configuration file of the new master; its `masters` are those of the cluster
-        #[arg(long, value_name = "FILE")]
-        config: Option<PathBuf>,
-    },
 }
 
 /// `remuda config`.

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
+use node::keys::Credentials;
 use proto::ids::{BlockId, FileId, JobId, LogIndex, MachineId};
 use proto::status::BlockKind;
 use proto::time::Duration;
@@ -52,6 +53,7 @@ pub struct Page<T, N> {
 pub struct Client {
     service: ServiceHandle,
     addresses: Vec<String>,
+    credentials: Option<Credentials>,
     timeout: Duration,
     /// The writer ID for registers. It is new at each start, because a writer numbers its writes.
     writer: u128,
@@ -62,7 +64,8 @@ pub struct Client {
 
 impl Client {
     /// Creates a client of the cluster that has nodes of any tier at these addresses
-    /// (`tcp://HOST:PORT`); see [`crate::find`]. The first request opens the connection.
+    /// (`tcp://HOST:PORT`); see [`crate::find`]. The first request opens the connection. See
+    /// [`crate::credentials`] for the key of a closed cluster.
     ///
     /// # Errors
     /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket, a
@@ -88,11 +91,26 @@ impl Client {
     /// # Errors
     /// See [`Client::connect`].
     pub fn connect_from(addresses: Vec<String>, machine: MachineId) -> Result<Client, ClientError> {
+        let (addresses, credentials) =
+            crate::credentials::resolve(addresses).map_err(ClientError::Start)?;
+        Client::connect_as(addresses, credentials, machine)
+    }
+
+    /// Works like [`Client::connect_from`], with the given key or without any.
+    ///
+    /// # Errors
+    /// See [`Client::connect`].
+    pub fn connect_as(
+        addresses: Vec<String>,
+        credentials: Option<Credentials>,
+        machine: MachineId,
+    ) -> Result<Client, ClientError> {
         let writer = node::random::bits().map_err(ClientError::Start)?;
-        let service = ServiceHandle::start(addresses.clone(), machine)?;
+        let service = ServiceHandle::start(addresses.clone(), credentials.clone(), machine)?;
         Ok(Client {
             service,
             addresses,
+            credentials,
             timeout: DEFAULT_TIMEOUT,
             writer,
             terms: PutTerms::default(),
@@ -102,7 +120,15 @@ impl Client {
 
     /// Opens another connection to the same cluster, with the same timeout.
     pub(crate) fn connect_again(&self) -> Result<Client, ClientError> {
-        Ok(Client { timeout: self.timeout, ..Client::connect(self.addresses.clone())? })
+        let (addresses, credentials) = (self.addresses.clone(), self.credentials.clone());
+        let client = Client::connect_as(addresses, credentials, node::machine::id(""))?;
+        Ok(Client { timeout: self.timeout, ..client })
+    }
+
+    /// Returns the client's key and masters, or `None` for an open cluster.
+    #[must_use]
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
     }
 
     /// Sets the number of replicas for files that are stored from now on: 1 to

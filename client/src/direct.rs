@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use node::clock::Clock;
+use node::keys::Credentials;
 use node::logic::backoff::Backoff;
 use node::logic::calls::{CallError, CallLimits, CallPolicy, Calls, FailedCall, Handled};
 use node::logic::network::{Link, NetworkEvent};
@@ -73,6 +74,8 @@ pub(crate) struct DirectConnections {
     last_request: RequestId,
     /// The master addresses that nodes reported on connecting.
     masters: Vec<String>,
+    /// The last refusal that a node gave.
+    pub(crate) last_refusal: Option<String>,
 }
 
 impl DirectConnections {
@@ -81,17 +84,18 @@ impl DirectConnections {
     /// # Errors
     /// [`ClientError::Network`] or [`ClientError::Start`] if the process cannot get a socket or
     /// random numbers.
-    pub(crate) fn new() -> Result<DirectConnections, ClientError> {
+    pub(crate) fn new(credentials: Option<&Credentials>) -> Result<DirectConnections, ClientError> {
         let clock = Clock::start();
         let random = random::generator().map_err(ClientError::Start)?;
         let limits = CallLimits { calls: AT_ONCE, bytes: usize::MAX };
         Ok(DirectConnections {
-            network: new_network(clock)?,
+            network: new_network(clock, credentials.cloned())?,
             clock,
             calls: Calls::new(BACKOFF, limits, random),
             lines: VecDeque::new(),
             last_request: RequestId(0),
             masters: Vec::new(),
+            last_refusal: None,
         })
     }
 
@@ -146,7 +150,8 @@ impl DirectConnections {
             for FailedCall { request, error } in failed {
                 let Some(at) = in_flight.remove(&request) else { continue };
                 let _: ReadProgress<T> = match &error {
-                    CallError::GaveUp { last: Some(_), .. } | CallError::Refused(_) => {
+                    CallError::GaveUp { last: Some(refusal), .. } | CallError::Refused(refusal) => {
+                        self.last_refusal = Some(refusal.text.clone());
                         each(at, NodeReply::Refused)
                     }
                     _ => each(at, NodeReply::Silence),

@@ -1,7 +1,7 @@
 //! Determines which cluster the user means and returns the addresses of its nodes.
 //!
-//! The sources are, in order: the flag, the environment, the working folder, and the only running
-//! local cluster. This module does not connect and never falls back to a different cluster. A local
+//! The sources are, in order: the flag, the environment, the working folder, the only running local
+//! cluster, and the only closed cluster that the user has joined. This module does not connect and never falls back to a different cluster. A local
 //! cluster (`remuda dev`) is a folder with `dev.toml`, which lists its processes, and `lock`, which
 //! is held while it runs.
 
@@ -10,10 +10,14 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use node::keys::{self, KEY_ENTRY, KeyFile};
+use proto::access::without_key;
 use proto::digest::Digest;
 use proto::status::{BlockKind, Role};
 use rustix::fs::FlockOperation;
 use serde::Deserialize;
+
+use crate::credentials::{config_folder, joined_clusters};
 
 /// The name of [`ClusterAddresses`] in release 0.1.0.
 pub use self::ClusterAddresses as Found;
@@ -36,7 +40,8 @@ const ADDRESSES: usize = 256;
 /// A cluster that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterAddresses {
-    /// The addresses of its nodes as `tcp://HOST:PORT`. These are the masters, if known.
+    /// The addresses of its nodes as `tcp://HOST:PORT`. These are the masters, if known. For a
+    /// closed cluster, a last entry `key:FILE` names the key; see [`crate::credentials`].
     pub addresses: Vec<String>,
     /// The folder of a local cluster.
     pub folder: Option<PathBuf>,
@@ -108,13 +113,12 @@ impl ClusterLookup {
     pub fn of_process(flag: Option<String>) -> ClusterLookup {
         let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
         let registry = path("XDG_RUNTIME_DIR").map(|folder| folder.join("remuda"));
-        let home = || path("HOME").map(|home| home.join(".config"));
         ClusterLookup {
             flag,
             variable: std::env::var(VARIABLE).ok().filter(|it| !it.is_empty()),
             folder: std::env::current_dir().unwrap_or_default(),
             registry: registry.unwrap_or_else(common_registry),
-            names: path("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("remuda")),
+            names: config_folder(),
         }
     }
 
@@ -136,12 +140,24 @@ impl ClusterLookup {
         }
         let mut running = self.running_anywhere()?;
         match (running.pop(), running.is_empty()) {
-            (None, _) => Err(FindError::None),
+            (None, _) => self.find_joined(),
             (Some(only), true) => find_local(&only.folder),
             (Some(last), false) => {
                 running.push(last);
                 Err(FindError::Several(running))
             }
+        }
+    }
+
+    /// Finds the only closed cluster that the user has joined.
+    fn find_joined(&self) -> Result<ClusterAddresses, FindError> {
+        let joined = self.names.iter().flat_map(|folder| joined_clusters(folder));
+        let files: Vec<PathBuf> = joined.filter_map(|it| it.file).collect();
+        let local = |file: &PathBuf| Local { cluster: String::new(), folder: file.clone() };
+        match files.as_slice() {
+            [] => Err(FindError::None),
+            [only] => read_cluster_file(only),
+            _ => Err(FindError::Several(files.iter().map(local).collect())),
         }
     }
 
@@ -170,6 +186,9 @@ impl ClusterLookup {
         }
         if path.is_file() {
             return read_cluster_file(&path);
+        }
+        if path.join(keys::NODE_FILE).is_file() {
+            return read_cluster_file(&path.join(keys::NODE_FILE));
         }
         let is_name = !text.contains('/') && !text.starts_with('.');
         if is_name && let Some(names) = &self.names {
@@ -323,8 +342,10 @@ pub struct ClusterFile {
 /// # Errors
 /// [`FindError`].
 pub fn read_cluster_file(path: &Path) -> Result<ClusterAddresses, FindError> {
-    let file: ClusterFile = read_toml(path)?;
-    checked(path, file.addresses, None)
+    let file: KeyFile = read_toml(path)?;
+    let mut found = checked(path, file.addresses, None)?;
+    found.addresses.extend(file.key.map(|_| format!("{KEY_ENTRY}{}", path.display())));
+    Ok(found)
 }
 
 fn checked(
@@ -354,7 +375,11 @@ fn read_toml<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, FindError
 
 /// Checks an address to connect to. The error is the form that was expected.
 fn check_address(text: &str) -> Result<(), String> {
+    if text.starts_with(KEY_ENTRY) {
+        return Ok(());
+    }
     node::config::check_address(text)?;
+    let text = without_key(text);
     let has_no_port = text.starts_with("tcp://")
         && text.rsplit(':').next().and_then(|it| it.parse().ok()) == Some(0u16);
     if has_no_port { Err("an address whose port is not 0".to_owned()) } else { Ok(()) }

@@ -54,7 +54,9 @@ impl Client {
         let request = encode(&LackingQuery::default(), &[]);
         let mut all = UnderReplicated::default();
         for lacking in
-            ask_each(&mut DirectConnections::new()?, nodes, &request, read).into_iter().flatten()
+            ask_each(&mut DirectConnections::new(self.credentials())?, nodes, &request, read)
+                .into_iter()
+                .flatten()
         {
             all.total += lacking.total;
             all.blocks.extend(lacking.blocks);

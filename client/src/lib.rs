@@ -18,6 +18,7 @@
 //! - Diagnosis: [`Client::explain`] queries every tier for the reasons of a task's state.
 //!   [`survey`] and [`Client::storage`] query nodes directly for their status.
 //! - Shared memory: [`Client::register_read`] and [`Client::register_write`] access registers.
+//! - Closed clusters: [`credentials`] finds the key, and [`Client::owners`] lists shares and use.
 //! - Other requests: [`Client::ask`] sends any request of the catalogue.
 //!
 //! ```no_run
@@ -44,6 +45,7 @@ mod accounting;
 mod awaited;
 mod blocking;
 mod completion;
+pub mod credentials;
 mod direct;
 mod error;
 mod explain;
@@ -60,6 +62,7 @@ mod nodes;
 mod output_paths;
 mod outputs;
 pub mod owner;
+mod owner_usage;
 mod partial;
 mod referred;
 mod registers;
@@ -95,6 +98,7 @@ pub use crate::names::Named;
 pub use crate::nodes::{NodeState, StorageState, survey};
 pub use crate::output_paths::{OutputAt, output_path, owned_output};
 pub use crate::outputs::{Lineage, Outputs, output_length};
+pub use crate::owner_usage::OwnerUsage;
 pub use crate::partial::{abandon_downloads, remove_leftovers};
 pub use crate::referred::ReferencedBlocks;
 pub use crate::reply::Reply;

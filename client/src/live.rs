@@ -73,7 +73,7 @@ impl Client {
     pub fn workers(&self) -> Result<Workers<'_>, ClientError> {
         Ok(Workers {
             client: self,
-            direct: DirectConnections::new()?,
+            direct: DirectConnections::new(self.credentials())?,
             roster: Vec::new(),
             roster_due: Instant(0),
             silent: BTreeMap::new(),

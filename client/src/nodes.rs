@@ -4,7 +4,9 @@
 //! therefore also works while the masters have no leader, with a roster that may be slightly stale.
 //! The caller interprets the answers.
 
+use proto::access::PublicKey;
 use proto::ids::{Incarnation, LogIndex, NodeId};
+use proto::messages::access::{KeyOffer, KeyRequest};
 use proto::messages::file::{StorageCounters, StorageQuery, StorageSpace};
 use proto::messages::node::NodeList;
 use proto::messages::session::Ping;
@@ -14,6 +16,7 @@ use proto::status::Role;
 use proto::wire::items_of;
 
 use crate::blocking::Client;
+use crate::credentials::resolve;
 use crate::direct::{DirectConnections, NodeReply, ReadProgress};
 use crate::error::ClientError;
 use crate::logic::answers::{Answer, AnswerReader, NodeSummary};
@@ -54,9 +57,10 @@ pub struct StorageState {
 /// [`ClientError::Call`] if no master answers. [`ClientError::Network`] or [`ClientError::Start`]
 /// if the process cannot get a socket or random numbers.
 pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
-    let mut direct = DirectConnections::new()?;
+    let (addresses, credentials) = resolve(addresses.to_vec()).map_err(ClientError::Start)?;
+    let mut direct = DirectConnections::new(credentials.as_ref())?;
     let began = direct.now();
-    let mut roster = read_roster(&mut direct, addresses);
+    let mut roster = read_roster(&mut direct, &addresses);
     if roster.is_none() {
         // Nodes of other tiers report the addresses of the masters.
         let named = direct.masters().to_vec();
@@ -65,7 +69,7 @@ pub fn survey(addresses: &[String]) -> Result<Vec<NodeState>, ClientError> {
     }
     let Some(nodes) = roster else {
         let waited = direct.now().since(began);
-        return Err(CallFailure::Unreachable { waited, last: None }.into());
+        return Err(CallFailure::Unreachable { waited, last: direct.last_refusal }.into());
     };
     let statuses = ask_statuses(&mut direct, &nodes);
     let is_storage = |node: &&NodeSummary| node.role == Role::Storage;
@@ -98,7 +102,8 @@ impl Client {
     /// random numbers.
     pub fn answering(&self, nodes: &[NodeSummary]) -> Result<Vec<bool>, ClientError> {
         let request = encode(&Ping::default(), &[]);
-        let answers = ask_each(&mut DirectConnections::new()?, nodes, &request, |_| Ok(()));
+        let answers =
+            ask_each(&mut DirectConnections::new(self.credentials())?, nodes, &request, |_| Ok(()));
         Ok(answers.iter().map(Option::is_some).collect())
     }
 
@@ -108,7 +113,22 @@ impl Client {
     /// # Errors
     /// See [`Client::answering`].
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
-        Ok(ask_statuses(&mut DirectConnections::new()?, nodes))
+        Ok(ask_statuses(&mut DirectConnections::new(self.credentials())?, nodes))
+    }
+
+    /// Asks the nodes of an open cluster for their keys. If `masters` names addresses with keys, the
+    /// nodes store them. The result is `None` for a node that does not reply or is too old.
+    ///
+    /// # Errors
+    /// See [`Client::answering`].
+    pub fn offered_keys(
+        &self,
+        nodes: &[NodeSummary],
+        masters: &str,
+    ) -> Result<Vec<Option<PublicKey>>, ClientError> {
+        let request = encode(&KeyRequest::default(), &[masters.as_bytes()]);
+        let read = |record: &Record<'_>| Ok(PublicKey(record.read::<KeyOffer>()?.public_key));
+        Ok(ask_each(&mut DirectConnections::new(self.credentials())?, nodes, &request, read))
     }
 
     /// Removes one incarnation of a permanently lost worker, balancer or storage node from the
@@ -137,7 +157,7 @@ impl Client {
     pub fn storage(&self) -> Result<Vec<(NodeSummary, Option<StorageState>)>, ClientError> {
         let mut nodes = self.nodes()?;
         nodes.retain(|node| node.role == Role::Storage);
-        let states = ask_storage(&mut DirectConnections::new()?, &nodes);
+        let states = ask_storage(&mut DirectConnections::new(self.credentials())?, &nodes);
         Ok(nodes.into_iter().zip(states).collect())
     }
 }

@@ -53,12 +53,14 @@ pub struct ReferencedBlocks<'a> {
     /// The trees that were already visited. Many jobs share their inputs.
     trees: BTreeSet<FileId>,
     visit: &'a mut dyn FnMut(BlockId),
+    /// The total length of the visited files.
+    pub(crate) byte_count: u64,
 }
 
 impl<'a> ReferencedBlocks<'a> {
     /// Creates a walker that calls `visit` for each block, possibly more than once.
     pub fn new(client: &'a Client, visit: &'a mut dyn FnMut(BlockId)) -> ReferencedBlocks<'a> {
-        ReferencedBlocks { client, trees: BTreeSet::new(), visit }
+        ReferencedBlocks { client, trees: BTreeSet::new(), visit, byte_count: 0 }
     }
 
     /// Visits the blocks of one file and of all files that it names.
@@ -100,6 +102,7 @@ impl<'a> ReferencedBlocks<'a> {
     fn file(&mut self, file: FileId, length: u64) -> Result<(), ClientError> {
         let head = BlockId(file.0);
         (self.visit)(head);
+        self.byte_count = self.byte_count.saturating_add(length);
         if length > limits::BLOCK_BYTES as u64 {
             let manifest = self.client.read_block(head, BlockKind::Manifest)?;
             let manifest = Manifest::open(file, &manifest)?;
@@ -122,7 +125,7 @@ impl<'a> ReferencedBlocks<'a> {
             match &entry.node {
                 // Most files have a single block, which needs no request.
                 Node::File { file, length } if *length <= limits::BLOCK_BYTES as u64 => {
-                    (self.visit)(BlockId(file.0));
+                    self.file(*file, *length)?;
                 }
                 Node::File { file, length } => {
                     self.walk(&NamedFile { file: *file, kind: RootKind::File, length: *length })?;

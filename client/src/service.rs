@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use node::clock::Clock;
+use node::keys::Credentials;
 use node::logic::network::{Identity, NetworkEffect};
 use node::network::Network;
 use node::random;
@@ -145,10 +146,11 @@ impl ServiceHandle {
     /// Starts the thread.
     pub(crate) fn start(
         addresses: Vec<String>,
+        credentials: Option<Credentials>,
         machine: MachineId,
     ) -> Result<ServiceHandle, ClientError> {
         let clock = Clock::start();
-        let network = new_network(clock)?;
+        let network = new_network(clock, credentials)?;
         let random = random::generator().map_err(ClientError::Start)?;
         let waker = Arc::new(Mutex::new(network.waker()));
         let sweep_round = Arc::new(AtomicU64::new(0));
@@ -499,7 +501,7 @@ impl Service {
     /// Switches to a new node UUID, because the masters may have forgotten this client. If no
     /// socket is available, the calls wait until one is.
     fn begin_as_new_node(&mut self) {
-        let fresh = new_network(self.clock);
+        let fresh = new_network(self.clock, self.network.credentials().cloned());
         let random = random::generator().map_err(ClientError::Start);
         let (Ok(network), Ok(random)) = (fresh, random) else {
             tracing::warn!("cannot begin as a new client: no socket or no randomness");
@@ -527,7 +529,10 @@ fn end_sink(sink: Sink, result: Result<u64, TransferError>) {
     }
 }
 
-pub(crate) fn new_network(clock: Clock) -> Result<Network, ClientError> {
+pub(crate) fn new_network(
+    clock: Clock,
+    credentials: Option<Credentials>,
+) -> Result<Network, ClientError> {
     let node = NodeId::from_random(random::bits().map_err(ClientError::Start)?);
     let identity = Identity {
         node,
@@ -537,5 +542,5 @@ pub(crate) fn new_network(clock: Clock) -> Result<Network, ClientError> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         address: String::new(),
     };
-    Ok(Network::client(identity, clock)?)
+    Ok(Network::client(identity, clock)?.with_credentials(credentials))
 }

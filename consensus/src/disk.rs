@@ -15,7 +15,7 @@ use raft::eraftpb::Entry;
 use crate::identity;
 use crate::log::{Log, LogError};
 use crate::logic::identity::Identity;
-use crate::logic::ids::{BatchId, Term};
+use crate::logic::ids::{BatchId, LogTime, Term};
 use crate::logic::job::{Batch, Done, HardState, Job, Recovered};
 use crate::logic::state_machine::StateMachine;
 use crate::logic::{Configuration, MemberInfo, SnapshotHead, image};
@@ -106,11 +106,27 @@ impl Disk {
         address: &str,
         state: &S,
     ) -> Result<(), DiskError> {
+        let start = (LogIndex(FIRST.0), LogTime::default());
+        Disk::bootstrap_at(files, folder, identity, address, start, state)
+    }
+
+    /// Like [`Disk::bootstrap`], for a log that continues from an index and a log time.
+    ///
+    /// # Errors
+    /// As [`Disk::bootstrap`].
+    pub fn bootstrap_at<S: StateMachine>(
+        files: &Arc<dyn Files>,
+        folder: &Path,
+        identity: &Identity,
+        address: &str,
+        (index, log_time): (LogIndex, LogTime),
+        state: &S,
+    ) -> Result<(), DiskError> {
         let info = MemberInfo { address: address.to_owned(), voter: true };
         let head = SnapshotHead {
-            index: LogIndex(FIRST.0),
+            index,
             term: Term(FIRST.1),
-            log_time: Default::default(),
+            log_time,
             members: [(identity.member, info)].into(),
             configuration: Configuration {
                 voters: vec![identity.member.0],

@@ -6,9 +6,14 @@
 //! local to one process. `service.rs` is the event loop. The `consensus` crate keeps the log on
 //! disk.
 
+pub mod backup_file;
 pub mod config;
+mod error;
 pub mod logic;
 mod service;
+mod setup;
 
+pub use crate::error::MasterError;
+pub use crate::service::run;
+pub use crate::setup::{init, init_closed, join, restore};
 pub use config::Config;
-pub use service::{MasterError, init, join, run};

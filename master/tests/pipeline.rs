@@ -117,7 +117,7 @@ impl TestMaster {
                 }
                 Effect::Disk(job) => self.jobs.push(*job),
                 Effect::Halt(reason) => panic!("the master stopped itself: {reason}"),
-                Effect::Network(_) | Effect::Greet(_) => {}
+                Effect::Network(_) | Effect::Greet(_) | Effect::Access(..) => {}
             }
         }
         if self.is_disk_slow {
@@ -159,7 +159,7 @@ impl TestMaster {
         set_request_id(&mut record, RequestId(self.last_request));
         stamp(&mut record, node, 1, self.last_request);
         let incarnation = Incarnation(u64::from(role != Role::Client));
-        let sender = Sender { peer: Peer::Link(link), node, role, incarnation };
+        let sender = Sender { peer: Peer::Link(link), node, role, incarnation, permit: None };
         let record = Records::of(&record).next().expect("one").expect("a record");
         self.handle(Event::Network(NetworkEvent::Record { sender, record }));
     }
@@ -519,6 +519,7 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
         node: NodeId(700),
         role: Role::Worker,
         incarnation: Incarnation(1),
+        permit: None,
     };
     let (address, version) = (String::new(), String::new());
     driven.handle(Event::Network(NetworkEvent::Joined { sender, address, version }));

@@ -4,16 +4,26 @@
 //! can reach it. Each tier has its own event loop.
 
 use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use fastrand::Rng;
+use proto::access::key_of;
 use proto::ids::ClusterId;
-use proto::status::Role;
+use proto::messages::access::{KeyOffer, KeyRequest};
+use proto::record::{Message, Record, encode, set_request_id};
+use proto::status::{ErrorCode, Role};
+use proto::time::Instant;
 
+use crate::access_file::AccessFile;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::data_folder::{DataFolder, DataFolderError};
-use crate::logic::network::Identity;
-use crate::logic::updates::Publications;
+use crate::disk_watch::DiskWatch;
+use crate::keys::{self, Credentials, KeyFile};
+use crate::logic::network::{Identity, NetworkEffect, NetworkEvent};
+use crate::logic::refusal::Refusal;
+use crate::logic::updates::{AlertLevel, Publications};
 use crate::network::{Network, NetworkError};
 use crate::pubsub::{PubSubError, Publisher};
 use crate::stop::Stop;
@@ -75,10 +85,31 @@ pub fn open_folder_below_masters(
     settings: &NodeConfig,
     tier: Role,
 ) -> Result<DataFolder, DaemonError> {
-    if settings.masters.is_empty() {
+    if masters(settings)?.is_empty() {
         return Err(DaemonError::NoMaster);
     }
     open_folder(settings, tier)
+}
+
+/// Returns the key of a node and its masters, or `None` if the node is open: it has joined no closed
+/// cluster, or has `insecure` set.
+///
+/// # Errors
+/// [`DaemonError::System`] if the key file is unreadable.
+pub fn credentials(settings: &NodeConfig) -> Result<Option<Credentials>, DaemonError> {
+    if settings.insecure || !settings.data.is_dir() {
+        return Ok(None);
+    }
+    let read = Credentials::read(&settings.data.join(keys::NODE_FILE));
+    Ok(read.map_err(system("read the node's key"))?.map(|it| it.preferring(&settings.masters)))
+}
+
+/// Returns the addresses at which a node looks for masters.
+///
+/// # Errors
+/// See [`credentials`].
+pub fn masters(settings: &NodeConfig) -> Result<Vec<String>, DaemonError> {
+    Ok(credentials(settings)?.map_or_else(|| settings.masters.clone(), |it| it.masters))
 }
 
 /// A listening node.
@@ -92,7 +123,10 @@ pub struct Daemon {
     pub publisher: Publisher,
     /// The node's sockets.
     pub network: Network,
-    reachable: String,
+    /// The node's key and masters at its start, or `None` if it is open.
+    pub credentials: Option<Credentials>,
+    access_file: AccessFile,
+    disk: DiskWatch,
 }
 
 impl Daemon {
@@ -100,40 +134,95 @@ impl Daemon {
     /// event loop's poll.
     ///
     /// # Errors
-    /// [`DaemonError::Network`] and [`DaemonError::Telemetry`].
+    /// [`DaemonError`].
     pub fn listen(
         settings: &NodeConfig,
         tier: Role,
         folder: DataFolder,
         stop: &Stop,
     ) -> Result<Daemon, DaemonError> {
-        let clock = Clock::start();
-        let exposure = settings.exposure();
+        let (clock, exposure) = (Clock::start(), settings.exposure());
         let identity = identity(&folder, tier, settings.reachable.clone().unwrap_or_default());
-        let network = Network::bind(identity, &settings.listen, exposure, clock);
-        let network = network.map_err(DaemonError::Network)?;
         let publications = Publications::new(folder.node(), tier, folder.incarnation());
-        let publisher =
-            Publisher::bind(network.context(), &settings.telemetry, exposure, publications);
-        let publisher = publisher.map_err(DaemonError::Telemetry)?;
+        let credentials = credentials(settings)?;
+        let (access_file, list) = AccessFile::open(folder.path());
+        let (network, publisher) = if let Some(credentials) = credentials.clone() {
+            // Other users of this machine are strangers too.
+            std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o700))
+                .map_err(system("close the data folder to other users"))?;
+            let network =
+                Network::bind_closed(identity, &settings.listen, (credentials, list), clock);
+            (network.map_err(DaemonError::Network)?, Publisher::without_socket(publications))
+        } else {
+            let network = Network::bind(identity, &settings.listen, exposure, clock);
+            let network = network.map_err(DaemonError::Network)?;
+            let publisher =
+                Publisher::bind(network.context(), &settings.telemetry, exposure, publications);
+            (network, publisher.map_err(DaemonError::Telemetry)?)
+        };
         let waker = network.waker();
         stop.on_request(move || waker.wake());
-        let bound = network.bound_address().unwrap_or_default();
-        let reachable = settings.reachable.clone().unwrap_or_else(|| bound.to_owned());
         tracing::info!(
             %tier,
             node = %folder.node(),
             incarnation = %folder.incarnation(),
-            address = bound,
+            address = network.bound_address().unwrap_or_default(),
+            key = credentials.as_ref().map(|it| format!("{:?}", it.key.public())),
             "the node listens"
         );
-        Ok(Daemon { folder, clock, publisher, network, reachable })
+        let disk = DiskWatch::open(folder.path());
+        Ok(Daemon { folder, clock, publisher, network, credentials, access_file, disk })
     }
 
     /// Returns the address at which other nodes reach this node.
     #[must_use]
     pub fn address(&self) -> &str {
-        &self.reachable
+        self.network.address()
+    }
+
+    /// Like [`Network::poll`]. Answers the requests that every tier answers, and passes the other
+    /// events to `deliver` with the current time.
+    pub fn poll(
+        &mut self,
+        deadline: Option<Instant>,
+        deliver: &mut dyn FnMut(Instant, NetworkEvent<'_>),
+    ) -> usize {
+        let Daemon { folder, clock, publisher, network, .. } = self;
+        let mut answers = Vec::new();
+        let count = network.poll(deadline, &mut |event| match (publisher.answer(&event), &event) {
+            (Some(answer), _) => answers.push(answer),
+            (_, NetworkEvent::Record { sender, record })
+                if record.message_type() == KeyRequest::TYPE && sender.permit.is_none() =>
+            {
+                let mut reply = offer_key(folder.path(), record).unwrap_or_else(|error| {
+                    let refusal =
+                        Refusal::new(ErrorCode::Invalid, KeyRequest::TYPE, error.to_string());
+                    refusal.to_record(record.request_id())
+                });
+                set_request_id(&mut reply, record.request_id());
+                answers.push(NetworkEffect::Send { to: sender.peer, record: reply });
+            }
+            _ => deliver(clock.now(), event),
+        });
+        answers.into_iter().for_each(|answer| network.perform(answer));
+        count
+    }
+
+    /// Publishes the node's status, a JSON object with at least one field. Also watches the disk
+    /// and stores the access list, so call it every second.
+    pub fn publish(&mut self, status: &str) {
+        if let Some(warning) = self.disk.check(self.clock.now()) {
+            tracing::warn!(folder = %self.folder.path().display(), "{warning}");
+            self.publisher.alert(AlertLevel::Act, &warning);
+        }
+        self.network.access().iter().for_each(|list| self.access_file.store(list));
+        match self.disk.warning.as_ref().zip(status.strip_suffix('}')) {
+            Some((warning, fields)) => {
+                self.publisher
+                    .status(format!(r#"{fields},"disk_warning":"{warning}"}}"#).as_bytes());
+            }
+            None => self.publisher.status(status.as_bytes()),
+        }
     }
 
     /// Binds the data folder to the cluster that accepted the node.
@@ -149,6 +238,30 @@ impl Daemon {
         }
         Ok(())
     }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        self.access_file.finish();
+        self.network.access().iter().for_each(|list| self.access_file.store(list));
+        self.access_file.finish();
+    }
+}
+
+/// Answers a `key_request` of `remuda cluster secure`.
+fn offer_key(folder: &Path, record: &Record<'_>) -> io::Result<Vec<u8>> {
+    let (_, [masters]) = record.open::<KeyRequest, 1>().map_err(io::Error::other)?;
+    let path = folder.join(keys::NODE_FILE);
+    let key = KeyFile::key_or_new(&path)?;
+    let offer = KeyOffer { public_key: key.public().0, ..KeyOffer::default() };
+    let masters = String::from_utf8_lossy(masters);
+    let keyed = masters.split(',').filter(|it| key_of(it).is_some()).take(64);
+    let addresses: Vec<String> = keyed.map(str::to_owned).collect();
+    if !addresses.is_empty() {
+        KeyFile { addresses, key: Some(key) }.write(&path)?;
+        tracing::info!("the node is closed from its next start without `insecure`");
+    }
+    Ok(encode(&offer, &[]))
 }
 
 /// Returns the identity that a node with this folder presents to its peers.

@@ -10,8 +10,8 @@ use core::net::{IpAddr, Ipv6Addr};
 /// The error for an address that a node must not listen on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "listening at {address} without keys lets in everybody who reaches it: listen on a loopback \
-     address, or allow it with --insecure (node.insecure = true)"
+    "listening at {address} without keys lets in everybody who reaches it: join a closed cluster \
+     (remuda invite), listen on a loopback address, or allow it with --insecure (node.insecure = true)"
 )]
 pub struct Exposed {
     /// The address.

@@ -7,15 +7,18 @@
 //! simulator also runs. [`pubsub`] carries telemetry, and [`files`] abstracts the disk. The crate
 //! moves records without interpreting them and has no tier-specific code.
 
+mod access_file;
 pub mod bare;
 pub mod clock;
 pub mod config;
 pub mod daemon;
 pub mod data_folder;
 pub mod descriptors;
+mod disk_watch;
 pub mod exposure;
 pub mod files;
 mod keepalive;
+pub mod keys;
 pub mod log;
 pub mod logic;
 pub mod machine;

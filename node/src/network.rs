@@ -4,18 +4,25 @@
 //! without spinning. See [`Sessions`] for decoding, validation and queueing. One thread owns the
 //! [`Network`]; other threads use its [`Waker`].
 
+mod handshakes;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixStream;
 
-use proto::ids::{ClusterId, Generation};
+use proto::access::{Permit, key_of, with_key, without_key};
+use proto::ids::{ClusterId, Generation, LogIndex};
 use proto::limits;
+use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
+use self::handshakes::{Gate, Handshake, Monitor, Watched, key_of_frame};
 use crate::clock::Clock;
 use crate::exposure;
 use crate::exposure::{Exposed, Exposure};
+use crate::keys::Credentials;
+use crate::logic::access::AccessList;
 use crate::logic::counters::Counters;
 use crate::logic::network::{
     Greeting, Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId,
@@ -68,6 +75,13 @@ const STALLED: Duration = Duration::from_secs(10);
 /// still linger.
 const LINKS_PER_CONTEXT: usize = 512;
 
+/// The most links whose handshakes are watched at a time. Each takes two more sockets. A link that
+/// is not watched times out instead of learning why it is refused.
+const WATCHED_LINKS: usize = 16;
+
+/// The most I/O threads of a context that encrypts. Each connection uses one of them.
+const CURVE_THREADS: usize = 4;
+
 /// The listen backlog, sized for the workers that reconnect together after a restart.
 const BACKLOG: i32 = 1_024;
 
@@ -104,17 +118,20 @@ pub struct Network {
     full_inbound: BTreeMap<Peer, (Instant, Duration)>,
     incoming: Incoming,
     wakeups: u64,
+    /// `None` in an open cluster.
+    credentials: Option<Credentials>,
+    gate: Option<Gate>,
     // Declared last because dropping a context waits for its sockets. Never empty.
     contexts: Vec<zmq::Context>,
 }
 
 struct Bound {
-    socket: Polled,
+    socket: Watched,
     address: String,
 }
 
 struct OpenSocket {
-    socket: Polled,
+    socket: Watched,
     generation: Generation,
     address: String,
     /// The index of the socket's context.
@@ -151,14 +168,59 @@ impl Network {
         clock: Clock,
     ) -> Result<Network, NetworkError> {
         exposure::check(exposure, address)?;
-        let mut network = Network::client(identity, clock)?;
+        Network::client(identity, clock)?.listen(address)
+    }
+
+    /// Like [`Network::bind`], in a closed cluster. Only keys of the access list can connect.
+    ///
+    /// # Errors
+    /// [`NetworkError`] if the address is invalid or in use.
+    pub fn bind_closed(
+        identity: Identity,
+        address: &str,
+        (credentials, list): (Credentials, AccessList),
+        clock: Clock,
+    ) -> Result<Network, NetworkError> {
+        Network::client(identity, clock)?.closed(credentials, list).listen(address)
+    }
+
+    fn listen(mut self, address: &str) -> Result<Network, NetworkError> {
         let failed = |source| NetworkError::Bind { address: address.to_owned(), source };
-        let (socket, bound) = network.router(address).map_err(failed)?;
-        if network.sessions.identity().address.is_empty() {
-            network.sessions.set_address(bound.clone());
+        let (socket, bound) = self.router(address).map_err(failed)?;
+        let own = Some(self.address()).filter(|it| !it.is_empty()).unwrap_or(&bound);
+        self.sessions.set_address(match &self.credentials {
+            Some(credentials) => with_key(own, credentials.key.public()),
+            None => own.to_owned(),
+        });
+        self.bound = Some(Bound { socket, address: bound });
+        Ok(self)
+    }
+
+    /// Makes a new network use a key for its links, if there is one.
+    #[must_use]
+    pub fn with_credentials(self, credentials: Option<Credentials>) -> Network {
+        match credentials {
+            Some(credentials) => self.closed(credentials, AccessList::default()),
+            None => self,
         }
-        network.bound = Some(Bound { socket, address: bound });
-        Ok(network)
+    }
+
+    fn closed(mut self, credentials: Credentials, list: AccessList) -> Network {
+        let masters = credentials.masters.iter().filter_map(|it| key_of(it)).collect();
+        self.sessions.close_to_strangers(masters, list);
+        self.credentials = Some(credentials);
+        self.contexts = vec![self.new_context()];
+        self
+    }
+
+    fn new_context(&self) -> zmq::Context {
+        let context = zmq::Context::new();
+        if self.credentials.is_some()
+            && let Err(error) = context.set_io_threads(curve_threads())
+        {
+            tracing::debug!(%error, "one thread does all encryption");
+        }
+        context
     }
 
     /// Creates a network that makes only outgoing connections.
@@ -176,11 +238,13 @@ impl Network {
             full_inbound: BTreeMap::new(),
             incoming: Incoming { id: zmq::Message::new(), frame: zmq::Message::new() },
             wakeups: 0,
+            credentials: None,
+            gate: None,
             contexts: vec![zmq::Context::new()],
         })
     }
 
-    fn router(&self, address: &str) -> zmq::Result<(Polled, String)> {
+    fn router(&mut self, address: &str) -> zmq::Result<(Watched, String)> {
         let mut socket = self.context().socket(zmq::ROUTER)?;
         set_common_options(&mut socket, address)?;
         // Otherwise libzmq silently drops records to a full or unknown peer.
@@ -189,18 +253,28 @@ impl Network {
         // connection.
         socket.set_router_handover(true)?;
         socket.set_backlog(BACKLOG)?;
-        bind(&socket, address)?;
-        let bound = socket.get_last_endpoint()?.unwrap_or_else(|_| address.to_owned());
-        Ok((Polled::new(socket)?, bound))
+        if let Some(credentials) = &self.credentials {
+            self.gate = Some(Gate::bind(self.context())?);
+            credentials.key.secure(&socket, None)?;
+            socket.set_zap_domain("remuda")?;
+        }
+        let socket = Watched::new(socket, self.gate.as_ref().map(|_| self.context()))?;
+        bind(socket.get(), address)?;
+        let bound = socket.get().get_last_endpoint()?.unwrap_or_else(|_| address.to_owned());
+        Ok((socket, bound))
     }
 
     fn open(&mut self, link: Link, generation: Generation, address: String) {
         self.close(link, 0);
+        if self.credentials.is_some() && key_of(&address).is_none() {
+            let text = format!("{address} has no key yet: start that node without `insecure`");
+            return self.sessions.not_opened(link, ErrorCode::Unavailable, text);
+        }
         let mut counts = vec![0; self.contexts.len()];
         self.links.values().for_each(|open| counts[open.context] += 1);
         let context =
             counts.iter().position(|count| *count < LINKS_PER_CONTEXT).unwrap_or_else(|| {
-                self.contexts.push(zmq::Context::new());
+                self.contexts.push(self.new_context());
                 counts.len()
             });
         match self.dealer(context, &address) {
@@ -209,21 +283,56 @@ impl Network {
             }
             Err(error) => {
                 let text = format!("cannot connect to {address:?}: {error}");
-                self.sessions.not_opened(link, text);
+                self.sessions.not_opened(link, ErrorCode::Invalid, text);
             }
         }
     }
 
-    fn dealer(&self, context: usize, address: &str) -> zmq::Result<Polled> {
-        let mut socket = self.contexts[context].socket(zmq::DEALER)?;
+    fn dealer(&self, context: usize, address: &str) -> zmq::Result<Watched> {
+        let (context, server, address) =
+            (&self.contexts[context], key_of(address), without_key(address));
+        let mut socket = context.socket(zmq::DEALER)?;
         set_common_options(&mut socket, address)?;
-        socket.set_identity(RoutingId::of(self.sessions.identity().node).as_bytes())?;
+        let mut node = self.sessions.identity().node;
+        if let Some(credentials) = &self.credentials {
+            credentials.key.secure(&socket, server)?;
+            // The newest connection with a routing ID gets its replies, so the ID must be secret.
+            node.0 = crate::random::bits().map_err(|_| zmq::Error::EAGAIN)?;
+        }
+        socket.set_identity(RoutingId::of(node).as_bytes())?;
         // Keep frames for an unconnected peer in the sessions' queues, which are bounded in bytes.
         socket.set_immediate(true)?;
         socket.set_reconnect_ivl(RECONNECT_MS)?;
         socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
-        socket.connect(address)?;
-        Polled::new(socket)
+        let watched = self.links.values().filter(|it| it.socket.monitor.is_some()).count();
+        let may_be_closed = server.is_some() || address.starts_with("tcp://");
+        let is_watched = may_be_closed && watched < WATCHED_LINKS;
+        let socket = Watched::new(socket, is_watched.then_some(context))?;
+        socket.get().connect(address)?;
+        Ok(socket)
+    }
+
+    /// Returns the address that this node advertises, with its key in a closed cluster.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.sessions.identity().address
+    }
+
+    /// Returns the key and the known masters, or `None` in an open cluster.
+    #[must_use]
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
+    }
+
+    /// See [`Sessions::access`].
+    #[must_use]
+    pub fn access(&self) -> Option<&AccessList> {
+        self.sessions.access()
+    }
+
+    /// See [`Sessions::set_access`].
+    pub fn set_access(&mut self, index: LogIndex, permits: &[Permit]) {
+        self.sessions.set_access(index, permits);
     }
 
     /// Returns the listening address with the actual port, or `None` for a client.
@@ -273,7 +382,10 @@ impl Network {
     }
 
     /// Performs an effect. Records are only queued; see [`Network::flush`].
-    pub fn perform(&mut self, effect: NetworkEffect) {
+    pub fn perform(&mut self, mut effect: NetworkEffect) {
+        if let (NetworkEffect::Open { address, .. }, Some(own)) = (&mut effect, &self.credentials) {
+            *address = own.complete(address);
+        }
         match self.sessions.perform(self.clock.now(), effect) {
             Some(SocketChange::Open { link, generation, address }) => {
                 self.open(link, generation, address)
@@ -383,8 +495,42 @@ impl Network {
         for link in happened.links {
             self.read_link(link, &mut counted);
         }
+        // After the links, which may have brought the key of a peer that waits.
+        if happened.handshakes {
+            self.read_handshakes();
+        }
         self.flush();
+        if let (Some(masters), Some(own)) = (self.sessions.take_masters(), &mut self.credentials)
+            && let Err(error) = own.learn(&masters)
+        {
+            tracing::debug!(%error, "the key file keeps its old addresses");
+        }
         delivered
+    }
+
+    /// Admits or refuses new connections, and reports the links that were refused.
+    fn read_handshakes(&mut self) {
+        let now = self.clock.now();
+        self.gate.iter().for_each(|gate| gate.answer(now, &mut self.sessions));
+        let monitor = self.bound.as_ref().and_then(|bound| bound.socket.monitor.as_ref());
+        for handshake in std::iter::from_fn(|| monitor?.next()).take(1_024) {
+            let reason = match handshake {
+                Handshake::Succeeded | Handshake::Refused(_) => continue,
+                Handshake::Mismatch => "a peer without a key tried to connect",
+                Handshake::Garbled => "a handshake was replayed, or meant for another node's key",
+            };
+            self.sessions.log_refusal(now, &"unknown", reason);
+        }
+        for (link, open) in &mut self.links {
+            let Some(handshake) = open.socket.monitor.as_ref().and_then(Monitor::next) else {
+                continue;
+            };
+            open.socket.stop_watching();
+            if let Some((code, text)) = handshake.refusal(self.credentials.is_some()) {
+                let text = format!("{}: {text}", without_key(&open.address));
+                self.sessions.not_opened(*link, code, text);
+            }
+        }
     }
 
     fn retry_full(&mut self, now: Instant) {
@@ -446,8 +592,8 @@ impl Network {
 
     /// Polls the descriptors. Returns true if sockets fired and no thread woke the loop.
     fn sleep(&self, timeout: Option<Timespec>) -> bool {
-        let links = self.links.values().map(|open| &open.socket);
-        let sockets = self.bound.iter().map(|bound| &bound.socket).chain(links);
+        let gate = self.gate.iter().map(|gate| &gate.0);
+        let sockets = self.sockets().flat_map(Watched::polled).chain(gate);
         let waker = PollFd::new(self.waker.descriptor(), PollFlags::IN);
         let mut items: Vec<_> =
             [waker].into_iter().chain(sockets.clone().map(Polled::poll_item)).collect();
@@ -462,14 +608,25 @@ impl Network {
         fired > 0 && !was_woken
     }
 
+    fn sockets(&self) -> impl Iterator<Item = &Watched> + Clone {
+        let links = self.links.values().map(|open| &open.socket);
+        self.bound.iter().map(|bound| &bound.socket).chain(links)
+    }
+
     /// Finds the sockets that have frames to read and the full ones that have room.
     fn look(&self) -> ReadySockets {
-        let bound = self.bound.as_ref().is_some_and(|it| !it.socket.events(zmq::POLLIN).is_empty());
-        let mut happened = ReadySockets { bound, ..ReadySockets::default() };
+        let has_frames = |socket: &Polled| !socket.events(zmq::POLLIN).is_empty();
+        let bound = self.bound.as_ref().is_some_and(|it| has_frames(&it.socket.socket));
+        let handshakes = self.gate.as_ref().is_some_and(|gate| has_frames(&gate.0))
+            || self.sockets().any(Watched::has_handshake);
+        let mut happened = ReadySockets { bound, handshakes, ..ReadySockets::default() };
         for (link, open) in &self.links {
             let is_full = self.full_links.contains_key(link);
-            let events =
-                open.socket.events(if is_full { zmq::POLLIN | zmq::POLLOUT } else { zmq::POLLIN });
+            let events = open.socket.socket.events(if is_full {
+                zmq::POLLIN | zmq::POLLOUT
+            } else {
+                zmq::POLLIN
+            });
             happened.links.extend(events.contains(zmq::POLLIN).then_some(*link));
             happened.writable.extend(events.contains(zmq::POLLOUT).then_some(*link));
         }
@@ -487,7 +644,9 @@ impl Network {
             if !id.get_more() || !receive_last_part(bound.socket.get(), frame) {
                 continue;
             }
-            self.sessions.receive(self.clock.now(), Source::Bound(id), frame, deliver);
+            let key = self.gate.as_ref().and_then(|_| key_of_frame(frame));
+            let source = key.map_or(Source::Bound(id), |key| Source::Keyed(id, key));
+            self.sessions.receive(self.clock.now(), source, frame, deliver);
             let Some(left) = budget.checked_sub(frame.len()) else { return };
             budget = left;
         }
@@ -525,14 +684,21 @@ impl Drop for Network {
 #[derive(Debug, Default)]
 struct ReadySockets {
     bound: bool,
+    handshakes: bool,
     links: Vec<Link>,
     writable: Vec<Link>,
 }
 
 impl ReadySockets {
     fn is_nothing(&self) -> bool {
-        !self.bound && self.links.is_empty() && self.writable.is_empty()
+        !self.bound && !self.handshakes && self.links.is_empty() && self.writable.is_empty()
     }
+}
+
+/// Returns the number of threads that encrypt for one [`Network`].
+#[must_use]
+pub fn curve_threads() -> i32 {
+    std::thread::available_parallelism().map_or(1, |it| it.get().min(CURVE_THREADS) as i32)
 }
 
 /// Receives the rest of a multipart message and returns true if it was exactly one part. The

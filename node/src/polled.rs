@@ -28,6 +28,12 @@ impl Polled {
         &self.socket
     }
 
+    /// Like [`Polled::get`], for calls that need exclusive access.
+    pub(crate) fn get_mut(&mut self) -> &mut zmq::Socket {
+        self.is_marked.set(true);
+        &mut self.socket
+    }
+
     pub(crate) fn poll_item(&self) -> PollFd<'_> {
         // SAFETY: libzmq keeps the descriptor open for as long as the socket lives.
         let descriptor = unsafe { BorrowedFd::borrow_raw(self.descriptor) };

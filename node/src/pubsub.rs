@@ -50,7 +50,7 @@ impl PubSubError {
 
 /// Publishes one node's telemetry.
 pub struct Publisher {
-    socket: zmq::Socket,
+    socket: Option<zmq::Socket>,
     address: String,
     publications: Publications,
 }
@@ -82,7 +82,14 @@ impl Publisher {
         crate::network::bind(&socket, address).map_err(&failed)?;
         let bound = socket.get_last_endpoint().map_err(&failed)?;
         let address = bound.unwrap_or_else(|_| address.to_owned());
-        Ok(Publisher { socket, address, publications })
+        Ok(Publisher { socket: Some(socket), address, publications })
+    }
+
+    /// Creates a publisher that only answers requests for snapshots. A closed cluster uses this,
+    /// because a subscriber sends nothing that could be refused after its key is revoked.
+    #[must_use]
+    pub fn without_socket(publications: Publications) -> Publisher {
+        Publisher { socket: None, address: String::new(), publications }
     }
 
     /// Returns the listening address with the actual port.
@@ -97,12 +104,12 @@ impl Publisher {
     /// # Panics
     /// If `json` is larger than [`STATUS_BYTES`].
     pub fn status(&mut self, json: &[u8]) {
-        publish(&self.socket, self.publications.status(json));
+        publish(self.socket.as_ref(), self.publications.status(json));
     }
 
     /// Publishes an alert and keeps it for snapshots.
     pub fn alert(&mut self, level: AlertLevel, text: &str) {
-        publish(&self.socket, self.publications.alert(level, text));
+        publish(self.socket.as_ref(), self.publications.alert(level, text));
     }
 
     /// Returns the reply if `event` is a snapshot request, or `None` for any other event.
@@ -117,10 +124,10 @@ impl Publisher {
     }
 }
 
-fn publish(socket: &zmq::Socket, record: &[u8]) {
+fn publish(socket: Option<&zmq::Socket>, record: &[u8]) {
     // A PUB socket drops records for a full subscriber. Any other failure is also just a gap, which
     // makes subscribers request a snapshot.
-    if let Err(error) = socket.send(record, zmq::DONTWAIT) {
+    if let Some(Err(error)) = socket.map(|it| it.send(record, zmq::DONTWAIT)) {
         tracing::debug!(%error, "a publication was not sent");
     }
 }
@@ -165,7 +172,8 @@ impl Subscriber {
     /// Follows a node until [`Subscriber::forget`], across any restarts.
     ///
     /// Publications come from `telemetry`. Snapshot requests go to the node's regular port at
-    /// `address` over `link`, which the caller must not use for anything else.
+    /// `address` over `link`, which the caller must not use for anything else. If `telemetry` is empty,
+    /// only [`Subscriber::refresh`] brings news.
     ///
     /// # Errors
     /// [`PubSubError`] if an address is invalid.
@@ -177,9 +185,16 @@ impl Subscriber {
         effects: &mut Vec<FollowingEffect>,
     ) -> Result<(), PubSubError> {
         let failed = PubSubError::of("receive telemetry of", telemetry);
-        self.socket.connect(telemetry).map_err(failed)?;
+        if !telemetry.is_empty() {
+            self.socket.connect(telemetry).map_err(failed)?;
+        }
         self.following.follow(link, address.to_owned(), effects);
         Ok(())
+    }
+
+    /// Requests a snapshot from every node.
+    pub fn refresh(&mut self, now: Instant, effects: &mut Vec<FollowingEffect>) {
+        self.following.refresh(now, effects);
     }
 
     /// Stops following a node.

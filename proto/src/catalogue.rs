@@ -1,10 +1,14 @@
 //! The message catalogue: the one table of all messages.
 //!
 //! Message numbers, names and layouts, the C header and `docs/protocol.md` are derived from it. A
-//! message number is never reused.
+//! message number is never reused. [`crate::access`] defines the words for senders.
 
 use crate::layout::{Layout, Message};
 pub use crate::layout::{Numbered, Rule};
+use crate::messages::access::{
+    AccessEntry, AccessInvite, AccessJoin, AccessJoined, AccessPull, AccessQuery, AccessRevoke,
+    AccessUpdate, ClusterSecure, KeyOffer, KeyRequest,
+};
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
     BlockQuery, BlockStored, FileRequest, FileResponse, LackingList, LackingQuery, StorageQuery,
@@ -24,7 +28,9 @@ use crate::messages::node::{
     RingChange, RingChanged, RingQuery, RingReply, RingStatus, RingStatusQuery, RunsLost,
     RunsUnfinished, StorageReport, StorageTold, WorkersSilent,
 };
+use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
+use crate::messages::recovery::{BackupPiece, BackupQuery, MemberEntry, MemberQuery, MemberRemove};
 use crate::messages::register::{
     RegisterCopied, RegisterCopy, RegisterRead, RegisterSeal, RegisterSealed, RegisterValue,
     RegisterWrite, RegisterWritten,
@@ -89,43 +95,43 @@ catalogue! {
     0x03 file_request               FileRequest              any      -> storage;
     0x04 file_response              FileResponse             storage  -> any;
     // Any connection.
-    0x08 hello                      Hello                    any      -> any;
+    0x08 hello                      Hello                    guest    -> any;
     0x09 hello_reply                HelloReply               any      -> any;
-    0x0a error_reply                ErrorReply               any      -> any;
-    0x0b ping                       Ping                     any      -> any;
+    0x0a error_reply                ErrorReply               guest    -> any;
+    0x0b ping                       Ping                     guest    -> any;
     0x0c pong                       Pong                     any      -> any;
     // Client and masters.
     0x10 job_submit                 JobSubmit                client   -> master: Again => JobAccepted;
     0x11 job_accepted               JobAccepted              master   -> client;
-    0x12 job_query                  JobQuery                 client   -> master: Read => JobStatus;
+    0x12 job_query                  JobQuery                 reader   -> master: Read => JobStatus;
     0x13 job_status                 JobStatus                master   -> client;
-    0x14 job_list                   JobList                  client   -> master: List => JobStatus;
+    0x14 job_list                   JobList                  reader   -> master: List => JobStatus;
     0x15 list_end                   ListEnd                  master   -> any;
     0x16 job_cancel                 JobCancel                client   -> master: Again => JobStatus;
-    0x17 task_query                 TaskQuery                client   -> master: Read => TaskOutcomes;
+    0x17 task_query                 TaskQuery                reader   -> master: Read => TaskOutcomes;
     0x18 task_outcomes              TaskOutcomes             master   -> client;
-    0x19 segment_query              SegmentQuery             client   -> master: Read => SegmentList;
+    0x19 segment_query              SegmentQuery             reader   -> master: Read => SegmentList;
     0x1a segment_list               SegmentList              master   -> client;
-    0x1b job_describe               JobDescribe              client   -> master: Read => JobDescribed;
+    0x1b job_describe               JobDescribe              reader   -> master: Read => JobDescribed;
     0x1c job_described              JobDescribed             master   -> client;
     0x1d job_change                 JobChange                client   -> master: Again => JobStatus;
     0x1e explain_query              ExplainQuery             any      -> any: Read => ExplainReply;
     0x1f explain_reply              ExplainReply             any      -> any;
     0x20 key_transaction            KeyTransaction           client   -> master: Once => KeyResult;
     0x21 key_result                 KeyResult                master   -> client;
-    0x22 key_range                  KeyRange                 client   -> master: List => KeyEntry;
+    0x22 key_range                  KeyRange                 reader   -> master: List => KeyEntry;
     0x23 key_entry                  KeyEntry                 master   -> client;
-    0x24 segment_fold               SegmentFold              client   -> master: Again => SegmentFolded;
+    0x24 segment_fold               SegmentFold              upkeep   -> master: Again => SegmentFolded;
     0x25 segment_folded             SegmentFolded            master   -> client;
-    0x26 node_forget                NodeForget               client   -> master: Again => NodeForgotten;
+    0x26 node_forget                NodeForget               leaver   -> master: Again => NodeForgotten;
     0x27 node_forgotten             NodeForgotten            master   -> client;
-    0x28 ring_change                RingChange               client   -> master: Once => RingChanged;
+    0x28 ring_change                RingChange               admin    -> master: Once => RingChanged;
     0x29 ring_changed               RingChanged              master   -> client;
     0x2a ring_status_query          RingStatusQuery          client   -> master: Read => RingStatus;
     0x2b ring_status                RingStatus               master   -> client;
-    0x2c root_query                 RootQuery                client   -> master: Read => RootList;
+    0x2c root_query                 RootQuery                reader   -> master: Read => RootList;
     0x2d root_list                  RootList                 master   -> client;
-    0x2e sweep_mark                 SweepMark                client   -> master: Again => SweepMarked;
+    0x2e sweep_mark                 SweepMark                upkeep   -> master: Again => SweepMarked;
     0x2f sweep_marked               SweepMarked              master   -> client;
     // Membership, leases and grants.
     0x30 node_register              NodeRegister             any      -> master;
@@ -166,12 +172,12 @@ catalogue! {
     0x53 register_activated         RegisterActivated        master   -> storage;
     // Client and masters, continued.
     0x54 done                       Done                     master   -> client;
-    0x55 job_watch                  JobWatch                 client   -> master: List => JobNews;
+    0x55 job_watch                  JobWatch                 reader   -> master: List => JobNews;
     0x56 job_news                   JobNews                  master   -> client;
     0x57 jobs_read                  JobsRead                 client   -> master: Again => Done;
-    0x58 awaited_query              AwaitedQuery             client   -> master: Read => AwaitedList;
+    0x58 awaited_query              AwaitedQuery             reader   -> master: Read => AwaitedList;
     0x59 awaited_list               AwaitedList              master   -> client;
-    0x5a attempt_query              AttemptQuery             client   -> master: Read => AttemptList;
+    0x5a attempt_query              AttemptQuery             reader   -> master: Read => AttemptList;
     0x5b attempt_list               AttemptList              master   -> client;
     0x5c lock_take                  LockTake                 client   -> master: Again => Done;
     0x5d lock_release               LockRelease              client   -> master: Again => Done;
@@ -210,6 +216,31 @@ catalogue! {
     0x91 telemetry_alert            TelemetryAlert           any      -> subscriber;
     0x92 telemetry_snapshot_request TelemetrySnapshotRequest any      -> any;
     0x93 telemetry_snapshot         TelemetrySnapshot        any      -> any;
+    // Keys.
+    0xa0 access_join                AccessJoin               joiner   -> master: Again => AccessJoined;
+    0xa1 access_joined              AccessJoined             master   -> client;
+    0xa2 access_invite              AccessInvite             client   -> master: Again => Done;
+    0xa3 access_revoke              AccessRevoke             client   -> master: Again => Done;
+    0xa4 access_query               AccessQuery              client   -> master: List => AccessEntry;
+    0xa5 access_entry               AccessEntry              master   -> client;
+    0xa6 access_pull                AccessPull               any      -> master;
+    0xa7 access_update              AccessUpdate             master   -> any;
+    0xa8 key_request                KeyRequest               admin    -> any;
+    0xa9 key_offer                  KeyOffer                 any      -> client;
+    0xaa cluster_secure             ClusterSecure            admin    -> master: Again => Done;
+    // Owners.
+    0xb0 owner_set                  OwnerSet                 admin    -> master: Again => Done;
+    0xb1 owner_query                OwnerQuery               reader   -> master: List => OwnerEntry;
+    0xb2 owner_entry                OwnerEntry               master   -> client;
+    0xb3 owner_bytes                OwnerBytes               upkeep   -> master: Again => Done;
+    0xb4 job_rank                   JobRank                  admin    -> master: Again => Done;
+    0xb5 owner_shares               OwnerShares              master   -> balancer;
+    // Backups and members.
+    0xb8 backup_query               BackupQuery              admin    -> master: Read => BackupPiece;
+    0xb9 backup_piece               BackupPiece              master   -> client;
+    0xba member_query               MemberQuery              client   -> master: List => MemberEntry;
+    0xbb member_entry               MemberEntry              master   -> client;
+    0xbc member_remove              MemberRemove             admin    -> master: Again => Done;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

@@ -95,7 +95,7 @@ pub struct Layout {
     pub name: &'static str,
     /// The doc comment of the message.
     pub meaning: &'static str,
-    /// The tier that sends the message.
+    /// The senders of the message; see [`crate::access`].
     pub from: &'static str,
     /// The tier that receives the message.
     pub to: &'static str,

@@ -4,11 +4,12 @@
 //! [`status`]. [`catalogue`] numbers them and [`record`] frames them; start reading with those two.
 //! [`description`], [`manifest`], [`tree`], [`segment`], [`mark`] and [`name`] define stored
 //! formats. [`digest`] gives blocks their UUIDs, and [`ring`] and [`register`] place data on
-//! storage nodes.
+//! storage nodes. [`access`] says which key may send which message.
 //!
 //! This crate uses no sockets, files or clocks. Every tier and client depends on it, and it depends
 //! on no other Remuda crate.
 
+pub mod access;
 pub mod catalogue;
 pub mod description;
 pub mod digest;

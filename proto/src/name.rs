@@ -12,6 +12,9 @@ use crate::wire::WireUuid;
 /// The prefix of the keys of all names.
 pub const PREFIX: &[u8] = b"name/";
 
+/// The key that pauses garbage collection while it exists. A restore sets it.
+pub const PAUSED_KEY: &[u8] = b"setting/deletion_paused";
+
 const VERSION: u8 = 1;
 const FILE: u8 = 1;
 const TREE: u8 = 2;

@@ -75,6 +75,32 @@ wire_enum! {
 }
 
 wire_enum! {
+    /// The rights of a key in a closed cluster.
+    KeyRole: u8 {
+        /// The key is not in the access list.
+        Unknown = 0 "unknown",
+        /// The key was revoked.
+        Revoked = 1 "revoked",
+        /// The key can only add another key.
+        Invitation = 2 "invitation",
+        /// A person, who reads everything and changes their own jobs and names.
+        Person = 3 "person",
+        /// A person who changes everything.
+        Admin = 4 "admin",
+        /// A master. Its key also counts as an admin's.
+        Master = 5 "master",
+        /// A balancer.
+        Balancer = 6 "balancer",
+        /// A worker for the tasks of everybody.
+        Worker = 7 "worker",
+        /// A worker for the tasks of the person who started it.
+        PersonalWorker = 8 "personal_worker",
+        /// A storage node.
+        Storage = 9 "storage",
+    }
+}
+
+wire_enum! {
     /// The reason why a request was refused or failed. With codes 1 to 99, the same request may
     /// succeed later or on another node. With codes from 100, it never will.
     ErrorCode: u16 {
@@ -268,6 +294,8 @@ wire_enum! {
         JobEnded = 1 "job_ended",
         /// A job's priority changed, or the job was held or released.
         JobChanged = 2 "job_changed",
+        /// The weights or ranks changed; `job_offset` leads to an `owner_shares` record.
+        Shares = 3 "shares",
     }
 }
 

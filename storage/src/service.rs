@@ -95,7 +95,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         machine: node::machine::id(&settings.machine),
         address: daemon.address().to_owned(),
         telemetry_address: daemon.publisher.address().to_owned(),
-        masters: settings.masters,
+        masters: daemon::masters(&settings)?,
     };
     let limits = StorageLimits { upkeep: storage.upkeep(), ..StorageLimits::default() };
     let mut logic = Storage::new(registration, limits, daemon::generator()?);
@@ -161,14 +161,10 @@ impl Service {
             self.publish();
             let deadline = self.logic.next_deadline();
             let until = deadline.map_or(self.status_due, |deadline| deadline.min(self.status_due));
-            let Daemon { clock, publisher, network, .. } = &mut self.daemon;
-            let logic = &mut self.logic;
-            let delivered =
-                network.poll(Some(until), &mut |event| match publisher.answer(&event) {
-                    Some(answer) => effects.push(Effect::Network(answer)),
-                    None => logic.handle(clock.now(), Event::Network(event), &mut effects),
-                });
-            let now = clock.now();
+            let delivered = self.daemon.poll(Some(until), &mut |now, event| {
+                self.logic.handle(now, Event::Network(event), &mut effects);
+            });
+            let now = self.daemon.clock.now();
             if delivered == 0 && deadline.is_some_and(|deadline| deadline <= now) {
                 self.logic.handle(now, Event::Tick, &mut effects);
             }
@@ -207,7 +203,7 @@ impl Service {
             get_bytes,
             { counters.damaged_count },
         );
-        self.daemon.publisher.status(status.as_bytes());
+        self.daemon.publish(&status);
     }
 
     /// Passes the results of the threads to the logic.

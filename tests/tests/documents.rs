@@ -57,7 +57,9 @@ fn an_unknown_key_is_refused_with_a_suggestion() {
 #[test]
 fn every_node_config_of_the_deployment_phases_loads() {
     let deploy = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    for (phase, node_count) in [("phase-1", 6), ("phase-2", 7), ("phase-3", 9), ("phase-4", 11)] {
+    for (phase, node_count) in
+        [("phase-1", 6), ("phase-2", 7), ("phase-3", 9), ("phase-4", 11), ("phase-5", 11)]
+    {
         let files = std::fs::read_dir(deploy.join(phase)).expect("a folder");
         let files = files.map(|entry| entry.expect("an entry").path());
         let configs: Vec<PathBuf> =

@@ -43,7 +43,8 @@ pub struct WorkerConfig {
     /// The limit on the processes and threads of one task; 0 means [`TASK_PROCESSES`].
     pub task_processes: u32,
     /// The name or ID of the user that runs tasks if the worker is root; empty means `nobody`. A
-    /// worker that is not root runs tasks as its own user.
+    /// worker that is not root runs tasks as its own user. In a closed cluster, `owner` means the
+    /// system user of each job's owner, or `nobody` if an admin has set none.
     pub user: String,
     /// How inputs are provided to tasks.
     pub inputs: InputsWay,

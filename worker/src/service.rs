@@ -10,6 +10,7 @@ use std::sync::Arc;
 use client::logic::jobs::Request;
 use client::{Client, ClientError};
 use node::clock::Clock;
+use node::config::NodeConfig;
 use node::daemon::{self, Daemon, DaemonError, system};
 use node::logic::explanations::explain_reply;
 use node::logic::network::{NetworkEffect, NetworkEvent, Peer};
@@ -36,7 +37,7 @@ use crate::logic::{Effect, Event, Worker, WorkerParams};
 use crate::running::Running;
 use crate::runtime::{Pool, RuntimeContext, task_of};
 use crate::slots::Slots;
-use crate::spawn::{HelperProgram, Spawner, TaskUser, left_running};
+use crate::spawn::{HelperProgram, OWNER, Spawner, TaskUser, left_running};
 
 /// The interval between status publications.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,6 +54,11 @@ pub enum WorkerError {
     /// The storage client cannot be started.
     #[error("start the client of storage")]
     Client(#[source] ClientError),
+    /// The setting `user = "owner"` is used in an open cluster.
+    #[error(
+        "`user = \"owner\"` needs a closed cluster: in an open one, anybody can claim any name"
+    )]
+    OwnersUnknown,
 }
 
 /// Runs a worker until `stop` is requested. The worker then takes up to a few seconds to deliver
@@ -83,7 +89,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let allocation = Allocation::find();
     let left = worker.time_left().into_iter().chain(allocation.left).min();
     let clock = Clock::start();
-    let masters = settings.masters.clone();
+    let masters = daemon::masters(&settings)?;
     let folder = daemon::open_folder_below_masters(&settings, Role::Worker)?;
     let daemon = Daemon::listen(&settings, Role::Worker, folder, stop)?;
     let folder = &daemon.folder;
@@ -91,13 +97,16 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
         node: folder.node(),
         incarnation: folder.incarnation(),
         cluster: folder.cluster().unwrap_or_default(),
-        masters: settings.masters.clone(),
+        masters: masters.clone(),
         address: daemon.address().to_owned(),
         telemetry_address: daemon.publisher.address().to_owned(),
         machine: node::machine::id(&settings.machine),
         ..machine(&worker, allocation).map_err(system("ask the system what the machine has"))?
     };
     let user = TaskUser::of_setting(&worker.user).map_err(system("find the user of tasks"))?;
+    if worker.user == OWNER && daemon.credentials.is_none() {
+        return Err(WorkerError::OwnersUnknown);
+    }
     if let Some(user) = user {
         tracing::info!(uid = user.uid, gid = user.gid, "tasks run as another user");
     }
@@ -113,7 +122,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let cgroups = Cgroups::open(setting.node).with_process_limit(setting.node, limit);
     let (spawner, memory_limits) = (spawner.with_cgroups(cgroups.clone()), cgroups.way());
     let waker = daemon.network.waker();
-    let client = Client::connect_from(masters.clone(), setting.machine);
+    let client = Client::connect_as(masters.clone(), daemon.credentials.clone(), setting.machine);
     let client = Arc::new(client.map_err(WorkerError::Client)?);
     let locator = Locator::new(client.clone(), waker.clone());
     let leaves_at = left.map(|left| {
@@ -123,8 +132,9 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let identity = (setting.node, setting.incarnation);
     let inputs = Inputs::open(folder.path(), folder.incarnation(), &worker, clock, client.clone());
     let inputs = inputs.map_err(system("make the folder of inputs"))?;
-    let context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
+    let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
+    context.runs_as_owners = worker.user == OWNER;
     let (running, inputs) = (context.running.clone(), context.inputs.clone());
     let slots = Slots::start(setting.slot_count, &context, move || waker.wake());
     let slots = slots.map_err(system("start a thread for each slot"))?;
@@ -155,7 +165,7 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let is_due = service.run(stop)?;
     if is_due || left.is_some() || stay == FolderLifetime::Once {
         drop(context);
-        sign_off(masters, identity);
+        sign_off(&settings, identity);
     }
     Ok(())
 }
@@ -172,11 +182,14 @@ pub fn remove_data(data: &Path) -> io::Result<()> {
 }
 
 /// Removes a worker from the roster, so that it does not count as lost.
-fn sign_off(masters: Vec<String>, (node, incarnation): (NodeId, Incarnation)) {
-    let forgotten = Client::connect(masters).and_then(|mut client| {
-        client.set_timeout(SIGN_OFF_TIMEOUT);
-        client.begin(Request::ForgetNode { node, incarnation }).wait()?
-    });
+fn sign_off(settings: &NodeConfig, (node, incarnation): (NodeId, Incarnation)) {
+    let masters = daemon::masters(settings).unwrap_or_default();
+    let credentials = daemon::credentials(settings).unwrap_or_default();
+    let forgotten =
+        Client::connect_as(masters, credentials, Default::default()).and_then(|mut client| {
+            client.set_timeout(SIGN_OFF_TIMEOUT);
+            client.begin(Request::ForgetNode { node, incarnation }).wait()?
+        });
     if let Err(error) = forgotten {
         tracing::info!(%error, "the masters still list this worker: `remuda nodes forget` removes it");
     }
@@ -298,17 +311,13 @@ impl Service {
             let own = self.logic.next_deadline(now);
             let deadline = [own, self.slots.next_deadline(), Some(self.status_due)];
             let deadline = deadline.into_iter().flatten().min();
-            let Daemon { clock, publisher, network, .. } = &mut self.daemon;
             let (logic, running, locator) = (&mut self.logic, &self.running, &self.locator);
-            network.poll(deadline, &mut |event| match publisher
-                .answer(&event)
-                .or_else(|| answer(&event, running, logic))
-            {
+            self.daemon.poll(deadline, &mut |now, event| match answer(&event, running, logic) {
                 Some(answer) => effects.push(Effect::Network(answer)),
                 None if locator.take(&event) => {}
-                None => logic.handle(clock.now(), Event::Network(event), &mut effects),
+                None => logic.handle(now, Event::Network(event), &mut effects),
             });
-            let now = clock.now();
+            let now = self.daemon.clock.now();
             if self.logic.next_deadline(now).is_some_and(|deadline| deadline <= now) {
                 self.logic.handle(now, Event::Tick, &mut effects);
             }
@@ -383,7 +392,7 @@ impl Service {
             "memory_limits": self.memory_limits,
             "explanation": self.logic.explain(),
         });
-        self.daemon.publisher.status(status.to_string().as_bytes());
+        self.daemon.publish(&status.to_string());
     }
 }
 

@@ -39,6 +39,7 @@ use crate::cgroup::{Cgroup, Cgroups, PidsCgroup, PidsCgroups};
 use crate::runtime::TemporaryFolders;
 use processes::PID_FILE;
 pub use starter::helper_main;
+pub(crate) use user::OWNER;
 pub use user::TaskUser;
 pub(crate) use wire::{Answer, Command};
 use wire::{Incoming, Request, encode, send_with};
@@ -102,7 +103,12 @@ pub struct Spawner {
     shared: Arc<Shared>,
     cgroups: Cgroups,
     timeout: Duration,
+    /// The person that processes run as, in place of the user of [`HelperProgram`].
+    person: Option<Person>,
 }
+
+/// A system user with all their groups.
+type Person = Arc<(TaskUser, Vec<u32>)>;
 
 #[derive(Debug)]
 struct Shared {
@@ -203,7 +209,17 @@ impl Spawner {
         }
         let state = Mutex::default();
         let shared = Arc::new(Shared { program, folder, temporary, state });
-        Ok(Spawner { shared, cgroups: Cgroups::default(), timeout: KILL_TIMEOUT })
+        Ok(Spawner { shared, cgroups: Cgroups::default(), timeout: KILL_TIMEOUT, person: None })
+    }
+
+    /// Returns a spawner that shares the helpers, and starts processes as this person.
+    pub(crate) fn for_person(&self, person: Option<(TaskUser, Vec<u32>)>) -> Spawner {
+        Spawner { person: person.map(Arc::new), ..self.clone() }
+    }
+
+    /// Returns true if processes run as a job's owner.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.person.is_some()
     }
 
     /// Sets the cgroups for tasks with a memory limit.
@@ -252,7 +268,7 @@ impl Spawner {
 
     /// Returns the user that processes run as, if it differs from the worker's.
     pub(crate) fn user(&self) -> Option<TaskUser> {
-        self.shared.program.user
+        self.person.as_ref().map(|person| person.0).or(self.shared.program.user)
     }
 
     /// Kills the processes of a task whose helper is gone.
@@ -284,7 +300,7 @@ impl Spawner {
         stdin: Option<BorrowedFd<'_>>,
         report_start: ReportStart,
     ) -> io::Result<Running> {
-        let (id, mut idle) = self.shared.take();
+        let (id, mut idle) = self.shared.take(self.person.as_ref());
         let (has_cgroup, has_stdin) = (entrance.is_some(), stdin.is_some());
         let descriptors: Vec<BorrowedFd<'_>> = entrance.into_iter().chain(stdin).collect();
         let report_start = report_start == ReportStart::Yes;
@@ -312,7 +328,7 @@ impl Spawner {
                 }
             }
         }
-        ask(self.shared.start(self.cgroups.pids_cgroups())?)
+        ask(self.shared.start(self.person.clone(), self.cgroups.pids_cgroups())?)
     }
 
     /// Closes the connections, as the exit of the worker would.
@@ -332,24 +348,37 @@ impl Spawner {
 }
 
 impl Shared {
-    /// Returns a new request number and an idle helper, if there is one.
-    fn take(&self) -> (u64, Option<(u64, Arc<Helper>)>) {
+    /// Returns a new request number and an idle helper of this person, if there is one.
+    fn take(&self, person: Option<&Person>) -> (u64, Option<(u64, Arc<Helper>)>) {
         let mut state = lock(&self.state);
         state.last_number += 1;
         let id = state.last_number;
-        let idle = state.idle.pop();
-        (id, idle.and_then(|number| Some((number, state.helpers.get(&number)?.clone()))))
+        let is_theirs =
+            |it: &u64| state.helpers.get(it).is_some_and(|it| it.person.as_ref() == person);
+        if let Some(at) = state.idle.iter().rposition(is_theirs) {
+            let number = state.idle.remove(at);
+            return (id, state.helpers.get(&number).map(|helper| (number, helper.clone())));
+        }
+        // The new helper replaces one of another user, so that helpers never outnumber the slots.
+        let replaced = state.idle.pop().and_then(|number| state.helpers.remove(&number));
+        drop(state);
+        drop(replaced);
+        (id, None)
     }
 
     /// Starts a new helper.
-    fn start(&self, pids_cgroups: &PidsCgroups) -> io::Result<(u64, Arc<Helper>)> {
+    fn start(
+        &self,
+        person: Option<Person>,
+        pids_cgroups: &PidsCgroups,
+    ) -> io::Result<(u64, Arc<Helper>)> {
         let number = {
             let mut state = lock(&self.state);
             state.last_number += 1;
             state.last_number
         };
         let pid_file = self.folder.join(format!("{PID_FILE}-{number}"));
-        let helper = Arc::new(Helper::start(&self.program, pid_file, pids_cgroups)?);
+        let helper = Arc::new(Helper::start(&self.program, person, pid_file, pids_cgroups)?);
         lock(&self.state).helpers.insert(number, helper.clone());
         Ok((number, helper))
     }
@@ -512,6 +541,7 @@ impl Drop for Running {
 struct Helper {
     child: Child,
     stream: UnixStream,
+    person: Option<Person>,
     /// The PID file that identifies the helper to a later incarnation.
     pid_file: PathBuf,
     /// Dropped after the helper has exited, which kills any processes that it left.
@@ -521,15 +551,31 @@ struct Helper {
 impl Helper {
     fn start(
         program: &HelperProgram,
+        person: Option<Person>,
         pid_file: PathBuf,
         pids_cgroups: &PidsCgroups,
     ) -> io::Result<Helper> {
         let (stream, theirs) = UnixStream::pair()?;
         stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
         let mut command = std::process::Command::new(&program.program);
+        // Tasks can read the environment of their helper.
+        command.env_remove("REMUDA_NODE_JOIN");
         if let Some(user) = program.user {
-            // When root sets the user, the standard library also drops supplementary groups.
-            command.uid(user.uid).gid(user.gid);
+            match person.clone() {
+                // When root sets the user, the standard library also drops supplementary groups.
+                None => command.uid(user.uid).gid(user.gid),
+                // SAFETY: between fork and exec, the closure makes three system calls with valid
+                // arguments and allocates nothing.
+                Some(person) => unsafe {
+                    command.pre_exec(move || {
+                        let (TaskUser { uid, gid }, groups) = &*person;
+                        let has_failed = libc::setgroups(groups.len(), groups.as_ptr()) != 0
+                            || libc::setgid(*gid) != 0
+                            || libc::setuid(*uid) != 0;
+                        if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+                    })
+                },
+            };
             if let Some(most) = pids_cgroups.together() {
                 // Without cgroups, processes can only be limited per user.
                 let bound = move || {
@@ -550,7 +596,7 @@ impl Helper {
             .spawn()?;
         let pid = Pid::from_child(&child);
         // From here on, any failure drops and stops the helper.
-        let mut helper = Helper { child, stream, pid_file, pids: None };
+        let mut helper = Helper { child, stream, person, pid_file, pids: None };
         fs::write(&helper.pid_file, processes::pid_file(pid, first))?;
         helper.pids = pids_cgroups.admit(pid);
         Ok(helper)
@@ -591,7 +637,13 @@ mod tests {
             theirs.write_all(&encode(answer).unwrap()).unwrap();
         }
         let child = std::process::Command::new("true").spawn().unwrap();
-        let helper = Arc::new(Helper { child, stream, pid_file: "/absent".into(), pids: None });
+        let helper = Arc::new(Helper {
+            child,
+            stream,
+            person: None,
+            pid_file: "/absent".into(),
+            pids: None,
+        });
         let program = HelperProgram::this_one(None);
         let folder = PathBuf::new();
         let helpers = BTreeMap::from([(1, helper.clone())]);

@@ -135,6 +135,10 @@ impl Balancer {
                 Some(FeedKind::JobChanged) => {
                     self.tasks.change(item.job_uuid.into(), item.priority, item.is_held == 1);
                 }
+                Some(FeedKind::Shares) => {
+                    let offset = usize::try_from(item.job_offset).unwrap_or(usize::MAX);
+                    self.tasks.set_shares(jobs.get(offset..).unwrap_or_default());
+                }
                 None => {}
             }
         }

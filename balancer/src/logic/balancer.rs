@@ -48,6 +48,7 @@ pub struct BalancerParams {
 
 /// An input to the state machine.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all values are of the large variant")]
 pub enum Event<'a> {
     /// A network event.
     Network(NetworkEvent<'a>),
@@ -289,7 +290,12 @@ impl Balancer {
                 }
             }
             NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
-            NetworkEvent::Refused { link: MASTER_LINK, .. } => self.masters.fail(now, effects),
+            NetworkEvent::Refused { link: MASTER_LINK, code, text } => {
+                if code == ErrorCode::NotAllowed {
+                    tracing::warn!(text, "a master refuses this balancer");
+                }
+                self.masters.fail(now, effects);
+            }
             NetworkEvent::Record { sender, record } => {
                 // Treat a malformed record as lost in transit.
                 let _ = self.on_record(now, &sender, &record, effects);

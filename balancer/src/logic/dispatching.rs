@@ -19,7 +19,7 @@ use super::plan::{JobView, Resources, WorkerView, plan};
 use super::tasks::run_of;
 use super::{DispatchState, DispatchedRun};
 
-/// The maximum number of jobs in one plan, taken by priority and then by age. A worker's prefetch
+/// The maximum number of jobs in one plan, taken from the owners in turn. A worker's prefetch
 /// window only has room for a few.
 const PLANNED_JOBS: usize = 256;
 
@@ -150,8 +150,9 @@ impl Balancer {
             until.is_some()
         };
         let waiting = self.tasks.waiting();
-        let is_refused =
-            |job: &JobTasks| workers.iter().all(|it| job.refused_by.contains(&it.worker));
+        let is_refused = |job: &JobTasks| {
+            workers.iter().all(|it| job.refused_by.contains(&it.worker) || !it.serves(job.owner))
+        };
         let planned =
             waiting.filter(|(_, job)| fits(&job.needs) && !is_refused(job) && !is_held(job));
         // Jobs that share a limit take its remaining room in queue order.
@@ -165,6 +166,8 @@ impl Balancer {
             .take(PLANNED_JOBS)
             .map(|(id, job, pending_count)| JobView {
                 job: id,
+                owner: self.tasks.owners.view(job.owner),
+                rank: self.tasks.rank(id, job),
                 priority: job.priority,
                 needs: job.needs,
                 pending_count,
@@ -267,7 +270,7 @@ impl Balancer {
             let Some(job) = self.tasks.job(*job) else { return false };
             let takes = |view: &&WorkerView| {
                 let is_fit = view.room.holds(&job.needs) && !job.refused_by.contains(&view.worker);
-                is_fit && view.startable_count(&job.needs) > 0
+                is_fit && view.serves(job.owner) && view.startable_count(&job.needs) > 0
             };
             dispatched.stage == DispatchState::Busy && idle.iter().any(takes)
         });

@@ -3,7 +3,10 @@
 //! For a dispatched task, the explanation names the worker, which knows more. For a waiting task,
 //! it lists everything that must change before the task can be dispatched.
 
+use std::cmp::Ordering;
+
 use node::logic::explanations::{Capacity, TaskReason, explain_reply};
+use proto::access::OwnerId;
 use proto::description::JobDescription;
 use proto::ids::{JobId, LogIndex, NodeId, TaskIndex};
 use proto::messages::job::{ExplainQuery, JobSubmit};
@@ -20,19 +23,31 @@ use super::plan::Resources;
 use super::workers::WorkerState;
 
 impl Balancer {
-    /// Returns the other jobs with dispatchable tasks that fit at least one worker.
-    fn competing_jobs(&self, id: JobId) -> impl Iterator<Item = &JobTasks> {
+    /// Returns the other jobs with dispatchable tasks that fit at least one worker, each with how
+    /// its priority compares to that of `own`.
+    fn competing_jobs<'a>(
+        &'a self,
+        id: JobId,
+        own: &'a JobTasks,
+    ) -> impl Iterator<Item = (Ordering, &'a JobTasks)> {
         let is_rival = move |(other, job): &(JobId, &JobTasks)| {
             *other != id && self.workers.rooms().any(|(_, _, room)| room.holds(&job.needs))
         };
-        self.tasks.waiting().filter(is_rival).map(|(_, job)| job)
+        self.tasks.waiting().filter(is_rival).map(move |(other, job)| {
+            let within = if job.owner == own.owner { job.priority } else { own.priority };
+            (
+                (self.tasks.rank(other, job), within)
+                    .cmp(&(self.tasks.rank(id, own), own.priority)),
+                job,
+            )
+        })
     }
 
     /// Counts the waiting tasks of jobs with a higher priority. Jobs of equal priority take turns
     /// regardless of age.
     fn count_before(&self, id: JobId, job: &JobTasks) -> u64 {
-        let first = self.competing_jobs(id).filter(|other| other.priority > job.priority);
-        first.fold(0u64, |sum, other| sum.saturating_add(other.open_count()))
+        let first = self.competing_jobs(id, job).filter(|(order, _)| order.is_gt());
+        first.fold(0u64, |sum, (_, other)| sum.saturating_add(other.open_count()))
     }
 
     /// Builds the reply to an `explain_query`. Both the primary and the auxiliary answer.
@@ -192,6 +207,13 @@ impl Balancer {
             let too_large = with(Reason::TooLarge);
             return vec![TaskReason { subject: largest, number: cpu_milli, text, ..too_large }];
         }
+        let owner_of = |node| self.workers.get(node).map(|it| it.owner).unwrap_or_default();
+        large.retain(|(node, _)| [OwnerId::NONE, job.owner].contains(&owner_of(*node)));
+        if large.is_empty() {
+            let text =
+                "those that are large enough are personal workers of other people".to_owned();
+            return vec![TaskReason { text, ..with(Reason::NoWorker) }];
+        }
         let number = large.len() as u64;
         large.retain(|(node, _)| !job.refused_by.contains(node));
         if large.is_empty() {
@@ -220,8 +242,7 @@ impl Balancer {
         }
         if views.iter().all(|view| view.startable_count(&job.needs) == 0) {
             let busy = self.tasks.jobs().map(|(_, job)| job.busy_count()).sum();
-            let equals =
-                self.competing_jobs(id).filter(|other| other.priority == job.priority).count();
+            let equals = self.competing_jobs(id, job).filter(|(order, _)| order.is_eq()).count();
             let text = match equals {
                 0 => String::new(),
                 1 => "another job of the same priority takes turns with it".to_owned(),

@@ -3,6 +3,7 @@
 //! One pull is always outstanding. It is a long poll, and it acknowledges all earlier items. The
 //! balancer ignores batches that it did not request and items that it already knows.
 
+use proto::access::OwnerId;
 use proto::description::{DEFAULT_CPU_MILLI, FullDescription, Runtime};
 use proto::ids::{Epoch, Incarnation, JobId, LogIndex, RequestId};
 use proto::messages::job::JobSubmit;
@@ -156,6 +157,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     // A job in the simplest form has no description. The worker refuses a malformed one.
     let full = FullDescription::decode(description);
     let options = full.as_ref().map(FullDescription::options).unwrap_or_default();
+    let owner = full.as_ref().map_or(OwnerId::NONE, |it| OwnerId::of(&it.description.owner));
     let (needs, has_inputs) = match full {
         Ok(FullDescription { description, .. }) => {
             let time = options.time_request.or(description.time_limit).unwrap_or_default();
@@ -173,6 +175,7 @@ pub(super) fn take_grant(item: &FeedItem, jobs: &[u8], tasks: &mut Tasks) {
     };
     let granted = GrantedJob {
         job: item.job_uuid.into(),
+        owner,
         record: &records[..record.length()],
         task_count: submit.task_count,
         priority: item.priority,

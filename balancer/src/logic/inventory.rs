@@ -115,7 +115,8 @@ impl Balancer {
         effects: &mut Vec<NetworkEffect>,
     ) {
         let worker = sender.node;
-        match self.workers.take_heartbeat(now, worker, peer, heartbeat) {
+        let owner = sender.permit.map(|permit| permit.owner).unwrap_or_default();
+        match self.workers.take_heartbeat(now, worker, (peer, owner), heartbeat) {
             HeartbeatOrigin::Refused => return,
             HeartbeatOrigin::Known => {}
             // No message from the previous connection can arrive after this heartbeat.

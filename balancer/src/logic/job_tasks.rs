@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use proto::access::OwnerId;
 use proto::ids::{Epoch, JobId, LogIndex, MachineId, NodeId};
 use proto::time::Instant;
 
 use super::dispatched_runs::DispatchedRun;
 use super::locality::{InputLocality, Locality};
 use super::moved::Moves;
+use super::owners::Place;
 use super::plan::Resources;
 use super::ranges::Ranges;
 use super::waiting::Waiting;
@@ -18,6 +20,8 @@ use super::waiting::Waiting;
 pub struct GrantedJob<'a> {
     /// The job.
     pub job: JobId,
+    /// The job's owner.
+    pub owner: OwnerId,
     /// The job's `job_submit` record.
     pub record: &'a [u8],
     /// The number of tasks in the job.
@@ -40,6 +44,10 @@ pub struct GrantedJob<'a> {
 /// The state of a job that has tasks granted to this group.
 #[derive(Clone, Debug)]
 pub struct JobTasks {
+    /// The job's owner.
+    pub owner: OwnerId,
+    /// The job's place in its owner's queue, and its part of the owner's load.
+    pub(super) noted: (Option<Place>, u64),
     /// The `job_submit` record.
     pub record: Vec<u8>,
     /// The number of tasks in the job, including those of other groups.
@@ -92,6 +100,8 @@ pub enum TaskStatus {
 impl JobTasks {
     pub(super) fn new(job: &GrantedJob<'_>, index: LogIndex) -> JobTasks {
         JobTasks {
+            owner: job.owner,
+            noted: (None, 0),
             record: job.record.to_vec(),
             task_count: job.task_count,
             index,

@@ -21,6 +21,7 @@ pub mod locality;
 mod moved;
 mod other_group;
 mod outcome_query;
+mod owners;
 pub mod plan;
 pub mod ranges;
 pub mod tasks;

@@ -5,8 +5,10 @@
 //! plus enough to cover a round trip. Its slots then never wait for the network, and a worker that
 //! joins late still finds work. While the rate is unknown, a worker gets one task per free slot.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::access::OwnerId;
 use proto::description::ALL_CPUS;
 use proto::ids::{JobId, MachineId, NodeId};
 use proto::time::Duration;
@@ -84,6 +86,8 @@ pub struct WorkerView {
     pub worker: NodeId,
     /// The worker's machine, or nil if unknown.
     pub machine: MachineId,
+    /// The only owner whose tasks a personal worker runs, or [`OwnerId::NONE`].
+    pub owner: OwnerId,
     /// The number of slots.
     pub slot_count: u64,
     /// The total resources available to tasks.
@@ -98,6 +102,12 @@ pub struct WorkerView {
 }
 
 impl WorkerView {
+    /// Returns true if the worker may run tasks of this owner.
+    #[must_use]
+    pub fn serves(&self, owner: OwnerId) -> bool {
+        self.owner == OwnerId::NONE || self.owner == owner
+    }
+
     /// Returns the number of slots without a task.
     #[must_use]
     pub fn idle_slots(&self) -> u64 {
@@ -129,12 +139,42 @@ impl WorkerView {
     }
 }
 
-/// The planner's view of a job with waiting tasks. Jobs are ordered by priority, then by age.
+/// The planner's view of the owner of a job. See `owners.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct OwnerView {
+    /// The owner.
+    pub id: OwnerId,
+    /// The owner's share relative to the others.
+    pub weight: f64,
+    /// The load of the owner's dispatched tasks, divided by the weight.
+    pub load: f64,
+    /// All load so far, divided by the weight.
+    pub served: f64,
+}
+
+/// The CPUs that a task with `--cpus all` counts as. An estimate of a usual machine.
+const WHOLE_MACHINE_CPUS: u64 = 16;
+
+/// Returns the load of one task: the microseconds of the prefetch window that it fills, for each of
+/// its CPUs.
+#[must_use]
+pub fn task_load(needs: &Resources, mean_us: Option<f64>) -> u64 {
+    let is_whole = needs.cpu_milli == u64::from(ALL_CPUS);
+    let cpu_milli = if is_whole { WHOLE_MACHINE_CPUS * 1_000 } else { needs.cpu_milli.max(1_000) };
+    let time_us = mean_us.map_or(u64::MAX, |it| it as u64).clamp(1, WINDOW.as_micros());
+    time_us.saturating_mul(cpu_milli) / 1_000
+}
+
+/// The planner's view of a job with waiting tasks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobView {
     /// The job.
     pub job: JobId,
-    /// The job's priority.
+    /// The job's owner.
+    pub owner: OwnerView,
+    /// The job's priority across owners.
+    pub rank: i32,
+    /// The job's priority among the jobs of its owner.
     pub priority: i32,
     /// The needs of one task.
     pub needs: Resources,
@@ -168,7 +208,8 @@ pub struct Dispatch {
 
 /// Decides which tasks to dispatch.
 ///
-/// The least loaded worker is served first. Among jobs of equal priority, the job with the fewest
+/// The least loaded worker is served first. Among jobs of equal rank, the owner with the lowest load
+/// for their weight comes first. Among an owner's jobs of equal priority, the job with the fewest
 /// dispatched tasks comes first, then the least recently served. A small job therefore finishes
 /// promptly next to a huge one.
 #[must_use]
@@ -180,6 +221,7 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
     loop {
         jobs.retain(|job| job.pending_count > 0);
         let Some(at) = neediest(&workers) else { break };
+        let is_shared = jobs.iter().any(|job| job.owner.id != jobs[0].owner.id);
         let Some(job) = next_job(&workers[at], &mut jobs) else {
             workers.swap_remove(at);
             continue;
@@ -188,7 +230,12 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         let near = job.near.as_ref().map(|near| near.get(&machine).copied().unwrap_or(0));
         // If the first job has no local tasks, a separate plan serves this worker after the workers
         // with better locality.
-        let task_count = share(&workers[at], job).min(near.unwrap_or(u64::MAX));
+        let mut task_count = share(&workers[at], job).min(near.unwrap_or(u64::MAX));
+        let load = task_load(&job.needs, job.mean_us);
+        if is_shared {
+            // Small steps, so that one owner does not get a whole worker.
+            task_count = task_count.min((WINDOW.as_micros() / 8 / load).max(1));
+        }
         if task_count == 0 {
             // The first job does not fit now. Smaller tasks must wait too, or they would starve it.
             workers.swap_remove(at);
@@ -206,16 +253,26 @@ pub fn plan(workers: &[WorkerView], jobs: &[JobView]) -> Vec<Dispatch> {
         worker.busy_us += task_count as f64 * mean_us.max(1.0);
         job.busy_count += task_count;
         job.pending_count -= task_count;
+        let (owner, added) = (job.owner.id, (task_count * load) as f64 / job.owner.weight);
+        for job in jobs.iter_mut().filter(|job| is_shared && job.owner.id == owner) {
+            job.owner.load += added;
+            job.owner.served += added;
+        }
     }
     dispatches
 }
 
-/// Returns the next job that fits the worker: highest priority first, then fewest dispatched tasks,
-/// then least recently served.
+/// Returns the next job that fits the worker, in the order that [`plan`] describes.
 fn next_job<'a>(worker: &WorkerView, jobs: &'a mut [JobView]) -> Option<&'a mut JobView> {
-    let order = |job: &JobView| (std::cmp::Reverse(job.priority), job.busy_count, job.served);
-    let fits =
-        |job: &JobView| worker.room.holds(&job.needs) && !job.refused_by.contains(&worker.worker);
+    let order = |job: &JobView| {
+        // The bits of a float that is not negative are ordered like its value.
+        let owner = (job.owner.load.to_bits(), job.owner.served.to_bits(), job.owner.id);
+        (Reverse(job.rank), owner, Reverse(job.priority), job.busy_count, job.served)
+    };
+    let fits = |job: &JobView| {
+        let is_welcome = worker.serves(job.owner.id) && !job.refused_by.contains(&worker.worker);
+        is_welcome && worker.room.holds(&job.needs)
+    };
     jobs.iter_mut().filter(|job| fits(job)).min_by_key(|job| order(job))
 }
 
@@ -262,13 +319,24 @@ mod tests {
         let room = Resources::new(1000 * slot_count, 1 << 30);
         let used = Resources::new(1000 * busy_count, 0);
         let machine = MachineId(id);
-        WorkerView { worker: NodeId(id), machine, slot_count, room, used, busy_count, busy_us }
+        WorkerView {
+            worker: NodeId(id),
+            owner: OwnerId::NONE,
+            machine,
+            slot_count,
+            room,
+            used,
+            busy_count,
+            busy_us,
+        }
     }
 
     fn job(id: u128, pending_count: u64, busy_count: u64, mean_us: Option<f64>) -> JobView {
         let needs = Resources::new(1000, 0);
         JobView {
             job: JobId(id),
+            owner: OwnerView { weight: 1.0, ..OwnerView::default() },
+            rank: 0,
             priority: 0,
             needs,
             pending_count,
@@ -330,6 +398,36 @@ mod tests {
         let dispatches = plan(&[worker(1, 2, 0, 0.0)], &[urgent, job(1, 10, 0, None)]);
         assert_eq!(of(&dispatches, 2), 2);
         assert_eq!(of(&dispatches, 1), 0);
+    }
+
+    fn owned(id: u128, owner: u128, weight: f64, mean_us: Option<f64>) -> JobView {
+        let owner = OwnerView { id: OwnerId(owner), weight, ..OwnerView::default() };
+        JobView { owner, ..job(id, 1_000_000, 0, mean_us) }
+    }
+
+    #[test]
+    fn owners_share_slots_by_weight_whatever_their_jobs_and_priorities() {
+        let mut jobs: Vec<_> =
+            (10..60).map(|id| JobView { priority: 9, ..owned(id, 1, 1.0, None) }).collect();
+        jobs.push(owned(2, 2, 3.0, None));
+        assert_eq!(of(&plan(&[worker(1, 16, 0, 0.0)], &jobs), 2), 12);
+        jobs[0].rank = 1;
+        assert_eq!(of(&plan(&[worker(1, 16, 0, 0.0)], &jobs), 10), 16);
+    }
+
+    #[test]
+    fn owners_of_short_tasks_share_the_time_and_not_the_count() {
+        let jobs = [owned(1, 1, 1.0, Some(100.0)), owned(2, 2, 1.0, Some(1_000.0))];
+        let dispatches = plan(&[worker(1, 8, 0, 0.0)], &jobs);
+        let ratio = of(&dispatches, 1) as f64 / of(&dispatches, 2) as f64;
+        assert!((9.0..11.0).contains(&ratio), "{ratio}");
+    }
+
+    #[test]
+    fn a_personal_worker_gets_only_its_owners_tasks() {
+        let personal = WorkerView { owner: OwnerId(2), ..worker(1, 4, 0, 0.0) };
+        let dispatches = plan(&[personal], &[owned(1, 1, 1.0, None), owned(2, 2, 1.0, None)]);
+        assert_eq!((of(&dispatches, 1), of(&dispatches, 2)), (0, 4));
     }
 
     #[test]

@@ -3,7 +3,8 @@
 //! This is soft state, rebuilt from the masters' feed and the workers' inventories. See `plan.rs`
 //! for the dispatch decisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use proto::ids::{Epoch, JobId, LogIndex, NodeId};
@@ -16,7 +17,8 @@ use super::job_tasks::{GrantedJob, JobTasks, PlacementPreference};
 use super::limits::{Limits, Usage};
 use super::locality::Locality;
 use super::moved::{MovedBatch, Recent};
-use super::plan::{Resources, WINDOW};
+use super::owners::{Owners, Place, Shares};
+use super::plan::{Resources, WINDOW, task_load};
 use super::ranges::Ranges;
 
 /// The placeholder worker for tasks that no worker is known to hold.
@@ -97,8 +99,8 @@ impl Dispatching<'_> {
 #[derive(Clone, Debug, Default)]
 pub struct Tasks {
     pub(super) jobs: BTreeMap<JobId, JobTasks>,
-    /// The jobs with dispatchable tasks, ordered by priority and then by age.
-    pub(super) waiting: BTreeSet<(std::cmp::Reverse<i32>, LogIndex, JobId)>,
+    /// The queues and loads of the owners.
+    pub(super) owners: Owners,
     pub(super) index: HeldIndex,
     /// The number of dispatches so far.
     dispatch_count: u64,
@@ -124,9 +126,10 @@ impl Tasks {
         self.jobs.get(&id)
     }
 
-    /// Returns the jobs with dispatchable tasks, ordered by priority and then by age.
+    /// Returns the jobs with dispatchable tasks. Owners take turns, each with their jobs by priority
+    /// and then by age.
     pub fn waiting(&self) -> impl Iterator<Item = (JobId, &JobTasks)> {
-        self.waiting.iter().filter_map(|(_, _, id)| Some((*id, self.jobs.get(id)?)))
+        self.owners.waiting().filter_map(|id| Some((id, self.jobs.get(&id)?)))
     }
 
     /// Returns the jobs with inputs among the first `limit` jobs with dispatchable tasks.
@@ -138,7 +141,7 @@ impl Tasks {
     /// Returns true if no job has dispatchable tasks.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.waiting.is_empty()
+        self.owners.is_drained()
     }
 
     /// Returns true if no task occupies or waits for a slot.
@@ -165,7 +168,10 @@ impl Tasks {
         if !granted.at_most.is_empty() {
             self.limits.jobs.insert(id);
         }
-        let job = self.jobs.entry(id).or_insert_with(|| JobTasks::new(granted, index));
+        let job = self.jobs.entry(id).or_insert_with(|| {
+            self.owners.add_job(granted.owner);
+            JobTasks::new(granted, index)
+        });
         let range = job.clip(range);
         let is_moved = granted.move_number != Epoch(0);
         for piece in job.granted.missing(&range) {
@@ -189,7 +195,6 @@ impl Tasks {
     /// Updates a job's priority and held flag.
     pub fn change(&mut self, id: JobId, priority: i32, is_held: bool) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        self.waiting.remove(&(std::cmp::Reverse(job.priority), job.index, id));
         (job.priority, job.is_held) = (priority, is_held);
         self.note_waiting(id);
     }
@@ -199,7 +204,8 @@ impl Tasks {
         let Some(job) = self.jobs.remove(&id) else {
             return Vec::new();
         };
-        self.waiting.remove(&(std::cmp::Reverse(job.priority), job.index, id));
+        self.owners.update(job.owner, job.noted, (None, 0));
+        self.owners.remove_job(job.owner);
         let (mut busy, mut counts) = (Vec::new(), BTreeMap::new());
         for (&first, dispatched) in &job.dispatched {
             self.index.remove(id, first, dispatched);
@@ -238,6 +244,9 @@ impl Tasks {
         dispatching.job.served = served;
         let entry = dispatched(&range, locality, number);
         dispatching.put(range.start, entry);
+        let JobTasks { owner, needs, mean_us, .. } = *dispatching.job;
+        self.owners
+            .serve(owner, task_load(&needs, mean_us).saturating_mul(range.end - range.start));
         self.note_waiting(id);
         Some((range, entry))
     }
@@ -307,6 +316,7 @@ impl Tasks {
                 dispatching.set_stage(&piece, DispatchState::Free);
             }
         }
+        self.note_waiting(id);
         freed
     }
 
@@ -317,6 +327,7 @@ impl Tasks {
         if let Some(old) = old {
             job.mean_us = Some(old + MEAN_WEIGHT * (mean_us - old));
         }
+        self.note_waiting(id);
         old.is_none()
     }
 
@@ -384,6 +395,7 @@ impl Tasks {
                 dispatching.set_stage(&piece, DispatchState::Asked(state));
             }
         }
+        self.note_waiting(id);
     }
 
     /// Holds back all tasks granted up to `index` until [`Tasks::end_doubt`], because an earlier
@@ -498,15 +510,35 @@ impl Tasks {
         *self = Tasks { is_requeued: true, doubt: self.doubt, ..Tasks::default() };
     }
 
+    /// Sets the weights and ranks from an `owner_shares` record.
+    pub(super) fn set_shares(&mut self, record: &[u8]) {
+        self.owners.shares = Shares::read(record);
+        self.jobs
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|id| self.note_waiting(id));
+    }
+
+    /// Returns a job's priority across owners.
+    pub(super) fn rank(&self, id: JobId, job: &JobTasks) -> i32 {
+        self.owners.rank(id, job.owner, job.priority)
+    }
+
+    /// Returns a job's place in its owner's queue, and its part of the owner's load.
+    fn standing(&self, id: JobId, job: &JobTasks) -> (Option<Place>, u64) {
+        let place = (Reverse((self.rank(id, job), job.priority)), job.index, id);
+        let may_be_dispatched = job.waiting.open_count() > 0 && !job.is_held;
+        let load = task_load(&job.needs, job.mean_us).saturating_mul(job.busy_count);
+        (may_be_dispatched.then_some(place), load)
+    }
+
+    /// Updates the queue and the load of a job's owner. Call this after every change to the job.
     pub(super) fn note_waiting(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
-        let key = (std::cmp::Reverse(job.priority), job.index, id);
-        if job.waiting.open_count() == 0 || job.is_held {
-            self.waiting.remove(&key);
-        } else {
-            self.waiting.insert(key);
+        let Some(new) = self.jobs.get(&id).map(|job| self.standing(id, job)) else { return };
+        if let Some(job) = self.jobs.get_mut(&id) {
+            self.owners.update(job.owner, std::mem::replace(&mut job.noted, new), new);
         }
     }
 
@@ -535,9 +567,7 @@ impl Tasks {
             }
             job.waiting.check_invariants();
             assert_eq!(busy, job.busy_count, "the count of busy tasks");
-            let key = (std::cmp::Reverse(job.priority), job.index, id);
-            let may_be_dispatched = job.waiting.open_count() > 0 && !job.is_held;
-            assert_eq!(self.waiting.contains(&key), may_be_dispatched, "the waiting list");
+            assert_eq!(job.noted, self.standing(id, job), "the queue and the load of the owner");
         }
         assert_eq!(index, self.index, "the index by worker");
     }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use node::logic::network::{Inbound, NetworkEffect, Peer};
+use proto::access::OwnerId;
 use proto::description::DEFAULT_CPU_MILLI;
 use proto::ids::{Epoch, Incarnation, JobId, MachineId, NodeId};
 use proto::messages::task::{TaskRun, WorkerHeartbeat, WorkerHeartbeatReply};
@@ -71,6 +72,8 @@ pub(super) struct Worker {
     round_trip: Duration,
     /// The worker's machine, or nil if unknown.
     pub(super) machine: MachineId,
+    /// The only owner whose tasks a personal worker runs.
+    pub(super) owner: OwnerId,
     slot_count: u32,
     room: Resources,
     /// The number of tasks that lend their slots, and their needs.
@@ -202,7 +205,7 @@ impl Workers {
         &mut self,
         now: Instant,
         node: NodeId,
-        peer: Inbound,
+        (peer, owner): (Inbound, OwnerId),
         heartbeat: &WorkerHeartbeat,
     ) -> HeartbeatOrigin {
         let incarnation = Incarnation(heartbeat.worker_incarnation);
@@ -224,6 +227,7 @@ impl Workers {
             last_contact: now,
             round_trip: Duration(heartbeat.round_trip_us).min(LONGEST_ROUND_TRIP),
             machine: heartbeat.machine_uuid.into(),
+            owner,
             slot_count: heartbeat.slot_count,
             room: Resources {
                 resources: before.map(|it| it.room.resources).unwrap_or_default(),
@@ -502,6 +506,7 @@ impl Worker {
         // be idle by then.
         busy_us -= self.round_trip.as_micros() as f64 * f64::from(self.slot_count);
         WorkerView {
+            owner: self.owner,
             worker: node,
             machine: self.machine,
             slot_count: u64::from(self.slot_count),
@@ -579,7 +584,8 @@ mod tests {
             round_trip_us: round_trip.as_micros(),
             ..WorkerHeartbeat::default()
         };
-        let heard = workers.take_heartbeat(Instant(1), WORKER, inbound(), &heartbeat);
+        let heard =
+            workers.take_heartbeat(Instant(1), WORKER, (inbound(), OwnerId::NONE), &heartbeat);
         assert_eq!(heard, HeartbeatOrigin::NewConnection);
         workers.view(WORKER, Epoch(1), &Tasks::default()).unwrap()
     }
@@ -587,6 +593,8 @@ mod tests {
     /// Returns how many 1 ms tasks the worker gets.
     fn dispatched(worker: WorkerView) -> u64 {
         let job = JobView {
+            owner: Default::default(),
+            rank: 0,
             job: JobId(7),
             priority: 0,
             needs: Resources::new(1_000, 0),

@@ -1,6 +1,7 @@
 //! The commands that change a submitted job: `hold`, `release`, `priority` and `forget`.
 
 use client::logic::jobs::Change;
+use proto::messages::owner::JobRank;
 
 use super::connect::{OrFail, connect};
 use super::jobs::{awaited, one, selector, show, show_waiting};
@@ -19,6 +20,14 @@ pub(super) fn release(flags: &ChangeJob) -> Result<(), Failure> {
 
 /// Runs `remuda priority`.
 pub(super) fn priority(flags: &Priority) -> Result<(), Failure> {
+    if flags.across_owners {
+        let client = connect(&flags.listing.cluster_args)?;
+        if client.credentials().is_some() {
+            let job_uuid = one(&client, &selector(&flags.job))?.to_wire();
+            let rank = JobRank { job_uuid, rank: flags.priority, ..JobRank::default() };
+            client.ask(&rank, &[]).or_fail()?;
+        }
+    }
     change(&flags.job, Change::Priority(flags.priority), &flags.listing)
 }
 

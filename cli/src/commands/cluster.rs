@@ -1,4 +1,4 @@
-//! `remuda cluster`: creates a master's data folder, for a new cluster or an existing one.
+//! `remuda cluster`: creates a master's data folder, and runs the other subcommands.
 
 use std::path::Path;
 
@@ -6,7 +6,9 @@ use consensus::DiskError;
 use master::MasterError;
 use node::config::Loaded;
 use proto::ids::ClusterId;
+use proto::status::Role;
 
+use super::{backup, masters, secure};
 use crate::failure::{Context, Failure};
 use crate::flags::Cluster;
 use crate::identity::identity_of;
@@ -15,14 +17,23 @@ use crate::output;
 /// Runs `remuda cluster`.
 pub(crate) fn run(flags: &Cluster) -> Result<(), Failure> {
     match flags {
-        Cluster::Init { config } => match found(config.as_deref())? {
+        Cluster::Init { config, closed } => match initialize(config.as_deref(), *closed)? {
             InitResult::Now(cluster) => output::print(&format!("{cluster}\n")),
             InitResult::Before(cluster) => Err(is_made(cluster)),
         },
         Cluster::Join { config } => {
             let config: Loaded<master::Config> = super::serve::load(config.as_deref(), &[])?;
+            super::serve::admit(&config.settings.node, Role::Master)?;
             output::print(&format!("{}\n", join(&config.settings)?))
         }
+        Cluster::Secure { yes, cluster_args } => secure::run(*yes, cluster_args),
+        Cluster::Masters(cluster_args) => masters::list(cluster_args),
+        Cluster::Remove { master, cluster_args } => masters::remove(master, cluster_args),
+        Cluster::Backup { folder, cluster_args } => backup::save(folder, cluster_args),
+        Cluster::Restore { folder, config } => {
+            backup::restore(folder, &super::serve::load(config.as_deref(), &[])?.settings)
+        }
+        Cluster::ResumeDeletion(cluster_args) => backup::resume_deletion(cluster_args),
     }
 }
 
@@ -63,9 +74,22 @@ pub(crate) enum InitResult {
 
 /// Creates a cluster whose first master has this configuration, unless that master already has one.
 pub(crate) fn found(config: Option<&Path>) -> Result<InitResult, Failure> {
+    initialize(config, false)
+}
+
+fn initialize(config: Option<&Path>, must_close: bool) -> Result<InitResult, Failure> {
     let config: Loaded<master::Config> = super::serve::load(config, &[])?;
     let data = &config.settings.node.data;
-    match master::init(&config.settings) {
+    let node = &config.settings.node;
+    if must_close && node.insecure {
+        return Err(Failure::usage("--closed contradicts `insecure = true`"));
+    }
+    let made = if !must_close && node::exposure::check(node.exposure(), &node.listen).is_ok() {
+        master::init(&config.settings)
+    } else {
+        init_closed(&config.settings)
+    };
+    match made {
         Ok(cluster) => Ok(InitResult::Now(cluster)),
         Err(error) => {
             let cluster = identity_of(data).and_then(|identity| identity.cluster);
@@ -79,9 +103,35 @@ pub(crate) fn found(config: Option<&Path>) -> Result<InitResult, Failure> {
     }
 }
 
+/// Creates a closed cluster and shows the first admin's invitation.
+fn init_closed(config: &master::Config) -> Result<ClusterId, MasterError> {
+    let (cluster, invitation) = master::init_closed(config)?;
+    output::note(&format!(
+        "the cluster is closed. Start this master, then become its admin within a day:\n  remuda \
+         join '{}'",
+        invitation.invitation()
+    ));
+    Ok(cluster)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cluster_is_closed_if_it_listens_beyond_loopback_without_insecure() {
+        for (settings, is_closed) in [
+            ("listen = 'tcp://192.0.2.1:7000'", true),
+            ("listen = 'tcp://192.0.2.1:7000'\ninsecure = true", false),
+            ("listen = 'tcp://127.0.0.1:7000'", false),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let (config, data) = (folder.path().join("master.toml"), folder.path().join("data"));
+            std::fs::write(&config, format!("[node]\ndata = {data:?}\n{settings}\n")).unwrap();
+            found(Some(&config)).unwrap();
+            assert_eq!(data.join(node::keys::NODE_FILE).exists(), is_closed, "{settings}");
+        }
+    }
 
     #[test]
     fn a_folder_is_initialized_only_once() {
@@ -94,7 +144,7 @@ mod tests {
             panic!("there was no cluster before");
         };
         assert_eq!(found(Some(&config)).unwrap(), InitResult::Before(cluster));
-        let refused = run(&Cluster::Init { config: Some(config) }).unwrap_err();
+        let refused = run(&Cluster::Init { config: Some(config), closed: false }).unwrap_err();
         assert!(format!("{refused:?}").contains(&cluster.to_string()), "{refused:?}");
     }
 }

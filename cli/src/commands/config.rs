@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use client::find::ClusterFile;
 use node::config::{self, ConfigError, Loaded, NodeConfig};
 use serde::de::DeserializeOwned;
 
@@ -24,7 +23,7 @@ pub(crate) fn run(flags: &Config) -> Result<(), Failure> {
         ConfigKind::Worker => check(file, |it: &worker::config::Config| &it.node)?,
         ConfigKind::Storage => check(file, |it: &storage::config::Config| &it.node)?,
         ConfigKind::Client => {
-            fail_on_errors(file, &config::check_flat::<ClusterFile>(file))?;
+            fail_on_errors(file, &config::check_flat::<node::keys::KeyFile>(file))?;
             client::find::read_cluster_file(file)
                 .map_err(|error| Failure::usage(node::log::chain(&error)))?;
             Vec::new()
@@ -46,9 +45,12 @@ fn check<C: DeserializeOwned>(
     // The file has no errors by itself, so it can be loaded.
     let loaded: Loaded<C> = super::serve::load_file(file)?;
     let node = node(&loaded.settings);
-    let exposed = [&node.listen, &node.telemetry].into_iter().filter_map(|address| {
-        node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
-    });
+    let is_closed =
+        node.join.is_some() || node::daemon::credentials(node).is_ok_and(|it| it.is_some());
+    let exposed =
+        [&node.listen, &node.telemetry].into_iter().filter(|_| !is_closed).filter_map(|address| {
+            node::exposure::check(node.exposure(), address).err().map(|it| it.to_string())
+        });
     Ok(exposed.collect())
 }
 

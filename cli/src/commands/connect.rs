@@ -15,7 +15,7 @@ use crate::flags::ClusterArgs;
 use crate::output;
 
 /// The timeout for requests to the masters. It covers several elections.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a client of the selected cluster.
 pub(crate) fn connect(place: &ClusterArgs) -> Result<Client, Failure> {

@@ -1,12 +1,14 @@
-//! `remuda df`: shows the used and free space of the storage nodes.
+//! `remuda df`: shows the used and free space of the storage nodes, and the use of owners.
 
 use client::StorageState;
 use client::logic::answers::NodeSummary;
 use client::logic::rings::RingReport;
+use proto::access::without_key;
 use proto::status::RingState;
 use serde::Serialize;
 
 use super::connect::{OrFail, connect};
+use super::owners::{self, OwnerJson};
 use super::ring;
 use crate::failure::Failure;
 use crate::flags::OutputArgs;
@@ -43,6 +45,7 @@ struct StorageNodesJson {
     /// The default number of replicas per file.
     replicas: usize,
     nodes: Vec<StorageNodeJson>,
+    owners: Vec<OwnerJson>,
 }
 
 /// Runs `remuda df`.
@@ -53,7 +56,7 @@ pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
     let nodes = client.storage().or_fail()?.into_iter();
     let mut nodes: Vec<StorageNodeJson> = nodes.map(|it| shown(it, standing.as_ref())).collect();
     nodes.sort_by(|one, other| one.address.cmp(&other.address));
-    let space = StorageNodesJson { replicas, nodes };
+    let space = StorageNodesJson { replicas, nodes, owners: owners::list(&client) };
     if flags.json {
         return json::print(&space);
     }
@@ -77,7 +80,7 @@ fn shown(
         ring: on_ring.map(|it| it.state.name()),
         lacking: on_ring.map(|it| it.progress.lacking_count),
         node: node.node.to_string(),
-        address: node.address,
+        address: without_key(&node.address).to_owned(),
         zone: node.zone,
         answers: state.is_some(),
         total_bytes: state.map(|it| it.total_bytes),
@@ -120,7 +123,7 @@ fn table(space: &StorageNodesJson) -> String {
         format_bytes(used),
         space.replicas
     );
-    table.render() + &sum
+    table.render() + &sum + &owners::table(&space.owners)
 }
 
 #[cfg(test)]
@@ -158,7 +161,7 @@ mod tests {
             },
         ];
         assert_eq!(
-            table(&StorageNodesJson { replicas: 2, nodes }),
+            table(&StorageNodesJson { replicas: 2, nodes, owners: Vec::new() }),
             "ADDRESS    STATE     USED     BLOCKS  FREE     OF        NODE\n\
              tcp://a:1  draining  3.0 MiB  7       5.0 GiB  10.0 GiB  n1\n\
              tcp://b:1  down      -        -       -        -         n2\n\

@@ -6,6 +6,7 @@ use client::logic::answers::NodeSummary;
 use client::logic::explain::ReportedReason;
 use client::{ClientError, TaskExplanation};
 use node::clock::time_of_day;
+use proto::access::without_key;
 use proto::ids::{NodeId, TaskIndex};
 use proto::status::{Cause, JobState, Reason, Role, TaskState};
 use proto::time::Duration;
@@ -13,6 +14,7 @@ use serde::Serialize;
 
 use super::connect::{OrFail, connect};
 use super::jobs::{seen_state, selector};
+use super::owners;
 use crate::failure::Failure;
 use crate::flags::Explain;
 use crate::output::{self, json};
@@ -58,6 +60,8 @@ struct ExplanationJson {
     state: &'static str,
     reasons: Vec<ReasonJson>,
     silent: Vec<SilentNodeJson>,
+    /// The owner's share in words, if tasks wait for slots that other owners use too.
+    share: Option<String>,
 }
 
 /// Runs `remuda explain`.
@@ -71,10 +75,13 @@ pub(crate) fn run(flags: &Explain) -> Result<(), Failure> {
         other => other.or_fail()?,
     };
     let words = ExplanationFormatter { explained: &explained, task, now: time_of_day() };
+    let waits = |it: &ReportedReason| matches!(it.reason, Reason::SlotsBusy | Reason::Behind);
+    let owners = if explained.told.iter().any(waits) { owners::list(&client) } else { Vec::new() };
+    let share = owners::sentence(&owners, &explained.job.owner);
     if flags.listing.json {
-        return json::print(&words.shown());
+        return json::print(&ExplanationJson { share, ..words.shown() });
     }
-    output::print(&words.text())
+    output::print(&(words.text() + &share.map(|it| format!("- {it}\n")).unwrap_or_default()))
 }
 
 /// A formatter for an explanation.
@@ -106,7 +113,7 @@ impl ExplanationFormatter<'_> {
         let silent = silent.iter().map(|node| SilentNodeJson {
             node: node.node.to_string(),
             tier: node.role.name(),
-            address: node.address.clone(),
+            address: without_key(&node.address).to_owned(),
         });
         ExplanationJson {
             job: job.job.to_string(),
@@ -114,6 +121,7 @@ impl ExplanationFormatter<'_> {
             state: self.state(),
             reasons: told.iter().map(reason).collect(),
             silent: silent.collect(),
+            share: None,
         }
     }
 
@@ -147,7 +155,7 @@ impl ExplanationFormatter<'_> {
             lines.extend(advice.map(|advice| format!("  hint: {advice}")));
         };
         let does_not_answer = |node: &NodeSummary| {
-            let text = format!("{} {} does not answer", node.role, node.address);
+            let text = format!("{} {} does not answer", node.role, without_key(&node.address));
             (text, Some("check the cluster: remuda health".to_owned()))
         };
         // An unresponsive auxiliary does not prevent dispatching.
@@ -184,7 +192,9 @@ impl ExplanationFormatter<'_> {
     fn name(&self, node: Option<NodeId>) -> String {
         let known = self.explained.nodes.iter().find(|it| Some(it.node) == node);
         match (known, node) {
-            (Some(NodeSummary { role, address, .. }), _) => format!("{role} {address}"),
+            (Some(NodeSummary { role, address, .. }), _) => {
+                format!("{role} {}", without_key(address))
+            }
             (None, Some(node)) => format!("node {node}"),
             (None, None) => "a node".to_owned(),
         }

@@ -26,6 +26,9 @@ use crate::output;
 /// The interval between reads of the roster.
 const ROSTER: Duration = Duration::from_secs(5);
 
+/// The interval between requests to the nodes of a closed cluster, which do not publish.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The maximum delay before a message is printed. The loop blocks on the network and only polls the
 /// subscription.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,13 +62,14 @@ pub(crate) fn follow(flags: &OutputArgs) -> Result<(), Failure> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         address: String::new(),
     };
-    let mut network = Network::client(identity, clock).map_err(|error| failed(&error))?;
+    let network = Network::client(identity, clock).map_err(|error| failed(&error))?;
+    let mut network = network.with_credentials(client.credentials().cloned());
     let waker = network.waker();
     stop.on_request(move || waker.wake());
     let mut subscriber = Subscriber::new(network.context()).map_err(|error| failed(&error))?;
     let mut followed: BTreeSet<String> = BTreeSet::new();
     let mut latest: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
-    let mut roster_due = Instant(0);
+    let (mut roster_due, mut refresh_due) = (Instant(0), Instant(0));
     let mut effects = Vec::new();
     while !stop.is_requested() {
         let now = clock.now();
@@ -75,6 +79,10 @@ pub(crate) fn follow(flags: &OutputArgs) -> Result<(), Failure> {
                 begin(&node, &mut followed, &mut subscriber, &mut effects)
                     .map_err(|error| failed(&error))?;
             }
+        }
+        if client.credentials().is_some() && refresh_due <= now {
+            refresh_due = now + REFRESH_INTERVAL;
+            subscriber.refresh(now, &mut effects);
         }
         let has_more = subscriber.receive(now, &mut effects);
         for effect in effects.drain(..) {
@@ -102,7 +110,9 @@ fn begin(
     subscriber: &mut Subscriber,
     effects: &mut Vec<FollowingEffect>,
 ) -> Result<(), node::pubsub::PubSubError> {
-    if node.telemetry_address.is_empty() || !followed.insert(node.telemetry_address.clone()) {
+    let is_closed = proto::access::key_of(&node.address).is_some();
+    let source = if is_closed { &node.address } else { &node.telemetry_address };
+    if source.is_empty() || !followed.insert(source.clone()) {
         return Ok(());
     }
     let link = Link(u32::try_from(followed.len()).unwrap_or(u32::MAX));

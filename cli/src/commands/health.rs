@@ -4,11 +4,14 @@
 //! state of a tier: *ok* is fully working, *degraded* works with something missing, and *down* does
 //! not work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::rings::RingReport;
 use client::{Client, NodeState, survey};
-use proto::status::{RingState, Role};
+use proto::access::without_key;
+use proto::ids::NodeId;
+use proto::messages::access::{AccessEntry, AccessQuery};
+use proto::status::{KeyRole, RingState, Role};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -67,18 +70,27 @@ struct Health {
     /// The worst state of any tier.
     state: State,
     tiers: Vec<Tier>,
+    /// Matters that need attention before they become faults.
+    warnings: Vec<String>,
 }
 
 /// Runs `remuda health`.
 pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
     let found = find(&flags.cluster_args)?;
-    let nodes = survey(&found.addresses).or_fail()?;
+    let mut nodes = survey(&found.addresses).or_fail()?;
+    nodes.iter_mut().for_each(|it| it.node.address = without_key(&it.node.address).to_owned());
     let client = Client::connect(found.addresses).or_fail()?;
-    let health = health(&nodes, ring::beside(&client).as_ref());
+    let mut health = health(&nodes, ring::beside(&client).as_ref());
+    if has_only_personal_workers(&client, &nodes) {
+        let text = "all workers are personal, so nothing merges results or deletes unused files: add \
+                    one with `remuda invite worker`";
+        health.warnings.push(text.to_owned());
+    }
     if flags.json {
         json::print(&health)?;
     } else {
         output::print(&table(&health))?;
+        health.warnings.iter().take(NAMED).for_each(|warning| output::note(warning));
         for tier in &health.tiers {
             for address in tier.silent.iter().take(NAMED) {
                 output::note(&format!("{} {address} does not answer", tier.tier));
@@ -121,7 +133,31 @@ fn health(nodes: &[NodeState], standing: Option<&RingReport>) -> Health {
         storage(&of(Role::Storage), standing),
     ];
     let state = tiers.iter().map(|tier| tier.state).max().unwrap_or(State::Down);
-    Health { state, tiers }
+    let disks = nodes.iter().filter_map(|it| {
+        Some(format!(
+            "{} {}: {}",
+            it.node.role,
+            it.node.address,
+            status(it)["disk_warning"].as_str()?
+        ))
+    });
+    let is_paused = nodes.iter().any(|it| is_true(&status(it), "deletion_paused"));
+    let paused = is_paused.then(|| "deletion is paused: remuda cluster resume-deletion".to_owned());
+    Health { state, tiers, warnings: paused.into_iter().chain(disks).collect() }
+}
+
+fn has_only_personal_workers(client: &Client, nodes: &[NodeState]) -> bool {
+    let workers = nodes.iter().filter(|it| it.node.role == Role::Worker && it.status.is_some());
+    let workers: BTreeSet<NodeId> = workers.map(|it| it.node.node).collect();
+    let is_shared = |it: AccessEntry| {
+        it.role == KeyRole::Worker.to_wire() && workers.contains(&it.entry_uuid.into())
+    };
+    let is_leading = nodes.iter().any(|it| is_true(&status(it), "leads"));
+    let keys = || client.ask(&AccessQuery::default(), &[]);
+    client.credentials().is_some()
+        && is_leading
+        && !workers.is_empty()
+        && keys().is_ok_and(|keys| !keys.open::<2>().flatten().any(|(it, _)| is_shared(it)))
 }
 
 /// Rates a tier only by which of its nodes respond.

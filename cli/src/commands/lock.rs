@@ -23,7 +23,7 @@ pub(super) fn run(flags: &flags::Lock) -> Result<(), Failure> {
     let mode = if flags.shared { LockMode::Shared } else { LockMode::Exclusive };
     let lock = connect(&flags.cluster_args)?.begin_lock(&flags.name, mode).or_fail()?;
     let token = acquire(&lock, flags, &stop)?;
-    let status = supervise(start(flags, token)?, &lock, &stop)?.ok_or_else(|| lost(flags))?;
+    let status = supervise(&start(flags, token)?, &lock, &stop).ok_or_else(|| lost(flags))?;
     drop(lock);
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
@@ -73,26 +73,34 @@ fn start(flags: &flags::Lock, token: u64) -> Result<Child, Failure> {
 }
 
 /// Waits for the command and passes a stop signal on. Returns `None` if the lock was lost.
-fn supervise(mut child: Child, lock: &Lock, stop: &Stop) -> Result<Option<ExitStatus>, Failure> {
+fn supervise(child: &Child, lock: &Lock, stop: &Stop) -> Option<ExitStatus> {
     let mut is_forwarded = false;
     loop {
-        let status = child.try_wait().context(|| "wait for the command".into())?;
+        let status = reap(child);
         // Checked second, so that a command counts only if it ended under the lock.
         if lock.token().is_none() {
             kill_descendants();
-            return Ok(None);
+            return None;
         } else if status.is_some() {
-            return Ok(status);
+            return status;
         }
         if let Some(signal) = stop.signal().and_then(Signal::from_named_raw)
             && !std::mem::replace(&mut is_forwarded, true)
             // A terminal sends Ctrl-C to the command itself.
             && (signal != Signal::INT || !std::io::stderr().is_terminal())
         {
-            let _ = process::kill_process(Pid::from_child(&child), signal);
+            let _ = process::kill_process(Pid::from_child(child), signal);
         }
         std::thread::park_timeout(CHECK_INTERVAL.to_std());
     }
+}
+
+/// Reaps the children that have ended, including adopted ones. Returns the status of the command if
+/// it is among them.
+fn reap(command: &Child) -> Option<ExitStatus> {
+    let mut ended = std::iter::from_fn(|| process::wait(WaitOptions::NOHANG).ok().flatten());
+    let (_, status) = ended.find(|(pid, _)| *pid == Pid::from_child(command))?;
+    Some(ExitStatus::from_raw(status.as_raw()))
 }
 
 /// Kills the children of this process until none is left. Their children move up at each death.

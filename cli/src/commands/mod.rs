@@ -4,7 +4,9 @@
 //! `connect.rs`, parse addresses of stored data with `source.rs`, and wait for jobs with
 //! `waiting.rs`. They return a `Failure`, which determines the exit code.
 
+mod access;
 mod accounting;
+mod backup;
 mod change;
 pub(crate) mod cluster;
 mod completion;
@@ -18,21 +20,25 @@ mod explain;
 mod files;
 mod follow;
 mod health;
+mod invitations;
 pub(crate) mod jobs;
 mod kv;
 mod lacking;
 mod lock;
 mod logs;
+mod masters;
 mod mount;
 mod names;
 mod nodes;
 mod outputs;
+mod owners;
 mod progress;
 mod register;
 mod retry;
 mod ring;
 mod ring_change;
 mod run;
+mod secure;
 pub(crate) mod serve;
 mod source;
 mod submit;

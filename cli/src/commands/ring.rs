@@ -7,6 +7,7 @@ use client::Client;
 use client::logic::answers::{Answer, NodeSummary};
 use client::logic::jobs::Request;
 use client::logic::rings::{NodeRingReport, RingReport};
+use proto::access::without_key;
 use proto::ids::NodeId;
 use proto::messages::node::StorageProgress;
 use proto::status::RingState;
@@ -156,7 +157,7 @@ fn shown(standing: &RingReport, roster: &[NodeSummary]) -> RingStatusJson {
         } = it.progress;
         RingNodeJson {
             node: it.node.to_string(),
-            address: known.map(|known| known.address.clone()).unwrap_or_default(),
+            address: known.map(|known| without_key(&known.address).to_owned()).unwrap_or_default(),
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
             weight: it.weight,
             state: it.state.name(),
@@ -222,7 +223,7 @@ fn told(standing: &RingReport, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<S
     }
     for node in &parts {
         if let Some(silent) = node.silent.filter(|silent| *silent >= SILENT) {
-            let address = roster.get(&node.node).map_or("", |it| it.address.as_str());
+            let address = roster.get(&node.node).map_or("", |it| without_key(&it.address));
             let removal = node.removal.map_or_else(String::new, |removal| {
                 format!(", and is taken off the ring in {}", span(removal))
             });

@@ -1,11 +1,12 @@
 //! Runs the command that the flags select.
 
 use super::{
-    accounting, change, cluster, completion, config, df, explain, files, follow, health, jobs, kv,
-    lock, logs, mount, names, nodes, progress, register, retry, ring_change, serve, submit,
+    access, accounting, change, cluster, completion, config, df, explain, files, follow, health,
+    invitations, jobs, kv, lock, logs, mount, names, nodes, progress, register, retry, ring_change,
+    serve, submit,
 };
 use crate::failure::Failure;
-use crate::flags::{Command, DevCommand, Flags, NodesCommand};
+use crate::flags::{AccessCommand, Command, DevCommand, Flags, NodesCommand};
 use crate::{bench, dev};
 
 /// Runs the command selected on the command line.
@@ -51,6 +52,13 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         },
         Command::Bench(flags) => bench::run(&flags),
         Command::Serve(flags) => serve::run(&flags),
+        Command::Invite(flags) => invitations::invite(&flags),
+        Command::Join(flags) => invitations::join(&flags),
+        Command::Access(flags) => match &flags.command {
+            Some(AccessCommand::Set(flags)) => access::set(flags),
+            None => access::list(&flags),
+        },
+        Command::Revoke(flags) => access::revoke(&flags),
         Command::Cluster(flags) => cluster::run(&flags),
         Command::Config(flags) => config::run(&flags),
         Command::Completion(flags) => completion::print(flags.shell),

@@ -5,6 +5,7 @@ mod joining;
 use std::error::Error;
 use std::path::Path;
 
+use client::credentials::resolve;
 use node::config::{ConfigError, Loaded, NodeConfig, Origin, Override};
 use node::stop::Stop;
 use rustix::process::{Pid, Signal};
@@ -15,7 +16,8 @@ use worker::FolderLifetime;
 use crate::failure::{Context, Failure};
 use crate::flags::{ClusterArgs, Serve, Tier, VERSION};
 use crate::output;
-use joining::{TemporaryData, own_address, setting};
+pub(super) use joining::admit;
+use joining::{Entrance, TemporaryData, lasting_data, own_address, setting};
 
 /// Runs a node of the tier selected by the flags.
 pub(crate) fn run(flags: &Serve) -> Result<(), Failure> {
@@ -53,7 +55,7 @@ where
     C: DeserializeOwned + Serialize,
     E: Error,
 {
-    let (loaded, temporary): (Loaded<C>, _) = settings(flags, node)?;
+    let (loaded, entrance): (Loaded<C>, _) = settings(flags, node)?;
     if flags.show_config {
         let text = loaded.show().context(|| "show the configuration".into())?;
         return output::print(&text);
@@ -64,6 +66,7 @@ where
     if let Err(error) = node::descriptors::raise() {
         tracing::warn!(%error, "the limit of open descriptors stays low");
     }
+    entrance.enter(settings, flags.tier.role())?;
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
     let tier = flags.tier.role();
     tracing::info!(%tier, version = VERSION, "starting");
@@ -72,7 +75,7 @@ where
     let ended = run(
         loaded.settings,
         stop,
-        if temporary.is_some() { FolderLifetime::Once } else { FolderLifetime::Lasting },
+        if entrance.temporary.is_some() { FolderLifetime::Once } else { FolderLifetime::Lasting },
     );
     match &ended {
         Ok(()) => tracing::info!(%tier, "ended"),
@@ -83,12 +86,11 @@ where
     ended.context(|| format!("run a {tier}"))
 }
 
-/// Returns the effective settings, and a temporary data folder for a worker that has none
-/// configured.
+/// Returns the effective settings. A node that is given a cluster or an invitation needs no file.
 fn settings<C: DeserializeOwned>(
     flags: &Serve,
     node: fn(&C) -> &NodeConfig,
-) -> Result<(Loaded<C>, Option<TemporaryData>), Failure> {
+) -> Result<(Loaded<C>, Entrance), Failure> {
     let given = [
         ("--insecure", "node.insecure", flags.insecure.then(|| "true".to_owned())),
         ("--until", "worker.until", flags.until.clone()),
@@ -104,23 +106,40 @@ fn settings<C: DeserializeOwned>(
         return Err(Failure::usage(format!("{} is for workers only", wrong.flag)));
     }
     let file = flags.config.as_deref();
-    if flags.cluster.is_none() {
-        return Ok((load(file, &overrides)?, None));
+    let (tier, environment) = (flags.tier, node::config::environment());
+    let is_invited = environment.iter().any(|(name, _)| name == "REMUDA_NODE_JOIN");
+    let mut entrance = Entrance::default();
+    if flags.cluster.is_some() {
+        let found = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?;
+        let (masters, person) = resolve(found.addresses).context(|| "read your key".into())?;
+        overrides.push(setting("masters", masters.join(",")));
+        entrance.person = person;
     }
-    let masters = super::connect::find(&ClusterArgs { cluster: flags.cluster.clone() })?.addresses;
-    overrides.push(setting("masters", masters.join(",")));
-    let trial = node::config::load::<C>(file, &node::config::environment(), &overrides);
-    let lacks_data = matches!(&trial, Err(ConfigError::Missing { key, .. }) if key == "node.data");
-    let temporary =
-        (lacks_data && flags.tier == Tier::Worker).then(TemporaryData::make).transpose()?;
-    overrides.extend(temporary.as_ref().map(|it| setting("data", it.0.display().to_string())));
-    let loaded: Loaded<C> = load(file, &overrides)?;
-    for key in ["listen", "telemetry"] {
-        if flags.tier == Tier::Worker && *loaded.origin(&format!("node.{key}")) == Origin::Default {
-            overrides.push(setting(key, own_address(&masters, &node(&loaded.settings).data, key)?));
+    let trial = node::config::load::<C>(file, &environment, &overrides);
+    if matches!(&trial, Err(ConfigError::Missing { key, .. }) if key == "node.data") {
+        let is_service = is_invited && rustix::process::geteuid().is_root();
+        if tier == Tier::Worker && !is_service && (is_invited || flags.cluster.is_some()) {
+            let temporary = entrance.temporary.insert(TemporaryData::make()?);
+            overrides.push(setting("data", temporary.0.display().to_string()));
+        } else if is_invited {
+            overrides.push(setting("data", lasting_data(tier.role())?.display().to_string()));
         }
     }
-    Ok((load(file, &overrides)?, temporary))
+    let loaded: Loaded<C> = load(file, &overrides)?;
+    let settings = node(&loaded.settings);
+    let invited = settings.join.as_ref().map(|it| &it.masters);
+    let derived: &[&str] = match (invited, &flags.cluster) {
+        (Some(_), _) => &["listen"],
+        (None, Some(_)) if tier == Tier::Worker => &["listen", "telemetry"],
+        (None, _) => &[],
+    };
+    for key in
+        derived.iter().filter(|key| *loaded.origin(&format!("node.{key}")) == Origin::Default)
+    {
+        let masters = invited.unwrap_or(&settings.masters);
+        overrides.push(setting(key, own_address(masters, &settings.data, key, tier.role())?));
+    }
+    Ok((load(file, &overrides)?, entrance))
 }
 
 /// Requests a stop when the folder's lock file disappears, which means that the folder was removed.

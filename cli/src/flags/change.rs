@@ -38,6 +38,10 @@ pub(crate) struct Priority {
     #[arg(value_name = "N", allow_negative_numbers = true)]
     #[arg(value_parser = number(i32::MIN..=i32::MAX, "the default is 0; a higher priority starts first"))]
     pub(crate) priority: i32,
+    /// In a closed cluster, put the job before or after those of all owners; needs an admin.
+    /// Otherwise a priority there counts only among the jobs of one owner
+    #[arg(long)]
+    pub(crate) across_owners: bool,
     #[command(flatten)]
     pub(crate) listing: OutputArgs,
 }

@@ -20,6 +20,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Shared values", &["register", "kv", "lock"]),
     ("Monitor the cluster", &["nodes", "health", "df"]),
     ("Set up a cluster", &["serve", "cluster", "ring", "config"]),
+    ("Control access", &["invite", "join", "access", "revoke"]),
     ("This program", &["completion", "man", "help"]),
 ];
 

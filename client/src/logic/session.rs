@@ -28,7 +28,7 @@ use proto::limits;
 use proto::messages::node::RingQuery;
 use proto::messages::session::Ping;
 use proto::record::{Message, encode};
-use proto::status::Role;
+use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
 use self::call::Pending;
@@ -97,6 +97,8 @@ pub struct Session {
     /// The count of socket resets at the time when a master last replied.
     resets_before: u64,
     last_refusal: Option<String>,
+    /// The connections that were refused for their key since one was accepted.
+    denials: usize,
     ended: VecDeque<Ended>,
     replied: VecDeque<Replied>,
     effects: Vec<NetworkEffect>,
@@ -137,6 +139,7 @@ impl Session {
             wants_new_node: false,
             resets_before: 0,
             last_refusal: None,
+            denials: 0,
             ended: VecDeque::new(),
             replied: VecDeque::new(),
             effects: Vec::new(),
@@ -331,7 +334,7 @@ impl Session {
                 masters,
                 ..
             } if *link == self.link || self.is_hedging() && *link == self.hedge.link => {
-                self.cluster = *cluster;
+                (self.cluster, self.denials) = (*cluster, 0);
                 let (index, masters) = (*applied_index, named(masters));
                 let is_of_use = sender.role == Role::Master || !masters.is_empty();
                 if *link == self.hedge.link && is_of_use {
@@ -352,10 +355,16 @@ impl Session {
                 }
                 true
             }
-            NetworkEvent::Refused { link, text, .. }
+            NetworkEvent::Refused { link, code, text }
                 if *link == self.link || *link == self.hedge.link =>
             {
                 self.last_refusal = Some(text.clone());
+                // One master may lag or belong elsewhere, so try every address twice.
+                self.denials += usize::from(*code == ErrorCode::NotAllowed);
+                if self.denials > 2 * self.addresses.len().max(self.masters.len()) {
+                    self.denials = 0;
+                    self.refuse_all(now, *code, text);
+                }
                 true
             }
             NetworkEvent::Record { sender, record } => match handled {

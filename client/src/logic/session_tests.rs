@@ -90,7 +90,7 @@ impl TestSession {
 
     fn sender(role: Role) -> Sender {
         let peer = Peer::Link(LINK);
-        Sender { peer, node: NodeId(9), role, incarnation: Incarnation(1) }
+        Sender { peer, node: NodeId(9), role, incarnation: Incarnation(1), permit: None }
     }
 
     fn connected(&mut self, role: Role, applied_index: u64, masters: &str) {

@@ -123,6 +123,7 @@ mod tests {
                 node: NodeId(worker),
                 role: Role::Worker,
                 incarnation: Incarnation(1),
+                permit: None,
             };
             assignments.joined(&sender);
         }

@@ -20,11 +20,13 @@ use proto::name;
 use proto::status::{ErrorCode, JobState, Role};
 use serde::{Deserialize, Serialize};
 
+use super::access::{Access, Actor};
 use super::attempt_logs::AttemptLogs;
 use super::commands::{
     ClientChange, Command, Compare, ReportedRun, ReportedSegment, RequestKey, RingChange, Write,
 };
 use super::dependencies::{Dependencies, Retries};
+use super::entry::Entry;
 use super::expiry::Expiry;
 pub use super::grants::FeedEntry;
 use super::grants::Grants;
@@ -35,6 +37,7 @@ use super::locks::Locks;
 use super::merges::SegmentMerges;
 use super::nodes::Nodes;
 use super::output::{AnsweredRun, Output};
+use super::owners::OpenJobs;
 use super::read_jobs::ReadJobs;
 use super::registration::Registration;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
@@ -111,6 +114,12 @@ pub struct Cluster {
     /// The claims on named locks.
     #[serde(skip)]
     pub(super) locks: Locks,
+    /// The keys and people of a closed cluster.
+    #[serde(skip)]
+    pub access: Access,
+    /// The number of unfinished jobs of each owner; derived from `jobs`.
+    #[serde(skip)]
+    pub(super) open_jobs: OpenJobs,
 }
 
 impl Cluster {
@@ -120,12 +129,26 @@ impl Cluster {
         Cluster { format: FORMAT, ..Cluster::default() }
     }
 
+    /// Returns the state of a new closed cluster.
+    #[must_use]
+    pub fn founded_with(access: Access) -> Cluster {
+        Cluster { access, ..Cluster::founded() }
+    }
+
     /// Applies one entry.
     pub fn apply(&mut self, index: LogIndex, log_time_us: u64, command: Command) -> Output {
         self.applied = index;
         match command {
             Command::Client(requester, change) => {
-                self.apply_client(requester, change, index, log_time_us)
+                self.apply_client(None, requester, change, index, log_time_us)
+            }
+            Command::Keyed(key, requester, change) => match self.access.actor(key) {
+                Ok(actor) => self.apply_client(Some(actor), requester, change, index, log_time_us),
+                Err(refusal) => refusal,
+            },
+            Command::NodesGone { nodes } => {
+                self.remove_gone(&nodes, index, log_time_us);
+                Output::Noted
             }
             Command::Register(registration) => self.register(registration, index),
             Command::Complete { worker, incarnation, frame, runs, segments } => {
@@ -239,6 +262,7 @@ impl Cluster {
 
     fn apply_client(
         &mut self,
+        actor: Option<Actor>,
         requester: RequestKey,
         change: ClientChange,
         index: LogIndex,
@@ -251,16 +275,25 @@ impl Cluster {
             Admission::TooOld(refusal) if !matches!(change, ClientChange::Submit { .. }) => {
                 return refusal;
             }
+            _ if let Some(Err(refusal)) = actor.as_ref().map(|it| self.authorize(it, &change)) => {
+                return refusal;
+            }
             Admission::TooOld(_) | Admission::New => match change {
                 ClientChange::Submit { job, record, stored_round } => {
-                    self.submit(job, &record, stored_round, index, log_time_us)
+                    self.submit(job, &record, stored_round, &Entry { index, log_time_us, actor })
                 }
                 ClientChange::Cancel { job } => self.cancel(job, index, log_time_us),
                 ClientChange::Change { job, change } => {
                     self.change(job, change, index, log_time_us)
                 }
                 ClientChange::Transaction { compares, writes, stored_round } => {
-                    self.transact(&compares, writes, stored_round, index)
+                    let names = writes.iter().filter(|it| it.key.starts_with(name::PREFIX));
+                    let names = names.map(|it| it.key.clone()).collect();
+                    let output = self.transact(&compares, writes, stored_round, index);
+                    if matches!(output, Output::Transaction { is_applied: true, .. }) {
+                        self.own_names(actor.as_ref(), names);
+                    }
+                    output
                 }
                 ClientChange::Fold { worker, incarnation, .. }
                 | ClientChange::Mark { worker, incarnation, .. }
@@ -287,6 +320,13 @@ impl Cluster {
                     self.grant_more_of_all(index);
                     output
                 }
+                ClientChange::Ring { change: RingChange::Sweep, .. }
+                    if self.format >= 2 && self.is_deletion_paused() =>
+                {
+                    let text =
+                        "deletion is paused since a restore: `remuda cluster resume-deletion`";
+                    Output::refused(ErrorCode::NotAllowed, text)
+                }
                 ClientChange::Ring { change: RingChange::Sweep, .. } => {
                     self.sweeps.ask();
                     Output::RingChanged { version: self.rings.newest(), index }
@@ -298,7 +338,7 @@ impl Cluster {
                     }
                 }
                 ClientChange::Message { record } => {
-                    match self.apply_message(index, log_time_us, &record) {
+                    match self.apply_message(Entry { index, log_time_us, actor }, &record) {
                         // Do not remember the reply: the same request may succeed later.
                         refusal @ Output::Refused { code, .. } if code.is_retryable() => {
                             return refusal;
@@ -335,14 +375,8 @@ impl Cluster {
         output
     }
 
-    fn submit(
-        &mut self,
-        id: JobId,
-        record: &[u8],
-        stored_round: u64,
-        index: LogIndex,
-        log_time_us: u64,
-    ) -> Output {
+    fn submit(&mut self, id: JobId, record: &[u8], stored_round: u64, entry: &Entry) -> Output {
+        let (index, log_time_us) = (entry.index, entry.log_time_us);
         if let Some(job) = self.jobs.get(&id) {
             return if job.submitted == digest(record) {
                 Output::Accepted { job: id, index: job.index }
@@ -362,10 +396,16 @@ impl Cluster {
         if let Some(refusal) = self.refuse_expired_stamp(stored_round) {
             return refusal;
         }
-        let submission = match Submission::check(record) {
+        let mut submission = match Submission::check(record) {
             Ok(submission) => submission,
             Err(refusal) => return refusal,
         };
+        let owner = entry.actor.as_ref().map(|actor| actor.name.as_str());
+        if let Some(Err(refusal)) = owner.map(|owner| self.refuse_over_limit(owner)) {
+            return refusal;
+        }
+        let person = owner.and_then(|owner| self.access.people.get(owner));
+        submission.assign(owner, person.map_or("", |person| &person.system_user));
         if self.jobs.len() >= LISTED_JOBS {
             return Output::refused(
                 ErrorCode::Busy,
@@ -393,6 +433,7 @@ impl Cluster {
             Err(refusal) => return refusal,
         };
         let job = Job::new(resolved, digest(record), index, log_time_us);
+        self.open_jobs.add(&job.owner);
         self.jobs.insert(id, Arc::new(job));
         self.jobs_by_index.insert(index, id);
         self.add_dependencies(id, &options);
@@ -495,6 +536,7 @@ impl Cluster {
         let marking = self.jobs.keys().filter(|id| self.sweeps.is_task(**id)).count();
         let placed = self.jobs.len() - self.merges.task_count() - marking;
         assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
+        assert_eq!(self.open_jobs, OpenJobs::of(self), "the unfinished jobs of each owner");
         self.check_grants();
         self.check_dependencies();
         self.check_merges();

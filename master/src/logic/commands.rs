@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use proto::access::PublicKey;
 use proto::ids::{
     Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
 };
@@ -297,6 +298,14 @@ pub enum Command {
     LocksExpired {
         /// The name of each lock, and the token of the claim.
         claims: Vec<(Vec<u8>, LogIndex)>,
+    },
+    /// A client request in a closed cluster, with the key that sent it. Since format 2.
+    Keyed(PublicKey, RequestKey, ClientChange),
+    /// Removes from the roster the masters that left the Raft group, and the workers that were
+    /// unresponsive for long. Since format 2.
+    NodesGone {
+        /// Each node, with its incarnation.
+        nodes: Vec<(NodeId, Incarnation)>,
     },
 }
 

@@ -2,7 +2,8 @@
 
 use consensus::{HaltReason, Job as DiskJob, MemberId};
 use node::logic::network::{Greeting, NetworkEffect, NetworkEvent, Peer};
-use proto::ids::{Incarnation, NodeId, RequestId};
+use proto::access::Permit;
+use proto::ids::{Incarnation, LogIndex, NodeId, RequestId};
 use proto::record::set_request_id;
 use proto::time::Duration;
 
@@ -49,6 +50,8 @@ pub enum Effect {
     Disk(Box<DiskJob<Cluster>>),
     /// Sets the reply for peers that send `hello` from now on.
     Greet(Greeting),
+    /// Sets the access list, with the log index of its last change.
+    Access(LogIndex, Vec<Permit>),
     /// Ends the process because the Raft member has stopped.
     Halt(HaltReason),
 }

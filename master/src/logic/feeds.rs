@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::logic::network::Peer;
+use node::logic::network::{Peer, Sender};
 use proto::ids::{JobId, LogIndex, RequestId};
 use proto::limits::FRAME_BYTES;
 use proto::messages::node::{FeedBatch, FeedItem, FeedPull};
@@ -25,6 +25,8 @@ struct Pull {
     group: u64,
     after: LogIndex,
     resume: (JobId, u64),
+    /// True in a closed cluster, whose balancers get the weights and ranks.
+    has_key: bool,
 }
 
 /// The pending long polls, at most one per connection.
@@ -35,10 +37,11 @@ pub(super) struct Feeds {
 
 impl Feeds {
     /// Stores a balancer's request for the feed entries after `after_index`.
-    pub(super) fn pull(&mut self, peer: Peer, request: RequestId, pull: &FeedPull) {
+    pub(super) fn pull(&mut self, from: &Sender, request: RequestId, pull: &FeedPull) {
         let resume = (pull.resume_job_uuid.into(), pull.resume_task);
         let after = LogIndex(pull.after_index);
-        self.pulls.insert(peer, Pull { request, group: pull.group, after, resume });
+        let has_key = from.permit.is_some();
+        self.pulls.insert(from.peer, Pull { request, group: pull.group, after, resume, has_key });
     }
 
     /// Drops the long poll of a closed connection.
@@ -81,7 +84,7 @@ fn batch(cluster: &Cluster, pull: &Pull) -> Option<Vec<u8>> {
         return Some(complete(cluster, pull));
     }
     let batch = FeedBatch { group: pull.group, up_to_index: up_to.0, ..FeedBatch::default() };
-    Some(record(cluster, batch, &entries))
+    Some(record(cluster, pull, batch, &entries))
 }
 
 /// Builds the next page of the complete list of the group's grants.
@@ -97,7 +100,7 @@ fn complete(cluster: &Cluster, pull: &Pull) -> Vec<u8> {
         next_task,
         ..FeedBatch::default()
     };
-    record(cluster, batch, &entries)
+    record(cluster, pull, batch, &entries)
 }
 
 /// Returns an upper bound on the encoded size of `entries`.
@@ -128,10 +131,10 @@ fn cut(cluster: &Cluster, entries: &[FeedEntry]) -> Option<usize> {
     None
 }
 
-fn record(cluster: &Cluster, batch: FeedBatch, entries: &[FeedEntry]) -> Vec<u8> {
+fn record(cluster: &Cluster, pull: &Pull, batch: FeedBatch, entries: &[FeedEntry]) -> Vec<u8> {
     let mut jobs = Vec::new();
     let mut offsets: BTreeMap<JobId, u64> = BTreeMap::new();
-    let items: Vec<FeedItem> = entries
+    let mut items: Vec<FeedItem> = entries
         .iter()
         .filter_map(|entry| match entry {
             FeedEntry::Changed { index, job: id } => cluster.jobs.get(id).map(|job| FeedItem {
@@ -169,5 +172,11 @@ fn record(cluster: &Cluster, batch: FeedBatch, entries: &[FeedEntry]) -> Vec<u8>
             }
         })
         .collect();
+    let index = cluster.access.shares_index;
+    if pull.has_key && (batch.is_complete == 1 || index > pull.after) {
+        let (kind, job_offset) = (FeedKind::Shares.to_wire(), jobs.len() as u64);
+        items.push(FeedItem { index: index.0, kind, job_offset, ..FeedItem::default() });
+        jobs.extend(cluster.owner_shares());
+    }
     encode(&batch, &[bytes_of(&items), &jobs])
 }

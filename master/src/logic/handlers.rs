@@ -4,24 +4,18 @@
 //! so that no malformed record reaches the log, and again in `apply`. Once released, a handler must
 //! never change which records it accepts or how it applies them. See `CONTRIBUTING.md`.
 
-use proto::ids::{JobId, LogIndex};
+use proto::ids::JobId;
+use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, ClusterSecure};
 use proto::messages::job::JobsRead;
 use proto::messages::lock::{LockRelease, LockTake};
+use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
 use proto::record::{Message, Record, RecordError};
 
+use super::access_changes;
 use super::cluster::Cluster;
+use super::entry::{Change, Entry};
 use super::locks::Claim;
 use super::output::Output;
-
-/// The entry that is being applied.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
-    pub(super) index: LogIndex,
-    pub(super) log_time_us: u64,
-}
-
-/// A decoded request, ready to be applied.
-pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
@@ -29,20 +23,22 @@ pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         JobsRead::TYPE => (2, jobs_read(record)?),
         LockTake::TYPE => (2, lock_take(record)?),
         LockRelease::TYPE => (2, lock_release(record)?),
+        AccessInvite::TYPE => (2, access_changes::invite(record)?),
+        AccessJoin::TYPE => (2, access_changes::join(record)?),
+        AccessRevoke::TYPE => (2, access_changes::revoke(record)?),
+        ClusterSecure::TYPE => (2, access_changes::secure(record)?),
+        OwnerSet::TYPE => (2, access_changes::owner_set(record)?),
+        OwnerBytes::TYPE => (2, access_changes::owner_bytes(record)?),
+        JobRank::TYPE => (2, access_changes::job_rank(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }
 
 impl Cluster {
     /// Applies a record from the log.
-    pub(super) fn apply_message(
-        &mut self,
-        index: LogIndex,
-        log_time_us: u64,
-        record: &[u8],
-    ) -> Output {
+    pub(super) fn apply_message(&mut self, entry: Entry, record: &[u8]) -> Output {
         match Record::first(record).and_then(|record| read(&record)) {
-            Ok((_, change)) => change(self, Entry { index, log_time_us }),
+            Ok((_, change)) => change(self, entry),
             Err(error) => error.into(),
         }
     }
@@ -57,6 +53,8 @@ pub(super) fn jobs_read(record: &Record<'_>) -> Result<Change, RecordError> {
     }
     let owner = owner.to_vec();
     Ok(Box::new(move |cluster, entry| {
+        // In a closed cluster the key decides the owner, not the client.
+        let owner = entry.actor.map_or(owner, |actor| actor.name.into_bytes());
         let read = cluster.jobs.range(first..=last).filter(|(_, job)| {
             job.state.is_final() && job.name.is_empty() && job.owner.as_bytes() == owner
         });

@@ -21,7 +21,6 @@ pub(super) struct Claim {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Locks {
     queues: OrdMap<Vec<u8>, Vec<Claim>>,
-    claim_count: u64,
 }
 
 impl Locks {
@@ -30,14 +29,13 @@ impl Locks {
         let queue = self.queues.entry(name).or_default();
         if queue.iter().all(|known| known.holder != claim.holder) {
             queue.push(claim);
-            self.claim_count += 1;
         }
     }
 
     /// Removes the claims of a lock that `is_gone` selects.
     pub(super) fn remove(&mut self, name: &[u8], is_gone: impl Fn(&Claim) -> bool) {
         let Some(queue) = self.queues.get_mut(name) else { return };
-        self.claim_count -= queue.extract_if(.., |claim| is_gone(claim)).count() as u64;
+        queue.retain(|claim| !is_gone(claim));
         if queue.is_empty() {
             self.queues.remove(name);
         }
@@ -51,7 +49,7 @@ impl Locks {
     }
 
     pub(super) fn claim_count(&self) -> u64 {
-        self.claim_count
+        self.queues.values().map(|queue| queue.len() as u64).sum()
     }
 
     /// Iterates over the lock name and the token of every claim.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use consensus::{LogTime, Member, MemberChange, MemberId, Ticket};
 use node::logic::network::{Greeting, Link, NetworkEvent, Peer};
-use proto::ids::{ClusterId, JobId, MachineId, RequestId, StoreId};
+use proto::ids::{ClusterId, JobId, LogIndex, MachineId, RequestId, StoreId};
 use proto::limits;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::assignments::{Assignments, Running};
+use super::backups::Backup;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::Command;
 use super::effects::{Effect, Event, MasterParams, send};
@@ -23,6 +24,7 @@ use super::open_queries::OpenQueries;
 use super::registration::Registration;
 use super::reply_target::ReplyTarget;
 use super::roots::Roots;
+use super::roster_upkeep::RosterWatch;
 use super::storage_watch::StorageWatch;
 use super::unresponsive::UnresponsiveWorkers;
 use super::windows::Windows;
@@ -74,6 +76,10 @@ pub struct Master {
     pub(super) assignments: Assignments,
     /// The workers that were recently logged as unresponsive. Used only by the leader.
     pub(super) silences: UnresponsiveWorkers,
+    pub(super) roster_watch: RosterWatch,
+    pub(super) backup: Option<Backup>,
+    /// The index of the access list that the sessions have.
+    access_index: LogIndex,
     pub(super) is_registered: bool,
     pub(super) register_due: Instant,
     /// The masters' addresses for the greeting, with the leader first.
@@ -116,6 +122,9 @@ impl Master {
             running: Running::default(),
             assignments: Assignments::default(),
             silences: UnresponsiveWorkers::default(),
+            roster_watch: RosterWatch::default(),
+            backup: None,
+            access_index: LogIndex(0),
             is_registered: false,
             register_due: Instant(0),
             addresses: String::new(),
@@ -148,6 +157,11 @@ impl Master {
             self.consensus(now, consensus::Event::Tick, effects);
         }
         self.tick(now, effects);
+        let access = &self.member.state().access;
+        if access.index() > self.access_index {
+            self.access_index = access.index();
+            effects.push(Effect::Access(access.index(), access.permits()));
+        }
     }
 
     /// Returns when to call [`Master::handle`] with [`Event::Tick`] if nothing else happens.
@@ -206,11 +220,17 @@ impl Master {
     /// Returns the next garbage collection round to propose and its due time, or `None` if this
     /// master is not the leader.
     fn next_sweep(&self) -> Option<(u64, Instant)> {
-        if !self.leads() || self.is_sweeping {
+        if !self.leads() || self.is_sweeping || self.cluster().is_deletion_paused() {
             return None;
         }
         let cluster = self.cluster();
-        let (round, due_us) = cluster.sweeps.next(cluster.sweep_period_us())?;
+        let (round, mut due_us) = cluster.sweeps.next(cluster.sweep_period_us())?;
+        // Only garbage collection counts the bytes of owners.
+        if round > cluster.sweeps.round()
+            && cluster.access.people.values().any(|it| it.byte_limit > 0)
+        {
+            due_us = due_us.min(cluster.sweeps.begun_us.saturating_add(cluster.sweep_period_us()));
+        }
         let wait = Duration::from_micros(due_us.saturating_sub(self.log_time_us()));
         Some((round, self.now + wait))
     }
@@ -459,6 +479,8 @@ impl Master {
         self.retain(now, effects);
         self.sweep(now, effects);
         self.expire_locks(now, effects);
+        self.tidy_roster(now, effects);
+        self.backup.take_if(|backup| now >= backup.until);
         self.members.tick(now, &self.setting, self.cluster_uuid, effects);
         self.members.search(now, self.member.leader(), effects);
         let term = self.leads().then(|| self.member.term());

@@ -12,6 +12,7 @@ use fastrand::Rng;
 use node::logic::masters::{Advice, Masters};
 use node::logic::network::{Link, NetworkEffect, Peer};
 use node::logic::refusal::Refusal;
+use proto::access::without_key;
 use proto::ids::ClusterId;
 use proto::messages::raft::{MemberJoin, RaftMessage};
 use proto::record::encode;
@@ -335,7 +336,7 @@ impl Members {
     /// Returns the next promotion of learners to voters, if any.
     ///
     /// A master that came back without its data folder replaces its predecessor at the same
-    /// address. Others are promoted in pairs, so that the number of voters stays odd.
+    /// address. One other learner waits if the number of voters would be even.
     pub(super) fn promotion(
         &mut self,
         now: Instant,
@@ -350,7 +351,8 @@ impl Members {
             let predecessor = members
                 .iter()
                 .find(|(other, info)| {
-                    info.voter && self.address_of(**other) == self.address_of(*id)
+                    let place = |id| self.address_of(id).map(without_key);
+                    info.voter && place(**other) == place(*id)
                 })
                 .map(|(id, _)| *id);
             match predecessor {
@@ -362,7 +364,8 @@ impl Members {
                 None => fresh.push(*id),
             }
         }
-        fresh.truncate(fresh.len() / 2 * 2);
+        let is_even = (members.values().filter(|info| info.voter).count() + fresh.len()) % 2 == 0;
+        fresh.truncate(fresh.len().saturating_sub(usize::from(is_even)));
         voters.append(&mut fresh);
         if voters.is_empty() {
             return None;

@@ -6,8 +6,11 @@
 //! requests. `requests.rs` turns records into commands and reads, and `replies.rs` sends the
 //! results.
 
+pub mod access;
+mod access_changes;
 mod assignments;
 mod attempt_logs;
+mod backups;
 mod balance;
 mod changes;
 pub mod cluster;
@@ -15,6 +18,7 @@ pub mod commands;
 mod departures;
 mod dependencies;
 mod effects;
+mod entry;
 mod expiry;
 pub mod explain;
 mod feeds;
@@ -30,11 +34,13 @@ mod lock_requests;
 mod lock_watch;
 mod locks;
 mod master;
+mod member_requests;
 mod members;
 pub mod merges;
 pub mod nodes;
 mod open_queries;
 pub mod output;
+mod owners;
 pub mod queries;
 mod questions;
 mod read_jobs;
@@ -42,11 +48,13 @@ pub mod registration;
 mod replies;
 mod reply_target;
 mod requests;
+mod restore;
 pub mod retention;
 pub mod ring;
 mod ring_requests;
 mod root_requests;
 mod roots;
+mod roster_upkeep;
 pub mod segments;
 pub mod sessions;
 mod state;

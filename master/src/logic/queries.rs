@@ -7,6 +7,7 @@ mod context;
 mod watch;
 
 use proto::ids::{JobId, LogIndex};
+use proto::messages::access::AccessQuery;
 use proto::messages::job::{
     AttemptQuery, AwaitedQuery, ExplainQuery, JobDescribe, JobDescribed, JobList, JobQuery,
     JobSubmit, JobWatch, SegmentList, SegmentQuery, SegmentRange, TaskOutcome, TaskOutcomes,
@@ -14,6 +15,7 @@ use proto::messages::job::{
 };
 use proto::messages::keyspace::{KeyEntry, KeyRange};
 use proto::messages::node::{NodeEntry, NodeList, RingQuery, RingStatusQuery};
+use proto::messages::owner::OwnerQuery;
 use proto::record::{Message, Record, RecordError, Records, encode};
 use proto::status::{Cause, ErrorCode, JobState, Role, TaskState};
 use proto::wire::{WireUuid, bytes_of, items_of};
@@ -89,6 +91,8 @@ pub(super) fn answer(
             let (query, [prefix, after]) = record.open::<KeyRange, 2>()?;
             keys(cluster, prefix, after, limit(query.limit))
         }
+        AccessQuery::TYPE => listing(cluster, cluster.access_entries(around.log_time_us)),
+        OwnerQuery::TYPE => listing(cluster, cluster.owner_entries(around.running)),
         NodeList::TYPE => nodes(cluster, around),
         RingQuery::TYPE => vec![cluster.rings.reply(&cluster.nodes, cluster.sweeps.round())],
         RingStatusQuery::TYPE => {
@@ -98,6 +102,12 @@ pub(super) fn answer(
         }
         message_type => return Err(RecordError::UnknownType { message_type }.into()),
     }))
+}
+
+/// Completes a listing that has one page.
+pub(super) fn listing(cluster: &Cluster, mut records: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    records.push(list_end(cluster, records.len(), 0));
+    records
 }
 
 fn limit(asked: u32) -> usize {
@@ -285,8 +295,7 @@ fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
         let parts = [&known.address, &known.telemetry_address, zone];
         records.push(encode(&entry, &parts.map(|part| part.as_bytes())));
     }
-    records.push(list_end(cluster, records.len(), 0));
-    records
+    listing(cluster, records)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use proto::messages::node::{
     LeaseRenew, LeaseReply, NodeForgotten, NodeRegistered, RunsUnfinished,
 };
 use proto::messages::raft::{MemberJoin, MemberJoined};
-use proto::messages::session::ErrorReply;
+use proto::messages::session::{Done, ErrorReply};
 use proto::messages::sweep::SweepMarked;
 use proto::messages::task::{TaskRun, WorkerStatusReply};
 use proto::record::{Message, Record, encode};
@@ -158,6 +158,10 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         match who {
+            ReplyTarget::Peer(WaitingPeer { peer, request, wanted: ExpectedReply::Removal }) => {
+                let done = Done { index: self.cluster().applied.0, ..Done::default() };
+                send(*peer, *request, encode(&done, &[]), effects);
+            }
             ReplyTarget::Peer(WaitingPeer { peer, request, .. }) => {
                 let joined = MemberJoined {
                     cluster_uuid: self.cluster_uuid.to_wire(),
@@ -258,6 +262,8 @@ impl Master {
             ExpectedReply::Lock(wanted) => {
                 return self.reply_to_lock_renewal(peer, request, &wanted, effects);
             }
+            ExpectedReply::Members => return self.list_members(peer, request, effects),
+            ExpectedReply::Backup => return self.begin_backup(peer, request, effects),
             ExpectedReply::Lease(wanted) => wanted,
             _ => return,
         };

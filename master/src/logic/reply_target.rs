@@ -61,6 +61,12 @@ pub(super) enum ExpectedReply {
     Answer(Vec<u8>),
     /// The admission of a new master.
     Place,
+    /// The removal of a master.
+    Removal,
+    /// The members of the Raft group.
+    Members,
+    /// The first piece of a backup.
+    Backup,
 }
 
 /// A balancer's request for a lease.

@@ -5,6 +5,7 @@
 use consensus::{MemberChange, MemberId, Ticket};
 use node::logic::network::{Peer, Sender};
 use node::logic::refusal::Refusal;
+use proto::access::{OwnerId, key_of, required_tier};
 use proto::ids::{ClusterId, Epoch, Incarnation, LogIndex};
 use proto::limits::{self, CLIENT_WINDOW};
 use proto::messages::job::{JobCancel, JobChange, JobSubmit, SegmentFold};
@@ -15,6 +16,7 @@ use proto::messages::node::{
     SilentWorker, StorageReport, WorkersSilent,
 };
 use proto::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
+use proto::messages::recovery::{BackupQuery, MemberQuery, MemberRemove};
 use proto::messages::session::ErrorReply;
 use proto::messages::sweep::{RootQuery, SweepMark};
 use proto::messages::task::{TaskRun, WorkerSegment, WorkerStatus};
@@ -59,7 +61,10 @@ impl Master {
             return Ok(());
         }
         let Layout { name, from, to, answer, .. } = *record.layout();
-        if to == "master" && !["any", "client", sender.role.name()].contains(&from) {
+        // The sessions check this with keys. Without keys, it catches mistakes.
+        if to == "master"
+            && required_tier(record.message_type()).is_some_and(|it| it != sender.role)
+        {
             let text = format!("a master takes {name} from a {from} only: say hello as one");
             self.refuse(sender, record, &Output::refused(ErrorCode::NotAllowed, text), effects);
             return Ok(());
@@ -143,7 +148,7 @@ impl Master {
             LockRenew::TYPE => self.on_lock_renew(sender, record, effects)?,
             FeedPull::TYPE => {
                 let pull = record.read::<FeedPull>()?;
-                self.feeds.pull(sender.peer, record.request_id(), &pull);
+                self.feeds.pull(sender, record.request_id(), &pull);
                 self.answer_feeds(effects);
             }
             RunsLost::TYPE => self.on_lost(now, sender, record, effects)?,
@@ -160,6 +165,11 @@ impl Master {
                 }
             }
             MemberJoin::TYPE => self.on_join(now, sender, record, effects)?,
+            MemberRemove::TYPE => self.on_member_remove(sender, record, effects)?,
+            BackupQuery::TYPE => self.on_backup_query(sender, record, effects)?,
+            MemberQuery::TYPE => {
+                self.read(now, ReplyTarget::peer(sender, record, ExpectedReply::Members), effects);
+            }
             MemberJoined::TYPE => self.members.joined(),
             ErrorReply::TYPE => {
                 let error = Refusal::from_record(record)?;
@@ -193,7 +203,11 @@ impl Master {
         let requester =
             RequestKey { client: sender.node, request: record.request_id(), session_index };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Change);
-        self.invoke(self.now, &Command::Client(requester, change), who, effects);
+        let command = match sender.permit {
+            Some(permit) => Command::Keyed(permit.key, requester, change),
+            None => Command::Client(requester, change),
+        };
+        self.invoke(self.now, &command, who, effects);
     }
 
     /// Handles any query in the message catalogue.
@@ -304,7 +318,8 @@ impl Master {
         let role = Role::from_wire(register.role)
             .ok_or(RecordError::Value { message_type: NodeRegister::TYPE, field: "role" })?;
         let is_itself = role == sender.role && register.incarnation == sender.incarnation.0;
-        if !is_itself || !commands::registers(role) {
+        let has_own_key = sender.permit.is_none_or(|it| key_of(&address) == Some(it.key));
+        if !is_itself || !has_own_key || !commands::registers(role) {
             let text = "a node registers as what its hello said it is";
             let refusal = Output::refused(ErrorCode::NotAllowed, text);
             self.refuse(sender, record, &refusal, effects);
@@ -473,6 +488,16 @@ impl Master {
         frame: StatusFrame,
         effects: &mut Vec<Effect>,
     ) {
+        if let Some(owner) = sender.permit.map(|it| it.owner).filter(|it| *it != OwnerId::NONE) {
+            let listed = frame.segments.iter().flat_map(|it| &it.runs).map(|(job, _)| *job);
+            let mut jobs = frame.runs.iter().map(|run| run.job).chain(listed);
+            if jobs.any(|job| self.cluster().is_foreign(job, owner)) {
+                let text = "a personal worker reports only its owner's tasks";
+                tracing::warn!(worker = %sender.node, "access refused: {text}");
+                let refusal = Output::refused(ErrorCode::NotAllowed, text);
+                return self.refuse(sender, record, &refusal, effects);
+            }
+        }
         let is_listing =
             !frame.segments.is_empty() || frame.runs.iter().any(|run| !run.segment.is_nil());
         // Only the leader applies backpressure. A follower can only point to the leader.

@@ -347,6 +347,20 @@ impl Rings {
         self.drop_drained();
     }
 
+    /// Raises the number of every version, for a restore. The placement stays as it is.
+    pub(super) fn leap(&mut self, distance: u64) {
+        let raised = |it: RingVersion| RingVersion(if it.0 == 0 { 0 } else { it.0 + distance });
+        (self.newest, self.oldest) = (raised(self.newest), raised(self.oldest));
+        self.versions = self.versions.iter().map(|(at, it)| (raised(*at), it.clone())).collect();
+        self.absent.iter_mut().for_each(|version| *version = raised(*version));
+        self.parts.iter_mut().for_each(|run| run.version = raised(run.version));
+        for (node, standing) in self.standings.clone() {
+            self.standings
+                .insert(node, NodeRingState { passed: raised(standing.passed), ..standing });
+        }
+        self.pass_round += distance;
+    }
+
     /// Returns the versions that register shards use.
     fn active_versions(&self) -> BTreeSet<RingVersion> {
         self.parts.iter().map(|run| run.version).collect()

@@ -1,6 +1,7 @@
 //! Answers the worker that collects the live set with the files that the masters refer to.
 
 use node::logic::network::Peer;
+use proto::access::OwnerId;
 use proto::ids::{LogIndex, RequestId};
 use proto::limits;
 use proto::messages::sweep::{RootList, RootQuery};
@@ -28,10 +29,13 @@ impl Master {
             let refusal = Output::refused(ErrorCode::Busy, text);
             return self.send_refusal(peer, request, 0, &refusal, effects);
         }
+        let owner = OwnerId(query.owner_uuid.value());
         if query.index == 0 {
-            self.roots = Some(Roots::of(self.cluster()));
+            self.roots = Some(Roots::of(self.cluster(), owner));
         }
-        let is_asked = |roots: &&Roots| query.index == 0 || roots.index == LogIndex(query.index);
+        let is_asked = |roots: &&Roots| {
+            query.index == 0 || (roots.index, roots.owner) == (LogIndex(query.index), owner)
+        };
         let Some(roots) = self.roots.as_ref().filter(is_asked) else {
             let text = "the list that was begun is no longer kept: read it from its beginning";
             let refusal = Output::refused(ErrorCode::Lapsed, text);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::access::OwnerId;
 use proto::description::JobDescription;
 use proto::ids::{FileId, LogIndex};
 use proto::messages::job::JobSubmit;
@@ -22,6 +23,7 @@ use super::cluster::Cluster;
 #[derive(Debug)]
 pub(super) struct Roots {
     pub(super) round: u64,
+    pub(super) owner: OwnerId,
     pub(super) index: LogIndex,
     pub(super) roots: Vec<Root>,
 }
@@ -58,18 +60,24 @@ impl RootFiles {
 }
 
 impl Roots {
-    pub(super) fn of(cluster: &Cluster) -> Roots {
+    /// Lists the roots of one owner, or all roots for [`OwnerId::NONE`].
+    pub(super) fn of(cluster: &Cluster, owner: OwnerId) -> Roots {
         let mut found = RootFiles::default();
-        for job in cluster.jobs.values() {
+        let wanted = cluster.access.people.keys().find(|name| OwnerId::of(name) == owner);
+        let is_wanted =
+            |name: Option<&String>| owner == OwnerId::NONE || wanted.is_some() && name == wanted;
+        for job in cluster.jobs.values().filter(|job| is_wanted(Some(&job.owner))) {
             found.add_job(&job.record);
             for segment in job.segments.iter() {
                 found.add(segment.file, RootKind::Segment, 0);
             }
         }
-        for log in cluster.attempt_logs.values().flat_map(|logs| logs.values()) {
+        let logs = cluster.attempt_logs.values().filter(|_| is_wanted(None));
+        for log in logs.flat_map(|logs| logs.values()) {
             found.add(log.segment, RootKind::Segment, 0);
         }
-        for (_, value) in cluster.keyspace.range(name::PREFIX, &[]) {
+        let names = cluster.keyspace.range(name::PREFIX, &[]);
+        for (_, value) in names.filter(|(key, _)| is_wanted(cluster.access.name_owners.get(*key))) {
             if let Ok(Pointer { is_tree, file, length }) = Pointer::decode(&value.bytes) {
                 found.add(file, if is_tree { RootKind::Tree } else { RootKind::File }, length);
             }
@@ -80,6 +88,6 @@ impl Roots {
             kind,
         };
         let roots = found.0.into_iter().map(root).collect();
-        Roots { round: cluster.sweeps.round(), index: cluster.applied, roots }
+        Roots { round: cluster.sweeps.round(), owner, index: cluster.applied, roots }
     }
 }

@@ -5,6 +5,8 @@
 //! digests until the newer format takes effect.
 
 use consensus::{Applied, RestoreError, StateMachine};
+use proto::messages::access::AccessRevoke;
+use proto::record::Message;
 use proto::status::ErrorCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,6 +14,7 @@ use serde::de::DeserializeOwned;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::{ClientChange, Command};
 use super::output::Output;
+use super::owners::OpenJobs;
 
 impl StateMachine for Cluster {
     type Output = Output;
@@ -32,7 +35,10 @@ impl StateMachine for Cluster {
             // These commands make the log grow with the workload. Workers keep their outcomes until
             // there is room.
             Some(Command::Complete { .. }) | None => false,
-            Some(Command::Client(_, change)) => !matches!(
+            Some(Command::Keyed(_, _, ClientChange::Message { record })) => {
+                record.first() == Some(&AccessRevoke::TYPE)
+            }
+            Some(Command::Client(_, change) | Command::Keyed(_, _, change)) => !matches!(
                 change,
                 ClientChange::Submit { .. }
                     | ClientChange::Transaction { .. }
@@ -55,6 +61,7 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.limited, &mut bytes, &mut end);
         write_piece(&snapshot.attempt_logs, &mut bytes, &mut end);
         write_piece(&snapshot.locks, &mut bytes, &mut end);
+        write_piece(&snapshot.access, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -67,6 +74,7 @@ impl StateMachine for Cluster {
         cluster.limited = read_piece(&mut bytes)?;
         cluster.attempt_logs = read_piece(&mut bytes)?;
         cluster.locks = read_piece(&mut bytes)?;
+        cluster.access = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \
@@ -78,6 +86,7 @@ impl StateMachine for Cluster {
             cluster.expiry.add(*id, job);
         }
         cluster.restore_dependencies();
+        cluster.open_jobs = OpenJobs::of(&cluster);
         Ok(cluster)
     }
 

@@ -35,6 +35,8 @@ pub struct Submission<'a> {
     program: &'a [u8],
     input_files: &'a [u8],
     full: FullDescription,
+    /// True if `full` differs from the description in `record`.
+    is_changed: bool,
 }
 
 /// A submission whose names are resolved.
@@ -115,7 +117,8 @@ impl<'a> Submission<'a> {
         if is_inline && program.is_empty() {
             return Err(invalid("the job has no program: send a script or name one".into()));
         }
-        let submission = Submission { record, submit, program, input_files, full };
+        let submission =
+            Submission { record, submit, program, input_files, full, is_changed: false };
         submission.check_input_files()?;
         Ok(submission)
     }
@@ -131,6 +134,18 @@ impl<'a> Submission<'a> {
     #[must_use]
     pub fn options(&self) -> Options {
         self.full.options()
+    }
+
+    /// Sets the owner, if one is given, and the system user. The client's values do not count.
+    pub(super) fn assign(&mut self, owner: Option<&str>, system_user: &str) {
+        let mut options = self.options();
+        if options.system_user != system_user {
+            system_user.clone_into(&mut options.system_user);
+            (self.full.settings, self.is_changed) = ((&options).into(), true);
+        }
+        if let Some(owner) = owner.filter(|owner| *owner != self.full.description.owner) {
+            (self.full.description.owner, self.is_changed) = (owner.to_owned(), true);
+        }
     }
 
     fn has_names(&self) -> bool {
@@ -159,7 +174,7 @@ impl<'a> Submission<'a> {
     /// too long.
     pub fn resolve(self, names: &Keyspace) -> Result<Resolved, Output> {
         let task_count = self.submit.task_count;
-        if !self.has_names() {
+        if !self.has_names() && !self.is_changed {
             let (record, description) = (self.record, self.full.description);
             return Ok(Resolved { record: record.into(), task_count, description });
         }

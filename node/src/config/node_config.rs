@@ -7,6 +7,7 @@ use serde::de::{Error as _, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::exposure::Exposure;
+use crate::keys::Credentials;
 
 /// Settings that every tier has.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -28,6 +29,10 @@ pub struct NodeConfig {
     /// The addresses of masters. One reachable master is enough, because it knows the others.
     #[serde(default, deserialize_with = "addresses")]
     pub masters: Vec<String>,
+    /// An invitation to a closed cluster. A node that has joined one ignores it.
+    #[serde(default, deserialize_with = "invitation", serialize_with = "hidden")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub join: Option<Credentials>,
     /// The cluster that this node belongs to. If set, the node refuses to join another.
     #[serde(default, deserialize_with = "cluster_or_none", serialize_with = "id_text")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,6 +65,7 @@ impl NodeConfig {
             reachable: None,
             telemetry: any_port_of_loopback(),
             masters: Vec::new(),
+            join: None,
             cluster: None,
             machine: String::new(),
             insecure: false,
@@ -84,11 +90,12 @@ fn info() -> String {
     "info".into()
 }
 
-/// Checks that `text` is `tcp://HOST:PORT` or `ipc:///PATH`.
+/// Checks that `text` is `tcp://HOST:PORT` or `ipc:///PATH`, with or without `#KEY`.
 ///
 /// # Errors
 /// A description of the expected form.
 pub fn check_address(text: &str) -> Result<(), String> {
+    let text = proto::access::without_key(text);
     if is_address(text) || crate::exposure::is_socket_path(text) {
         return Ok(());
     }
@@ -128,6 +135,15 @@ fn address_or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 
 fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     Vec::<String>::deserialize(deserializer)?.into_iter().map(checked).collect()
+}
+
+fn invitation<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Credentials>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
+    text.map(|text| Credentials::of_invitation(&text).map_err(D::Error::custom)).transpose()
+}
+
+fn hidden<S: Serializer>(_: &Option<Credentials>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str("(a secret)")
 }
 
 fn cluster_or_none<'de, D: Deserializer<'de>>(

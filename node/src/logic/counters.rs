@@ -29,6 +29,8 @@ pub struct Counters {
     pub other_node: u64,
     /// `hello`s refused by this node.
     pub hellos_refused: u64,
+    /// Connections and records refused because of their key.
+    pub not_allowed: u64,
     /// Records dropped because the peer's queue was full.
     pub overflowed: u64,
     /// Records and frames dropped because their peer is gone.

@@ -132,6 +132,13 @@ impl FollowedNodes {
         taken.map(|()| true)
     }
 
+    /// Requests a snapshot from every connected node.
+    pub fn refresh(&mut self, now: Instant, effects: &mut Vec<FollowingEffect>) {
+        let mut wanted = Vec::new();
+        self.nodes.keys().for_each(|node| self.updates.connected(now, *node, &mut wanted));
+        self.perform(wanted, effects);
+    }
+
     /// Repeats the snapshot requests that are due.
     pub fn tick(&mut self, now: Instant, effects: &mut Vec<FollowingEffect>) {
         let mut wanted = Vec::new();
@@ -194,7 +201,7 @@ mod tests {
 
     fn sender(link: Link, node: u128) -> Sender {
         let (role, incarnation) = (Role::Worker, Incarnation(1));
-        Sender { peer: Peer::Link(link), node: NodeId(node), role, incarnation }
+        Sender { peer: Peer::Link(link), node: NodeId(node), role, incarnation, permit: None }
     }
 
     fn connected(link: Link, node: u128) -> NetworkEvent<'static> {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use proto::access::Permit;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::record::Record;
 use proto::status::{ErrorCode, Role};
@@ -40,6 +41,8 @@ pub struct Sender {
     pub role: Role,
     /// The sender's incarnation, or 0 for a client.
     pub incarnation: Incarnation,
+    /// The sender's key and its rights, or `None` in an open cluster.
+    pub permit: Option<Permit>,
 }
 
 /// An operation for the network to perform.

@@ -3,11 +3,12 @@
 //! This module handles `hello` in both directions, generations, sequence numbers, malformed and
 //! late records, `ping`, and the bounded send queues. Real sockets and the simulator both drive it
 //! by carrying frames along [`Route`]s. It does not interpret the tiers' records. See
-//! [`super::calls`] for retries.
+//! [`super::calls`] for retries, and `guard.rs` for the keys of a closed cluster.
 //!
 //! Each direction of a connection has its own generation. A receiver can therefore recognise a
 //! record from an earlier connection, even if the transport delivers old bytes.
 
+mod guard;
 mod inbound;
 mod links;
 mod state;
@@ -16,6 +17,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use proto::access::PublicKey;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{ClusterId, Generation, NodeId, RequestId};
 use proto::messages::session::{ErrorReply, Ping, Pong};
@@ -23,6 +25,7 @@ use proto::record::{Envelope, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
+use self::guard::Guard;
 use self::state::{InboundState, LinkState};
 use super::counters::Counters;
 use super::network::{
@@ -44,6 +47,8 @@ pub enum Source<'a> {
     Link(Link, Generation),
     /// The bound socket, with the sender's routing ID.
     Bound(&'a [u8]),
+    /// The bound socket of a closed cluster, with the sender's routing ID and its proven key.
+    Keyed(&'a [u8], PublicKey),
 }
 
 /// The destination of a frame.
@@ -117,8 +122,9 @@ pub struct Sessions {
     inbound: BTreeMap<Inbound, InboundState>,
     last_inbound: u64,
     routes: BTreeMap<RoutingId, Inbound>,
-    /// The newest session of each node that uses generations.
-    nodes: BTreeMap<NodeId, Inbound>,
+    /// The newest session of each node that uses generations. The key is included, so that no key
+    /// can end the session of another by naming its node.
+    nodes: BTreeMap<(Option<PublicKey>, NodeId), Inbound>,
     /// The eviction order: clients before tier nodes, then the longest idle first.
     idle: BTreeSet<(bool, u64, Inbound)>,
     frames_heard: u64,
@@ -126,7 +132,9 @@ pub struct Sessions {
     ready: VecDeque<Peer>,
     overflowing: Vec<Peer>,
     /// Links whose socket could not be opened, with the reason.
-    unopened: Vec<(Link, String)>,
+    unopened: Vec<(Link, ErrorCode, String)>,
+    /// `None` in an open cluster.
+    guard: Option<Guard>,
     counters: Counters,
 }
 
@@ -150,6 +158,7 @@ impl Sessions {
             ready: VecDeque::new(),
             overflowing: Vec::new(),
             unopened: Vec::new(),
+            guard: None,
             counters: Counters::default(),
         }
     }
@@ -247,7 +256,11 @@ impl Sessions {
             Source::Link(link, generation) => {
                 self.receive_on_link(now, link, generation, frame, deliver);
             }
-            Source::Bound(id) => self.receive_inbound(id, frame, deliver),
+            Source::Bound(_) if self.guard.is_some() => {
+                self.log_refusal(now, &"unknown", "a frame came without a key");
+            }
+            Source::Bound(id) => self.receive_inbound(now, (id, None), frame, deliver),
+            Source::Keyed(id, key) => self.receive_inbound(now, (id, Some(key)), frame, deliver),
         }
     }
 
@@ -256,16 +269,17 @@ impl Sessions {
         for peer in std::mem::take(&mut self.overflowing) {
             deliver(NetworkEvent::Overflowing { peer });
         }
-        for (link, text) in std::mem::take(&mut self.unopened) {
-            self.refused(link, ErrorCode::Invalid, text, deliver);
+        for (link, code, text) in std::mem::take(&mut self.unopened) {
+            self.refused(link, code, text, deliver);
         }
+        self.tick_guard(now, deliver);
         self.repeat_hellos(now);
     }
 
     /// Records that a [`SocketChange::Open`] failed. The next tick reports the link as refused.
-    pub fn not_opened(&mut self, link: Link, text: String) {
-        self.unopened.retain(|(it, _)| *it != link);
-        self.unopened.push((link, text));
+    pub fn not_opened(&mut self, link: Link, code: ErrorCode, text: String) {
+        self.unopened.retain(|(it, ..)| *it != link);
+        self.unopened.push((link, code, text));
     }
 
     /// Returns the time at which [`Sessions::tick`] is next due.
@@ -274,7 +288,8 @@ impl Sessions {
         if !self.overflowing.is_empty() || !self.unopened.is_empty() {
             return Some(Instant::default());
         }
-        self.hello_due.first().map(|(due, _)| *due)
+        let guard = self.guard.as_ref().and_then(Guard::next_deadline);
+        self.hello_due.first().map(|(due, _)| *due).into_iter().chain(guard).min()
     }
 
     /// Returns the next frame to send and its route. Each peer's frames stay in order, and peers
@@ -385,7 +400,7 @@ impl Sessions {
         assert!(self.inbound.len() <= self.limits.peers.max(1), "too many peers");
         assert_eq!(self.inbound.len(), self.routes.len(), "routes");
         assert_eq!(self.inbound.len(), self.idle.len(), "idle");
-        for (node, inbound) in &self.nodes {
+        for ((_, node), inbound) in &self.nodes {
             let state = self.inbound.get(inbound).and_then(|it| it.session.as_ref());
             assert_eq!(state.map(|it| it.sender.node), Some(*node), "newest session of {node}");
         }

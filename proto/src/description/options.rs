@@ -90,6 +90,8 @@ options! {
     /// Set in the masters' job that computes the live set, so that it runs only on a worker that
     /// follows [`TREE_OUTPUT`](crate::segment::TREE_OUTPUT).
     11 follows_output_trees: bool,
+    /// The system user of the job's owner. Only the masters of a closed cluster set it.
+    12 system_user: String,
 }
 
 /// The folder in which a task starts.

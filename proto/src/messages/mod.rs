@@ -8,12 +8,15 @@
 //! The doc comments of the structs are copied into `docs/protocol.md` and the C header. After
 //! changing one, run `UPDATE=1 cargo test --workspace --test protocol`.
 
+pub mod access;
 pub mod file;
 pub mod job;
 pub mod keyspace;
 pub mod lock;
 pub mod node;
+pub mod owner;
 pub mod raft;
+pub mod recovery;
 pub mod register;
 pub mod session;
 pub mod sweep;

@@ -29,6 +29,10 @@ message! {
         after: u64,
         /// `index` of the previous reply; 0 to start.
         index: u64,
+        later {
+            /// A digest of the name of the only owner whose roots to list; zero for all roots.
+            owner_uuid: WireUuid,
+        }
     }
 }
 

@@ -126,6 +126,7 @@ pub(crate) struct Version {
 }
 
 /// A queued record or event.
+#[expect(clippy::large_enum_variant, reason = "nearly all values are of the large variant")]
 enum Delivery {
     Record { at: usize, from: Link, record: Vec<u8> },
     Event { at: usize, event: Event<'static> },
@@ -382,7 +383,8 @@ impl World {
                         _ => (self.node_behind(at, from), Role::Client),
                     };
                     let peer = Peer::Link(from);
-                    let sender = Sender { peer, node, role, incarnation: Incarnation(0) };
+                    let sender =
+                        Sender { peer, node, role, incarnation: Incarnation(0), permit: None };
                     self.step(at, Event::Network(NetworkEvent::Record { sender, record }));
                 }
             }
@@ -467,6 +469,7 @@ impl World {
                     node: NodeId(2),
                     role: Role::Master,
                     incarnation: Incarnation(1),
+                    permit: None,
                 };
                 let event = Event::Network(NetworkEvent::Connected {
                     link,

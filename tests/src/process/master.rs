@@ -242,6 +242,7 @@ impl Tier for MasterProcess {
             match effect {
                 Effect::Network(effect) => self.edge.perform(now, effect, requests),
                 Effect::Disk(job) => requests.push(Request::Work(Job::Master(job))),
+                Effect::Access(..) => {}
                 Effect::Greet(greeting) => self.edge.set_greeting(greeting),
                 Effect::Halt(reason) => {
                     let is_disk = matches!(reason, consensus::HaltReason::Disk(_));

@@ -155,6 +155,9 @@ impl Witness {
         let answer = encode(&stored, &[]);
         let Some(Ok(record)) = Records::of(&answer).next() else { return };
         let (node, role, incarnation) = (record.node(), Role::Storage, Incarnation(0));
-        tell(NetworkEvent::Record { sender: Sender { peer: to, node, role, incarnation }, record });
+        tell(NetworkEvent::Record {
+            sender: Sender { peer: to, node, role, incarnation, permit: None },
+            record,
+        });
     }
 }

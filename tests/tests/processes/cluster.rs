@@ -24,6 +24,9 @@ const LONGEST: Duration = Duration::from_secs(150);
 /// tests kill workers here.
 const KILLED: &str = "the worker died with tasks the last time";
 
+/// The warning about the disk of the machine that runs the tests.
+const FILLING: &str = "the disk is filling up";
+
 /// Returns the path of the `remuda` binary, next to the folder of the test binaries.
 pub(crate) fn program() -> PathBuf {
     let test = std::env::current_exe().expect("a test has a path");
@@ -133,7 +136,8 @@ impl Cluster {
     fn unexpected_log_lines(&self) -> Vec<String> {
         let provoked = self.provoked.lock().unwrap_or_else(PoisonError::into_inner);
         let is_surprise = |line: &&str| {
-            let is_provoked = provoked.iter().chain([&KILLED]).any(|words| line.contains(words));
+            let is_provoked =
+                provoked.iter().chain([&KILLED, &FILLING]).any(|words| line.contains(words));
             line.contains(" ERROR ") || (line.contains(" WARN ") && !is_provoked)
         };
         let folders = std::fs::read_dir(self.folder()).into_iter().flatten().flatten();

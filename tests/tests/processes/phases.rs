@@ -157,8 +157,8 @@ fn free_ports() -> u32 {
     };
     // Tests of one run start at the same time, so each searches different prefixes.
     static CALLS: AtomicU32 = AtomicU32::new(0);
-    let first = std::process::id() % 20 + 5 * CALLS.fetch_add(1, Ordering::Relaxed);
-    (first..first + 5).map(|prefix| 10 + prefix % 20).find(all_free).expect("free ports")
+    let first = std::process::id() % 20 + 4 * CALLS.fetch_add(1, Ordering::Relaxed);
+    (first..first + 4).map(|prefix| 10 + prefix % 20).find(all_free).expect("free ports")
 }
 
 /// Kills one process of each of these tiers while a job runs. It kills the leader, if any.
@@ -203,6 +203,22 @@ fn phase_3_survives_the_leading_master() {
 #[test]
 fn phase_4_survives_one_process_of_each_tier() {
     assert_survives(&Phase::start("phase-4/run"), TIERS);
+}
+
+#[test]
+fn phase_5_survives_a_zone_and_nodes_that_join_and_leave() {
+    let phase = Phase::start("phase-5/run");
+    let job = phase.submit();
+    phase.run(&["hold", &job]).ok();
+    phase.script("leave", &["worker-3"]);
+    assert_eq!(phase.tier("worker").len(), 2);
+    phase.script("start", &[]);
+    phase.run(&["release", &job]).ok();
+    phase.until_it_works(&job);
+    for tier in TIERS {
+        phase.script("kill", &[&format!("{tier}-1")]);
+    }
+    phase.assert_ends(&job);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use proto::messages::task::{
 };
 use proto::record::{Message, Record, RecordError};
 use proto::segment::Output;
-use proto::status::{Cause, TaskState};
+use proto::status::{Cause, ErrorCode, TaskState};
 use proto::time::{Duration, Instant};
 use proto::wire::items_of;
 
@@ -473,7 +473,10 @@ impl Worker {
             }
             NetworkEvent::Connected { link, .. } => self.balancers.connected(now, link),
             NetworkEvent::Masters { link: MASTER_LINK, masters } => self.masters.learn(&masters),
-            NetworkEvent::Refused { link: MASTER_LINK, text, .. } => {
+            NetworkEvent::Refused { link: MASTER_LINK, code, text } => {
+                if code == ErrorCode::NotAllowed && self.last_refusal.as_ref() != Some(&text) {
+                    tracing::warn!(text, "a master refuses this worker");
+                }
                 self.last_refusal = Some(text);
                 self.masters.fail(now, network);
             }

@@ -46,6 +46,7 @@ pub(super) fn execute(
 ) -> TaskEnd {
     let mut run = Run::new(context, slot, epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
+        context.check_user()?;
         let mut interpreter = warm_interpreter(context, task, calls, cancel, &wake)?;
         let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
         if matches!(ending, Err(RunError::HelperDied)) {

@@ -89,6 +89,7 @@ impl CommandRuntime {
         (prepared, stage): (&Prepared, &mut Stage<'_>),
         cancel: &Cancel,
     ) -> Result<Ended, RunError> {
+        self.context.check_user()?;
         let wake = self.wake.register_with(cancel)?;
         let failures = prepared.failure_count();
         let description = &task.spec.description;

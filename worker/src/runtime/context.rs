@@ -7,11 +7,13 @@ use std::sync::Arc;
 use client::Client;
 use node::clock::Clock;
 use proto::ids::{Incarnation, NodeId};
+use proto::status::Cause;
 
 use super::calls::Pool;
+use super::error::RunError;
 use crate::inputs::Inputs;
 use crate::running::Running;
-use crate::spawn::Spawner;
+use crate::spawn::{Spawner, TaskUser};
 
 /// The services that the runtimes of all slots share.
 #[derive(Clone, Debug)]
@@ -36,6 +38,10 @@ pub struct RuntimeContext {
     pub cluster: String,
     /// The worker's UUID and incarnation; zero if no requests are made in its name.
     pub worker: (NodeId, Incarnation),
+    /// True if tasks run as the system users of their owners.
+    pub runs_as_owners: bool,
+    /// The reason why the current owner's tasks cannot run here.
+    user_fault: Option<String>,
 }
 
 impl RuntimeContext {
@@ -57,7 +63,9 @@ impl RuntimeContext {
             clock,
             interpreters,
             programs,
-            account: crate::spawn::account::variables(spawner.user()),
+            account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
+            runs_as_owners: false,
+            user_fault: None,
             spawner,
             client,
             running,
@@ -65,6 +73,19 @@ impl RuntimeContext {
             cluster,
             worker,
         }
+    }
+
+    /// Returns the context for the tasks of a system user, or of the default user if it is empty.
+    pub(super) fn for_user(&self, name: &str) -> RuntimeContext {
+        let person = (!name.is_empty()).then(|| TaskUser::of_owner(name)).transpose();
+        let spawner = self.spawner.for_person(person.clone().unwrap_or_default());
+        let account = crate::spawn::account::variables(spawner.user().map(|it| it.uid));
+        RuntimeContext { account, spawner, user_fault: person.err(), ..self.clone() }
+    }
+
+    /// Fails the task if its owner's system user cannot be used.
+    pub(super) fn check_user(&self) -> Result<(), RunError> {
+        self.user_fault.clone().map_or(Ok(()), |text| Err(RunError::Task(Cause::NotStarted, text)))
     }
 
     /// Sets the identity of the registered worker, in whose name merges are reported.

@@ -28,6 +28,8 @@ pub(super) struct TaskFolder {
     path: PathBuf,
     /// The user that the task runs as; `None` for the worker's own user.
     user: Option<TaskUser>,
+    /// True if that user is the job's owner.
+    pub(super) is_personal: bool,
     /// The path of the temporary folder, and a short form of it.
     temporary: (PathBuf, PathBuf),
     /// Standard output and standard error.
@@ -47,7 +49,8 @@ impl TaskFolder {
 
     /// Like [`TaskFolder::make`], for a process that runs many tasks.
     pub(super) fn make_at(spawner: &Spawner, path: PathBuf) -> io::Result<TaskFolder> {
-        TaskFolder::make_for(spawner.user(), path, spawner.temporary())
+        let made = TaskFolder::make_for(spawner.user(), path, spawner.temporary())?;
+        Ok(TaskFolder { is_personal: spawner.is_personal(), ..made })
     }
 
     pub(super) fn make_for(
@@ -63,7 +66,8 @@ impl TaskFolder {
         let mode = if user.is_some() { PASSABLE } else { PRIVATE };
         fs::set_permissions(&path, Permissions::from_mode(mode))?;
         let inner = ["inputs", "scratch", "scratch/outputs", "told"].map(|name| path.join(name));
-        inner.iter().try_for_each(fs::create_dir)?;
+        // The task of another user may run next to this one.
+        inner.iter().try_for_each(|it| DirBuilder::new().mode(PRIVATE).create(it))?;
         DirBuilder::new().mode(PRIVATE).create(&temporary.0)?;
         let files = ["stdout", "stderr", PID_FILE].map(|name| path.join(name));
         for file in &files {
@@ -75,7 +79,14 @@ impl TaskFolder {
             }
         }
         let untouched = FolderBaseline::of(&path, &temporary.0)?;
-        Ok(TaskFolder { path, user, temporary, streams: Default::default(), untouched })
+        Ok(TaskFolder {
+            path,
+            user,
+            is_personal: false,
+            temporary,
+            streams: Default::default(),
+            untouched,
+        })
     }
 
     /// Renames the folder for reuse by another task. Removes it if that fails.

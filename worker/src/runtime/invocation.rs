@@ -148,7 +148,7 @@ pub(super) fn shared_environment(
         let folders = std::env::split_paths(path).chain(context.programs.clone());
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
-    if folder.user().is_some() {
+    if folder.user().is_some() && !folder.is_personal {
         // The worker's home belongs to another user.
         variables.insert("HOME", folder.scratch().into());
     }

@@ -18,6 +18,7 @@ use client::{Client, ClientError, ReferencedBlocks};
 use proto::description::Runtime as RuntimeKind;
 use proto::ids::{FileId, Incarnation, LogIndex, NodeId};
 use proto::mark::{MarkWriter, prefix};
+use proto::messages::owner::OwnerBytes;
 use proto::status::{Cause, TaskState};
 
 use super::cancel::Cancel;
@@ -60,6 +61,18 @@ impl LiveSetRuntime {
         LiveSetRuntime { client, worker, place }
     }
 
+    /// Counts the bytes of each person, and reports those that have changed.
+    fn count_bytes(&self, cancel: &Cancel) -> Result<(), ClientError> {
+        for person in self.client.owners()?.iter().filter(|it| it.entry.is_person == 1) {
+            let counted = self.client.count_bytes(&person.name, &|| cancel.is_cancelled())?;
+            if let Some(byte_count) = counted.filter(|it| *it != person.entry.byte_count) {
+                let report = OwnerBytes { byte_count, ..OwnerBytes::default() };
+                self.client.ask(&report, &[person.name.as_bytes()])?;
+            }
+        }
+        Ok(())
+    }
+
     fn mark(&self, round: u64, cancel: &Cancel) -> Result<(), LiveSetError> {
         let mut marks = PrefixSorter::new(self.place.clone());
         let mut visit = |block| marks.add(prefix(block));
@@ -84,6 +97,11 @@ impl LiveSetRuntime {
             pages.push(self.client.put_bytes(page)?);
             if cancel.is_cancelled() { Err(LiveSetError::Cancelled) } else { Ok(()) }
         })?;
+        if self.client.credentials().is_some()
+            && let Err(error) = self.count_bytes(cancel)
+        {
+            tracing::warn!(error = node::log::chain(&error), "the bytes of owners are not counted");
+        }
         let (worker, incarnation) = self.worker;
         let mark = Request::Mark { round, pages, worker, incarnation };
         self.client.begin(mark).wait().map_err(ClientError::from)??;

@@ -19,6 +19,8 @@ use crate::logic::TaskEnd;
 pub struct Runtimes {
     pub(super) context: RuntimeContext,
     pub(super) wake: Wake,
+    /// The system user that `context` and `command` are set up for.
+    system_user: String,
     command: CommandRuntime,
     noop: NoopRuntime,
     pub(super) fold: MergeRuntime,
@@ -37,6 +39,7 @@ impl Runtimes {
         Runtimes {
             context,
             wake: Wake::default(),
+            system_user: String::new(),
             command,
             noop: NoopRuntime::new(clock),
             fold,
@@ -63,6 +66,12 @@ impl Runtimes {
         cancel: &Cancel,
         following: &mut dyn RemainingTasks,
     ) -> TaskEnd {
+        let system_user = &task.spec.options.system_user;
+        if self.context.runs_as_owners && *system_user != self.system_user {
+            self.context = self.context.for_user(system_user);
+            self.command = CommandRuntime::new(self.context.clone());
+            self.system_user.clone_from(system_user);
+        }
         // If the description is stored, only its file names the runtime.
         let is_stored = matches!(task.spec.description.runtime, RuntimeKind::Stored { .. });
         let prepared =

@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -150,11 +151,13 @@ fn told(text: &str) -> Option<(Pid, RangeInclusive<u64>)> {
 }
 
 /// Returns the process that a PID file names, if it is still running. A task could have forged the
-/// file, so if tasks have a separate user, the process must belong to that user.
+/// file, so if tasks have a separate user, the process must belong to that user, or to the
+/// person who owns the file.
 fn marked(mark_file: &Path, user: Option<TaskUser>) -> Option<Process> {
     let (pid, starts) = told(&read_pid_file(mark_file))?;
     let process = Process::read(pid).filter(|process| !process.is_ended)?;
-    let is_theirs = user.is_none_or(|user| user_of(pid) == Some(user.uid));
+    let owner = std::fs::symlink_metadata(mark_file).ok().map(|it| it.uid()).filter(|it| *it != 0);
+    let is_theirs = user.is_none_or(|user| user_of(pid) == Some(owner.unwrap_or(user.uid)));
     (is_theirs && starts.contains(&process.start)).then_some(process)
 }
 

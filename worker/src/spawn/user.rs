@@ -8,6 +8,14 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use super::account::Account;
+
+/// The `user` setting that selects the system user of each job's owner.
+pub(crate) const OWNER: &str = "owner";
+
+/// The lowest user ID of a person. Lower ones belong to the system.
+const FIRST_PERSON: u32 = 1_000;
+
 /// The default user of tasks if the worker is root.
 const NOBODY: &str = "nobody";
 
@@ -19,7 +27,7 @@ const PASS: u32 = 0o001;
 pub struct TaskUser {
     /// The user ID.
     pub uid: u32,
-    /// The ID of the user's only group.
+    /// The ID of the user's primary group.
     pub gid: u32,
 }
 
@@ -31,8 +39,24 @@ impl TaskUser {
     /// Fails if the user does not exist or this process cannot switch to it.
     pub fn of_setting(setting: &str) -> io::Result<Option<TaskUser>> {
         let own = rustix::process::geteuid().as_raw();
-        let users = fs::read("/etc/passwd").unwrap_or_default();
-        choose(setting, own, &String::from_utf8_lossy(&users)).map_err(io::Error::other)
+        choose(setting, own, &find).map_err(io::Error::other)
+    }
+
+    /// Resolves the system user of a job's owner. Returns the user and all their groups.
+    ///
+    /// # Errors
+    /// The reason why tasks must not run as this user.
+    pub(crate) fn of_owner(name: &str) -> Result<(TaskUser, Vec<u32>), String> {
+        let hint = "an admin sets it with `remuda access set NAME --system-user USER`";
+        match Account::named(name) {
+            None => Err(format!("this worker has no user {name:?}: {hint}")),
+            Some(Account { uid: ..FIRST_PERSON, .. }) => Err(format!(
+                "tasks do not run as {name:?}, whose ID is below {FIRST_PERSON}: {hint}"
+            )),
+            Some(account) => {
+                Ok((TaskUser { uid: account.uid, gid: account.gid }, account.groups()))
+            }
+        }
     }
 
     /// Lets this user traverse one of the worker's folders. Fails if a parent folder blocks the
@@ -68,13 +92,18 @@ impl TaskUser {
     }
 }
 
-fn choose(setting: &str, own: u32, users: &str) -> Result<Option<TaskUser>, String> {
+fn choose(
+    setting: &str,
+    own: u32,
+    find: &dyn Fn(&str) -> Option<TaskUser>,
+) -> Result<Option<TaskUser>, String> {
     let wanted = match setting {
-        "" if own == 0 => NOBODY,
+        "" | OWNER if own == 0 => NOBODY,
+        OWNER => return Err("only a worker that is root can run tasks as their owners".into()),
         "" => return Ok(None),
         name => name,
     };
-    let Some(user) = find(users, wanted) else {
+    let Some(user) = find(wanted) else {
         return Err(format!("there is no user {wanted:?} for tasks: name another one as `user`"));
     };
     match user.uid {
@@ -84,26 +113,26 @@ fn choose(setting: &str, own: u32, users: &str) -> Result<Option<TaskUser>, Stri
     }
 }
 
-/// Finds a user by name or number in the text of `/etc/passwd`. A number without an entry is used
-/// as both the user ID and the group ID.
-fn find(users: &str, wanted: &str) -> Option<TaskUser> {
+/// Finds a user by name or number. A number without an entry is used as both the user ID and the
+/// group ID.
+fn find(wanted: &str) -> Option<TaskUser> {
     let number = wanted.parse::<u32>().ok();
-    let mut lines = users.lines().filter_map(|line| {
-        let fields: Vec<&str> = line.split(':').collect();
-        let [name, _, uid, gid, ..] = fields.as_slice() else { return None };
-        Some((*name, TaskUser { uid: uid.parse().ok()?, gid: gid.parse().ok()? }))
-    });
-    let found = lines.find(|(name, user)| *name == wanted || Some(user.uid) == number);
+    let found = Account::named(wanted).or_else(|| Account::numbered(number?));
     let alone = || number.map(|uid| TaskUser { uid, gid: uid });
-    found.map(|(_, user)| user).or_else(alone)
+    found.map(|it| TaskUser { uid: it.uid, gid: it.gid }).or_else(alone)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const USERS: &str = "root:x:0:0:root:/root:/bin/sh\nbroken\nann:x:1000:1001::/home/ann:/bin/sh\n\
-                         nobody:x:65534:65533:nobody:/nonexistent:/usr/sbin/nologin\n";
+    fn known(name: &str) -> Option<TaskUser> {
+        match name {
+            "ann" | "1000" => Some(TaskUser { uid: 1000, gid: 1001 }),
+            "nobody" => Some(TaskUser { uid: 65534, gid: 65533 }),
+            other => find(other),
+        }
+    }
 
     #[test]
     fn the_task_user_depends_on_the_setting_and_the_workers_user() {
@@ -117,13 +146,14 @@ mod tests {
             ("ann", 1000, None),
             ("root", 0, None),
             ("0", 0, None),
-            ("77", 0, Some(TaskUser { uid: 77, gid: 77 })),
+            ("7777777", 0, Some(TaskUser { uid: 7_777_777, gid: 7_777_777 })),
+            ("owner", 0, nobody),
         ] {
-            assert_eq!(choose(setting, own, USERS), Ok(wanted), "{setting:?} {own}");
+            assert_eq!(choose(setting, own, &known), Ok(wanted), "{setting:?} {own}");
         }
-        assert!(choose("ann", 77, USERS).unwrap_err().contains("only a worker that is root"));
-        assert!(choose("eve", 0, USERS).unwrap_err().contains("no user \"eve\""));
-        assert!(choose("", 0, "").unwrap_err().contains("no user \"nobody\""));
+        assert!(choose("ann", 77, &known).unwrap_err().contains("only a worker that is root"));
+        assert!(choose("no-eve", 0, &known).unwrap_err().contains("no user \"no-eve\""));
+        assert!(choose("", 0, &|_| None).unwrap_err().contains("no user \"nobody\""));
     }
 
     #[test]

@@ -126,6 +126,7 @@ pub(super) fn master() -> Sender {
         node: NodeId(0xaa),
         role: Role::Master,
         incarnation: Incarnation(1),
+        permit: None,
     }
 }
 

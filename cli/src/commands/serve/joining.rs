@@ -1,13 +1,72 @@
-//! Derives the settings for `remuda serve --cluster`: the masters, an address that they can reach,
-//! and a worker's data folder.
+//! Lets a node into a closed cluster, and derives the settings of a node without a configuration
+//! file: the masters, an address that they can reach, and a data folder.
 
 use core::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use node::config::Override;
+use node::config::{NodeConfig, Override};
+use node::keys::{self, Credentials};
+use proto::access::without_key;
+use proto::messages::access::AccessJoin;
+use proto::status::Role;
 use rustix::net::{AddressFamily, SocketType, connect, getsockname, socket};
 
+use crate::commands::invitations::accept;
 use crate::failure::{Context, Failure};
+
+/// The way of a node into its cluster.
+#[derive(Debug, Default)]
+pub(super) struct Entrance {
+    /// The data folder of a worker that runs only once.
+    pub(super) temporary: Option<TemporaryData>,
+    /// The key of the person who starts a personal worker.
+    pub(super) person: Option<Credentials>,
+}
+
+impl Entrance {
+    /// Gets a key for the node if it has an invitation and has not joined yet.
+    pub(super) fn enter(&self, settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
+        let Some(invitation) = settings.join.as_ref().or(self.person.as_ref()) else {
+            return Ok(());
+        };
+        if settings.insecure {
+            return Err(Failure::usage(
+                "the cluster is closed, so this node must not be `insecure`",
+            ));
+        }
+        let failed = || "join the cluster".into();
+        if node::daemon::credentials(settings).context(failed)?.is_some() {
+            return Ok(());
+        }
+        let folder = node::daemon::open_folder(settings, tier).context(failed)?;
+        let join = AccessJoin {
+            role: tier.to_wire(),
+            entry_uuid: folder.node().to_wire(),
+            is_temporary: self.temporary.is_some().into(),
+            ..AccessJoin::default()
+        };
+        let (role, _) = accept(invitation, &folder.path().join(keys::NODE_FILE), join, "")?;
+        tracing::info!(%role, "the node has got its key");
+        Ok(())
+    }
+}
+
+/// Like [`Entrance::enter`], with only the invitation in the settings.
+pub(in crate::commands) fn admit(settings: &NodeConfig, tier: Role) -> Result<(), Failure> {
+    Entrance::default().enter(settings, tier)
+}
+
+/// Returns the default data folder of an invited node.
+pub(super) fn lasting_data(tier: Role) -> Result<PathBuf, Failure> {
+    let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let own = path("XDG_STATE_HOME").or_else(|| {
+        let is_root = rustix::process::geteuid().is_root();
+        if is_root { Some("/var/lib".into()) } else { Some(path("HOME")?.join(".local/state")) }
+    });
+    let own =
+        own.ok_or_else(|| Failure::usage("set REMUDA_NODE_DATA to a folder for this node"))?;
+    Ok(own.join("remuda").join(tier.name()))
+}
 
 /// Returns an override that is attributed to `--cluster`.
 pub(super) fn setting(key: &str, value: String) -> Override {
@@ -39,8 +98,14 @@ impl Drop for TemporaryData {
 }
 
 /// Returns a local address for the socket `name`, with the same transport as the masters'
-/// addresses.
-pub(super) fn own_address(masters: &[String], data: &Path, name: &str) -> Result<String, Failure> {
+/// addresses. A master needs a fixed port, and takes that of the first master.
+pub(super) fn own_address(
+    masters: &[String],
+    data: &Path,
+    name: &str,
+    tier: Role,
+) -> Result<String, Failure> {
+    let masters: Vec<&str> = masters.iter().map(|it| without_key(it)).collect();
     if masters.iter().all(|it| it.starts_with("ipc://")) {
         // Use the folder of the masters' sockets. Only the cluster's owner may reach its nodes, but
         // a worker that runs as root lets other users into its data folder.
@@ -56,7 +121,11 @@ pub(super) fn own_address(masters: &[String], data: &Path, name: &str) -> Result
             masters.join(", ")
         ))
     })?;
-    Ok(format!("tcp://{}", SocketAddr::new(own, 0)))
+    let port = masters.first().and_then(|it| it.rsplit(':').next()?.parse().ok());
+    Ok(format!(
+        "tcp://{}",
+        SocketAddr::new(own, port.filter(|_| tier == Role::Master).unwrap_or(0))
+    ))
 }
 
 /// Returns the local address from which this machine reaches a master. Connecting a UDP socket

@@ -188,7 +188,7 @@ mod tests {
             let (peer, incarnation) = (Peer::Link(link), Incarnation(1));
             self.hear(&NetworkEvent::Connected {
                 link,
-                sender: Sender { peer, node: NodeId(9), role, incarnation },
+                sender: Sender { peer, node: NodeId(9), role, incarnation, permit: None },
                 cluster: ClusterId(5),
                 applied_index: LogIndex(7),
                 window: 64,

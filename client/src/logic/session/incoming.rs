@@ -210,7 +210,7 @@ impl Session {
         self.wants_new_node = true;
     }
 
-    fn refuse_all(&mut self, now: Instant, code: ErrorCode, text: &str) {
+    pub(super) fn refuse_all(&mut self, now: Instant, code: ErrorCode, text: &str) {
         let calls: Vec<CallId> = self.pending.keys().copied().collect();
         for call in calls {
             let text = text.to_owned();

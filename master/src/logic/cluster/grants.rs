@@ -101,6 +101,8 @@ impl Cluster {
             if !is_internal {
                 self.retention.finish(id, job.finished_us);
                 self.expiry.add(id, job);
+                self.open_jobs.remove(&job.owner);
+                self.access.ranks.remove(&id);
             }
         }
         self.limited.remove(id);

@@ -50,8 +50,13 @@ impl TestCaller {
     fn hear(&mut self, record: &[u8]) -> Handled {
         let record = Records::of(record).next().unwrap().unwrap();
         let peer = Peer::Link(LINE);
-        let sender =
-            Sender { peer, node: NodeId(9), role: Role::Master, incarnation: Default::default() };
+        let sender = Sender {
+            peer,
+            node: NodeId(9),
+            role: Role::Master,
+            incarnation: Default::default(),
+            permit: None,
+        };
         self.event(&NetworkEvent::Record { sender, record })
     }
 
@@ -258,6 +263,7 @@ fn requests_are_resent_at_once_to_a_restarted_peer() {
         node: NodeId(9),
         role: Role::Master,
         incarnation: Default::default(),
+        permit: None,
     };
     for again in [false, true] {
         let event = NetworkEvent::Connected {

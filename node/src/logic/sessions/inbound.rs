@@ -1,11 +1,15 @@
 //! Handles incoming connections. A peer gets a session once it sends `hello`.
 
+use proto::access::{Permit, PublicKey};
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{Generation, Incarnation, RequestId};
+use proto::messages::access::AccessPull;
 use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
+use proto::time::Instant;
 
+use super::guard::hello_fault;
 use super::state::{Admission, InboundState, LastReceived, Session};
 use super::{
     ANSWERED_ERRORS_PER_FRAME, Deliver, Inbound, NetworkEvent, Outgoing, Peer, RoutingId, Sender,
@@ -23,13 +27,30 @@ const PRE_HELLO_QUEUE_BYTES: usize = 1 << 20;
 /// Clients are numerous, so one that never reads must not use much memory.
 const CLIENT_BYTES: usize = 16 << 20;
 
+/// The routing ID of a connection, and its key in a closed cluster.
+type Origin<'a> = (&'a [u8], Option<PublicKey>);
+
 impl Sessions {
-    pub(super) fn receive_inbound(&mut self, id: &[u8], frame: &[u8], deliver: &mut Deliver<'_>) {
+    pub(super) fn receive_inbound(
+        &mut self,
+        now: Instant,
+        origin: Origin<'_>,
+        frame: &[u8],
+        deliver: &mut Deliver<'_>,
+    ) {
         self.frames_heard += 1;
-        self.touch(id);
+        if let Some(&inbound) = self.routes.get(origin.0)
+            && self.inbound.get(&inbound).is_some_and(|it| it.key != origin.1)
+        {
+            // Another key took the routing ID. It must not get the session or the queued replies.
+            self.forget_inbound(inbound, deliver);
+        }
+        let permit = self.access().zip(origin.1).map(|(list, key)| list.permit(key));
+        self.touch(origin);
         let mut errors = 0;
         for record in Records::of(frame) {
-            let handled = record.and_then(|it| self.record_inbound(id, &it, deliver));
+            let handled =
+                record.and_then(|it| self.record_inbound(now, origin, permit, &it, deliver));
             let Err(error) = handled else { continue };
             self.counters.malformed.count(error);
             errors += 1;
@@ -41,7 +62,7 @@ impl Sessions {
                     _ => ErrorCode::Malformed,
                 };
                 let refusal = Refusal::new(code, refused_type, error.to_string());
-                self.refuse(id, RequestId(0), &refusal, deliver);
+                self.refuse(origin, RequestId(0), &refusal, deliver);
             }
             if errors == ANSWERED_ERRORS_PER_FRAME {
                 self.counters.abandoned_frames += 1;
@@ -52,19 +73,31 @@ impl Sessions {
 
     fn record_inbound(
         &mut self,
-        id: &[u8],
+        now: Instant,
+        origin: Origin<'_>,
+        permit: Option<Permit>,
         record: &Record<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), RecordError> {
-        if record.message_type() == Hello::TYPE {
-            return self.hello(id, record, deliver);
+        if let Some(permit) = &permit {
+            let known = self.routes.get(origin.0).and_then(|it| self.inbound.get(it)?.session);
+            // Without a session, the record is refused below unless it has a given form.
+            let unknown = if record.is_given_form() { Role::Client } else { permit.role.tier() };
+            let tier = known.map_or(unknown, |it| it.sender.role);
+            if let Some(fault) = Sessions::record_fault(permit, tier, record.message_type()) {
+                self.refuse_key(now, origin, record, fault, deliver);
+                return Ok(());
+            }
         }
-        let known = self.routes.get(id).and_then(|it| self.inbound.get_mut(it));
+        if record.message_type() == Hello::TYPE {
+            return self.hello(now, origin, permit, record, deliver);
+        }
+        let known = self.routes.get(origin.0).and_then(|it| self.inbound.get_mut(it));
         let Some(session) = known.and_then(|it| it.session.as_mut()) else {
-            self.record_before_hello(id, record, deliver);
+            self.record_before_hello(origin, permit, record, deliver);
             return Ok(());
         };
-        let sender = session.sender;
+        let sender = Sender { permit, ..session.sender };
         if record.node() != sender.node {
             self.counters.other_node += 1;
             if !is_error_reply(record.message_type()) {
@@ -75,7 +108,7 @@ impl Sessions {
                 );
                 let refused_type = record.message_type();
                 let refusal = Refusal::new(ErrorCode::NotAllowed, refused_type, text);
-                self.refuse(id, record.request_id(), &refusal, deliver);
+                self.refuse(origin, record.request_id(), &refusal, deliver);
             }
             return Ok(());
         }
@@ -95,73 +128,110 @@ impl Sessions {
                     return Ok(());
                 }
                 Admission::NewGeneration => {
-                    self.refuse_without_hello(id, record, deliver);
+                    self.refuse_without_hello(origin, record, deliver);
                     return Ok(());
                 }
             }
+        }
+        if record.message_type() == AccessPull::TYPE {
+            return self.on_pull(&sender, record);
         }
         self.deliver_record(sender, *record, deliver);
         Ok(())
     }
 
-    fn record_before_hello(&mut self, id: &[u8], record: &Record<'_>, deliver: &mut Deliver<'_>) {
-        if self.is_of_earlier_connection(record) {
+    fn refuse_key(
+        &mut self,
+        now: Instant,
+        origin: Origin<'_>,
+        record: &Record<'_>,
+        fault: String,
+        deliver: &mut Deliver<'_>,
+    ) {
+        self.log_refusal(now, &format_args!("{:?}", origin.1.unwrap_or_default()), &fault);
+        if !is_error_reply(record.message_type()) {
+            let refusal = Refusal::new(ErrorCode::NotAllowed, record.message_type(), fault);
+            self.refuse(origin, record.request_id(), &refusal, deliver);
+        }
+    }
+
+    fn record_before_hello(
+        &mut self,
+        origin: Origin<'_>,
+        permit: Option<Permit>,
+        record: &Record<'_>,
+        deliver: &mut Deliver<'_>,
+    ) {
+        if self.is_of_earlier_connection(origin, record) {
             self.counters.old_generation += 1;
         } else if record.is_given_form() {
-            let inbound = self.inbound_at(id, deliver);
+            let inbound = self.inbound_at(origin, deliver);
             let sender = Sender {
                 peer: Peer::Inbound(inbound),
                 node: record.node(),
                 role: Role::Client,
                 incarnation: Incarnation(0),
+                permit,
             };
             self.deliver_record(sender, *record, deliver);
         } else {
-            self.refuse_without_hello(id, record, deliver);
+            self.refuse_without_hello(origin, record, deliver);
         }
     }
 
     /// Returns true if the record's node has a newer session. After a reconnect, the socket may
     /// deliver the rest of the old connection under a generated routing ID.
-    fn is_of_earlier_connection(&self, record: &Record<'_>) -> bool {
-        let newest = self.nodes.get(&record.node()).and_then(|it| self.inbound.get(it));
+    fn is_of_earlier_connection(&self, origin: Origin<'_>, record: &Record<'_>) -> bool {
+        let newest = self.nodes.get(&(origin.1, record.node())).and_then(|it| self.inbound.get(it));
         let newest = newest.and_then(|it| it.session);
         let generation = Generation(record.envelope().generation);
         generation.0 != 0 && newest.is_some_and(|it| generation < it.heard.generation)
     }
 
-    fn refuse_without_hello(&mut self, id: &[u8], record: &Record<'_>, deliver: &mut Deliver<'_>) {
+    fn refuse_without_hello(
+        &mut self,
+        origin: Origin<'_>,
+        record: &Record<'_>,
+        deliver: &mut Deliver<'_>,
+    ) {
         self.counters.without_hello += 1;
         if is_error_reply(record.message_type()) {
             return;
         }
         let text = format!("this {} does not know you: say hello first", self.identity.role);
         let refusal = Refusal::new(ErrorCode::HelloFirst, record.message_type(), text);
-        self.refuse(id, record.request_id(), &refusal, deliver);
+        self.refuse(origin, record.request_id(), &refusal, deliver);
     }
 
     fn refuse(
         &mut self,
-        id: &[u8],
+        origin: Origin<'_>,
         request: RequestId,
         refusal: &Refusal,
         deliver: &mut Deliver<'_>,
     ) {
-        let inbound = self.inbound_at(id, deliver);
+        let inbound = self.inbound_at(origin, deliver);
         self.send(Peer::Inbound(inbound), refusal.to_record(request));
     }
 
     fn hello(
         &mut self,
-        id: &[u8],
+        now: Instant,
+        origin: Origin<'_>,
+        permit: Option<Permit>,
         record: &Record<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), RecordError> {
         let (hello, [version, address]) = record.open::<Hello, 2>()?;
         let wrong = RecordError::Value { message_type: Hello::TYPE, field: "role" };
         let role = Role::from_wire(hello.role).ok_or(wrong)?;
-        if self.is_of_earlier_connection(record) {
+        if self.is_of_earlier_connection(origin, record) {
             self.counters.old_generation += 1;
+            return Ok(());
+        }
+        let (node, address) = (record.node(), read_text(address));
+        if let Some(fault) = permit.and_then(|it| hello_fault(&it, (role, node), &address)) {
+            self.refuse_key(now, origin, record, fault, deliver);
             return Ok(());
         }
         let cluster = hello.cluster_uuid.into();
@@ -169,12 +239,11 @@ impl Sessions {
         {
             self.counters.hellos_refused += 1;
             let refusal = Refusal::new(code, Hello::TYPE, text);
-            self.refuse(id, record.request_id(), &refusal, deliver);
+            self.refuse(origin, record.request_id(), &refusal, deliver);
             return Ok(());
         }
         let heard = LastReceived::from(record.envelope());
-        let node = record.node();
-        let existing = self.routes.get(id).copied();
+        let existing = self.routes.get(origin.0).copied();
         let session = existing.and_then(|it| self.inbound.get_mut(&it)?.session.as_mut());
         if let (Some(inbound), Some(session)) = (existing, session) {
             let same_connection = session.sender.node == node
@@ -194,17 +263,16 @@ impl Sessions {
             self.forget_inbound(inbound, deliver);
         }
         if heard.generation.0 != 0
-            && let Some(older) = self.nodes.get(&node).copied()
+            && let Some(older) = self.nodes.get(&(origin.1, node)).copied()
         {
             self.forget_inbound(older, deliver);
         }
-        let inbound = self.inbound_at(id, deliver);
+        let inbound = self.inbound_at(origin, deliver);
         let incarnation = Incarnation(hello.incarnation);
-        let sender = Sender { peer: Peer::Inbound(inbound), node, role, incarnation };
+        let sender = Sender { peer: Peer::Inbound(inbound), node, role, incarnation, permit };
         self.begin_session(inbound, Session { sender, heard });
         self.answer_hello(inbound, record.request_id());
-        let (address, version) = (read_text(address), read_text(version));
-        deliver(NetworkEvent::Joined { sender, address, version });
+        deliver(NetworkEvent::Joined { sender, address, version: read_text(version) });
         Ok(())
     }
 
@@ -224,7 +292,7 @@ impl Sessions {
         state.session = Some(session);
         self.idle.insert(state.idle_key(inbound));
         if counts {
-            self.nodes.insert(session.sender.node, inbound);
+            self.nodes.insert((state.key, session.sender.node), inbound);
         }
     }
 
@@ -246,8 +314,8 @@ impl Sessions {
 
     /// Returns the peer with a routing ID. An unknown ID creates a peer without a session, which
     /// may evict another peer.
-    fn inbound_at(&mut self, id: &[u8], deliver: &mut Deliver<'_>) -> Inbound {
-        if let Some(inbound) = self.routes.get(id) {
+    fn inbound_at(&mut self, origin: Origin<'_>, deliver: &mut Deliver<'_>) -> Inbound {
+        if let Some(inbound) = self.routes.get(origin.0) {
             return *inbound;
         }
         while self.inbound.len() >= self.limits.peers.max(1)
@@ -258,10 +326,11 @@ impl Sessions {
         }
         self.last_inbound += 1;
         let inbound = Inbound(self.last_inbound);
-        let route = RoutingId::from_bytes(id);
+        let route = RoutingId::from_bytes(origin.0);
         let (node, nothing) = (self.identity.node, Generation(0));
         let state = InboundState {
             route: route.clone(),
+            key: origin.1,
             outgoing: Outgoing::new(node, nothing, Packing::Single, PRE_HELLO_QUEUE_BYTES),
             session: None,
             heard_at: self.frames_heard,
@@ -272,15 +341,15 @@ impl Sessions {
         inbound
     }
 
-    fn touch(&mut self, id: &[u8]) {
-        let Some(inbound) = self.routes.get(id).copied() else { return };
+    fn touch(&mut self, origin: Origin<'_>) {
+        let Some(inbound) = self.routes.get(origin.0).copied() else { return };
         let Some(state) = self.inbound.get_mut(&inbound) else { return };
         self.idle.remove(&state.idle_key(inbound));
         state.heard_at = self.frames_heard;
         self.idle.insert(state.idle_key(inbound));
     }
 
-    fn forget_inbound(&mut self, inbound: Inbound, deliver: &mut Deliver<'_>) {
+    pub(super) fn forget_inbound(&mut self, inbound: Inbound, deliver: &mut Deliver<'_>) {
         let Some(mut state) = self.inbound.remove(&inbound) else { return };
         self.idle.remove(&state.idle_key(inbound));
         self.routes.remove(&state.route);
@@ -289,8 +358,8 @@ impl Sessions {
         self.overflowing.retain(|it| *it != peer);
         self.counters.unroutable += state.outgoing.clear() as u64;
         if let Some(Session { sender, .. }) = state.session {
-            if self.nodes.get(&sender.node) == Some(&inbound) {
-                self.nodes.remove(&sender.node);
+            if self.nodes.get(&(state.key, sender.node)) == Some(&inbound) {
+                self.nodes.remove(&(state.key, sender.node));
             }
             deliver(NetworkEvent::Gone { sender });
         }

@@ -1,8 +1,10 @@
 //! Handles outgoing links: repeats `hello` until it is answered, and validates the records
 //! received.
 
+use proto::access::key_of;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{Generation, Incarnation, LogIndex};
+use proto::messages::access::AccessUpdate;
 use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
@@ -23,7 +25,7 @@ impl Sessions {
         let queue = self.limits.queued_bytes;
         let outgoing = Outgoing::new(self.identity.node, generation, Packing::Packed, queue);
         let state = State::Greeting { again: now };
-        self.links.insert(link, LinkState { outgoing, state, peer: None });
+        self.links.insert(link, LinkState { outgoing, state, key: key_of(&address), peer: None });
         self.say_hello(now, link);
         SocketChange::Open { link, generation, address }
     }
@@ -42,7 +44,7 @@ impl Sessions {
         let peer = Peer::Link(link);
         self.ready.retain(|it| *it != peer);
         self.overflowing.retain(|it| *it != peer);
-        self.unopened.retain(|(it, _)| *it != link);
+        self.unopened.retain(|(it, ..)| *it != link);
         Some(state)
     }
 
@@ -125,7 +127,7 @@ impl Sessions {
         deliver: &mut Deliver<'_>,
     ) -> Result<(), RecordError> {
         if record.message_type() == HelloReply::TYPE {
-            return self.hello_reply(link, record, deliver);
+            return self.hello_reply(now, link, record, deliver);
         }
         let Some(state) = self.links.get(&link).map(|it| it.state) else { return Ok(()) };
         if is_error_reply(record.message_type()) {
@@ -172,7 +174,15 @@ impl Sessions {
             self.counters.old_generation += 1;
             return Ok(());
         }
-        self.deliver_record(sender, *record, deliver);
+        if let Some(permit) = &sender.permit
+            && let Some(fault) = Sessions::record_fault(permit, sender.role, record.message_type())
+        {
+            self.log_refusal(now, &sender.node, &fault);
+        } else if record.message_type() == AccessUpdate::TYPE {
+            self.on_update(now, record)?;
+        } else {
+            self.deliver_record(sender, *record, deliver);
+        }
         Ok(())
     }
 
@@ -198,6 +208,7 @@ impl Sessions {
 
     fn hello_reply(
         &mut self,
+        now: Instant,
         link: Link,
         record: &Record<'_>,
         deliver: &mut Deliver<'_>,
@@ -208,6 +219,15 @@ impl Sessions {
         let role = Role::from_wire(reply.role).ok_or(wrong)?;
         let cluster = reply.cluster_uuid.into();
         let mismatch = mismatch(&self.identity, role, reply.protocol_version, cluster);
+        let (permit, masters) =
+            match self.check_server(link, (role, record.node()), read_text(masters)) {
+                Ok(checked) => checked,
+                Err(text) => {
+                    self.log_refusal(now, &record.node(), &text);
+                    self.refused(link, ErrorCode::NotAllowed, text, deliver);
+                    return Ok(());
+                }
+            };
         let Some(state) = self.links.get_mut(&link) else { return Ok(()) };
         let mut heard = LastReceived::from(record.envelope());
         let before = state.peer.filter(|(sender, _)| sender.node == record.node());
@@ -237,6 +257,7 @@ impl Sessions {
             node: record.node(),
             role,
             incarnation: Incarnation(reply.incarnation),
+            permit,
         };
         // Another reply within the same session is not a new connection.
         let is_news = state.state != State::Connected
@@ -244,6 +265,9 @@ impl Sessions {
         let again = state.peer.replace((sender, heard)).is_some();
         self.set_state(link, State::Connected);
         if is_news {
+            if role == Role::Master {
+                self.pull(now);
+            }
             tracing::debug!(node = %sender.node, %role, version = %read_text(version), "connected");
             deliver(NetworkEvent::Connected {
                 link,
@@ -251,11 +275,11 @@ impl Sessions {
                 cluster,
                 applied_index: LogIndex(reply.applied_index),
                 window: reply.window,
-                masters: read_text(masters),
+                masters,
                 again,
             });
         } else {
-            deliver(NetworkEvent::Masters { link, masters: read_text(masters) });
+            deliver(NetworkEvent::Masters { link, masters });
         }
         Ok(())
     }

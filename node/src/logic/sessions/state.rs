@@ -1,5 +1,6 @@
 //! The state of one connection, inbound or outbound.
 
+use proto::access::PublicKey;
 use proto::ids::Generation;
 use proto::record::Envelope;
 use proto::status::Role;
@@ -56,6 +57,8 @@ impl LastReceived {
 #[derive(Debug)]
 pub(super) struct InboundState {
     pub(super) route: RoutingId,
+    /// The key of the connection, in a closed cluster.
+    pub(super) key: Option<PublicKey>,
     pub(super) outgoing: Outgoing,
     /// `None` before `hello`. Until then the peer may send only records without appended fields.
     pub(super) session: Option<Session>,
@@ -80,6 +83,8 @@ impl InboundState {
 pub(super) struct LinkState {
     pub(super) outgoing: Outgoing,
     pub(super) state: State,
+    /// The key that the link's address names.
+    pub(super) key: Option<PublicKey>,
     /// The node that replied last and its newest record. A restarted node has a higher generation;
     /// a different node has unrelated generations.
     pub(super) peer: Option<(Sender, LastReceived)>,

@@ -605,7 +605,7 @@ fn a_full_socket_keeps_the_order_and_does_not_block_other_peers() {
 fn a_link_whose_socket_fails_to_open_is_refused() {
     let mut pair = Pair::new();
     pair.open();
-    pair.client.not_opened(LINK, "no such address".into());
+    pair.client.not_opened(LINK, ErrorCode::Invalid, "no such address".into());
     assert_eq!(pair.client.next_deadline(), Some(Instant(0)));
     pair.tick(Instant(1));
     assert_eq!(pair.at_client, [Seen::Refused(ErrorCode::Invalid, "no such address".into())]);

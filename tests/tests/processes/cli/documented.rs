@@ -16,7 +16,7 @@ use serde_json::Value;
 
 /// The documented output of a command.
 #[derive(Clone)]
-pub(super) struct Documented {
+pub(crate) struct Documented {
     shape: Shape,
     fields: BTreeMap<String, Field>,
 }
@@ -35,7 +35,7 @@ struct Field {
 }
 
 /// Returns all sections by command, such as `remuda jobs`.
-pub(super) fn read() -> BTreeMap<String, Documented> {
+pub(crate) fn read() -> BTreeMap<String, Documented> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/json.md");
     let text = std::fs::read_to_string(path).expect("docs/json.md is there");
     parse(&text)
@@ -86,7 +86,7 @@ fn field(line: &str) -> Option<(String, Field)> {
 impl Documented {
     /// Describes how a command's output differs from the documentation. Output without any object
     /// is a difference too, because nothing would be compared.
-    pub(super) fn differences(&self, printed: &str) -> Vec<String> {
+    pub(crate) fn differences(&self, printed: &str) -> Vec<String> {
         let mut found = Vec::new();
         let mut objects = 0;
         for line in printed.lines() {

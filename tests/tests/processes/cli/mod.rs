@@ -4,7 +4,7 @@
 //! `docs/json.md`. `departures`, `groups` and `rings` test the commands that manage nodes.
 
 mod departures;
-mod documented;
+pub(crate) mod documented;
 mod groups;
 mod rings;
 mod session;
@@ -390,6 +390,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("remuda nodes --follow", "it does not end; another test reads what it prints"),
     ("remuda register watch", "it does not end; another test reads what it prints"),
     ("remuda ring lacking", "a storage node has to be silent; another test reads what it prints"),
+    ("remuda access", "it needs a closed cluster; another test reads what it prints"),
     ("remuda nodes forget", "a node has to leave for it; another test reads what it prints"),
 ];
 

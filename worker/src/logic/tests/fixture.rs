@@ -138,7 +138,13 @@ impl Fixture {
 
     pub(super) fn sender(link: Link) -> Sender {
         let node = NodeId(0x100 + u128::from(link.0));
-        Sender { peer: Peer::Link(link), node, role: Role::Master, incarnation: Incarnation(1) }
+        Sender {
+            peer: Peer::Link(link),
+            node,
+            role: Role::Master,
+            incarnation: Incarnation(1),
+            permit: None,
+        }
     }
 
     pub(super) fn connect(&mut self, link: Link, masters: &str) {

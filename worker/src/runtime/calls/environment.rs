@@ -28,6 +28,7 @@ const THREAD_VARIABLES: [&str; 8] = [
 pub(super) struct Environment {
     /// Keeps the globals of different users' calls apart.
     owner: String,
+    system_user: String,
     pub(super) version: String,
     interpreter: String,
     client_interpreter: String,
@@ -43,6 +44,7 @@ impl Environment {
         let description = &task.spec.description;
         Environment {
             owner: description.owner.clone(),
+            system_user: task.spec.options.system_user.clone(),
             version: calls.version.clone(),
             interpreter: calls.interpreter.clone(),
             client_interpreter: calls.client_interpreter.clone(),

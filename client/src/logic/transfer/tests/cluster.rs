@@ -418,7 +418,13 @@ impl Cluster {
 }
 
 fn sender(link: Link, node: NodeId) -> Sender {
-    Sender { peer: Peer::Link(link), node, role: Role::Storage, incarnation: Incarnation(1) }
+    Sender {
+        peer: Peer::Link(link),
+        node,
+        role: Role::Storage,
+        incarnation: Incarnation(1),
+        permit: None,
+    }
 }
 
 impl FakeNode {

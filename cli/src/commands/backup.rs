@@ -1,0 +1,116 @@
+//! `remuda cluster backup`, `restore` and `resume-deletion`.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use client::logic::jobs::Write;
+use client::logic::session::CallFailure;
+use client::{Client, ClientError};
+use master::backup_file::Backup;
+use node::clock::time_of_day;
+use node::keys::{self, Credentials, KeyFile};
+use proto::access::key_of;
+use proto::ids::LogIndex;
+use proto::messages::recovery::BackupQuery;
+use proto::name::PAUSED_KEY;
+use proto::status::ErrorCode;
+use proto::time::Duration;
+
+use super::connect::{OrFail, connect};
+use crate::failure::{Context, Failure};
+use crate::flags::ClusterArgs;
+use crate::output;
+use crate::quantity::{format_bytes, format_time};
+
+/// The name of the state's file in the folder of a backup.
+const STATE_FILE: &str = "state";
+
+/// How often a backup starts again because its master has failed.
+const RESTARTS: u32 = 5;
+
+fn fetch(client: &Client) -> Result<Backup, ClientError> {
+    let (mut query, mut state) = (BackupQuery::default(), Vec::new());
+    let taken_s = time_of_day().as_millis() / 1_000;
+    loop {
+        let reply = client.ask(&query, &[])?;
+        let (piece, [content]) = reply.open().next().ok_or(ClientError::OtherAnswer)??;
+        state.extend_from_slice(content);
+        (query.index, query.offset) = (piece.index, state.len() as u64);
+        if query.offset >= piece.total_bytes {
+            let (cluster, index) = (piece.cluster_uuid.into(), LogIndex(piece.index));
+            return Ok(Backup { cluster, index, log_time_us: piece.log_time_us, taken_s, state });
+        } else if content.is_empty() {
+            return Err(ClientError::OtherAnswer);
+        }
+    }
+}
+
+/// Runs `remuda cluster backup`.
+pub(super) fn save(folder: &Path, cluster: &ClusterArgs) -> Result<(), Failure> {
+    let (client, path) = (connect(cluster)?, folder.join(STATE_FILE));
+    let failed = || format!("write the backup to {}", folder.display());
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).context(failed)?;
+    let is_lapsed = |it: &Result<Backup, ClientError>| {
+        matches!(it, Err(ClientError::Call(CallFailure::Refused { code: ErrorCode::Lapsed, .. })))
+    };
+    let fetched = (0..RESTARTS).map(|_| fetch(&client)).find(|it| !is_lapsed(it));
+    let backup = fetched.unwrap_or_else(|| fetch(&client)).or_fail()?;
+    let earlier = std::fs::read(&path).ok().map(|it| Backup::decode(&it).map(|it| it.cluster));
+    let has_lone_key = earlier.is_none() && folder.join(keys::NODE_FILE).exists();
+    if has_lone_key || earlier.is_some_and(|it| it != Ok(backup.cluster)) {
+        return Err(Failure::usage(format!("{} holds other data", folder.display()))
+            .hint("choose an empty folder"));
+    }
+    let bytes = backup.encode();
+    keys::write_private(&path, &bytes).context(failed)?;
+    if let Some(own) = client.credentials() {
+        let nodes = client.nodes().or_fail()?;
+        if let Some(master) = nodes.iter().find(|it| key_of(&it.address) == Some(own.key.public()))
+        {
+            let file =
+                KeyFile { addresses: vec![master.address.clone()], key: Some(own.key.clone()) };
+            file.write(&folder.join(keys::NODE_FILE)).context(failed)?;
+            output::note("the backup holds a master's key: keep it secret");
+        } else {
+            // An earlier backup may have left the key of a master that is revoked by now.
+            let _ = std::fs::remove_file(folder.join(keys::NODE_FILE));
+            output::note(
+                "the backup holds no master's key, so a restore changes the masters' address for \
+                 everybody; to avoid that, run it on a master with --cluster DATA_FOLDER",
+            );
+        }
+    }
+    let size = format_bytes(bytes.len() as u64);
+    output::print(&format!("{}: {size}, as of log index {}\n", folder.display(), backup.index))
+}
+
+/// Runs `remuda cluster restore`.
+pub(super) fn restore(folder: &Path, config: &master::Config) -> Result<(), Failure> {
+    let path = folder.join(STATE_FILE);
+    let unusable = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let bytes = std::fs::read(&path).map_err(|error| unusable(error.to_string()))?;
+    let backup = Backup::decode(&bytes).map_err(|why| unusable(why.into()))?;
+    let old = Credentials::read(&folder.join(keys::NODE_FILE)).context(|| "read the key".into())?;
+    let address = master::restore(config, &backup, old.clone().map(|it| it.key))
+        .context(|| "restore into an empty data folder".into())?;
+    let taken = format_time(Duration::from_secs(backup.taken_s));
+    output::note(&format!("the cluster is as it was at {taken}; start it: remuda serve master"));
+    if key_of(&address).is_some() {
+        output::note("keys that were revoked since then are valid again: check `remuda access`");
+    }
+    if old.is_none_or(|old| !old.masters.contains(&address)) {
+        output::note(&format!(
+            "unless they know it, add \"{address}\" to `masters` of every node and to `addresses` \
+             in people's cluster files"
+        ));
+    }
+    output::note("no file is deleted until you run: remuda cluster resume-deletion");
+    output::print(&format!("{}\n", backup.cluster))
+}
+
+/// Runs `remuda cluster resume-deletion`.
+pub(super) fn resume_deletion(cluster: &ClusterArgs) -> Result<(), Failure> {
+    let resume = Write { key: PAUSED_KEY.to_vec(), value: None };
+    connect(cluster)?.transact(Vec::new(), vec![resume]).or_fail()?;
+    output::print("files that no job and no name refers to will be deleted\n")
+}

@@ -1,0 +1,59 @@
+//! Finds the key with which a client connects to a closed cluster.
+//!
+//! An entry `key:FILE` in the list of addresses names the key file. Without one, the client takes
+//! the file in `~/.config/remuda` that knows one of the addresses.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use node::keys::{Credentials, KEY_ENTRY, KeyPair};
+use proto::access::{key_of, without_key};
+
+/// Returns the folder of the user's cluster files.
+#[must_use]
+pub fn config_folder() -> Option<PathBuf> {
+    let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let home = || path("HOME").map(|home| home.join(".config"));
+    path("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("remuda"))
+}
+
+/// Returns the credentials for the closed clusters that have a file in `folder`, sorted by file.
+#[must_use]
+pub fn joined_clusters(folder: &Path) -> Vec<Credentials> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
+    let mut paths: Vec<PathBuf> =
+        paths.filter(|it| it.extension() == Some("toml".as_ref())).collect();
+    paths.sort();
+    paths.iter().filter_map(|path| Credentials::read(path).ok().flatten()).collect()
+}
+
+/// Splits a list of addresses into the real addresses and the credentials, which are `None` for an
+/// open cluster.
+///
+/// # Errors
+/// Fails if a key file that the list names is unreadable or has no key.
+pub fn resolve(mut addresses: Vec<String>) -> io::Result<(Vec<String>, Option<Credentials>)> {
+    let named = addresses.extract_if(.., |it| it.starts_with(KEY_ENTRY)).last();
+    let found = if let Some(path) = named.as_ref().and_then(|it| it.strip_prefix(KEY_ENTRY)) {
+        let found = Credentials::read(Path::new(path))?;
+        Some(found.ok_or_else(|| io::Error::other(format!("{path} is missing or has no key")))?)
+    } else {
+        let is_same = |known: &String, given: &String| match key_of(given) {
+            Some(key) => key_of(known) == Some(key),
+            None => without_key(known) == given,
+        };
+        let knows = |it: &Credentials| {
+            it.masters.iter().any(|known| addresses.iter().any(|given| is_same(known, given)))
+        };
+        config_folder().and_then(|folder| joined_clusters(&folder).into_iter().find(knows))
+    };
+    let credentials = match found {
+        Some(found) => found.preferring(&addresses),
+        // With some key, the client at least hears that it needs an invitation.
+        None if addresses.iter().any(|it| key_of(it).is_some()) => {
+            Credentials { key: KeyPair::generate()?, masters: addresses, file: None }
+        }
+        None => return Ok((addresses, None)),
+    };
+    Ok((credentials.masters.clone(), Some(credentials)))
+}

@@ -1,0 +1,199 @@
+//! The access list of a closed cluster: keys, invitations and people.
+//!
+//! Part of the replicated state and of `apply`. The sessions have already checked the sender's role.
+//! This module checks the rest: whose key, job or name a request concerns.
+
+use imbl::OrdMap;
+use proto::access::{OwnerId, Permit, PublicKey, check_name};
+use proto::ids::{JobId, LogIndex, NodeId};
+use proto::status::{ErrorCode, KeyRole};
+use serde::{Deserialize, Serialize};
+
+use super::nodes::Nodes;
+use super::output::Output;
+
+const HOUR_US: u64 = 3_600_000_000;
+
+/// How long the list keeps a revoked key of a person or a worker. Keys of other nodes stay, because
+/// nodes must refuse to connect to them.
+const REVOKED_US: u64 = 30 * 24 * HOUR_US;
+
+/// The most keys. It bounds the copy that every node keeps.
+const KEYS: usize = 50_000;
+
+/// The name under which a master's key acts as an admin. No person can have it.
+const MASTER: &str = "master";
+
+/// A key of the list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Key {
+    /// The role of the key, or the one that the invitation gives. A person's key has the role
+    /// `Person`; [`Person::is_admin`] raises it.
+    pub(super) role: KeyRole,
+    /// The person, or the owner of a personal worker.
+    pub(super) name: String,
+    pub(super) node: NodeId,
+    pub(super) inviter: String,
+    /// The log time at which the key was added or revoked.
+    pub(super) since_us: u64,
+    pub(super) is_revoked: bool,
+    /// True if the key ends when its worker has left the roster.
+    pub(super) is_temporary: bool,
+    /// For an invitation: the uses that are left, and the log time at which it ends.
+    pub(super) invitation: Option<(u64, u64)>,
+}
+
+impl Key {
+    pub(super) fn new(role: KeyRole, name: &str, inviter: &str, since_us: u64) -> Key {
+        let (name, inviter, node) = (name.to_owned(), inviter.to_owned(), NodeId(0));
+        let (is_revoked, is_temporary, invitation) = (false, false, None);
+        Key { role, name, node, inviter, since_us, is_revoked, is_temporary, invitation }
+    }
+}
+
+/// The settings of a person. A limit of 0 is no limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Person {
+    pub(super) is_admin: bool,
+    pub(super) weight: u32,
+    pub(super) system_user: String,
+    pub(super) job_limit: u64,
+    pub(super) byte_limit: u64,
+    /// The bytes that the last garbage collection counted.
+    pub(super) byte_count: u64,
+}
+
+/// The sender of a request in a closed cluster.
+#[derive(Clone, Debug)]
+pub(super) struct Actor {
+    pub(super) permit: Permit,
+    /// The person, or [`MASTER`].
+    pub(super) name: String,
+}
+
+impl Actor {
+    pub(super) fn is_admin(&self) -> bool {
+        matches!(self.permit.role, KeyRole::Admin | KeyRole::Master)
+    }
+}
+
+/// The access list and everything else that only a closed cluster has.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Access {
+    /// The log index of the last change to a permit.
+    pub(super) index: LogIndex,
+    pub(super) keys: OrdMap<PublicKey, Key>,
+    pub(super) people: OrdMap<String, Person>,
+    /// The person who set each name, by the name's key in the keyspace.
+    pub(super) name_owners: OrdMap<Vec<u8>, String>,
+    /// The priorities across owners, of unfinished jobs.
+    pub(super) ranks: OrdMap<JobId, i32>,
+    /// The log index of the last change to a weight or a rank.
+    pub(super) shares_index: LogIndex,
+}
+
+pub(super) fn not_allowed(text: impl Into<String>) -> Output {
+    Output::refused(ErrorCode::NotAllowed, text)
+}
+
+/// Checks the name of a person.
+pub(super) fn checked_name(name: &str) -> Result<(), Output> {
+    check_name(name)
+        .map_err(|rule| Output::refused(ErrorCode::Invalid, format!("{name:?}: {rule}")))
+}
+
+impl Access {
+    /// Creates the list of a new cluster: its first master, and an invitation for one admin that
+    /// lasts a day.
+    #[must_use]
+    pub fn founded((master, node): (PublicKey, NodeId), invitation: PublicKey) -> Access {
+        let mut access = Access { index: LogIndex(1), ..Access::default() };
+        access.keys.insert(master, Key { node, ..Key::new(KeyRole::Master, "", "", 0) });
+        let invited = Key::new(KeyRole::Admin, "", MASTER, 0);
+        access.keys.insert(invitation, Key { invitation: Some((1, 24 * HOUR_US)), ..invited });
+        access
+    }
+
+    /// Returns the log index of the last change to a permit, or 0 if there never was a key.
+    #[must_use]
+    pub fn index(&self) -> LogIndex {
+        self.index
+    }
+
+    /// Returns the rights of every key.
+    #[must_use]
+    pub fn permits(&self) -> Vec<Permit> {
+        self.keys.iter().map(|(key, entry)| self.permit(*key, entry)).collect()
+    }
+
+    pub(super) fn role_of(&self, entry: &Key) -> KeyRole {
+        let is_admin = || self.people.get(&entry.name).is_some_and(|it| it.is_admin);
+        let is_raised = entry.role == KeyRole::Person && entry.invitation.is_none() && is_admin();
+        if is_raised { KeyRole::Admin } else { entry.role }
+    }
+
+    fn permit(&self, key: PublicKey, entry: &Key) -> Permit {
+        let role = match entry {
+            Key { is_revoked: true, .. } => KeyRole::Revoked,
+            Key { invitation: Some(_), .. } => KeyRole::Invitation,
+            _ => self.role_of(entry),
+        };
+        let owner = if role == KeyRole::PersonalWorker { entry.name.as_str() } else { "" };
+        Permit { key, role, node: entry.node, owner: OwnerId::of(owner) }
+    }
+
+    /// Returns the holder of a key. The key may have been revoked since its request arrived.
+    pub(super) fn actor(&self, key: PublicKey) -> Result<Actor, Output> {
+        let entry = self.keys.get(&key).filter(|entry| !entry.is_revoked);
+        let entry = entry.ok_or_else(|| not_allowed(format!("key {key:?} was revoked")))?;
+        let name = if entry.role == KeyRole::Master { MASTER } else { &entry.name };
+        Ok(Actor { permit: self.permit(key, entry), name: name.to_owned() })
+    }
+
+    /// Adds a key, and drops the entries that have ended.
+    pub(super) fn add(
+        &mut self,
+        (key, entry): (PublicKey, Key),
+        roster: &Nodes,
+        index: LogIndex,
+    ) -> Result<(), Output> {
+        let now_us = entry.since_us;
+        let has_ended = |it: &Key| {
+            let age_us = now_us.saturating_sub(it.since_us);
+            let is_server =
+                matches!(it.role, KeyRole::Master | KeyRole::Balancer | KeyRole::Storage);
+            match it.invitation {
+                Some((_, until_us)) => now_us > until_us.saturating_add(24 * HOUR_US),
+                None if it.is_revoked => !is_server && age_us > REVOKED_US,
+                None => it.is_temporary && age_us > HOUR_US && !roster.nodes.contains_key(&it.node),
+            }
+        };
+        if self.keys.contains_key(&key) {
+            return Err(not_allowed("this key is or was in use: delete its file and try again"));
+        }
+        let ended = self.keys.iter().filter(|(_, it)| has_ended(it)).map(|(key, _)| *key);
+        for key in ended.collect::<Vec<_>>() {
+            self.keys.remove(&key);
+            self.index = index;
+        }
+        if self.keys.len() >= KEYS {
+            return Err(not_allowed(format!("the cluster has {KEYS} keys, which is the limit")));
+        }
+        self.keys.insert(key, entry);
+        self.index = index;
+        Ok(())
+    }
+
+    /// Revokes the selected keys.
+    pub(super) fn revoke(
+        &mut self,
+        is_meant: impl Fn(PublicKey, &Key) -> bool,
+        (index, now_us): (LogIndex, u64),
+    ) {
+        let meant = self.keys.iter().filter(|(key, it)| !it.is_revoked && is_meant(**key, it));
+        for (key, entry) in meant.map(|(key, it)| (*key, it.clone())).collect::<Vec<_>>() {
+            self.keys.insert(key, Key { is_revoked: true, since_us: now_us, ..entry });
+            self.index = index;
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The log entry that a handler applies. See `handlers.rs`.
+
+use proto::ids::LogIndex;
+
+use super::access::Actor;
+use super::cluster::Cluster;
+use super::output::Output;
+
+/// The entry that is being applied.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) index: LogIndex,
+    pub(super) log_time_us: u64,
+    /// The sender, or `None` in an open cluster.
+    pub(super) actor: Option<Actor>,
+}
+
+/// A decoded request, ready to be applied.
+pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;

@@ -1,0 +1,68 @@
+//! Turns the state of a backup into the first state of new masters.
+//!
+//! The nodes that survived have seen later log indexes, epochs, ring versions and rounds, and ignore
+//! lower ones. So all these counters leap past any value that the lost masters could have reached.
+
+use proto::access::PublicKey;
+use proto::ids::{Epoch, LogIndex, NodeId};
+use proto::name::PAUSED_KEY;
+use proto::status::{KeyRole, Role};
+
+use super::access::Key;
+use super::cluster::Cluster;
+use super::commands::Write;
+
+/// An upper bound on the log entries of one second. Each other counter grows by at most one.
+const ENTRIES_PER_SECOND: u64 = 100_000;
+
+/// The seconds that are added to the age of a backup, for clocks that disagree.
+const MARGIN_S: u64 = 3_600;
+
+impl Cluster {
+    /// Prepares the state of a backup at `index` that is `age_s` old. `master` is the key of the new
+    /// master of a closed cluster. Returns the log index at which the new log begins.
+    pub fn revive(
+        &mut self,
+        (index, log_time_us): (LogIndex, u64),
+        age_s: u64,
+        master: Option<(PublicKey, NodeId)>,
+    ) -> LogIndex {
+        let leap = age_s + MARGIN_S;
+        let index = LogIndex(index.0 + leap * ENTRIES_PER_SECOND);
+        (self.applied, self.feed_index, self.feed_floor) = (index, index, index);
+        let roster = &mut self.nodes;
+        roster.last_epoch = Epoch(roster.last_epoch.0 + leap);
+        for (number, mut group) in roster.groups.clone() {
+            roster.last_epoch = roster.last_epoch.next();
+            (group.epoch, group.epoch_index) = (roster.last_epoch, index);
+            roster.groups.insert(number, group);
+        }
+        for (id, mut node) in std::mem::take(&mut roster.nodes) {
+            node.index = index;
+            if node.registration.role != Role::Master {
+                roster.nodes.insert(id, node);
+            }
+        }
+        self.rings.leap(leap);
+        self.sweeps.begun += leap;
+        self.sweeps.mark = [].into();
+        let pause = Write { key: PAUSED_KEY.to_vec(), value: Some(b"1".to_vec()) };
+        self.keyspace.transact(&[], vec![pause], index);
+        if let Some((key, node)) = master {
+            // An invitation may have been used since the backup.
+            let is_void = |_, it: &Key| it.role == KeyRole::Master || it.invitation.is_some();
+            self.access.revoke(is_void, (index, log_time_us));
+            self.access
+                .keys
+                .insert(key, Key { node, ..Key::new(KeyRole::Master, "", "", log_time_us) });
+            self.access.index = index;
+        }
+        index
+    }
+
+    /// Returns true while garbage collection is paused after a restore.
+    #[must_use]
+    pub fn is_deletion_paused(&self) -> bool {
+        self.keyspace.get(PAUSED_KEY).is_some()
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps the roster from growing: removes former masters, and workers that are long gone.
+
+use std::collections::BTreeMap;
+
+use consensus::MemberId;
+use proto::access::key_of;
+use proto::ids::{Incarnation, LogIndex, NodeId};
+use proto::status::Role;
+use proto::time::{Duration, Instant};
+
+use super::cluster::Cluster;
+use super::commands::Command;
+use super::effects::Effect;
+use super::master::Master;
+use super::reply_target::ReplyTarget;
+
+/// How long a worker may be unresponsive. If it returns later, it registers again.
+const SILENCE: Duration = Duration::from_secs(7 * 86_400);
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time since which this master has seen each worker marked as unresponsive. Followers keep
+/// this too, so that a new leader does not count from zero.
+#[derive(Debug, Default)]
+pub(super) struct RosterWatch {
+    silent: BTreeMap<NodeId, Instant>,
+    due: Instant,
+}
+
+impl Master {
+    pub(super) fn tidy_roster(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if now < self.roster_watch.due || self.cluster().format < 2 {
+            return;
+        }
+        let (roster, members) = (&self.member.state().nodes, self.member.members());
+        let since = |node| self.roster_watch.silent.get(&node).copied().unwrap_or(now);
+        let silent = || roster.workers().filter(|it| it.is_silent).map(|it| &it.registration);
+        let watched = silent().map(|it| (it.node, since(it.node))).collect();
+        let workers = silent().filter(|it| now.since(since(it.node)) >= SILENCE);
+        // A master that lost only its log joins again as a new member, with its old key.
+        let is_back = |address: &str| {
+            key_of(address)
+                .is_some_and(|key| members.values().any(|it| key_of(&it.address) == Some(key)))
+        };
+        let masters = roster.masters();
+        let masters = masters
+            .filter(|it| !members.contains_key(&MemberId(it.member)) && !is_back(&it.address));
+        let nodes: Vec<_> =
+            masters.chain(workers).take(1_000).map(|it| (it.node, it.incarnation)).collect();
+        self.roster_watch = RosterWatch { silent: watched, due: now + CHECK_INTERVAL };
+        if self.leads() && !nodes.is_empty() {
+            tracing::info!(count = nodes.len(), "nodes that are gone leave the roster");
+            self.invoke(now, &Command::NodesGone { nodes }, ReplyTarget::Discard, effects);
+        }
+    }
+}
+
+impl Cluster {
+    /// Applies [`Command::NodesGone`]. A former master also loses its key.
+    pub(super) fn remove_gone(
+        &mut self,
+        nodes: &[(NodeId, Incarnation)],
+        index: LogIndex,
+        now_us: u64,
+    ) {
+        for &(id, incarnation) in nodes {
+            let Some(node) = self.nodes.nodes.get(&id) else { continue };
+            let is_master = node.registration.role == Role::Master;
+            if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
+                self.nodes.nodes.remove(&id);
+                if is_master {
+                    self.access.revoke(|_, key| key.node == id, (index, now_us));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Initializes a master's data folder: for a new cluster, from a backup, or for a running cluster.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use consensus::{Disk, DiskError, Identity as MemberIdentity, LogTime, MemberId, StateMachine};
+use node::clock::{Clock, time_of_day};
+use node::config::NodeConfig;
+use node::daemon::{self, DaemonError, system};
+use node::data_folder::DataFolder;
+use node::files::{Files, RealFiles};
+use node::keys::{self, Credentials, KeyFile, KeyPair};
+use node::logic::network::{Link, NetworkEffect, NetworkEvent};
+use node::network::Network;
+use node::stop::Stop;
+use proto::access::{with_key, without_key};
+use proto::ids::{ClusterId, LogIndex};
+use proto::status::Role;
+use proto::time::Duration;
+
+use crate::backup_file::Backup;
+use crate::config::Config;
+use crate::error::MasterError;
+use crate::logic::access::Access;
+use crate::logic::cluster::Cluster;
+
+/// How long a new master waits for a reply from one address before it tries the next.
+const DISCOVERY: Duration = Duration::from_secs(2);
+
+pub(crate) fn consensus_folder(folder: &Path) -> PathBuf {
+    folder.join("consensus")
+}
+
+/// Returns the address at which other nodes reach this one, or `None` if its port is not fixed.
+fn fixed_address(settings: &NodeConfig) -> Option<&str> {
+    let address = without_key(settings.reachable.as_deref().unwrap_or(&settings.listen));
+    let (_, port) = address.rsplit_once(':')?;
+    (port != "0" && port != "*").then_some(address)
+}
+
+/// The data folder of a cluster's first master, before it has a log.
+struct FirstMaster {
+    folder: DataFolder,
+    address: String,
+}
+
+impl FirstMaster {
+    fn open(settings: &NodeConfig) -> Result<FirstMaster, MasterError> {
+        let address = fixed_address(settings).ok_or(MasterError::NoFixedPort)?.to_owned();
+        let folder = daemon::open_folder(settings, Role::Master)?;
+        let path = consensus_folder(folder.path());
+        match Disk::open(&(Arc::new(RealFiles) as Arc<dyn Files>), &path) {
+            Err(DiskError::NotInitialized(_)) => Ok(FirstMaster { folder, address }),
+            _ => Err(MasterError::Disk(DiskError::AlreadyInitialized(path))),
+        }
+    }
+
+    /// Gives the master a key, so that it starts closed.
+    fn close(&mut self, key: KeyPair) -> Result<(), MasterError> {
+        if ["tcp://0.0.0.0:", "tcp://*:", "tcp://[::]:"]
+            .iter()
+            .any(|it| self.address.starts_with(it))
+        {
+            return Err(MasterError::Wildcard);
+        }
+        self.address = with_key(&self.address, key.public());
+        let file = KeyFile { addresses: vec![self.address.clone()], key: Some(key) };
+        Ok(file
+            .write(&self.folder.path().join(keys::NODE_FILE))
+            .map_err(system("store the key"))?)
+    }
+
+    fn bootstrap(
+        mut self,
+        cluster: ClusterId,
+        start: (LogIndex, LogTime),
+        state: &Cluster,
+    ) -> Result<(), MasterError> {
+        self.folder.join(cluster).map_err(DaemonError::DataFolder)?;
+        let member = MemberIdentity::new(cluster, MemberId::from_random(bits()?), bits()?);
+        let (files, path): (Arc<dyn Files>, _) =
+            (Arc::new(RealFiles), consensus_folder(self.folder.path()));
+        Disk::bootstrap_at(&files, &path, &member, &self.address, start, state)
+            .map_err(MasterError::Disk)
+    }
+}
+
+fn bits() -> Result<u128, DaemonError> {
+    node::random::bits().map_err(system("draw randomness"))
+}
+
+fn new_key() -> Result<KeyPair, DaemonError> {
+    KeyPair::generate().map_err(system("draw a key"))
+}
+
+/// Initializes a data folder for the first master of a new open cluster. Returns the cluster's UUID.
+///
+/// # Errors
+/// Returns a [`MasterError`] on failure. A folder that already belongs to a master is left
+/// unchanged.
+pub fn init(config: &Config) -> Result<ClusterId, MasterError> {
+    let first = FirstMaster::open(&config.node)?;
+    let cluster = first.folder.cluster().unwrap_or(ClusterId::from_random(bits()?));
+    first.bootstrap(cluster, (LogIndex(1), LogTime(0)), &Cluster::founded())?;
+    Ok(cluster)
+}
+
+/// Like [`init`], for a closed cluster. Also returns the invitation of its first admin.
+///
+/// # Errors
+/// See [`init`].
+pub fn init_closed(config: &Config) -> Result<(ClusterId, Credentials), MasterError> {
+    let mut first = FirstMaster::open(&config.node)?;
+    let cluster = first.folder.cluster().unwrap_or(ClusterId::from_random(bits()?));
+    let (own, key) = (new_key()?, new_key()?);
+    let access = Access::founded((own.public(), first.folder.node()), key.public());
+    first.close(own)?;
+    let invitation = Credentials { key, masters: vec![first.address.clone()], file: None };
+    first.bootstrap(cluster, (LogIndex(1), LogTime(0)), &Cluster::founded_with(access))?;
+    Ok((cluster, invitation))
+}
+
+/// Initializes a data folder for the first master of a restored cluster. Returns its address.
+///
+/// The master of a closed cluster takes `key`, or else a new key.
+///
+/// # Errors
+/// See [`init`].
+pub fn restore(
+    config: &Config,
+    backup: &Backup,
+    key: Option<KeyPair>,
+) -> Result<String, MasterError> {
+    let mut state = Cluster::restore(&backup.state).map_err(|it| MasterError::Backup(it.0))?;
+    let mut first = FirstMaster::open(&config.node)?;
+    let mut master = None;
+    if state.access.index() > LogIndex(0) {
+        let key = key.map_or_else(new_key, Ok)?;
+        master = Some((key.public(), first.folder.node()));
+        first.close(key)?;
+    }
+    let age_s = (time_of_day().as_millis() / 1_000).saturating_sub(backup.taken_s);
+    let index = state.revive((backup.index, backup.log_time_us), age_s, master);
+    let address = first.address.clone();
+    first.bootstrap(backup.cluster, (index, LogTime(backup.log_time_us)), &state)?;
+    Ok(address)
+}
+
+/// Initializes an empty data folder for the cluster of the configured masters, and returns the
+/// cluster's UUID. The new master takes part once it runs.
+///
+/// # Errors
+/// Returns a [`MasterError`] on failure, including when no master responds. A folder that already
+/// belongs to a master is left unchanged.
+pub fn join(config: &Config) -> Result<ClusterId, MasterError> {
+    let mut folder = daemon::open_folder(&config.node, Role::Master)?;
+    let files: Arc<dyn Files> = Arc::new(RealFiles);
+    become_member(&config.node, &mut folder, &files, SearchLimit::OneRound)
+}
+
+/// How long to search for a master.
+#[derive(Clone, Copy)]
+pub(crate) enum SearchLimit<'a> {
+    /// Try each address once.
+    OneRound,
+    /// Keep trying until a master responds or a stop is requested.
+    UntilStopped(&'a Stop),
+}
+
+/// Initializes an empty data folder for the cluster of the configured masters.
+pub(crate) fn become_member(
+    settings: &NodeConfig,
+    folder: &mut DataFolder,
+    files: &Arc<dyn Files>,
+    limit: SearchLimit<'_>,
+) -> Result<ClusterId, MasterError> {
+    if daemon::masters(settings)?.is_empty() {
+        return Err(MasterError::NoCluster(settings.data.clone()));
+    }
+    if fixed_address(settings).is_none() {
+        return Err(MasterError::NoFixedPort);
+    }
+    let cluster = discover(settings, folder, limit)?;
+    folder.join(cluster).map_err(DaemonError::DataFolder)?;
+    let member = MemberIdentity::new(cluster, MemberId::from_random(bits()?), bits()?);
+    Disk::join(files, &consensus_folder(folder.path()), &member).map_err(MasterError::Disk)?;
+    Ok(cluster)
+}
+
+/// Returns the cluster UUID of the first configured master that responds.
+fn discover(
+    settings: &NodeConfig,
+    folder: &DataFolder,
+    limit: SearchLimit<'_>,
+) -> Result<ClusterId, MasterError> {
+    let clock = Clock::start();
+    let identity = daemon::identity(folder, Role::Master, String::new());
+    let network = Network::client(identity, clock).map_err(DaemonError::Network)?;
+    let mut network = network.with_credentials(daemon::credentials(settings)?);
+    let masters = daemon::masters(settings)?;
+    let is_stopped = || matches!(limit, SearchLimit::UntilStopped(stop) if stop.is_requested());
+    if let SearchLimit::UntilStopped(stop) = limit {
+        let waker = network.waker();
+        stop.on_request(move || waker.wake());
+    }
+    let mut refusal = None;
+    loop {
+        for address in &masters {
+            network.perform(NetworkEffect::Open { link: Link(0), address: address.clone() });
+            let until = clock.now() + DISCOVERY;
+            let mut cluster = None;
+            while cluster.is_none() && clock.now() < until && !is_stopped() {
+                network.poll(Some(until), &mut |event| match event {
+                    NetworkEvent::Connected { cluster: found, .. } => cluster = Some(found),
+                    NetworkEvent::Refused { text, .. } => {
+                        tracing::warn!("{address}: {text}");
+                        refusal = Some(format!("{address}: {text}"));
+                    }
+                    _ => {}
+                });
+            }
+            if let Some(cluster) = cluster {
+                return Ok(cluster);
+            }
+        }
+        match limit {
+            SearchLimit::UntilStopped(stop) if !stop.is_requested() => {}
+            SearchLimit::UntilStopped(_) => return Err(MasterError::Stopped),
+            SearchLimit::OneRound => {
+                let asked = || MasterError::NoAnswer(masters.join(", "));
+                return Err(refusal.map_or_else(asked, MasterError::NotAdmitted));
+            }
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Key pairs, the files that hold them, and invitations.
+//!
+//! A key file has the form of a cluster file: the masters' `addresses` and a secret `key`. People
+//! keep theirs in `~/.config/remuda`, and nodes in their data folder.
+
+use std::ffi::{c_char, c_int};
+use std::fmt;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use proto::access::{NotAKey, PublicKey, key_of, without_key};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// The name of the key file in a node's data folder.
+pub const NODE_FILE: &str = "key.toml";
+
+/// The prefix of the entry that names a key file in a client's list of addresses.
+pub const KEY_ENTRY: &str = "key:";
+
+unsafe extern "C" {
+    /// A function of libzmq that `zmq-sys` does not export.
+    fn zmq_curve_public(public: *mut c_char, secret: *const c_char) -> c_int;
+}
+
+/// A Curve25519 key pair. Only [`KeyPair::secret_text`] shows the secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct KeyPair {
+    public: PublicKey,
+    secret: [u8; 32],
+}
+
+impl KeyPair {
+    /// Draws a new pair.
+    ///
+    /// # Errors
+    /// Fails if the operating system provides no randomness, or if libzmq has no CURVE.
+    pub fn generate() -> io::Result<KeyPair> {
+        let mut secret = [0; 32];
+        for half in secret.chunks_mut(16) {
+            half.copy_from_slice(&crate::random::bits()?.to_le_bytes());
+        }
+        KeyPair::of(secret).ok_or_else(|| io::Error::other("this build of libzmq has no CURVE"))
+    }
+
+    fn of(secret: [u8; 32]) -> Option<KeyPair> {
+        let text = std::ffi::CString::new(zmq::z85_encode(&secret).ok()?).ok()?;
+        let mut public = [0u8; 41];
+        // SAFETY: libzmq reads 40 characters and a NUL from `text`, and writes as many to `public`.
+        if unsafe { zmq_curve_public(public.as_mut_ptr().cast(), text.as_ptr()) } != 0 {
+            return None;
+        }
+        let public = zmq::z85_decode(str::from_utf8(&public[..40]).ok()?).ok()?;
+        Some(KeyPair { public: PublicKey(public.try_into().ok()?), secret })
+    }
+
+    /// Returns the public half.
+    #[must_use]
+    pub fn public(&self) -> PublicKey {
+        self.public
+    }
+
+    /// Returns the secret half as hexadecimal digits.
+    #[must_use]
+    pub fn secret_text(&self) -> String {
+        PublicKey(self.secret).to_string()
+    }
+
+    /// Makes a socket encrypt its connections: as a client of `server`, or else as a server.
+    ///
+    /// # Errors
+    /// The error of libzmq.
+    pub fn secure(&self, socket: &zmq::Socket, server: Option<PublicKey>) -> zmq::Result<()> {
+        match server {
+            Some(server) => socket.set_curve_serverkey(&server.0)?,
+            None => socket.set_curve_server(true)?,
+        }
+        socket.set_curve_publickey(&self.public.0)?;
+        socket.set_curve_secretkey(&self.secret)
+    }
+}
+
+impl fmt::Debug for KeyPair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "KeyPair({:?})", self.public)
+    }
+}
+
+impl FromStr for KeyPair {
+    type Err = NotAKey;
+
+    fn from_str(secret: &str) -> Result<KeyPair, NotAKey> {
+        KeyPair::of(secret.parse::<PublicKey>()?.0).ok_or(NotAKey)
+    }
+}
+
+impl Serialize for KeyPair {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.secret_text())
+    }
+}
+
+impl<'de> Deserialize<'de> for KeyPair {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<KeyPair, D::Error> {
+        String::deserialize(deserializer)?.trim().parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// The content of a cluster file.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyFile {
+    /// The masters. The list is empty until the masters have accepted the key.
+    pub addresses: Vec<String>,
+    /// The key, or `None` for an open cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<KeyPair>,
+}
+
+impl KeyFile {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// An error that names the file, and never contains its text.
+    pub fn read(path: &Path) -> io::Result<KeyFile> {
+        let named = |kind, why: String| io::Error::new(kind, format!("{}: {why}", path.display()));
+        let text = crate::text::read(path).map_err(|it| named(it.kind(), it.to_string()))?;
+        toml::from_str(&text).map_err(|error| {
+            let offset = error.span().map_or(0, |span| span.start);
+            let (line, why) = crate::text::explain_syntax(&text, offset, error.message());
+            named(io::ErrorKind::InvalidData, format!("line {line}: {why}"))
+        })
+    }
+
+    /// Replaces a file atomically and durably. Only its owner can read it.
+    ///
+    /// # Errors
+    /// The error of the failed step.
+    pub fn write(&self, path: &Path) -> io::Result<()> {
+        let text = toml::to_string(self).map_err(io::Error::other)?;
+        write_private(path, format!("# The key is a secret. Never share it.\n{text}").as_bytes())
+    }
+
+    /// Returns the key of a file. If there is no file, creates one with a new key and no addresses.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or has no key.
+    pub fn key_or_new(path: &Path) -> io::Result<KeyPair> {
+        match KeyFile::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let key = KeyPair::generate()?;
+                KeyFile { addresses: Vec::new(), key: Some(key.clone()) }.write(path)?;
+                Ok(key)
+            }
+            file => {
+                file?.key.ok_or_else(|| io::Error::other(format!("{} has no key", path.display())))
+            }
+        }
+    }
+}
+
+/// Replaces a file atomically and durably with one that only its owner can read. Several processes
+/// may do this at once.
+///
+/// # Errors
+/// The error of the failed step. The old content then remains.
+pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = path.with_added_extension(format!("{:08x}.new", crate::random::bits()? as u32));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(content).and_then(|()| file.sync_data());
+    if let Err(error) = written.and_then(|()| fs::rename(&temporary, path)) {
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
+    }
+    let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
+    fs::File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// A key and the masters with which to use it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Credentials {
+    /// The key of this process.
+    pub key: KeyPair,
+    /// The addresses of masters, with their keys.
+    pub masters: Vec<String>,
+    /// The file that is updated when the masters change.
+    pub file: Option<PathBuf>,
+}
+
+impl Credentials {
+    /// Reads a key file. Returns `None` if it is missing, has no key or has not joined a cluster.
+    ///
+    /// # Errors
+    /// See [`KeyFile::read`].
+    pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
+        let KeyFile { addresses: masters, key } = match KeyFile::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        let key = key.filter(|_| !masters.is_empty());
+        Ok(key.map(|key| Credentials { key, masters, file: Some(path.to_owned()) }))
+    }
+
+    /// Puts the addresses that a user named first, with the known key for those that name none.
+    #[must_use]
+    pub fn preferring(mut self, named: &[String]) -> Credentials {
+        let named = named.iter().map(|it| self.complete(it)).filter(|it| key_of(it).is_some());
+        let mut masters: Vec<String> = named.collect();
+        self.masters.retain(|known| !masters.contains(known));
+        masters.append(&mut self.masters);
+        Credentials { masters, ..self }
+    }
+
+    /// Adds the key to a master's address that lacks it.
+    #[must_use]
+    pub fn complete(&self, address: &str) -> String {
+        let known = self.masters.iter().find(|known| without_key(known) == address);
+        known.map_or(address, String::as_str).to_owned()
+    }
+
+    /// Records the masters that a master named, so that the file outlives all masters of today.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be updated. The process can go on without that.
+    pub fn learn(&mut self, named: &str) -> io::Result<()> {
+        let named: Vec<&str> = named.split(',').filter(|it| key_of(it).is_some()).collect();
+        let is_news = |known: &[String]| {
+            let stays = |old: &String| named.iter().any(|new| key_of(new) == key_of(old));
+            let is_known = |new: &&str| known.iter().any(|old| old == new);
+            !(named.is_empty() || named.iter().all(is_known) && known.iter().all(stays))
+        };
+        // Another address of a remaining master stays, because it may lead through a tunnel.
+        let merged = |known: &[String]| -> Vec<String> {
+            let stays = |old: &&str| named.iter().any(|new| key_of(new) == key_of(old));
+            let others = known.iter().map(String::as_str).filter(|it| !named.contains(it));
+            others.filter(stays).chain(named.iter().copied()).map(str::to_owned).collect()
+        };
+        for new in named.iter().map(|it| (*it).to_owned()) {
+            if !self.masters.contains(&new) {
+                self.masters.insert(0, new);
+            }
+        }
+        let Some(path) = &self.file else { return Ok(()) };
+        // Root may borrow a master's file, and must not become its owner.
+        if fs::metadata(path)?.uid() != rustix::process::geteuid().as_raw() {
+            return Ok(());
+        }
+        let file = KeyFile::read(path)?;
+        if file.key.as_ref() == Some(&self.key) && is_news(&file.addresses) {
+            KeyFile { addresses: merged(&file.addresses), ..file }.write(path)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the text of an invitation with this key: `SECRET@ADDRESS[,ADDRESS…]`.
+    #[must_use]
+    pub fn invitation(&self) -> String {
+        format!("{}@{}", self.key.secret_text(), self.masters.join(","))
+    }
+
+    /// Parses an invitation. Ignores the white space and quotes that mail and chat programs add.
+    ///
+    /// # Errors
+    /// The expected form. The error does not contain the text.
+    pub fn of_invitation(text: &str) -> Result<Credentials, &'static str> {
+        const FORM: &str = "this is not a whole invitation: copy the complete line, which has the \
+                            form SECRET@tcp://HOST:PORT#KEY";
+        let is_added = |it: char| it.is_whitespace() || "'\"`‘’“”\u{feff}\u{200b}".contains(it);
+        let text = text.replace(is_added, "");
+        let (secret, masters) =
+            text.trim_start_matches("remudajoin").split_once('@').ok_or(FORM)?;
+        let masters: Vec<String> = masters.split(',').map(str::to_owned).collect();
+        let is_whole = |it: &String| key_of(it).is_some() && without_key(it).contains("://");
+        let key = secret.parse().ok().filter(|_| masters.iter().all(is_whole)).ok_or(FORM)?;
+        Ok(Credentials { key, masters, file: None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::access::with_key;
+
+    use super::*;
+
+    fn master(host: &str, key: u8) -> String {
+        with_key(&format!("tcp://{host}:1"), PublicKey([key; 32]))
+    }
+
+    #[test]
+    fn an_invitation_survives_mail_and_a_cut_one_is_refused() {
+        let masters = vec![master("a", 1), master("b", 2)];
+        let invited = Credentials { key: KeyPair::generate().unwrap(), masters, file: None };
+        let text = invited.invitation();
+        let mailed = format!("\u{feff}remuda join ‘{}\r\n  {}’\r\n", &text[..70], &text[70..]);
+        assert_eq!(Credentials::of_invitation(&mailed).as_ref(), Ok(&invited));
+        for cut in [&text[1..], &text[..text.len() - 1], &text[..64], ""] {
+            assert!(Credentials::of_invitation(cut).is_err(), "{cut}");
+        }
+        assert!(!format!("{invited:?}").contains(&text[..12]), "a log must not show the secret");
+    }
+
+    #[test]
+    fn a_key_file_follows_the_masters() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("lab.toml");
+        let key = Some(KeyFile::key_or_new(&path).unwrap());
+        assert_eq!(Credentials::read(&path).unwrap(), None);
+        KeyFile { addresses: vec![master("tunnel", 1), master("b", 2)], key }.write(&path).unwrap();
+        let mut credentials = Credentials::read(&path).unwrap().unwrap();
+        credentials.learn(&[master("a", 1), master("c", 3)].join(",")).unwrap();
+        let addresses = KeyFile::read(&path).unwrap().addresses;
+        assert_eq!(addresses, [master("tunnel", 1), master("a", 1), master("c", 3)]);
+        assert_eq!(credentials.complete("tcp://c:1"), master("c", 3));
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
+    }
+}

@@ -1,0 +1,234 @@
+//! Checks every record of a closed cluster against its sender's key, and keeps the access list up
+//! to date.
+//!
+//! The transport proves which key sent a frame. A node gets the list over its link to a master: it
+//! asks when it connects and every few seconds, and the master sends each change unasked.
+
+use std::collections::BTreeSet;
+
+use proto::access::{Permit, PublicKey, key_of, may_send};
+use proto::catalogue;
+use proto::ids::{LogIndex, NodeId};
+use proto::messages::access::AccessPull;
+use proto::record::{Record, RecordError, encode};
+use proto::status::{ErrorCode, KeyRole, Role};
+use proto::time::{Duration, Instant};
+
+use super::state::State;
+use super::{Deliver, Inbound, Link, Peer, Sender, Sessions};
+use crate::logic::access::{AccessList, Updated};
+
+/// The interval between requests for changes. They only make up for lost records.
+const PULL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The most refusals that are logged in `LOG_PERIOD`, so that a stranger cannot flood the log.
+const LOG_LINES: u32 = 20;
+
+const LOG_PERIOD: Duration = Duration::from_secs(10);
+
+/// The state of a node in a closed cluster.
+#[derive(Debug, Default)]
+pub(super) struct Guard {
+    list: AccessList,
+    /// The keys of the masters that this node was given, and of those that they named.
+    masters: BTreeSet<PublicKey>,
+    /// The addresses that a master has named since the last call of `take_masters`.
+    named: Option<String>,
+    /// True if the list changed since the open connections were checked.
+    is_unchecked: bool,
+    pull_due: Option<Instant>,
+    /// The end of the current log period, and the refusals in it.
+    logged: (Instant, u32),
+}
+
+impl Guard {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        if self.is_unchecked { Some(Instant::default()) } else { self.pull_due }
+    }
+
+    /// Returns the permit of the node on a link, or the reason not to trust it.
+    ///
+    /// The masters check the key in each address that they pass on. So a key that the list lacks is
+    /// accepted in any tier but the masters'.
+    fn server(&self, key: PublicKey, tier: Role, node: NodeId) -> Result<Permit, String> {
+        let permit = self.list.permit(key);
+        match permit.role {
+            KeyRole::Unknown if tier != Role::Master || self.masters.contains(&key) => {
+                Ok(Permit { node, ..Permit::new(key, KeyRole::of(tier)) })
+            }
+            role if role.is_valid() && role.tier() == tier => Ok(permit),
+            role => Err(format!("the node claims to be a {tier}, but its key is {role}")),
+        }
+    }
+}
+
+/// Returns the reason why a key may not say this `hello`, if there is one.
+pub(super) fn hello_fault(
+    permit: &Permit,
+    (tier, node): (Role, NodeId),
+    address: &str,
+) -> Option<String> {
+    let Permit { key, role, .. } = *permit;
+    if tier != Role::Client && (tier, node) != (role.tier(), permit.node) {
+        return Some(format!("this key ({role}) is not that of {tier} {node}"));
+    }
+    key_of(address).filter(|named| *named != key).map(|_| "the address names another key".into())
+}
+
+impl Sessions {
+    /// Makes this node part of a closed cluster. `list` is its stored copy of the access list.
+    pub fn close_to_strangers(&mut self, masters: BTreeSet<PublicKey>, list: AccessList) {
+        self.guard = Some(Guard { masters, list, ..Guard::default() });
+    }
+
+    /// Returns this node's copy of the access list, or `None` in an open cluster.
+    #[must_use]
+    pub fn access(&self) -> Option<&AccessList> {
+        self.guard.as_ref().map(|guard| &guard.list)
+    }
+
+    /// Takes the addresses that a master has named since the last call.
+    pub fn take_masters(&mut self) -> Option<String> {
+        self.guard.as_mut()?.named.take()
+    }
+
+    /// Sets the access list from a master's replicated state.
+    pub fn set_access(&mut self, index: LogIndex, permits: &[Permit]) {
+        let Some(guard) = &mut self.guard else { return };
+        let before = guard.list.index();
+        if guard.list.replace(index, permits) == Updated::Yes {
+            self.access_changed(before);
+        }
+    }
+
+    /// Logs a refusal, unless there were too many lately.
+    pub fn log_refusal(&mut self, now: Instant, peer: &dyn std::fmt::Display, reason: &str) {
+        self.counters.not_allowed += 1;
+        let Some(Guard { logged: (until, count), .. }) = &mut self.guard else { return };
+        if now >= *until {
+            (*until, *count) = (now + LOG_PERIOD, 0);
+        }
+        *count = count.saturating_add(1);
+        if *count <= LOG_LINES {
+            tracing::warn!(%peer, total = self.counters.not_allowed, "access refused: {reason}");
+        }
+    }
+
+    /// Returns the reason why a record is refused, or `None` if its sender may send it.
+    pub(super) fn record_fault(permit: &Permit, tier: Role, message_type: u8) -> Option<String> {
+        let (key, name) = (permit.key, catalogue::name(message_type));
+        match permit.role {
+            role if may_send(role, tier, message_type) => None,
+            KeyRole::Unknown => Some(format!("key {key:?} is unknown: ask for an invitation")),
+            KeyRole::Revoked => Some(format!("key {key:?} was revoked: ask an admin")),
+            KeyRole::Person if may_send(KeyRole::Admin, tier, message_type) => {
+                Some(format!("only an admin may do this ({name})"))
+            }
+            role => Some(format!("a key with the role {role} may not send {name} as a {tier}")),
+        }
+    }
+
+    /// Checks the node that answered a link's `hello`. Returns its permit in a closed cluster, and
+    /// the masters to believe.
+    pub(super) fn check_server(
+        &mut self,
+        link: Link,
+        (tier, node): (Role, NodeId),
+        masters: String,
+    ) -> Result<(Option<Permit>, String), String> {
+        let Some(guard) = &mut self.guard else { return Ok((None, masters)) };
+        let key = self.links.get(&link).and_then(|it| it.key).ok_or("the address has no key")?;
+        let permit = guard.server(key, tier, node)?;
+        if tier != Role::Master {
+            return Ok((Some(permit), String::new()));
+        }
+        guard.masters.extend(masters.split(',').filter_map(key_of));
+        guard.named = Some(masters.clone());
+        Ok((Some(permit), masters))
+    }
+
+    /// Asks the masters on this node's links for changes. Clients keep no list.
+    pub(super) fn pull(&mut self, now: Instant) {
+        let Some(guard) = self.guard.as_mut().filter(|_| self.identity.role != Role::Client) else {
+            return;
+        };
+        guard.pull_due = Some(now + PULL_INTERVAL);
+        let pull = AccessPull { after_index: guard.list.index().0, ..AccessPull::default() };
+        let connected = self.links.values().filter(|it| it.state == State::Connected);
+        let senders = connected.filter_map(|it| Some(it.peer?.0));
+        for master in senders.filter(|it| it.role == Role::Master).collect::<Vec<_>>() {
+            self.send(master.peer, encode(&pull, &[]));
+        }
+    }
+
+    /// Answers an `access_pull`.
+    pub(super) fn on_pull(
+        &mut self,
+        from: &Sender,
+        record: &Record<'_>,
+    ) -> Result<(), RecordError> {
+        let after = LogIndex(record.read::<AccessPull>()?.after_index);
+        let is_served = self.identity.role == Role::Master && from.role != Role::Client;
+        if let Some(list) = self.access().filter(|list| is_served && list.index() > after) {
+            self.send(from.peer, list.changes_for(from.role, after).0);
+        }
+        Ok(())
+    }
+
+    /// Applies an `access_update` from a master.
+    pub(super) fn on_update(
+        &mut self,
+        now: Instant,
+        record: &Record<'_>,
+    ) -> Result<(), RecordError> {
+        let Some(guard) = &mut self.guard else { return Ok(()) };
+        let before = guard.list.index();
+        match guard.list.update(record)? {
+            Updated::Yes => self.access_changed(before),
+            Updated::Behind => self.pull(now),
+            Updated::Known => {}
+        }
+        Ok(())
+    }
+
+    /// Schedules a check of the open connections. A master also sends the changes to its nodes.
+    fn access_changed(&mut self, before: LogIndex) {
+        self.guard.iter_mut().for_each(|guard| guard.is_unchecked = true);
+        if self.identity.role != Role::Master {
+            return;
+        }
+        for tier in [Role::Master, Role::Balancer, Role::Storage, Role::Worker] {
+            let Some(list) = self.access() else { return };
+            let (record, count) = list.changes_for(tier, before);
+            // Otherwise each of 10,000 workers would hear of every other one.
+            if count == 0 && tier == Role::Worker {
+                continue;
+            }
+            let senders = self.inbound.values().filter_map(|it| Some(it.session?.sender));
+            let is_valid = |it: Permit| list.permit(it.key).role.is_valid();
+            let nodes = senders.filter(|it| it.role == tier && it.permit.is_some_and(is_valid));
+            for peer in nodes.map(|it| it.peer).collect::<Vec<Peer>>() {
+                self.send(peer, record.clone());
+            }
+        }
+    }
+
+    /// Repeats the request for changes, and ends the sessions of keys that are no longer valid.
+    pub(super) fn tick_guard(&mut self, now: Instant, deliver: &mut Deliver<'_>) {
+        if self.guard.as_ref().and_then(|it| it.pull_due).is_some_and(|due| now >= due) {
+            self.pull(now);
+        }
+        let Some(guard) = self.guard.as_mut().filter(|it| it.is_unchecked) else { return };
+        guard.is_unchecked = false;
+        let is_invalid = |key: PublicKey| !guard.list.permit(key).role.is_valid();
+        let inbound = self.inbound.iter().filter(|(_, it)| it.key.is_some_and(is_invalid));
+        let inbound: Vec<Inbound> = inbound.map(|(inbound, _)| *inbound).collect();
+        let is_revoked = |key: PublicKey| guard.list.permit(key).role == KeyRole::Revoked;
+        let links = self.links.iter().filter(|(_, it)| it.key.is_some_and(is_revoked));
+        let links = links.filter(|(_, it)| it.state != State::Refused);
+        for link in links.map(|(link, _)| *link).collect::<Vec<Link>>() {
+            self.refused(link, ErrorCode::NotAllowed, "its key was revoked".into(), deliver);
+        }
+        inbound.into_iter().for_each(|inbound| self.forget_inbound(inbound, deliver));
+    }
+}

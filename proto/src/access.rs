@@ -1,0 +1,260 @@
+//! Public keys, their roles, and the rule for who may send which message.
+//!
+//! The `from` column of the [catalogue](crate::catalogue) is the table of rights. See
+//! `docs/security.md`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalogue::MESSAGES;
+use crate::ids::NodeId;
+use crate::messages::access::PermitItem;
+use crate::status::{KeyRole, Role};
+use crate::wire::WireUuid;
+
+/// The public half of a Curve25519 key pair. Its text is 64 hexadecimal digits.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PublicKey(pub [u8; 32]);
+
+impl fmt::Display for PublicKey {
+    /// A precision selects the first digits.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    }
+}
+
+impl fmt::Debug for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self:.12}")
+    }
+}
+
+/// The error for a text that is not a key. It does not repeat the text, which may be a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotAKey;
+
+impl fmt::Display for NotAKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a key has 64 hexadecimal digits")
+    }
+}
+
+impl std::error::Error for NotAKey {}
+
+impl FromStr for PublicKey {
+    type Err = NotAKey;
+
+    fn from_str(text: &str) -> Result<PublicKey, NotAKey> {
+        let (pairs, rest) = text.as_bytes().as_chunks::<2>();
+        let mut key = [0; 32];
+        if pairs.len() != key.len() || !rest.is_empty() {
+            return Err(NotAKey);
+        }
+        let digit = |letter: u8| char::from(letter).to_digit(16).ok_or(NotAKey);
+        for (byte, [high, low]) in key.iter_mut().zip(pairs) {
+            *byte = (digit(*high)? << 4 | digit(*low)?) as u8;
+        }
+        Ok(PublicKey(key))
+    }
+}
+
+/// Returns the key of the node at `tcp://HOST:PORT#KEY`, or `None` if the address names none.
+#[must_use]
+pub fn key_of(address: &str) -> Option<PublicKey> {
+    address.rsplit_once('#')?.1.parse().ok()
+}
+
+/// Returns an address without its key.
+#[must_use]
+pub fn without_key(address: &str) -> &str {
+    match address.rsplit_once('#') {
+        Some((plain, _)) if key_of(address).is_some() => plain,
+        _ => address,
+    }
+}
+
+/// Returns an address that names `key`.
+#[must_use]
+pub fn with_key(address: &str, key: PublicKey) -> String {
+    format!("{}#{key}", without_key(address))
+}
+
+/// A digest of an owner's name, or 0 for no owner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OwnerId(pub u128);
+
+impl OwnerId {
+    /// The ID of the empty name, which the masters' own jobs have.
+    pub const NONE: OwnerId = OwnerId(0);
+
+    /// Computes the ID of a name.
+    #[must_use]
+    pub fn of(name: &str) -> OwnerId {
+        let digest = blake3::derive_key("remuda owner", name.as_bytes());
+        let [id, _]: [u128; 2] = bytemuck::cast(digest);
+        if name.is_empty() { OwnerId::NONE } else { OwnerId(id) }
+    }
+}
+
+/// The facts about a key that every node needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Permit {
+    /// The key.
+    pub key: PublicKey,
+    /// The rights of the key.
+    pub role: KeyRole,
+    /// The node that has the key, or nil for a person or an invitation.
+    pub node: NodeId,
+    /// The person whose tasks a personal worker runs.
+    pub owner: OwnerId,
+}
+
+impl Permit {
+    /// Creates a permit without a node and an owner.
+    #[must_use]
+    pub fn new(key: PublicKey, role: KeyRole) -> Permit {
+        Permit { key, role, node: NodeId(0), owner: OwnerId::NONE }
+    }
+
+    /// Returns the wire form.
+    #[must_use]
+    pub fn to_wire(&self) -> PermitItem {
+        PermitItem {
+            public_key: self.key.0,
+            role: self.role.to_wire(),
+            entry_uuid: self.node.to_wire(),
+            owner_uuid: WireUuid::new(self.owner.0),
+        }
+    }
+}
+
+impl From<&PermitItem> for Permit {
+    /// A role of a later version has no rights.
+    fn from(item: &PermitItem) -> Permit {
+        Permit {
+            key: PublicKey(item.public_key),
+            role: KeyRole::from_wire(item.role).unwrap_or(KeyRole::Revoked),
+            node: item.entry_uuid.into(),
+            owner: OwnerId(item.owner_uuid.value()),
+        }
+    }
+}
+
+impl KeyRole {
+    /// Returns the role of the key of a node in this tier, or of a person.
+    #[must_use]
+    pub const fn of(tier: Role) -> KeyRole {
+        match tier {
+            Role::Client | Role::Gateway => KeyRole::Person,
+            Role::Master => KeyRole::Master,
+            Role::Balancer => KeyRole::Balancer,
+            Role::Worker => KeyRole::Worker,
+            Role::Storage => KeyRole::Storage,
+        }
+    }
+
+    /// Returns the tier in which the key may say `hello`. Every key may also say it as a client.
+    #[must_use]
+    pub const fn tier(self) -> Role {
+        match self {
+            KeyRole::Master => Role::Master,
+            KeyRole::Balancer => Role::Balancer,
+            KeyRole::Worker | KeyRole::PersonalWorker => Role::Worker,
+            KeyRole::Storage => Role::Storage,
+            _ => Role::Client,
+        }
+    }
+
+    /// Returns true if the key may connect.
+    #[must_use]
+    pub const fn is_valid(self) -> bool {
+        !matches!(self, KeyRole::Unknown | KeyRole::Revoked)
+    }
+}
+
+/// The senders of a message: a bit for each [`KeyRole`], and the tier that `hello` must name.
+type Senders = (u16, Option<Role>);
+
+/// Interprets a word of the catalogue's `from` column.
+const fn senders(word: &str) -> Senders {
+    const fn bit(role: KeyRole) -> u16 {
+        1 << role.to_wire()
+    }
+    let admins = bit(KeyRole::Admin) | bit(KeyRole::Master);
+    let people = admins | bit(KeyRole::Person);
+    let workers = bit(KeyRole::Worker) | bit(KeyRole::PersonalWorker);
+    let members = people | workers | bit(KeyRole::Balancer) | bit(KeyRole::Storage);
+    match word.as_bytes() {
+        b"master" => (bit(KeyRole::Master), Some(Role::Master)),
+        b"balancer" => (bit(KeyRole::Balancer), Some(Role::Balancer)),
+        b"worker" => (workers, Some(Role::Worker)),
+        b"storage" => (bit(KeyRole::Storage), Some(Role::Storage)),
+        b"admin" => (admins, None),
+        b"client" => (people, None),
+        b"reader" => (people | workers, None),
+        b"upkeep" => (bit(KeyRole::Worker), None),
+        b"leaver" => (admins | workers, None),
+        b"joiner" => (bit(KeyRole::Admin) | bit(KeyRole::Person) | bit(KeyRole::Invitation), None),
+        b"any" => (members, None),
+        b"guest" => (members | bit(KeyRole::Invitation), None),
+        _ => panic!("the catalogue names an unknown sender"),
+    }
+}
+
+/// The senders of each message number.
+static SENDERS: [Senders; 256] = {
+    let (mut table, mut at) = ([(0, None); 256], 0);
+    while at < MESSAGES.len() {
+        table[MESSAGES[at].message_type as usize] = senders(MESSAGES[at].from);
+        at += 1;
+    }
+    table
+};
+
+/// Returns the tier in which the sender of a message must have said `hello`, if there is one.
+#[must_use]
+pub fn required_tier(message_type: u8) -> Option<Role> {
+    SENDERS[usize::from(message_type)].1
+}
+
+/// Returns true if a key may send a message after it said `hello` in `tier`.
+#[must_use]
+pub fn may_send(role: KeyRole, tier: Role, message_type: u8) -> bool {
+    let (roles, required) = SENDERS[usize::from(message_type)];
+    roles & (1 << role.to_wire()) != 0 && required.is_none_or(|required| required == tier)
+}
+
+/// Checks the name of a person or of a system user.
+///
+/// # Errors
+/// The rule for names.
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-@".contains(letter);
+    let begins_well = name.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '_');
+    if name.len() > 64 || !begins_well || !name.chars().all(is_allowed) {
+        return Err("a name has 1 to 64 letters, digits and . _ - @, and begins with no . - @");
+    }
+    if Role::ALL.iter().any(|(_, tier, _)| tier.eq_ignore_ascii_case(name)) {
+        return Err("this word names a kind of node");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_names_at_most_one_whole_key() {
+        let key = PublicKey([0xa7; 32]);
+        let address = with_key(&with_key("tcp://a:1", PublicKey([1; 32])), key);
+        assert_eq!(address, format!("tcp://a:1#{}", "a7".repeat(32)));
+        assert_eq!((without_key(&address), key_of(&address)), ("tcp://a:1", Some(key)));
+        let (short, signed) = (&address[..address.len() - 1], address.replace("a7", "+7"));
+        for plain in ["tcp://a:1", "ipc:///a#b", short, &signed] {
+            assert_eq!((without_key(plain), key_of(plain)), (plain, None));
+        }
+    }
+}
