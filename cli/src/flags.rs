@@ -330,7 +330,7 @@ pub(crate) struct Mount {
 /// The available benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Figure {
-    /// All of them but python and script, one after the other
+    /// All of them but keys, python and script, one after the other
     All,
     /// Tasks per second of a job of tasks that do nothing
     Noop,
@@ -356,6 +356,8 @@ pub(crate) enum Figure {
     Recover,
     /// Cost per task for jobs of 1000 to 10^8 tasks, and with 1 to 64 workers
     Scale,
+    /// Cost of encryption, compared with an open cluster, and the time to add a worker
+    Keys,
     /// Calls per second, latency and memory of the Python package
     Python,
     /// How much faster a Python script that scores answers gets by 2 to 5 workers

@@ -1,13 +1,16 @@
 //! Measures bare ZeroMQ sockets on this machine, as a baseline for benchmarks.
 //!
-//! There are no sessions, packing or records. Each end has its own context, and the ends use Unix
+//! There are no sessions, packing or records. Each end has its own context. Round trips use Unix
 //! sockets like the processes of a local cluster. No daemon uses this module.
 
 use std::thread;
 
+use proto::limits::BLOCK_BYTES;
 use proto::time::Duration;
 
 use crate::clock::Clock;
+use crate::keys::KeyPair;
+use crate::network::curve_threads;
 
 /// The number of unmeasured rounds at the start.
 const WARM_UP: usize = 100;
@@ -53,6 +56,40 @@ pub fn round_trips(
     echoes.into_iter().try_for_each(|echo| echo.join().unwrap_or(Err(zmq::Error::ETERM)))?;
     times.sort_unstable();
     Ok(times)
+}
+
+/// Times the transfer of `bytes` bytes in blocks, from `sender_count` threads to this one, over TCP
+/// with CURVE. The contexts have as many I/O threads as those of a closed cluster.
+///
+/// # Errors
+/// Any libzmq error; `EAGAIN` if a block takes longer than five seconds.
+pub fn encrypted_transfer(clock: Clock, bytes: u64, sender_count: u64) -> zmq::Result<Duration> {
+    let key = KeyPair::generate().map_err(|_| zmq::Error::ENOTSUP)?;
+    let threaded = |kind, server| {
+        let context = zmq::Context::new();
+        context.set_io_threads(curve_threads())?;
+        let socket = socket(&context, kind)?;
+        // A short queue keeps the blocks in the caches, as a transfer's window does.
+        socket.set_sndhwm(4)?;
+        key.secure(&socket, server).map(|()| socket)
+    };
+    let receiver = threaded(zmq::PULL, Some(key.public()))?;
+    let count = bytes / BLOCK_BYTES as u64;
+    let mut senders = Vec::new();
+    let begin = clock.now();
+    for first in 0..sender_count {
+        let sender = threaded(zmq::PUSH, None)?;
+        sender.bind("tcp://127.0.0.1:*")?;
+        receiver.connect(&sender.get_last_endpoint()?.map_err(|_| zmq::Error::EINVAL)?)?;
+        senders.push(thread::spawn(move || {
+            let mut own = (0..count).filter(|number| number % sender_count == first);
+            own.try_for_each(|_| sender.send(vec![7; BLOCK_BYTES], 0)).map(|()| sender)
+        }));
+    }
+    (0..count).try_for_each(|_| receiver.recv_msg(0).map(drop))?;
+    let time = clock.now().since(begin);
+    senders.into_iter().try_for_each(|it| it.join().unwrap_or(Err(zmq::Error::ETERM)).map(drop))?;
+    Ok(time)
 }
 
 fn socket(context: &zmq::Context, kind: zmq::SocketType) -> zmq::Result<zmq::Socket> {

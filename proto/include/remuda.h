@@ -141,6 +141,16 @@ struct older_ring {
     uint8_t holds_blocks;
 };
 
+/* A key and its rights. */
+struct permit {
+    uint8_t public_key[32];
+    uint8_t role;
+    uint64_t entry_uuid_upper;
+    uint64_t entry_uuid_lower;
+    uint64_t owner_uuid_upper;
+    uint64_t owner_uuid_lower;
+};
+
 /* One register in a page of a shard. */
 struct register_entry {
     uint64_t register_address;
@@ -209,6 +219,13 @@ struct segment_range {
     uint64_t segment_uuid_lower;
     uint64_t first_task;
     uint64_t task_count;
+};
+
+/* A weight or a rank that differs from the default. */
+struct share_item {
+    uint64_t subject_uuid_upper;
+    uint64_t subject_uuid_lower;
+    int32_t value;
 };
 
 /* A worker that has been unresponsive for a long time. */
@@ -776,6 +793,8 @@ struct root_query {
     uint64_t sweep_round;
     uint64_t after;
     uint64_t index;
+    uint64_t owner_uuid_upper;
+    uint64_t owner_uuid_lower;
 };
 
 /* Files that the masters refer to, all as of one log index. */
@@ -1629,6 +1648,230 @@ struct telemetry_snapshot {
     uint64_t records_length;
 };
 
+/* Adds a key to the access list. The sender connects with the key of an invitation. A person may
+ * use their own key, to add another one or a personal worker. */
+struct access_join {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint8_t public_key[32];
+    uint8_t role;
+    uint64_t entry_uuid_upper;
+    uint64_t entry_uuid_lower;
+    uint8_t is_temporary;
+    uint64_t name_length;
+};
+
+/* Answers `access_join`. */
+struct access_joined {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint8_t role;
+    uint64_t name_length;
+};
+
+/* Adds an invitation. Only the sender knows its secret key. A person who is not an admin may
+ * invite only themselves. */
+struct access_invite {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint8_t public_key[32];
+    uint8_t role;
+    uint64_t use_count;
+    uint64_t lifetime_us;
+    uint64_t name_length;
+};
+
+/* Revokes a key, or a person with all their keys, invitations and personal workers. A person who
+ * is not an admin may revoke only their own keys. */
+struct access_revoke {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint8_t public_key[32];
+    uint64_t name_length;
+};
+
+/* Lists the keys. Answered by `access_entry` records, then `list_end`. */
+struct access_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+};
+
+/* A key of the access list. */
+struct access_entry {
+    struct generic_message header;
+    struct envelope envelope;
+    uint8_t public_key[32];
+    uint8_t role;
+    uint8_t is_invitation;
+    uint8_t is_revoked;
+    uint64_t entry_uuid_upper;
+    uint64_t entry_uuid_lower;
+    uint64_t age_us;
+    uint64_t left_us;
+    uint64_t use_count;
+    uint64_t name_length;
+    uint64_t inviter_length;
+};
+
+/* Requests the changes to the access list. Answered by `access_update` if there are any. */
+struct access_pull {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t after_index;
+};
+
+/* Changes to the access list. A master also sends this unasked to the nodes that are connected
+ * to it. Only masters get invitations, and workers get no keys of workers. */
+struct access_update {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t after_index;
+    uint64_t index;
+    uint64_t permit_count;
+};
+
+/* Asks a node of an open cluster for the public key that it would use in a closed one. Answered
+ * by `key_offer`. */
+struct key_request {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t masters_length;
+};
+
+/* Answers `key_request`. */
+struct key_offer {
+    struct generic_message header;
+    struct envelope envelope;
+    uint8_t public_key[32];
+};
+
+/* Enters the nodes of an open cluster into the access list. A closed cluster refuses it. */
+struct cluster_secure {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint8_t is_first;
+    uint64_t permit_count;
+};
+
+/* Changes the settings of a person. A number with all bits set leaves its setting unchanged. */
+struct owner_set {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint32_t weight;
+    uint64_t job_limit;
+    uint64_t byte_limit;
+    uint8_t is_admin;
+    uint8_t has_system_user;
+    uint64_t name_length;
+    uint64_t system_user_length;
+};
+
+/* Lists the people, and the other owners of unfinished jobs. Answered by `owner_entry` records,
+ * then `list_end`. */
+struct owner_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+};
+
+/* The settings of an owner and their use of the cluster. */
+struct owner_entry {
+    struct generic_message header;
+    struct envelope envelope;
+    uint8_t is_person;
+    uint8_t is_admin;
+    uint32_t weight;
+    uint64_t job_limit;
+    uint64_t byte_limit;
+    uint64_t job_count;
+    uint64_t running_count;
+    uint64_t byte_count;
+    uint64_t name_length;
+    uint64_t system_user_length;
+};
+
+/* Reports the bytes of a person, which garbage collection has counted. */
+struct owner_bytes {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t byte_count;
+    uint64_t name_length;
+};
+
+/* Sets the priority of a job across owners. */
+struct job_rank {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t job_uuid_upper;
+    uint64_t job_uuid_lower;
+    int32_t rank;
+};
+
+/* The weights and ranks of a closed cluster. It occurs only inside a `feed_batch`. */
+struct owner_shares {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t weight_count;
+    uint64_t rank_count;
+};
+
+/* Requests a piece of the masters' state. Refused with `lapsed` if the master no longer has the
+ * state that the request continues; the sender must then start from the beginning. */
+struct backup_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t offset;
+};
+
+/* A piece of the masters' state, in the encoding of snapshots. */
+struct backup_piece {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t index;
+    uint64_t cluster_uuid_upper;
+    uint64_t cluster_uuid_lower;
+    uint64_t log_time_us;
+    uint64_t total_bytes;
+    uint64_t content_length;
+};
+
+/* Lists the members of the Raft group. Answered by `member_entry` records, then `list_end`. */
+struct member_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t seen_index;
+};
+
+/* A member of the Raft group. */
+struct member_entry {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t member;
+    uint8_t is_voter;
+    uint8_t leads;
+    uint64_t entry_uuid_upper;
+    uint64_t entry_uuid_lower;
+    uint64_t address_length;
+};
+
+/* Removes a master from the Raft group. A learner takes a voter's place in the same step. */
+struct member_remove {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t session_index;
+    uint64_t member;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -1749,6 +1992,28 @@ enum remuda_message_type {
     REMUDA_TELEMETRY_ALERT = 0x91,
     REMUDA_TELEMETRY_SNAPSHOT_REQUEST = 0x92,
     REMUDA_TELEMETRY_SNAPSHOT = 0x93,
+    REMUDA_ACCESS_JOIN = 0xa0,
+    REMUDA_ACCESS_JOINED = 0xa1,
+    REMUDA_ACCESS_INVITE = 0xa2,
+    REMUDA_ACCESS_REVOKE = 0xa3,
+    REMUDA_ACCESS_QUERY = 0xa4,
+    REMUDA_ACCESS_ENTRY = 0xa5,
+    REMUDA_ACCESS_PULL = 0xa6,
+    REMUDA_ACCESS_UPDATE = 0xa7,
+    REMUDA_KEY_REQUEST = 0xa8,
+    REMUDA_KEY_OFFER = 0xa9,
+    REMUDA_CLUSTER_SECURE = 0xaa,
+    REMUDA_OWNER_SET = 0xb0,
+    REMUDA_OWNER_QUERY = 0xb1,
+    REMUDA_OWNER_ENTRY = 0xb2,
+    REMUDA_OWNER_BYTES = 0xb3,
+    REMUDA_JOB_RANK = 0xb4,
+    REMUDA_OWNER_SHARES = 0xb5,
+    REMUDA_BACKUP_QUERY = 0xb8,
+    REMUDA_BACKUP_PIECE = 0xb9,
+    REMUDA_MEMBER_QUERY = 0xba,
+    REMUDA_MEMBER_ENTRY = 0xbb,
+    REMUDA_MEMBER_REMOVE = 0xbc,
 };
 
 enum remuda_role {
@@ -1764,6 +2029,29 @@ enum remuda_role {
     REMUDA_ROLE_STORAGE = 4,
     /* An HTTP front end that is a client of the cluster. */
     REMUDA_ROLE_GATEWAY = 5,
+};
+
+enum remuda_key_role {
+    /* The key is not in the access list. */
+    REMUDA_KEY_ROLE_UNKNOWN = 0,
+    /* The key was revoked. */
+    REMUDA_KEY_ROLE_REVOKED = 1,
+    /* The key can only add another key. */
+    REMUDA_KEY_ROLE_INVITATION = 2,
+    /* A person, who reads everything and changes their own jobs and names. */
+    REMUDA_KEY_ROLE_PERSON = 3,
+    /* A person who changes everything. */
+    REMUDA_KEY_ROLE_ADMIN = 4,
+    /* A master. Its key also counts as an admin's. */
+    REMUDA_KEY_ROLE_MASTER = 5,
+    /* A balancer. */
+    REMUDA_KEY_ROLE_BALANCER = 6,
+    /* A worker for the tasks of everybody. */
+    REMUDA_KEY_ROLE_WORKER = 7,
+    /* A worker for the tasks of the person who started it. */
+    REMUDA_KEY_ROLE_PERSONAL_WORKER = 8,
+    /* A storage node. */
+    REMUDA_KEY_ROLE_STORAGE = 9,
 };
 
 enum remuda_error_code {
@@ -1916,6 +2204,8 @@ enum remuda_feed_kind {
     REMUDA_FEED_KIND_JOB_ENDED = 1,
     /* A job's priority changed, or the job was held or released. */
     REMUDA_FEED_KIND_JOB_CHANGED = 2,
+    /* The weights or ranks changed; `job_offset` leads to an `owner_shares` record. */
+    REMUDA_FEED_KIND_SHARES = 3,
 };
 
 enum remuda_job_change_kind {
@@ -2094,6 +2384,7 @@ static_assert(sizeof(struct lacking_replica) == 38, "packed");
 static_assert(sizeof(struct near_run) == 32, "packed");
 static_assert(sizeof(struct offered_block) == 30, "packed");
 static_assert(sizeof(struct older_ring) == 17, "packed");
+static_assert(sizeof(struct permit) == 65, "packed");
 static_assert(sizeof(struct register_entry) == 48, "packed");
 static_assert(sizeof(struct register_move) == 20, "packed");
 static_assert(sizeof(struct register_run) == 12, "packed");
@@ -2102,6 +2393,7 @@ static_assert(sizeof(struct ring_member) == 64, "packed");
 static_assert(sizeof(struct ring_node) == 41, "packed");
 static_assert(sizeof(struct root) == 25, "packed");
 static_assert(sizeof(struct segment_range) == 32, "packed");
+static_assert(sizeof(struct share_item) == 20, "packed");
 static_assert(sizeof(struct silent_worker) == 24, "packed");
 static_assert(sizeof(struct storage_counters) == 56, "packed");
 static_assert(sizeof(struct storage_progress) == 160, "packed");
@@ -2150,7 +2442,7 @@ static_assert(sizeof(struct ring_change) == 96, "packed");
 static_assert(sizeof(struct ring_changed) == 73, "packed");
 static_assert(sizeof(struct ring_status_query) == 57, "packed");
 static_assert(sizeof(struct ring_status) == 150, "packed");
-static_assert(sizeof(struct root_query) == 81, "packed");
+static_assert(sizeof(struct root_query) == 97, "packed");
 static_assert(sizeof(struct root_list) == 81, "packed");
 static_assert(sizeof(struct sweep_mark) == 105, "packed");
 static_assert(sizeof(struct sweep_marked) == 65, "packed");
@@ -2229,5 +2521,27 @@ static_assert(sizeof(struct telemetry_status) == 74, "packed");
 static_assert(sizeof(struct telemetry_alert) == 75, "packed");
 static_assert(sizeof(struct telemetry_snapshot_request) == 57, "packed");
 static_assert(sizeof(struct telemetry_snapshot) == 81, "packed");
+static_assert(sizeof(struct access_join) == 123, "packed");
+static_assert(sizeof(struct access_joined) == 74, "packed");
+static_assert(sizeof(struct access_invite) == 122, "packed");
+static_assert(sizeof(struct access_revoke) == 105, "packed");
+static_assert(sizeof(struct access_query) == 65, "packed");
+static_assert(sizeof(struct access_entry) == 148, "packed");
+static_assert(sizeof(struct access_pull) == 65, "packed");
+static_assert(sizeof(struct access_update) == 81, "packed");
+static_assert(sizeof(struct key_request) == 65, "packed");
+static_assert(sizeof(struct key_offer) == 89, "packed");
+static_assert(sizeof(struct cluster_secure) == 74, "packed");
+static_assert(sizeof(struct owner_set) == 103, "packed");
+static_assert(sizeof(struct owner_query) == 65, "packed");
+static_assert(sizeof(struct owner_entry) == 119, "packed");
+static_assert(sizeof(struct owner_bytes) == 81, "packed");
+static_assert(sizeof(struct job_rank) == 85, "packed");
+static_assert(sizeof(struct owner_shares) == 73, "packed");
+static_assert(sizeof(struct backup_query) == 73, "packed");
+static_assert(sizeof(struct backup_piece) == 105, "packed");
+static_assert(sizeof(struct member_query) == 65, "packed");
+static_assert(sizeof(struct member_entry) == 91, "packed");
+static_assert(sizeof(struct member_remove) == 73, "packed");
 
 #endif

@@ -88,6 +88,10 @@ mistakes! {
     ForgottenWindow = "forgotten-window" Pipeline "invariant 11",
     /// The masters treat an exclusive claim on a lock as shared.
     SharedLock = "shared-lock" Pipeline "invariant 12",
+    /// The masters apply a cancellation without the key that sent it.
+    IgnoredOwner = "ignored-owner" Pipeline "",
+    /// The masters' sessions keep their first access list, and writes lose their key.
+    IgnoredRevocation = "ignored-revocation" Pipeline "invariant 13",
 }
 
 impl InjectedBug {

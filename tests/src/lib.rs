@@ -6,6 +6,7 @@
 //! happened. The simulator does not cover libzmq, the kernel or real disks; the tests with real
 //! processes do.
 
+mod access;
 mod bank;
 mod checkers;
 mod complaints;

@@ -42,6 +42,10 @@ pub(crate) fn cluster(rng: &mut Rng) -> Vec<ProcessSpec> {
     if chance(&mut rng.clone(), 250) {
         specs.extend((0..3).map(|place| ProcessSpec::LockClient { place }));
     }
+    // A storage node that loses its disk would need a new invitation.
+    if storage_count == 0 && chance(&mut rng.clone(), 700) {
+        specs.extend((0..2).map(|place| ProcessSpec::Person { place }));
+    }
     specs
 }
 

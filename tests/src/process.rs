@@ -18,6 +18,7 @@ mod locks;
 pub(crate) mod master;
 pub(crate) mod member;
 mod merging;
+mod people;
 mod pid_files;
 pub(crate) mod rings;
 mod spec;
@@ -44,6 +45,7 @@ use self::keys::KeyClient;
 use self::locks::LockClient;
 use self::master::MasterProcess;
 use self::member::MemberProcess;
+use self::people::PersonClient;
 use self::rings::RingClient;
 pub(crate) use self::spec::{ProcessSpec, Start};
 use self::storage::StorageProcess;
@@ -103,6 +105,9 @@ impl Process {
             ProcessSpec::KeyClient { place, after, pause, count, merge_at } => {
                 let about = (*place, *after, *pause, *count, *merge_at);
                 Process::Tier(Box::new(KeyClient::start(about, start, requests)))
+            }
+            ProcessSpec::Person { place } => {
+                Process::Tier(Box::new(PersonClient::start(*place, start, requests)))
             }
             ProcessSpec::LockClient { place } => {
                 Process::Tier(Box::new(LockClient::start(*place, start, requests)))

@@ -118,6 +118,10 @@ happenings! {
     Busy = "busy refusals",
     /// Segments named in a committed entry, each verified as durable on every replica.
     Segments = "segments committed",
+    /// Revocations that the masters acknowledged.
+    Revocations = "keys revoked",
+    /// Requests that were refused because of their key.
+    Denials = "requests denied",
     /// Claims that held the lock.
     LocksHeld = "locks held",
     /// Merges whose segment replaced the old ones.

@@ -29,6 +29,7 @@ use crate::checkers::jobs::Jobs;
 use crate::checkers::leaders::Leaders;
 use crate::checkers::locks::LockHolders;
 use crate::checkers::order::Order;
+use crate::checkers::revocations::Revocation;
 use crate::checkers::transfers::Transfers;
 use crate::checkers::{Violation, check};
 use crate::complaints;
@@ -127,6 +128,7 @@ pub(crate) struct World {
     dispatches: DispatchChecker,
     order: Order,
     lock_holders: LockHolders,
+    revocation: Revocation,
     /// The newest primary of each group, and its epoch.
     primaries: BTreeMap<u64, (Epoch, NodeId)>,
     /// The balancers of each group, as of the newest state that a master showed.
@@ -210,6 +212,7 @@ impl World {
             dispatches: DispatchChecker::default(),
             order: Order::default(),
             lock_holders: LockHolders::default(),
+            revocation: Revocation::default(),
             primaries: BTreeMap::new(),
             groups: BTreeMap::new(),
             newest: LogIndex(0),
@@ -254,6 +257,7 @@ impl World {
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
             | ProcessSpec::LockClient { .. }
+            | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }
             | ProcessSpec::ForeignClient { .. } => self.clients.push(id),
             ProcessSpec::Storage { .. } => self.storage.push(id),

@@ -99,9 +99,7 @@ impl ClusterRunner {
         dead: RestartPolicy,
         flags: &[&str],
     ) -> Result<BenchCluster, Failure> {
-        let bits = node::random::bits().context(|| "draw a name".into())?;
-        let folder = self.folder.join(format!("remuda-bench-{:016x}", bits as u64));
-        std::fs::create_dir(&folder).context(|| format!("make {}", folder.display()))?;
+        let folder = self.new_folder()?;
         let mut supervisor = match spawn(shape, dead, &folder, flags) {
             Ok(supervisor) => supervisor,
             Err(failure) => {
@@ -112,7 +110,7 @@ impl ClusterRunner {
         let stdout = supervisor.stdout.take();
         let running = Arc::clone(&self.running);
         *running.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Running { mount: None, supervisor, folder: folder.clone() });
+            Some(Running { children: vec![supervisor], folder: folder.clone() });
         let mut addresses = String::new();
         if let Some(stdout) = stdout {
             let mut stdout = BufReader::new(stdout);
@@ -126,6 +124,26 @@ impl ClusterRunner {
         let client = Client::connect(addresses).context(|| "start a client".into())?;
         Ok(BenchCluster { client, running, folder })
     }
+
+    fn new_folder(&self) -> Result<PathBuf, Failure> {
+        let bits = node::random::bits().context(|| "draw a name".into())?;
+        let folder = self.folder.join(format!("remuda-bench-{:016x}", bits as u64));
+        std::fs::create_dir(&folder).context(|| format!("make {}", folder.display()))?;
+        Ok(folder)
+    }
+
+    /// Creates a cluster without nodes in a new folder. `found` prepares the folder and returns a
+    /// client. See [`BenchCluster::adopt`].
+    pub(super) fn start_empty(
+        &self,
+        found: impl FnOnce(&Path) -> Result<Client, Failure>,
+    ) -> Result<BenchCluster, Failure> {
+        let (folder, running) = (self.new_folder()?, Arc::clone(&self.running));
+        *running.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Running { children: Vec::new(), folder: folder.clone() });
+        let client = found(&folder).inspect_err(|_| drop(end(&running)))?;
+        Ok(BenchCluster { client, running, folder })
+    }
 }
 
 /// A temporary cluster that stops when it is dropped.
@@ -136,8 +154,8 @@ pub(super) struct BenchCluster {
 }
 
 struct Running {
-    mount: Option<Child>,
-    supervisor: Child,
+    /// The processes, in the order of their start.
+    children: Vec<Child>,
     folder: PathBuf,
 }
 
@@ -192,10 +210,15 @@ impl BenchCluster {
         if !is_there {
             eprintln!("nothing can be mounted here: the figures of a mount are left out");
         }
-        if let Some(running) = &mut *self.running.lock().unwrap_or_else(PoisonError::into_inner) {
-            running.mount = Some(daemon);
-        }
+        self.adopt(daemon);
         Ok(is_there.then_some(at))
+    }
+
+    /// Makes a process stop with the cluster.
+    pub(super) fn adopt(&self, child: Child) {
+        if let Some(running) = &mut *self.running.lock().unwrap_or_else(PoisonError::into_inner) {
+            running.children.push(child);
+        }
     }
 
     /// Stops the cluster and removes its folder.
@@ -221,7 +244,7 @@ fn end(running: &Mutex<Option<Running>>) -> io::Result<()> {
 impl Running {
     fn end(mut self) -> io::Result<()> {
         // Stop the mount before removing the folder that contains it.
-        for child in self.mount.iter_mut().chain([&mut self.supervisor]) {
+        for child in self.children.iter_mut().rev() {
             // The child has not been reaped, so its PID cannot have been reused.
             if child.try_wait()?.is_none() {
                 kill_process(Pid::from_child(child), Signal::TERM)?;
@@ -235,7 +258,8 @@ impl Running {
     }
 }
 
-fn this_program() -> Result<Command, Failure> {
+/// Returns a command that runs this program.
+pub(super) fn this_program() -> Result<Command, Failure> {
     Ok(Command::new(std::env::current_exe().context(|| "find this program".into())?))
 }
 

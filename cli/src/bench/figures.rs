@@ -3,8 +3,8 @@
 use super::cluster::{ClusterRunner, MASTERS, RestartPolicy, Shape, print_sync};
 use super::report::Printer;
 use super::{
-    dependencies, files, idle, latency, locality, noop, python, recover, registers, scale, spawn,
-    speedup, submit,
+    dependencies, files, idle, keys, latency, locality, noop, python, recover, registers, scale,
+    spawn, speedup, submit,
 };
 use crate::failure::{Context, Failure};
 use crate::flags::{Bench, Figure};
@@ -50,6 +50,7 @@ fn take(
     match figure {
         Figure::Speedup => speedup::run(room, shape.masters, printer),
         Figure::Dependencies => dependencies::run(room, shape, printer),
+        Figure::Keys => keys::run(room, shape, printer),
         Figure::Scale => scale::run(room, shape, flags.tasks, printer),
         Figure::Python => python::run(room, shape, flags.tasks, printer),
         Figure::Script => python::run_script(room, shape.masters, printer),
@@ -99,6 +100,7 @@ fn run_on_new_cluster(
         Figure::Recover => recover::run(&cluster, flags, printer)?,
         Figure::Speedup
         | Figure::Dependencies
+        | Figure::Keys
         | Figure::Scale
         | Figure::Locality
         | Figure::Python

@@ -42,7 +42,8 @@ pub(super) fn run(cluster: &BenchCluster, sync: Duration, printer: Printer) -> R
     Ok(())
 }
 
-fn one_task(cluster: &BenchCluster, clock: Clock) -> Result<Duration, Failure> {
+/// Runs one task and returns its time.
+pub(super) fn one_task(cluster: &BenchCluster, clock: Clock) -> Result<Duration, Failure> {
     let client = cluster.client();
     let job = new_job()?;
     let description = JobDescription::new(Runtime::Noop(Noop::default()));

@@ -12,6 +12,7 @@ mod disk;
 mod figures;
 mod files;
 mod idle;
+mod keys;
 mod latency;
 mod locality;
 mod mounted;

@@ -318,7 +318,7 @@ impl Master {
         let role = Role::from_wire(register.role)
             .ok_or(RecordError::Value { message_type: NodeRegister::TYPE, field: "role" })?;
         let is_itself = role == sender.role && register.incarnation == sender.incarnation.0;
-        let has_own_key = sender.permit.is_none_or(|it| key_of(&address) == Some(it.key));
+        let has_own_key = sender.permit.zip(key_of(&address)).is_none_or(|(it, key)| it.key == key);
         if !is_itself || !has_own_key || !commands::registers(role) {
             let text = "a node registers as what its hello said it is";
             let refusal = Output::refused(ErrorCode::NotAllowed, text);

@@ -67,10 +67,9 @@ impl Cluster {
             let Some(node) = self.nodes.nodes.get(&id) else { continue };
             let is_master = node.registration.role == Role::Master;
             if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
+                let void = key_of(&node.registration.address).filter(|_| is_master);
                 self.nodes.nodes.remove(&id);
-                if is_master {
-                    self.access.revoke(|_, key| key.node == id, (index, now_us));
-                }
+                self.access.revoke(|key, _| Some(key) == void, (index, now_us));
             }
         }
     }

@@ -3,7 +3,7 @@
 //! The world passes its observations to each checker, which returns a `Violation` with the broken
 //! guarantee and the evidence. `history` and `leaders` check consensus, `transfers` the bank,
 //! `jobs`, `dispatches` and `order` the execution of jobs, `blocks` storage, `linear` the
-//! registers, and `locks` the named locks.
+//! registers, `locks` the named locks, and `revocations` the keys.
 
 pub(crate) mod blocks;
 pub(crate) mod dispatches;
@@ -13,6 +13,7 @@ pub(crate) mod leaders;
 pub mod linear;
 pub(crate) mod locks;
 pub(crate) mod order;
+pub(crate) mod revocations;
 pub(crate) mod transfers;
 mod violation;
 

@@ -4,7 +4,7 @@
 
 use node::logic::network::Sender;
 use proto::ids::{LogIndex, NodeId};
-use proto::messages::job::{JobAccepted, JobQuery, JobSubmit, JobWatch, WatchedJob};
+use proto::messages::job::{JobAccepted, JobCancel, JobQuery, JobSubmit, JobWatch, WatchedJob};
 use proto::messages::keyspace::KeyTransaction;
 use proto::messages::lock::LockTake;
 use proto::messages::node::{FeedBatch, FeedItem, LeaseReply, RunsUnfinished};
@@ -26,6 +26,11 @@ impl BugInjector {
         BugInjector { planted, strangers: 0 }
     }
 
+    /// Returns true if a master withholds this version of the access list from its sessions.
+    pub(super) fn withholds_access(&self, index: LogIndex) -> bool {
+        self.planted == Some(InjectedBug::IgnoredRevocation) && index > LogIndex(1)
+    }
+
     /// Returns the altered record that a master receives instead of `record`. May also alter
     /// `sender`.
     pub(super) fn alter_for_master(
@@ -44,6 +49,14 @@ impl BugInjector {
                 let mut jobs = items_of::<WatchedJob>(jobs)?.to_vec();
                 jobs.iter_mut().for_each(|job| job.position += 20);
                 Some(encode(&watch, &[bytes_of(&jobs)]))
+            }
+            InjectedBug::IgnoredOwner if record.message_type() == JobCancel::TYPE => {
+                sender.permit = None;
+                None
+            }
+            InjectedBug::IgnoredRevocation if record.message_type() == KeyTransaction::TYPE => {
+                sender.permit = None;
+                None
             }
             InjectedBug::SharedLock if record.message_type() == LockTake::TYPE => {
                 let (take, parts) = record.open::<LockTake, 1>().ok()?;

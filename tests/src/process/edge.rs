@@ -8,11 +8,15 @@ use node::logic::network::{
     Greeting, Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer,
 };
 use node::logic::sessions::{Route, Sessions, SocketChange, Source as From};
-use proto::ids::{ClusterId, Generation};
+use proto::access::{Permit, PublicKey, with_key, without_key};
+use proto::ids::{ClusterId, Generation, LogIndex, NodeId};
 use proto::limits;
 use proto::time::Instant;
 
 use super::events::{Event, Queue, Request};
+use super::id::node_id;
+use super::spec::masters;
+use crate::access::key_of;
 use crate::network::Source;
 use crate::report::{Counter, Report};
 
@@ -28,6 +32,8 @@ pub(crate) struct Edge {
     longest: usize,
     /// The peers that were sent something since the last check of the queues.
     grown: RefCell<BTreeSet<Peer>>,
+    /// The key of the master at each address, if this process checks keys.
+    master_keys: BTreeMap<String, PublicKey>,
 }
 
 impl Edge {
@@ -39,16 +45,33 @@ impl Edge {
             queued_bytes: limits.queued_bytes,
             longest: 0,
             grown: RefCell::default(),
+            master_keys: BTreeMap::new(),
         }
+    }
+
+    /// Makes the sessions check keys, in a cluster with this many masters.
+    pub(crate) fn close_to_strangers(&mut self, master_count: usize) {
+        let keys = (0..master_count).map(|place| key_of(node_id(b'm', place, 0)));
+        self.master_keys = masters(master_count).into_iter().zip(keys.clone()).collect();
+        self.sessions.close_to_strangers(keys.collect(), Default::default());
+    }
+
+    pub(crate) fn set_access(&mut self, index: LogIndex, permits: &[Permit]) {
+        self.sessions.set_access(index, permits);
     }
 
     /// Performs a network effect of the logic.
     pub(crate) fn perform(
         &mut self,
         now: Instant,
-        effect: NetworkEffect,
+        mut effect: NetworkEffect,
         requests: &mut Vec<Request>,
     ) {
+        if let NetworkEffect::Open { address, .. } = &mut effect
+            && let Some(key) = self.master_keys.get(address)
+        {
+            *address = with_key(address, *key);
+        }
         if let NetworkEffect::Send { to, record } = &effect {
             self.grown.get_mut().insert(*to);
             // An empty queue accepts a record of any length.
@@ -62,7 +85,7 @@ impl Edge {
                     link: link.0,
                     generation: generation.0,
                     routing_id: routing_id.as_bytes().to_vec(),
-                    address,
+                    address: without_key(&address).to_owned(),
                 });
             }
             Some(SocketChange::Close { link, last_frames }) => {
@@ -96,7 +119,15 @@ impl Edge {
     ) {
         let from = match source {
             Source::Link { link, generation } => From::Link(Link(*link), Generation(*generation)),
-            Source::Inbound { routing_id } => From::Bound(routing_id),
+            Source::Inbound { routing_id } => match self.sessions.access() {
+                None => From::Bound(routing_id),
+                // Without a list, no handshake succeeds.
+                Some(list) if list.index() == LogIndex(0) => return,
+                Some(_) => {
+                    let node = routing_id.last_chunk().map_or(0, |it| u128::from_be_bytes(*it));
+                    From::Keyed(routing_id, key_of(NodeId(node)))
+                }
+            },
         };
         let repeated_hellos = &mut self.repeated_hellos;
         self.sessions.receive(now, from, frame, &mut |event| {

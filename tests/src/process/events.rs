@@ -136,6 +136,13 @@ pub(crate) enum Observation {
         /// How much longer the client relies on the lock; zero for a release.
         time: proto::time::Duration,
     },
+    /// The masters acknowledged the revocation of a key, or a write with that key.
+    Keyed {
+        /// The log index of the entry.
+        index: proto::ids::LogIndex,
+        /// True for the revocation.
+        is_revocation: bool,
+    },
     /// The process detected a violation.
     Broken(Violation),
     /// A stored file was not found, or could not be read after all faults had ended.

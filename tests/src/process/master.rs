@@ -27,6 +27,7 @@ use super::id::node_id;
 use super::member::explain;
 use super::spec::{CLUSTER, ProcessSpec, Start, masters};
 use super::tier::Tier;
+use crate::access;
 use crate::report::{Counter, Report};
 
 /// The folder of the log.
@@ -69,7 +70,8 @@ fn open(place: usize, start: &Start<'_>) -> Result<(Disk, consensus::Recovered),
             let identity = Identity { cluster: CLUSTER, member, shape };
             if start.is_founder {
                 let address = ProcessSpec::Master { place }.address();
-                Disk::bootstrap(&files, folder, &identity, &address, &Cluster::default())?;
+                let state = if start.is_closed { access::founded() } else { Cluster::default() };
+                Disk::bootstrap(&files, folder, &identity, &address, &state)?;
             } else {
                 Disk::join(&files, folder, &identity)?;
             }
@@ -138,6 +140,9 @@ impl MasterProcess {
             was_complete: false,
             mistakes: BugInjector::new(start.planted),
         };
+        if start.is_closed {
+            process.edge.close_to_strangers(start.member_count);
+        }
         process.handle(start.now, Event::Tick, requests);
         Ok(process)
     }
@@ -242,7 +247,8 @@ impl Tier for MasterProcess {
             match effect {
                 Effect::Network(effect) => self.edge.perform(now, effect, requests),
                 Effect::Disk(job) => requests.push(Request::Work(Job::Master(job))),
-                Effect::Access(..) => {}
+                Effect::Access(index, _) if self.mistakes.withholds_access(index) => {}
+                Effect::Access(index, permits) => self.edge.set_access(index, &permits),
                 Effect::Greet(greeting) => self.edge.set_greeting(greeting),
                 Effect::Halt(reason) => {
                     let is_disk = matches!(reason, consensus::HaltReason::Disk(_));

@@ -89,6 +89,11 @@ pub(crate) enum ProcessSpec {
         /// default.
         merge_at: u64,
     },
+    /// A person whose key is revoked, or the admin who does that. Either makes the cluster closed.
+    Person {
+        /// 0 for the admin.
+        place: usize,
+    },
     /// A client that repeatedly takes one lock.
     LockClient {
         /// The zero-based index among the lock clients.
@@ -116,6 +121,7 @@ impl ProcessSpec {
             }
             ProcessSpec::FileClient { place, .. } => format!("f{}", place + 1),
             ProcessSpec::KeyClient { place, .. } => format!("k{}", place + 1),
+            ProcessSpec::Person { place } => format!("p{}", place + 1),
             ProcessSpec::LockClient { place } => format!("l{}", place + 1),
             ProcessSpec::ForeignClient { place, .. } => format!("x{}", place + 1),
             ProcessSpec::Balancer { place } => format!("b{}", place + 1),
@@ -133,6 +139,7 @@ impl ProcessSpec {
             | ProcessSpec::FileClient { .. }
             | ProcessSpec::KeyClient { .. }
             | ProcessSpec::LockClient { .. }
+            | ProcessSpec::Person { .. }
             | ProcessSpec::RingClient { .. }
             | ProcessSpec::ForeignClient { .. } => String::new(),
             _ => format!("sim://{}", self.name()),
@@ -173,6 +180,8 @@ pub(crate) struct Start<'a> {
     pub(crate) has_folder: bool,
     /// True if the process bootstraps the cluster when it has no data folder.
     pub(crate) is_founder: bool,
+    /// True if the masters check keys.
+    pub(crate) is_closed: bool,
     /// The number of disks that the machine lost before this one.
     pub(crate) disk: u64,
     /// The limits of a storage node.

@@ -12,7 +12,7 @@ use crate::delivery::{Delivery, FaultEnd};
 use crate::faults::{Death, Fault, Targets};
 use crate::machine::LocalClock;
 use crate::network::SILENCE;
-use crate::process::{Event, Process, ProcessId, Start};
+use crate::process::{Event, Process, ProcessId, ProcessSpec, Start};
 use crate::random::{chance, span};
 use crate::report::Counter;
 
@@ -293,6 +293,8 @@ impl World {
         let now = self.agenda.now();
         let drift = i64::try_from(self.swarm.drift).unwrap_or(0);
         let member_count = self.members.len();
+        let is_closed =
+            self.machines.iter().any(|it| matches!(it.spec, ProcessSpec::Person { .. }));
         let machine = &mut self.machines[process.0];
         if machine.process.is_some() || machine.is_broken {
             return Ok(());
@@ -305,6 +307,7 @@ impl World {
         };
         let stored_files: BTreeSet<FileId> = self.blocks.stored().collect();
         let start = Start {
+            is_closed,
             now: machine.clock.local(now),
             files: &machine.files,
             life: machine.life,

@@ -199,6 +199,10 @@ impl World {
                 let is_new = self.lock_holders.holds((now, now + time), token, is_shared)?;
                 self.report.add(Counter::LocksHeld, u64::from(is_new));
             }
+            Observation::Keyed { index, is_revocation } => {
+                self.report.add(Counter::Revocations, u64::from(is_revocation));
+                self.revocation.saw(index, is_revocation)?;
+            }
             Observation::Broken(violation) => return Err(violation),
             Observation::Asked { file } => self.blocks.asked(file),
             Observation::NotFound { file } => self.blocks.not_found(file)?,

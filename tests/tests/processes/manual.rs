@@ -57,10 +57,24 @@ fn the_example_of_the_page_on_locks_runs() {
 fn uninstalling_removes_every_installed_file() {
     let script = format!(
         "'{0}/install' \"$(which remuda)\" prefix >&2; test -x prefix/bin/remuda\n\
-         '{0}/uninstall' prefix >&2; find prefix ! -type d",
+         '{0}/uninstall' '' prefix >&2; find prefix ! -type d",
         repository("scripts").display()
     );
     Cluster::home().prints(&script, "");
+}
+
+#[test]
+fn uninstalling_removes_data_and_configuration_only_when_asked() {
+    let script = format!(
+        "mkdir -p root/etc/systemd/system root/etc/remuda root/var/lib/remuda/master\n\
+         touch root/etc/systemd/system/remuda-master.service root/etc/remuda/master.toml \
+         root/var/lib/remuda/master/lock root/etc/hosts\n\
+         '{0}' root /usr >&2; find root ! -type d | wc -l\n\
+         flock root/var/lib/remuda/master/lock '{0}' root /usr yes 2>&1 | grep -c 'stop it first'\n\
+         '{0}' root /usr yes >&2; find root ! -type d",
+        repository("scripts/uninstall").display()
+    );
+    Cluster::home().prints(&script, "4\n1\nroot/etc/hosts\n");
 }
 
 fn pages(folder: &Path, found: &mut Vec<PathBuf>) {

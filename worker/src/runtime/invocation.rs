@@ -148,9 +148,10 @@ pub(super) fn shared_environment(
         let folders = std::env::split_paths(path).chain(context.programs.clone());
         *path = std::env::join_paths(folders).unwrap_or_else(|_| path.clone());
     });
-    if folder.user().is_some() && !folder.is_personal {
+    if folder.user().is_some() {
         // The worker's home belongs to another user.
-        variables.insert("HOME", folder.scratch().into());
+        let own = context.account.iter().find(|(name, _)| folder.is_personal && *name == "HOME");
+        variables.insert("HOME", own.map_or_else(|| folder.scratch().into(), |it| it.1.clone()));
     }
     let places = [
         ("TMPDIR", folder.short_temporary().into()),

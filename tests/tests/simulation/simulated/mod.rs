@@ -51,6 +51,8 @@ fn the_bank_simulation_keeps_every_invariant() {
         "busy refusals",
         "segments committed",
         "locks held",
+        "keys revoked",
+        "requests denied",
         "segments folded",
         "results read back",
         "tasks re-queued",

@@ -72,4 +72,6 @@ found! {
     a_master_that_skips_segments_of_a_watched_job_is_found SkippedSegments;
     masters_that_forget_which_requests_they_had_are_found ForgottenWindow;
     two_writers_that_hold_one_lock_are_found SharedLock;
+    masters_that_ignore_whose_job_it_is_are_found IgnoredOwner;
+    masters_that_serve_a_revoked_key_are_found IgnoredRevocation;
 }
