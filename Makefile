@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-python test-install test-snakemake test-slurm sim bench images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-python test-install test-snakemake test-slurm sim years fuzz chaos bench images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -103,6 +103,18 @@ endif
 sim: setup ## simulate clusters under faults: SEED=n, MINUTES=n, or a short run; WORLD=bank or pipeline, or PLANTED=mistake
 	timeout $(BUILD_TIMEOUT) cargo build $(simulator)
 	$(simulate)
+
+years: setup ## simulate three years of a master with a million jobs, and check that it does not grow
+	timeout 3600 cargo run --locked --profile sim --package cluster-tests --bin years
+
+fuzz: setup-tests ## fuzz each decoder for MINUTES=10 and update the corpus; TARGETS="log volume" selects some
+	@timeout $$(( $(or $(MINUTES),10) * 400 + $(BUILD_TIMEOUT) )) scripts/fuzz $(or $(MINUTES),10) $(TARGETS)
+	@timeout $(BUILD_TIMEOUT) cargo test --locked --workspace --test corpus -- --nocapture
+
+chaos: setup-tests ## disturb a closed cluster of real processes for MINUTES=10, with SEED=1; needs root
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@REMUDA_REQUIRE=root,netns,nft,faketime CHAOS_MINUTES=$(or $(MINUTES),10) CHAOS_SEED=$(or $(SEED),1) \
+	  timeout $$(( $(or $(MINUTES),10) * 90 + 600 )) cargo test --locked --workspace --test processes -- --nocapture chaos::
 
 # The benchmarks that `make bench` runs in turn. BENCH="noop" selects one.
 BENCH := noop spawn latency submit speedup files registers idle recover scale

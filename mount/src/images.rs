@@ -23,6 +23,7 @@ use proto::ids::FileId;
 use proto::status::BlockKind;
 
 use self::building::Builder;
+pub use self::building::Readers;
 pub use self::error::{ImageMountError, ImagesError};
 use self::server::{Served, Server, Table};
 use crate::error::MountError;
@@ -65,7 +66,7 @@ struct Trees {
 /// The trees mounted below one folder. Dropping this unmounts them.
 pub struct Images {
     folder: PathBuf,
-    owner: (u32, u32),
+    readers: Readers,
     builder: Builder,
     table: Arc<Table>,
     trees: Mutex<Trees>,
@@ -84,9 +85,6 @@ impl Images {
     /// `hidden` is a private folder for the image files. Both folders are created if missing, and
     /// cleaned of mounts that a dead process left.
     ///
-    /// `readers` is the user and group that own all files in the trees, by default this process's.
-    /// Users other than root and that owner can read only what the file modes allow.
-    ///
     /// # Errors
     /// [`ImagesError`] if the system, the kernel or this process's privileges do not allow it. The
     /// call mounts a test image to find out.
@@ -94,7 +92,7 @@ impl Images {
         files: &Arc<Files>,
         hidden: &Path,
         folder: &Path,
-        readers: Option<(u32, u32)>,
+        readers: Readers,
     ) -> Result<Images, ImagesError> {
         clean_trees(folder);
         let folder = made(folder, 0o711)?;
@@ -105,14 +103,12 @@ impl Images {
             Err(_) => hidden.to_owned(),
         };
         let hidden = mounting::prepare(&hidden).map_err(MountError::from)?;
-        let own = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-        let owner = readers.unwrap_or(own);
         let table = Arc::new(Table::new(Arc::clone(files)));
-        let server = Server::new(Arc::clone(&table), own);
+        let server = Server::new(Arc::clone(&table), Readers::default().owner);
         let serving = FuseSession::start(server, hidden, THREADS, READ_AHEAD_KIB)?;
         let builder = Builder::new(Arc::clone(files));
         let trees = Mutex::default();
-        let images = Images { folder, owner, builder, table, trees, serving };
+        let images = Images { folder, readers, builder, table, trees, serving };
         images.probe().map_err(ImagesError::Probe)?;
         Ok(images)
     }
@@ -129,7 +125,7 @@ impl Images {
         let link = NodeKind::Link { target: b"target".to_vec() };
         let nodes = [node("", NodeKind::Folder), node("link", link)];
         let mut trees = self.trees();
-        self.mount(&mut trees, "probe", build(&nodes, self.owner, [1; 16])?)?;
+        self.mount(&mut trees, "probe", build(&nodes, self.readers.owner, [1; 16])?)?;
         let path = self.folder.join("probe").join("link");
         let read = fs::read_link(&path);
         self.unmount_tree(&mut trees, "probe");
@@ -210,7 +206,7 @@ impl Images {
             return Ok(path);
         }
         let uuid = digest.to_uuid().to_be_bytes();
-        let image = self.builder.build(gather()?, self.owner, uuid)?;
+        let image = self.builder.build(gather()?, self.readers, uuid)?;
         let mut trees = self.trees();
         // Another thread may have mounted it meanwhile.
         if let Some(path) = self.hold(&mut trees, &name, holder) {

@@ -16,7 +16,7 @@ use crate::error::MountError;
 use crate::files::Files;
 use crate::fuse::Connection;
 use crate::fuse_session::FuseSession;
-use crate::images::{Images, ImagesError, clean_trees};
+use crate::images::{Images, ImagesError, Readers, clean_trees};
 use crate::logic::inodes::Inode;
 use crate::logic::inputs::{INPUTS, InvalidInput, ResolvedInput};
 use crate::mounting;
@@ -126,7 +126,7 @@ impl Mount {
     /// [`ImagesError`] if this system does not allow it.
     pub fn mount_trees(&mut self) -> Result<(), ImagesError> {
         let (hidden, folder) = (self.cache.join(IMAGES), self.cache.join(TREES));
-        let images = Arc::new(self.start_images(&hidden, &folder, None)?);
+        let images = Arc::new(self.start_images(&hidden, &folder, Readers::default())?);
         let (end, ended) = channel();
         let lent = Arc::clone(&images);
         let thread = std::thread::Builder::new().name("mount-idle".to_owned());
@@ -210,8 +210,7 @@ impl Mount {
         self.serving.on_end(run);
     }
 
-    /// Starts serving trees as images in `folder`, from a second mount at `hidden`. `readers` is
-    /// the user and group that own them.
+    /// Starts serving trees as images in `folder`, from a second mount at `hidden`.
     ///
     /// # Errors
     /// [`ImagesError`] if the kernel or this process's privileges do not allow it.
@@ -219,7 +218,7 @@ impl Mount {
         &self,
         hidden: &Path,
         folder: &Path,
-        readers: Option<(u32, u32)>,
+        readers: Readers,
     ) -> Result<Images, ImagesError> {
         Images::start(self.view.files(), hidden, folder, readers)
     }

@@ -92,6 +92,16 @@ pub fn encrypted_transfer(clock: Clock, bytes: u64, sender_count: u64) -> zmq::R
     Ok(time)
 }
 
+/// Returns a TCP address on loopback that is free now.
+///
+/// # Errors
+/// Any libzmq error.
+pub fn free_address() -> zmq::Result<String> {
+    let socket = socket(&zmq::Context::new(), zmq::PUSH)?;
+    socket.bind("tcp://127.0.0.1:*")?;
+    socket.get_last_endpoint()?.map_err(|_| zmq::Error::EINVAL)
+}
+
 fn socket(context: &zmq::Context, kind: zmq::SocketType) -> zmq::Result<zmq::Socket> {
     let socket = context.socket(kind)?;
     socket.set_linger(0)?;

@@ -368,6 +368,13 @@ impl SimFiles {
         UnsyncedBytes(written.chain(unnamed).filter(holds_something).collect())
     }
 
+    /// Returns the total length of the files that have a name.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        let state = self.lock();
+        let named = state.present.files.values().filter_map(|number| state.inodes.get(number));
+        named.map(|inode| inode.present.length).sum()
+    }
+
     /// Returns the paths of all current files.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         self.lock().present.files.keys().cloned().collect()

@@ -14,8 +14,10 @@ mod delivery;
 mod disk;
 mod event_queue;
 mod faults;
+pub mod fuzz;
 pub mod injected_bugs;
 pub mod kind;
+mod lone_master;
 mod machine;
 pub mod needs;
 mod network;
@@ -32,6 +34,7 @@ pub mod trace;
 pub mod wait;
 mod workload;
 mod world;
+pub mod years;
 
 pub use crate::checkers::linear;
 pub use crate::needs::{Need, has};

@@ -30,6 +30,8 @@ pub enum Need {
     Loop,
     /// Comparing folders with `rsync`.
     Rsync,
+    /// Giving one process another clock with `faketime`.
+    Faketime,
     /// The binary of version 0.1.0. See [`released_program`].
     Released,
 }
@@ -59,6 +61,7 @@ impl Need {
             Need::Erofs => "erofs",
             Need::Loop => "loop",
             Need::Rsync => "rsync",
+            Need::Faketime => "faketime",
             Need::Released => "program of version 0.1.0 (REMUDA_RELEASED)",
         }
     }
@@ -80,6 +83,7 @@ impl Need {
             Need::Erofs => runs("grep", &["-qw", "erofs", "/proc/filesystems"]),
             Need::Loop => runs("losetup", &["--find"]),
             Need::Released => released_program().is_file(),
+            Need::Faketime => runs("faketime", &["-f", "+0", "true"]),
             Need::Rsync => runs("rsync", &["--version"]),
         }
     }

@@ -148,6 +148,8 @@ pub(crate) struct World {
     notes: Notes,
     report: Report,
     trace: Trace,
+    /// A record of each type and order of magnitude, if they are wanted.
+    samples: Option<BTreeMap<(u8, u32), Vec<u8>>>,
     requests: Vec<Request>,
 }
 
@@ -225,6 +227,7 @@ impl World {
             notes: Notes::default(),
             report: Report::default(),
             trace: Trace::new(print),
+            samples: None,
             requests: Vec::new(),
         };
         for spec in specs {
@@ -342,6 +345,13 @@ impl World {
         self.outcome(failure.or(complaint))
     }
 
+    /// Runs to the end, and returns samples of the records that were sent.
+    pub(crate) fn sample_records(mut self) -> Vec<Vec<u8>> {
+        self.samples = Some(BTreeMap::new());
+        self.run_through();
+        self.samples.unwrap_or_default().into_values().collect()
+    }
+
     fn run_through(&mut self) -> Option<String> {
         let mut failure = None;
         while !self.is_done
@@ -421,6 +431,13 @@ impl World {
         let Arrival { to, source, mut frame } = arrival;
         if let Some(loss) = &mut self.loss {
             frame = loss.filter(frame);
+        }
+        if let Some(samples) = &mut self.samples {
+            for record in Records::of(&frame).flatten().filter(|it| it.length() < 8 << 10) {
+                samples
+                    .entry((record.message_type(), record.length().ilog2()))
+                    .or_insert_with(|| record.to_vec());
+            }
         }
         let frame = self.told(to, &source, frame);
         if frame.is_empty() {

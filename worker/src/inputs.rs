@@ -48,7 +48,7 @@ pub(crate) use self::view::JobInputs;
 use crate::config::{InputsWay, MountWay, WorkerConfig};
 use crate::logic::job::JobSpec;
 use crate::runtime::{Cancel, remove_folder};
-use crate::spawn::TaskUser;
+use crate::spawn::{OWNER, TaskUser};
 
 /// How long a job's inputs stay after its last task here (estimated: longer than the gap between
 /// two dispatches of a job, shorter than an acceptable wait for disk space).
@@ -180,7 +180,9 @@ impl Inputs {
             0 => free_bytes(&folder)? / 100 * FREE_PERCENT,
             limit => limit,
         };
-        let readers = TaskUser::of_setting(&settings.user)?.map(|user| (user.uid, user.gid));
+        let user = TaskUser::of_setting(&settings.user)?;
+        let owner = user.map_or(mount::Readers::default().owner, |user| (user.uid, user.gid));
+        let readers = mount::Readers { owner, is_everybody: settings.user == OWNER };
         let mount = || Mounted::start(data, limit, client.clone(), settings.mount_way, readers);
         let mounted = match settings.inputs {
             InputsWay::Materialise if settings.mount_way == MountWay::Erofs => {

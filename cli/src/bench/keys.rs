@@ -51,8 +51,7 @@ fn output_of(command: &mut Command) -> Result<String, Failure> {
 }
 
 fn free_address() -> Result<String, Failure> {
-    let bound = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-    Ok(format!("tcp://{}", bound.context(|| "find a free port".into())?))
+    bare::free_address().context(|| "find a free port".into())
 }
 
 impl Site {

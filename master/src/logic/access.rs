@@ -51,7 +51,7 @@ impl Key {
     }
 }
 
-/// The settings of a person. A limit of 0 is no limit.
+/// The settings of a person. A limit of 0 means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Person {
     pub(super) is_admin: bool,

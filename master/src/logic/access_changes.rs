@@ -11,8 +11,8 @@ use proto::status::{ErrorCode, KeyRole, Role};
 use proto::wire::items_of;
 
 use super::access::{Actor, Key, Person, checked_name, not_allowed};
-use super::cluster::Cluster;
-use super::entry::{Change, Entry};
+use super::cluster::{Change, Cluster};
+use super::entry::Entry;
 use super::output::Output;
 
 /// The most jobs with a rank. Every balancer gets the whole table at each change.
@@ -41,7 +41,7 @@ fn restricted(entry: &Entry) -> Option<&Actor> {
 fn no_person(name: &str) -> Output {
     Output::refused(
         ErrorCode::NotFound,
-        format!("there is no person {name:?}: see `remuda access`"),
+        format!("the cluster has no person {name:?}: see `remuda access`"),
     )
 }
 

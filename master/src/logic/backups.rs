@@ -6,11 +6,11 @@ use proto::ids::{LogIndex, RequestId};
 use proto::messages::recovery::{BackupPiece, BackupQuery};
 use proto::record::{Record, RecordError, encode};
 use proto::status::ErrorCode;
-use proto::time::{Duration, Instant};
+use proto::time::Duration;
 
 use super::cluster::Cluster;
 use super::effects::{Effect, send};
-use super::master::Master;
+use super::master::{Backup, Master};
 use super::output::Output;
 use super::reply_target::{ExpectedReply, ReplyTarget};
 
@@ -18,15 +18,6 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// How long a master keeps an encoded state after the last request for it.
 const KEPT: Duration = Duration::from_secs(30);
-
-/// The encoded state that a client is fetching.
-#[derive(Debug)]
-pub(super) struct Backup {
-    index: LogIndex,
-    log_time_us: u64,
-    state: Vec<u8>,
-    pub(super) until: Instant,
-}
 
 impl Master {
     pub(super) fn on_backup_query(

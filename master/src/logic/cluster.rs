@@ -36,8 +36,8 @@ use super::limited::Limited;
 use super::locks::Locks;
 use super::merges::SegmentMerges;
 use super::nodes::Nodes;
+use super::open_jobs::OpenJobs;
 use super::output::{AnsweredRun, Output};
-use super::owners::OpenJobs;
 use super::read_jobs::ReadJobs;
 use super::registration::Registration;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
@@ -121,6 +121,9 @@ pub struct Cluster {
     #[serde(skip)]
     pub(super) open_jobs: OpenJobs,
 }
+
+/// A decoded request, ready to be applied.
+pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;
 
 impl Cluster {
     /// Returns the state of a new cluster.
@@ -536,7 +539,7 @@ impl Cluster {
         let marking = self.jobs.keys().filter(|id| self.sweeps.is_task(**id)).count();
         let placed = self.jobs.len() - self.merges.task_count() - marking;
         assert_eq!(placed, self.jobs_by_index.len(), "no place without a job");
-        assert_eq!(self.open_jobs, OpenJobs::of(self), "the unfinished jobs of each owner");
+        assert_eq!(self.open_jobs, self.count_open_jobs(), "the unfinished jobs of each owner");
         self.check_grants();
         self.check_dependencies();
         self.check_merges();

@@ -3,8 +3,6 @@
 use proto::ids::LogIndex;
 
 use super::access::Actor;
-use super::cluster::Cluster;
-use super::output::Output;
 
 /// The entry that is being applied.
 #[derive(Clone, Debug)]
@@ -14,6 +12,3 @@ pub(super) struct Entry {
     /// The sender, or `None` in an open cluster.
     pub(super) actor: Option<Actor>,
 }
-
-/// A decoded request, ready to be applied.
-pub(super) type Change = Box<dyn FnOnce(&mut Cluster, Entry) -> Output>;

@@ -12,8 +12,8 @@ use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
 use proto::record::{Message, Record, RecordError};
 
 use super::access_changes;
-use super::cluster::Cluster;
-use super::entry::{Change, Entry};
+use super::cluster::{Change, Cluster};
+use super::entry::Entry;
 use super::locks::Claim;
 use super::output::Output;
 

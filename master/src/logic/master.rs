@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use consensus::{LogTime, Member, MemberChange, MemberId, Ticket};
 use node::logic::network::{Greeting, Link, NetworkEvent, Peer};
-use proto::ids::{ClusterId, JobId, LogIndex, MachineId, RequestId, StoreId};
+use proto::ids::{ClusterId, JobId, LogIndex, MachineId, NodeId, RequestId, StoreId};
 use proto::limits;
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::assignments::{Assignments, Running};
-use super::backups::Backup;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::Command;
 use super::effects::{Effect, Event, MasterParams, send};
@@ -24,7 +23,6 @@ use super::open_queries::OpenQueries;
 use super::registration::Registration;
 use super::reply_target::ReplyTarget;
 use super::roots::Roots;
-use super::roster_upkeep::RosterWatch;
 use super::storage_watch::StorageWatch;
 use super::unresponsive::UnresponsiveWorkers;
 use super::windows::Windows;
@@ -84,6 +82,23 @@ pub struct Master {
     pub(super) register_due: Instant,
     /// The masters' addresses for the greeting, with the leader first.
     pub(super) addresses: String,
+}
+
+/// The encoded state that a client is fetching.
+#[derive(Debug)]
+pub(super) struct Backup {
+    pub(super) index: LogIndex,
+    pub(super) log_time_us: u64,
+    pub(super) state: Vec<u8>,
+    pub(super) until: Instant,
+}
+
+/// The time since which this master has seen each worker marked as unresponsive. Followers keep
+/// this too, so that a new leader does not count from zero.
+#[derive(Debug, Default)]
+pub(super) struct RosterWatch {
+    pub(super) silent: BTreeMap<NodeId, Instant>,
+    pub(super) due: Instant,
 }
 
 impl Master {

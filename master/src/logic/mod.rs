@@ -38,6 +38,7 @@ mod member_requests;
 mod members;
 pub mod merges;
 pub mod nodes;
+mod open_jobs;
 mod open_queries;
 pub mod output;
 mod owners;

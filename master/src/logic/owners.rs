@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use imbl::OrdMap;
 use proto::access::{OwnerId, may_send};
 use proto::ids::JobId;
 use proto::messages::access::AccessEntry;
@@ -19,40 +18,20 @@ use proto::wire::{WireUuid, bytes_of};
 use super::access::{Actor, Person, not_allowed};
 use super::cluster::Cluster;
 use super::commands::{ClientChange, Write};
+use super::open_jobs::OpenJobs;
 use super::output::Output;
 
 /// The prefix of the keys that only admins write.
 const SETTINGS: &[u8] = b"setting/";
 
-/// The number of unfinished jobs of each owner. Derived from the jobs.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct OpenJobs(OrdMap<String, u64>);
-
-impl OpenJobs {
-    pub(super) fn of(cluster: &Cluster) -> OpenJobs {
+impl Cluster {
+    pub(super) fn count_open_jobs(&self) -> OpenJobs {
         let mut open = OpenJobs::default();
-        let jobs = cluster.jobs_by_index.values().filter_map(|id| cluster.jobs.get(id));
+        let jobs = self.jobs_by_index.values().filter_map(|id| self.jobs.get(id));
         jobs.filter(|job| !job.state.is_final()).for_each(|job| open.add(&job.owner));
         open
     }
 
-    pub(super) fn add(&mut self, owner: &str) {
-        *self.0.entry(owner.to_owned()).or_default() += 1;
-    }
-
-    pub(super) fn remove(&mut self, owner: &str) {
-        match self.count(owner) {
-            0 | 1 => self.0.remove(owner),
-            count => self.0.insert(owner.to_owned(), count - 1),
-        };
-    }
-
-    fn count(&self, owner: &str) -> u64 {
-        self.0.get(owner).copied().unwrap_or(0)
-    }
-}
-
-impl Cluster {
     /// Refuses a change to something that is not the sender's.
     pub(super) fn authorize(&self, actor: &Actor, change: &ClientChange) -> Result<(), Output> {
         // The sender may have been an admin when the request arrived, and be none now.
@@ -162,7 +141,7 @@ impl Cluster {
 
     /// Encodes an `owner_entry` for each person and each other owner of unfinished jobs.
     pub(super) fn owner_entries(&self, running: &dyn Fn(JobId) -> u64) -> Vec<Vec<u8>> {
-        let names = self.access.people.keys().chain(self.open_jobs.0.keys());
+        let names = self.access.people.keys().chain(self.open_jobs.owners());
         let mut owners: BTreeMap<&String, u64> = names.map(|name| (name, 0)).collect();
         for (id, job) in self.jobs.iter().filter(|(_, job)| !job.state.is_final()) {
             owners.entry(&job.owner).and_modify(|count| *count += running(*id));

@@ -1,7 +1,5 @@
 //! Keeps the roster from growing: removes former masters, and workers that are long gone.
 
-use std::collections::BTreeMap;
-
 use consensus::MemberId;
 use proto::access::key_of;
 use proto::ids::{Incarnation, LogIndex, NodeId};
@@ -11,21 +9,13 @@ use proto::time::{Duration, Instant};
 use super::cluster::Cluster;
 use super::commands::Command;
 use super::effects::Effect;
-use super::master::Master;
+use super::master::{Master, RosterWatch};
 use super::reply_target::ReplyTarget;
 
 /// How long a worker may be unresponsive. If it returns later, it registers again.
 const SILENCE: Duration = Duration::from_secs(7 * 86_400);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The time since which this master has seen each worker marked as unresponsive. Followers keep
-/// this too, so that a new leader does not count from zero.
-#[derive(Debug, Default)]
-pub(super) struct RosterWatch {
-    silent: BTreeMap<NodeId, Instant>,
-    due: Instant,
-}
 
 impl Master {
     pub(super) fn tidy_roster(&mut self, now: Instant, effects: &mut Vec<Effect>) {

@@ -14,7 +14,6 @@ use serde::de::DeserializeOwned;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::{ClientChange, Command};
 use super::output::Output;
-use super::owners::OpenJobs;
 
 impl StateMachine for Cluster {
     type Output = Output;
@@ -86,7 +85,7 @@ impl StateMachine for Cluster {
             cluster.expiry.add(*id, job);
         }
         cluster.restore_dependencies();
-        cluster.open_jobs = OpenJobs::of(&cluster);
+        cluster.open_jobs = cluster.count_open_jobs();
         Ok(cluster)
     }
 

@@ -14,6 +14,23 @@ use crate::logic::image::{Image, NodeCollector, build};
 use crate::logic::tree::Tree;
 use crate::refusal::Refusal;
 
+/// The users who read the trees.
+#[derive(Clone, Copy, Debug)]
+pub struct Readers {
+    /// The user and group that own all files.
+    pub owner: (u32, u32),
+    /// True if every user may read every file, regardless of its stored mode.
+    pub is_everybody: bool,
+}
+
+impl Default for Readers {
+    /// Returns this process's user.
+    fn default() -> Readers {
+        let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+        Readers { owner, is_everybody: false }
+    }
+}
+
 /// The maximum number of tree files read at once.
 const TREES_AT_A_TIME: usize = 16;
 
@@ -47,7 +64,7 @@ impl Builder {
     pub(super) fn build(
         &self,
         mut gathering: NodeCollector,
-        owner: (u32, u32),
+        readers: Readers,
         uuid: [u8; 16],
     ) -> Result<Image, ImageMountError> {
         let mut turn = None;
@@ -67,8 +84,11 @@ impl Builder {
                 gathering.give(tree, &read)?;
             }
         }
-        let nodes = gathering.finish().unwrap_or_default();
-        Ok(build(&nodes, owner, uuid)?)
+        let mut nodes = gathering.finish().unwrap_or_default();
+        for node in nodes.iter_mut().filter(|_| readers.is_everybody) {
+            node.mode |= if node.mode & 0o100 == 0 { 0o444 } else { 0o555 };
+        }
+        Ok(build(&nodes, readers.owner, uuid)?)
     }
 }
 

@@ -302,7 +302,7 @@ fn large_images_are_built_one_at_a_time() {
     let builder = Builder::new(shelf.files(place.path()));
     let build = |tree| {
         let gathering = NodeCollector::of_inputs(&[("a".to_owned(), tree)]).unwrap();
-        builder.build(gathering, (0, 0), [7; 16]).unwrap()
+        builder.build(gathering, crate::Readers::default(), [7; 16]).unwrap()
     };
     let turn = builder.turn();
     build(small);

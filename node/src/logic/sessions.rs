@@ -14,6 +14,7 @@ mod links;
 mod state;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,8 +26,8 @@ use proto::record::{Envelope, Message, Record, RecordError, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::{Duration, Instant};
 
-use self::guard::Guard;
 use self::state::{InboundState, LinkState};
+use self::trust::Guard;
 use super::counters::Counters;
 use super::network::{
     Greeting, Identity, Inbound, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId,

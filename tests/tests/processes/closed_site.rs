@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Child;
 
 use cluster_tests::wait::until;
+use node::clock::Clock;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::{Cluster, LONG, program};
@@ -103,6 +104,18 @@ impl Site {
         let _ = (child.kill(), child.wait());
     }
 
+    /// Returns the process ID of a node that runs.
+    pub(crate) fn pid(&self, name: &str) -> u32 {
+        self.nodes[name].id()
+    }
+
+    /// Returns the names of the nodes that have exited by themselves.
+    pub(crate) fn exited(&mut self) -> Vec<String> {
+        let exited =
+            |(name, child): (&String, &mut Child)| child.try_wait().ok()?.map(|_| name.clone());
+        self.nodes.iter_mut().filter_map(exited).collect()
+    }
+
     pub(crate) fn log(&self, name: &str) -> String {
         fs::read_to_string(self.home.place().join(format!("{name}.log"))).unwrap_or_default()
     }
@@ -117,7 +130,12 @@ impl Site {
     /// Waits until a script succeeds.
     #[track_caller]
     pub(crate) fn await_ok(&self, script: &str) {
-        until(script, LONG, || (self.home.shell(&format!("{AS}{script}")).exit == 0).then_some(()));
+        let clock = Clock::start();
+        until(script, LONG + LONG, || {
+            let said = self.home.shell(&format!("{AS}{script}"));
+            assert!(said.exit == 0 || clock.now().0 < LONG.0, "{script}\n{said:?}");
+            (said.exit == 0).then_some(())
+        });
     }
 
     #[track_caller]

@@ -27,11 +27,11 @@ const TASKS: u64 = 1_500;
 fn strike(islands: &NamespacedCluster, one: &str, others: &[&str]) {
     let job = submit(islands, TASKS);
     until("the first outcomes", LONG, || (ended(islands, &job) > 0).then_some(()));
-    islands.cut(one, others);
+    islands.network.cut(one, others);
     let before = ended(islands, &job);
     until_it_goes_on(islands, &job, before, RECOVERY);
     assert_ends(islands, &job, TASKS);
-    islands.heal(one);
+    islands.network.heal(one);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn reads_and_writes_go_on_while_a_storage_node_is_cut_off() {
     let mut stdout = reader.stdout.take().unwrap();
     let mut bytes = vec![0; 1 << 20];
     stdout.read_exact(&mut bytes).unwrap();
-    islands.cut("storage-1", &everybody);
+    islands.network.cut("storage-1", &everybody);
     stdout.read_to_end(&mut bytes).unwrap();
     assert!(reader.wait().unwrap().success());
     assert!(bytes == content, "what was read");
@@ -91,7 +91,7 @@ fn reads_and_writes_go_on_while_a_storage_node_is_cut_off() {
     let source = islands.run(&["put", "second"]).ok();
     islands.run(&["get", source.trim(), "copy"]).ok();
     assert!(std::fs::read(islands.place().join("copy")).unwrap() == content, "what was written");
-    islands.heal("storage-1");
+    islands.network.heal("storage-1");
 }
 
 #[test]
@@ -102,36 +102,36 @@ fn a_write_loses_nothing_if_a_storage_node_is_cut_off_during_it() {
     random.fill(&mut content);
     std::fs::write(islands.place().join("file"), &content).unwrap();
     // The client sends each byte twice, so the upload takes several seconds.
-    islands.slow_down(160_000);
+    islands.network.slow_down(160_000);
     let everybody = islands.all(&["master", "storage", "balancer", "worker", "client"]);
     let folder = islands.place().join("storage-2");
     let before = size(&folder);
     let mut writer = islands.command(&["put", "file"]).stdout(Stdio::piped()).spawn().unwrap();
     until("the first blocks of the file", LONG, || (size(&folder) > before).then_some(()));
-    islands.cut("storage-2", &everybody);
+    islands.network.cut("storage-2", &everybody);
     assert!(writer.try_wait().unwrap().is_none(), "it was cut off amid the write");
     let mut source = String::new();
     writer.stdout.take().unwrap().read_to_string(&mut source).unwrap();
     assert!(writer.wait().unwrap().success());
     // Each block is on two nodes, so the file is readable without any one of them.
     for without in [Some("storage-2"), None, Some("storage-1"), Some("storage-3")] {
-        islands.heal("storage-2");
+        islands.network.heal("storage-2");
         if let Some(node) = without {
-            islands.cut(node, &everybody);
+            islands.network.cut(node, &everybody);
         }
         islands.run(&["get", source.trim(), "copy"]).ok();
         let copy = islands.place().join("copy");
         assert!(std::fs::read(&copy).unwrap() == content, "without {without:?}");
         std::fs::remove_file(copy).unwrap();
-        without.iter().for_each(|node| islands.heal(node));
+        without.iter().for_each(|node| islands.network.heal(node));
     }
 }
 
 #[test]
 fn slow_and_lossy_links_lose_nothing() {
     let Some(islands) = NamespacedCluster::start("") else { return };
-    islands.lose(2);
-    islands.slow_down(4_000);
+    islands.network.lose(2);
+    islands.network.slow_down(4_000);
     let job = submit(&islands, TASKS);
     assert_ends(&islands, &job, TASKS);
     let content: Vec<u8> = (0..600_000_u32).map(|it| (it % 251) as u8).collect();

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use ::mount::{ImageMountError, Images, Mount, MountConfig, ResolvedInput, THREADS};
+use ::mount::{ImageMountError, Images, Mount, MountConfig, Readers, ResolvedInput, THREADS};
 use client::{Client, Times};
 use cluster_tests::wait::until;
 use cluster_tests::{Need, has};
@@ -45,7 +45,8 @@ impl BothMounts {
         fs::create_dir_all(&at).expect("make a folder");
         let config = MountConfig { at: &at, cache: &cache, cache_bytes: 1 << 30, threads: THREADS };
         let mount = Mount::start(config, Arc::clone(client)).expect("a mount");
-        let images = mount.start_images(&place.join("images"), &place.join("trees"), None);
+        let images =
+            mount.start_images(&place.join("images"), &place.join("trees"), Readers::default());
         BothMounts { images: images.expect("images"), mount }
     }
 
@@ -259,7 +260,9 @@ fn ended_images_leave_their_folder_to_a_new_instance() {
     old.end();
     assert!(!path.exists() && !old.is_alive());
     assert!(matches!(old.show(2, &[]), Err(ImageMountError::Ended)));
-    let new = mount.start_images(&place.join("images"), &place.join("trees"), None).unwrap();
+    let new = mount
+        .start_images(&place.join("images"), &place.join("trees"), Readers::default())
+        .unwrap();
     assert_eq!(new.show(1, &[]).unwrap(), path);
     drop(old);
     assert!(is_mounted(&path) && new.is_alive());

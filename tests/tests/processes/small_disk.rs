@@ -34,6 +34,13 @@ impl SmallDisk {
         &self.0
     }
 
+    /// Changes the size. Returns false if the content does not fit.
+    pub(crate) fn resize(&self, bytes: u64) -> bool {
+        let mut command = Command::new("mount");
+        command.args(["-o", &format!("remount,size={bytes}")]).arg(&self.0).stderr(Stdio::null());
+        command.status().is_ok_and(|it| it.success())
+    }
+
     /// Fills all free space with one file, and returns its path.
     #[track_caller]
     pub(crate) fn fill(&self) -> PathBuf {

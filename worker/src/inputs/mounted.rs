@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use client::Client;
 use mount::{
-    ImageMountError, Images, Mount, MountConfig, MountError, MountingError, ResolvedInput, THREADS,
-    Watchdog,
+    ImageMountError, Images, Mount, MountConfig, MountError, MountingError, Readers, ResolvedInput,
+    THREADS, Watchdog,
 };
 use proto::ids::JobId;
 
@@ -52,7 +52,7 @@ pub(super) struct Mounted {
     cache_bytes: u64,
     client: Arc<Client>,
     /// The user and group that own the files in images, if tasks run as a separate user.
-    readers: Option<(u32, u32)>,
+    readers: Readers,
     /// True if inputs are mounted as images.
     has_images: bool,
     state: Mutex<State>,
@@ -92,7 +92,7 @@ impl Mounted {
         cache_bytes: u64,
         client: Arc<Client>,
         way: MountWay,
-        readers: Option<(u32, u32)>,
+        readers: Readers,
     ) -> io::Result<Mounted> {
         let data = data.canonicalize()?;
         // A dead mount of an earlier incarnation exists but does not look like a folder, so accept

@@ -236,6 +236,12 @@ impl CommandRuntime {
                             cancel.is_cancelled().then_some((TaskState::Lost, Cause::Cancelled));
                     }
                     let ending = match stopped {
+                        // The task may have exited just before the worker's signal.
+                        Some((state, cause @ (Cause::MemoryLimit | Cause::ProcessLimit)))
+                            if exit_code >= 0 =>
+                        {
+                            Ending::of(state, EXIT_KILLED, cause)
+                        }
                         Some((state, cause)) => Ending::of(state, exit_code, cause),
                         // The task fails regardless of which process was killed and how the others
                         // reacted.

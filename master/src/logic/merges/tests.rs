@@ -390,6 +390,6 @@ fn masters_with_the_same_log_have_the_same_merges() {
     }
     assert_eq!(one.tasks(), other.tasks());
     assert_eq!(one.cluster, other.cluster);
-    let bytes = postcard::to_stdvec(&one.cluster).unwrap();
-    assert_eq!(postcard::from_bytes::<Cluster>(&bytes).unwrap(), one.cluster);
+    let bytes = <Cluster as consensus::StateMachine>::encode(&one.cluster);
+    assert_eq!(<Cluster as consensus::StateMachine>::restore(&bytes).unwrap(), one.cluster);
 }

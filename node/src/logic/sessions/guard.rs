@@ -15,6 +15,7 @@ use proto::status::{ErrorCode, KeyRole, Role};
 use proto::time::{Duration, Instant};
 
 use super::state::State;
+use super::trust::Guard;
 use super::{Deliver, Inbound, Link, Peer, Sender, Sessions};
 use crate::logic::access::{AccessList, Updated};
 
@@ -22,45 +23,9 @@ use crate::logic::access::{AccessList, Updated};
 const PULL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The most refusals that are logged in `LOG_PERIOD`, so that a stranger cannot flood the log.
-const LOG_LINES: u32 = 20;
+const LOG_LINES: usize = 20;
 
 const LOG_PERIOD: Duration = Duration::from_secs(10);
-
-/// The state of a node in a closed cluster.
-#[derive(Debug, Default)]
-pub(super) struct Guard {
-    list: AccessList,
-    /// The keys of the masters that this node was given, and of those that they named.
-    masters: BTreeSet<PublicKey>,
-    /// The addresses that a master has named since the last call of `take_masters`.
-    named: Option<String>,
-    /// True if the list changed since the open connections were checked.
-    is_unchecked: bool,
-    pull_due: Option<Instant>,
-    /// The end of the current log period, and the refusals in it.
-    logged: (Instant, u32),
-}
-
-impl Guard {
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        if self.is_unchecked { Some(Instant::default()) } else { self.pull_due }
-    }
-
-    /// Returns the permit of the node on a link, or the reason not to trust it.
-    ///
-    /// The masters check the key in each address that they pass on. So a key that the list lacks is
-    /// accepted in any tier but the masters'.
-    fn server(&self, key: PublicKey, tier: Role, node: NodeId) -> Result<Permit, String> {
-        let permit = self.list.permit(key);
-        match permit.role {
-            KeyRole::Unknown if tier != Role::Master || self.masters.contains(&key) => {
-                Ok(Permit { node, ..Permit::new(key, KeyRole::of(tier)) })
-            }
-            role if role.is_valid() && role.tier() == tier => Ok(permit),
-            role => Err(format!("the node claims to be a {tier}, but its key is {role}")),
-        }
-    }
-}
 
 /// Returns the reason why a key may not say this `hello`, if there is one.
 pub(super) fn hello_fault(
@@ -101,15 +66,14 @@ impl Sessions {
         }
     }
 
-    /// Logs a refusal, unless there were too many lately.
+    /// Logs a refusal, unless the same one or too many others were logged lately.
     pub fn log_refusal(&mut self, now: Instant, peer: &dyn std::fmt::Display, reason: &str) {
         self.counters.not_allowed += 1;
-        let Some(Guard { logged: (until, count), .. }) = &mut self.guard else { return };
+        let Some(Guard { logged: (until, reasons), .. }) = &mut self.guard else { return };
         if now >= *until {
-            (*until, *count) = (now + LOG_PERIOD, 0);
+            (*until, *reasons) = (now + LOG_PERIOD, BTreeSet::new());
         }
-        *count = count.saturating_add(1);
-        if *count <= LOG_LINES {
+        if reasons.len() < LOG_LINES && reasons.insert(reason.to_owned()) {
             tracing::warn!(%peer, total = self.counters.not_allowed, "access refused: {reason}");
         }
     }

@@ -32,7 +32,15 @@ fn commands(cluster: &Cluster) -> Vec<Vec<String>> {
     let names: BTreeSet<String> = names.collect();
     let words = names.iter().map(|name| {
         let name = name.strip_suffix(".1").expect("a page of section 1");
-        name.split('-').skip(1).map(str::to_owned).collect::<Vec<String>>()
+        // A hyphen separates words only after the name of another page.
+        let mut words = vec![String::new()];
+        for (at, letter) in name.char_indices() {
+            match letter == '-' && names.contains(&format!("{}.1", &name[..at])) {
+                true => words.push(String::new()),
+                false => words.last_mut().expect("a word").push(letter),
+            }
+        }
+        words.split_off(1)
     });
     // The subcommands of `help` only repeat the other commands.
     words.filter(|words| words.first().is_none_or(|it| it != "help")).collect()
@@ -729,8 +737,8 @@ fn the_installation_and_the_release_archive_are_complete() {
 /// Returns the links of a page to files that are missing from `folder`.
 fn dead_links(page: &Path, folder: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(page).expect("a page");
-    let links = text.split("](").skip(1).filter_map(|behind| behind.split(')').next());
-    let files = links.filter(|link| !link.contains("://") && !link.starts_with('#'));
+    let links = text.split("](").skip(1).filter_map(|behind| behind.split([')', '#']).next());
+    let files = links.filter(|link| !link.contains("://"));
     files.filter(|link| !folder.join(link).exists()).map(str::to_owned).collect()
 }
 

@@ -7,6 +7,7 @@
 mod planted;
 mod registers;
 mod stories;
+mod years;
 
 use cluster_tests::kind::World;
 use cluster_tests::report::{Counter, Outcome};
