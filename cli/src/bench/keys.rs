@@ -117,6 +117,31 @@ impl Site {
         Ok(())
     }
 
+    /// Returns how long after the start of `remuda revoke` storage nodes still answer the person.
+    fn revoke(&self) -> Result<Duration, Failure> {
+        let folder = self.cluster.folder();
+        let admin = |words: [&str; 2]| {
+            output_of(node_command(folder, "")?.args(words).args(["--cluster", MASTER_KEY]))
+        };
+        let invitation = admin(["invite", "eve"])?;
+        output_of(
+            node_command(folder, "")?
+                .env("XDG_CONFIG_HOME", folder)
+                .args(invitation.split_whitespace().skip(1).map(|it| it.trim_matches('\''))),
+        )?;
+        let key = format!("key:{}", folder.join("remuda/default.toml").display());
+        let person = Client::connect(vec![self.first_master.clone(), key]).or_fail()?;
+        person.register_read(1).or_fail()?;
+        let (clock, mut served) = (Clock::start(), Duration::ZERO);
+        std::thread::scope(|scope| {
+            let revoking = scope.spawn(|| admin(["revoke", "eve"]));
+            while served < Duration::from_secs(10) && person.register_read(1).is_ok() {
+                served = Duration(clock.now().0);
+            }
+            revoking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|_| served)
+        })
+    }
+
     /// Returns the times for the first task, the noop job, the spawn job, one task, and the file.
     fn measure(&self, shape: Shape) -> Result<[Duration; 5], Failure> {
         let (cluster, client, clock) = (&self.cluster, self.cluster.client(), Clock::start());
@@ -149,9 +174,13 @@ fn median(mut times: Vec<Duration>) -> Duration {
 pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Result<(), Failure> {
     const OPEN: &str = "the same cluster without keys";
     let (mut open, mut closed, mut bare) = (Vec::new(), Vec::new(), Vec::new());
+    let mut revocations = Vec::new();
     for _ in 0..TURNS {
         open.push(Site::start(room, shape, false)?.measure(shape)?);
-        closed.push(Site::start(room, shape, true)?.measure(shape)?);
+        let site = Site::start(room, shape, true)?;
+        closed.push(site.measure(shape)?);
+        revocations.push(site.revoke()?);
+        drop(site);
         let time = bare::encrypted_transfer(Clock::start(), FILE_BYTES, STORAGE_NODES.into());
         bare.push(time.context(|| "measure bare CURVE sockets".into())?);
     }
@@ -173,6 +202,7 @@ pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Resul
             "bare CURVE sockets with as many threads",
         ),
         Line::new("keys", "invite_to_task_ms", ms(first), "ms"),
+        Line::new("keys", "revoke_ms", ms(median(revocations)), "ms"),
     ]
     .iter()
     .try_for_each(|line| printer.line(line))

@@ -1,0 +1,59 @@
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+
+import pytest
+
+SCRIPT = """
+import remuda
+client = remuda.Client()
+with client.lock("a"):
+    print(list(client.map(abs, [-1, -2])))
+"""
+
+
+@pytest.fixture
+def shell(tmp_path):
+    """Runs command lines next to a closed cluster, as its admin."""
+    env = {name: value for name, value in os.environ.items() if name != "REMUDA_CLUSTER"}
+    env |= {
+        "PATH": os.path.dirname(sys.executable) + os.pathsep + env["PATH"],
+        "XDG_CONFIG_HOME": str(tmp_path / "admin"),
+        "XDG_RUNTIME_DIR": str(tmp_path / "run"),
+        "REMUDA_WORKER_USER": str(os.getuid()),
+    }
+    options = {"shell": True, "cwd": tmp_path, "env": env, "text": True}
+
+    def run(line, check=True):
+        return subprocess.run(line, capture_output=True, timeout=100, check=check, **options)
+
+    with contextlib.ExitStack() as stack:
+
+        def serve(line):
+            process = subprocess.Popen(f"exec env {line.strip()}", **options)
+            stack.callback(process.wait, 60)
+            stack.callback(process.send_signal, signal.SIGTERM)
+
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        master = f"REMUDA_NODE_DATA=master REMUDA_NODE_LISTEN=tcp://127.0.0.1:{port} remuda"
+        lines = run(f"{master} cluster init --closed").stderr.splitlines()
+        serve(f"{master} serve master")
+        run(next(line for line in lines if "remuda join" in line) + " --name ada")
+        for tier in ("storage", "balancer", "worker"):
+            serve(f"REMUDA_NODE_DATA={tier} " + run(f"remuda invite {tier}").stdout)
+        yield run
+
+
+def test_a_script_uses_the_key_of_its_user_until_that_is_revoked(shell, tmp_path):
+    (tmp_path / "script.py").write_text(SCRIPT)
+    shell("remuda invite anna | XDG_CONFIG_HOME=$PWD/anna remuda join")
+    script = f"XDG_CONFIG_HOME=$PWD/anna {sys.executable} script.py"
+    assert shell(script).stdout == "[1, 2]\n"
+    shell("remuda revoke anna")
+    refused = shell(script, check=False)
+    assert refused.returncode == 1
+    assert "revoked" in refused.stderr
