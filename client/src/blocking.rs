@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex};
 
 use node::keys::Credentials;
 use proto::ids::{BlockId, FileId, JobId, LogIndex, MachineId};
@@ -27,7 +27,7 @@ use crate::logic::rings::RingAnswer;
 use crate::logic::session::Exchange;
 use crate::logic::transfer::{GetId, PutReport, PutTerms, SourceBlock};
 use crate::modes::Modes;
-use crate::service::{Caller, Command, ServiceHandle, Sink, StreamItem};
+use crate::service::{Caller, Command, Contact, ServiceHandle, Sink, StreamItem};
 use crate::source::{LocalFile, Memory, Source, plan_file};
 
 /// The default timeout after which the masters count as unreachable.
@@ -52,7 +52,7 @@ pub struct Page<T, N> {
 #[derive(Debug)]
 pub struct Client {
     service: ServiceHandle,
-    addresses: Vec<String>,
+    contact: Arc<Mutex<Contact>>,
     credentials: Option<Credentials>,
     timeout: Duration,
     /// The writer ID for registers. It is new at each start, because a writer numbers its writes.
@@ -105,11 +105,20 @@ impl Client {
         credentials: Option<Credentials>,
         machine: MachineId,
     ) -> Result<Client, ClientError> {
+        let contact = Contact { addresses, credentials: credentials.clone() };
+        Client::start(Arc::new(Mutex::new(contact)), credentials, machine)
+    }
+
+    fn start(
+        contact: Arc<Mutex<Contact>>,
+        credentials: Option<Credentials>,
+        machine: MachineId,
+    ) -> Result<Client, ClientError> {
         let writer = node::random::bits().map_err(ClientError::Start)?;
-        let service = ServiceHandle::start(addresses.clone(), credentials.clone(), machine)?;
+        let service = ServiceHandle::start(Arc::clone(&contact), machine)?;
         Ok(Client {
             service,
-            addresses,
+            contact,
             credentials,
             timeout: DEFAULT_TIMEOUT,
             writer,
@@ -120,8 +129,8 @@ impl Client {
 
     /// Opens another connection to the same cluster, with the same timeout.
     pub(crate) fn connect_again(&self) -> Result<Client, ClientError> {
-        let (addresses, credentials) = (self.addresses.clone(), self.credentials.clone());
-        let client = Client::connect_as(addresses, credentials, node::machine::id(""))?;
+        let (contact, credentials) = (Arc::clone(&self.contact), self.credentials.clone());
+        let client = Client::start(contact, credentials, node::machine::id(""))?;
         Ok(Client { timeout: self.timeout, ..client })
     }
 

@@ -132,6 +132,14 @@ impl std::fmt::Debug for Command {
     }
 }
 
+/// The way to a cluster. A client shares it with the clients that it starts, and each adds the
+/// masters that it learns of. So a new connection works after all first masters are replaced.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) credentials: Option<Credentials>,
+}
+
 /// The handle through which other threads use the service.
 #[derive(Debug)]
 pub(crate) struct ServiceHandle {
@@ -145,10 +153,11 @@ pub(crate) struct ServiceHandle {
 impl ServiceHandle {
     /// Starts the thread.
     pub(crate) fn start(
-        addresses: Vec<String>,
-        credentials: Option<Credentials>,
+        contact: Arc<Mutex<Contact>>,
         machine: MachineId,
     ) -> Result<ServiceHandle, ClientError> {
+        let Contact { addresses, credentials } =
+            contact.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let clock = Clock::start();
         let network = new_network(clock, credentials)?;
         let random = random::generator().map_err(ClientError::Start)?;
@@ -161,6 +170,8 @@ impl ServiceHandle {
             clock,
             network,
             client,
+            contact,
+            shared_masters: Vec::new(),
             commands: receiver,
             waker: Arc::clone(&waker),
             block_files: BlockFiles::new(Arc::clone(&waker)),
@@ -221,6 +232,9 @@ struct Service {
     clock: Clock,
     network: Network,
     client: Client,
+    contact: Arc<Mutex<Contact>>,
+    /// The masters that this thread last added to `contact`.
+    shared_masters: Vec<String>,
     commands: Receiver<Command>,
     waker: Arc<Mutex<Waker>>,
     block_files: BlockFiles,
@@ -273,6 +287,7 @@ impl Service {
             if self.client.next_deadline(now).is_some_and(|deadline| deadline <= now) {
                 self.client.tick(now, &mut self.effects);
             }
+            self.share_masters();
             self.settle();
         }
     }
@@ -408,6 +423,18 @@ impl Service {
         let round = self.client.transfer().sweep_round();
         self.sweep_round.store(round, Ordering::Relaxed);
         self.network.flush();
+    }
+
+    fn share_masters(&mut self) {
+        let masters = self.client.session().masters();
+        if masters == self.shared_masters {
+            return;
+        }
+        self.shared_masters = masters.to_vec();
+        let mut contact = self.contact.lock().unwrap_or_else(PoisonError::into_inner);
+        contact.addresses.retain(|it| !masters.contains(it));
+        contact.addresses.splice(..0, masters.iter().cloned());
+        contact.credentials = self.network.credentials().cloned();
     }
 
     fn take_output(&mut self, now: Instant, output: Output) {

@@ -6,14 +6,15 @@ use std::net::{TcpListener, TcpStream};
 use node::clock::Clock;
 use node::keys::{Credentials, KeyPair};
 use node::logic::access::AccessList;
-use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, Peer};
+use node::logic::network::{Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer};
 use node::logic::refusal::Refusal;
+use node::logic::sessions::{Sessions, Source};
 use node::network::Network;
 use proto::access::{Permit, key_of, with_key, without_key};
 use proto::catalogue::MESSAGES;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::layout::Layout;
-use proto::messages::job::JobQuery;
+use proto::messages::job::{JobQuery, JobSubmit};
 use proto::messages::session::Ping;
 use proto::record::{Message, encode, encode_given};
 use proto::status::{ErrorCode, KeyRole, Role};
@@ -314,4 +315,21 @@ fn a_thousand_clients_come_and_go_during_a_transfer() {
         server.run(&mut sender, |server, _| server.delivered.len() as u128 == round);
     }
     assert_eq!(server.refusal_count(), 0);
+}
+
+/// Without a ZAP handler, libzmq would admit any key and name none.
+#[test]
+fn a_frame_without_a_proven_key_is_dropped() {
+    let delivered = |is_closed: bool| {
+        let mut sessions = Sessions::new(identity(1, Role::Master), NetworkLimits::NODE);
+        if is_closed {
+            sessions.close_to_strangers(Default::default(), AccessList::default());
+        }
+        let (frame, mut count) = (encode_given(&JobSubmit::default(), &[b"", b"", b""]), 0);
+        sessions.receive(Clock::start().now(), Source::Bound(b"a"), &frame, &mut |event| {
+            count += usize::from(matches!(event, NetworkEvent::Record { .. }));
+        });
+        count
+    };
+    assert_eq!((delivered(false), delivered(true)), (1, 0));
 }

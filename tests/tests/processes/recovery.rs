@@ -87,6 +87,9 @@ fn every_master_is_replaced_while_a_job_runs() {
     site.invite("master-3", "");
     await_voters(&site, 3);
     let done = |site: &Site| site.home.job("last")["done"].as_u64().expect("a number");
+    let file = site.home.place().join("config/remuda/default.toml");
+    let locker =
+        client::Client::connect(client::find::read_cluster_file(&file).unwrap().addresses).unwrap();
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         if old == 2 {
             site.stop("master-2", Signal::KILL);
@@ -97,6 +100,8 @@ fn every_master_is_replaced_while_a_job_runs() {
         site.ok(&format!("remuda cluster remove {}", site.master_address(old)));
         site.stop(&format!("master-{old}"), Signal::TERM);
         await_voters(&site, 3);
+        // Each lock opens a new connection.
+        drop(locker.lock("a", client::LockMode::Exclusive).unwrap());
         cluster_tests::wait::until("progress", crate::cluster::LONG, || {
             (done(&site) > before).then_some(())
         });

@@ -123,7 +123,10 @@ impl Users {
     }
 
     fn take_turn(&self, client: &Client) {
-        let Ok(lock) = client.lock("turns", LockMode::Exclusive) else { return };
+        let lock = client.lock("turns", LockMode::Exclusive);
+        let Ok(lock) = lock.inspect_err(|error| println!("the lock is refused: {error}")) else {
+            return;
+        };
         let (token, begin) = (lock.token(), self.clock.now());
         std::thread::park_timeout(Duration::from_millis(100).to_std());
         let end = self.clock.now();
