@@ -14,7 +14,7 @@ use proto::access::{Permit, key_of, with_key, without_key};
 use proto::catalogue::MESSAGES;
 use proto::ids::{ClusterId, Incarnation, LogIndex, NodeId};
 use proto::layout::Layout;
-use proto::messages::job::{JobQuery, JobSubmit};
+use proto::messages::job::JobQuery;
 use proto::messages::session::Ping;
 use proto::record::{Message, encode, encode_given};
 use proto::status::{ErrorCode, KeyRole, Role};
@@ -325,7 +325,8 @@ fn a_frame_without_a_proven_key_is_dropped() {
         if is_closed {
             sessions.close_to_strangers(Default::default(), AccessList::default());
         }
-        let (frame, mut count) = (encode_given(&JobSubmit::default(), &[b"", b"", b""]), 0);
+        let (frame, mut count) =
+            (encode_given(&proto::messages::file::FileRequest::default(), &[]), 0);
         sessions.receive(Clock::start().now(), Source::Bound(b"a"), &frame, &mut |event| {
             count += usize::from(matches!(event, NetworkEvent::Record { .. }));
         });

@@ -82,11 +82,15 @@ impl Actor {
 pub struct Access {
     /// The log index of the last change to a permit.
     pub(super) index: LogIndex,
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) keys: OrdMap<PublicKey, Key>,
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) people: OrdMap<String, Person>,
     /// The person who set each name, by the name's key in the keyspace.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) name_owners: OrdMap<Vec<u8>, String>,
     /// The priorities across owners, of unfinished jobs.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) ranks: OrdMap<JobId, i32>,
     /// The log index of the last change to a weight or a rank.
     pub(super) shares_index: LogIndex,

@@ -59,15 +59,19 @@ pub const FORMAT: u32 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     /// The jobs by UUID.
+    #[serde(deserialize_with = "super::maps::read")]
     pub jobs: OrdMap<JobId, Arc<Job>>,
     /// The jobs in submission order.
+    #[serde(deserialize_with = "super::maps::read")]
     pub jobs_by_index: OrdMap<LogIndex, JobId>,
     /// The tasks that are granted to each balancer group.
     pub grants: Grants,
     /// The unfinished jobs whose priority or hold flag changed, in log order. Each job appears at
     /// most once.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) changed: OrdMap<(LogIndex, JobId), ()>,
     /// The jobs that ended most recently, in log order. Bounded.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) ended: OrdMap<(LogIndex, JobId), ()>,
     /// The oldest index from which a feed can resume. A reader that is further behind must start
     /// over.

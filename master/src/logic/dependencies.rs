@@ -13,6 +13,7 @@ use super::jobs::Job;
 /// The unfinished jobs that need other jobs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Dependencies {
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) dependents: OrdMap<JobId, Dependent>,
     /// Pairs of a needed job's original and the job that needs it.
     pub(super) by_original: OrdSet<(JobId, JobId)>,

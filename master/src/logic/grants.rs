@@ -127,12 +127,16 @@ pub(super) type GrantKey = (u64, LogIndex, JobId, u64);
 pub struct Grants {
     /// The grants of each group in log order. The values are the exclusive end of the range and the
     /// move number.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) active: OrdMap<GrantKey, (u64, Epoch)>,
     /// The number of granted tasks without an outcome, per group. Zero counts are omitted.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) outstanding: OrdMap<u64, u64>,
     /// The part of `outstanding` that belongs to held jobs.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) held: OrdMap<u64, u64>,
     /// The jobs that have ungranted tasks and are not held.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) unfinished: OrdMap<JobId, ()>,
 }
 

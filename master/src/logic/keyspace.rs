@@ -21,6 +21,7 @@ pub struct Value {
 /// The keyspace. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Keyspace {
+    #[serde(deserialize_with = "super::maps::read")]
     keys: OrdMap<Vec<u8>, Value>,
 }
 

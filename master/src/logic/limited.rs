@@ -15,6 +15,7 @@ use super::jobs::Job;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Limited {
     /// Each job, and whether one of its limits has a name.
+    #[serde(deserialize_with = "super::maps::read")]
     jobs: OrdMap<JobId, bool>,
     /// The jobs with named limits that have been granted to a group.
     granted: OrdSet<JobId>,

@@ -20,6 +20,7 @@ pub(super) struct Claim {
 /// The locks that have claims.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Locks {
+    #[serde(deserialize_with = "super::maps::read")]
     queues: OrdMap<Vec<u8>, Vec<Claim>>,
 }
 

@@ -55,12 +55,16 @@ pub struct Merge {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SegmentMerges {
     /// The merges by job and merge number.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) merges: OrdMap<(JobId, u64), Merge>,
     /// The internal jobs, each with its merge. The merge may already have ended.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) tasks: OrdMap<JobId, (JobId, u64)>,
     /// The merges that are backing off, ordered by the end of the backoff.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) resting: OrdMap<(u64, JobId, u64), ()>,
     /// Each job and level with at least two unreserved segments, ordered by their count.
+    #[serde(deserialize_with = "super::maps::read")]
     pub(super) foldable: OrdMap<(u64, JobId, u8), ()>,
     /// The total number of listed segments.
     pub(super) listed: u64,

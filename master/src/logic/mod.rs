@@ -33,6 +33,7 @@ mod limited;
 mod lock_requests;
 mod lock_watch;
 mod locks;
+mod maps;
 mod master;
 mod member_requests;
 mod members;

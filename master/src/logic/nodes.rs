@@ -49,8 +49,10 @@ impl Node {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Nodes {
     /// Every node that registered.
+    #[serde(deserialize_with = "super::maps::read")]
     pub nodes: OrdMap<NodeId, Node>,
     /// The balancer groups, by number from 1.
+    #[serde(deserialize_with = "super::maps::read")]
     pub groups: OrdMap<u64, Group>,
     /// The last group number that was assigned. Numbers are never reused, so that a node that
     /// returns with the number of a dissolved group is not mistaken for a member of another.

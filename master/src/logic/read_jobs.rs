@@ -15,6 +15,7 @@ use super::retention::{ENTRY_JOBS, RETENTION_US};
 pub(super) struct ReadJobs {
     /// Maps the first UUID of each range to its last UUID and the log time at which the range last
     /// grew.
+    #[serde(deserialize_with = "super::maps::read")]
     runs: OrdMap<JobId, (JobId, u64)>,
     /// The first UUID of each range, ordered by the time at which the range last grew.
     by_age: OrdSet<(u64, JobId)>,

@@ -33,10 +33,13 @@ pub const ENTRY_JOBS: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Retention {
     /// The listed finished jobs, ordered by end time.
+    #[serde(deserialize_with = "super::maps::read")]
     finished: OrdMap<(u64, JobId), ()>,
     /// The log time at which each remembered job was forgotten.
+    #[serde(deserialize_with = "super::maps::read")]
     forgotten: OrdMap<JobId, u64>,
     /// The contents of `forgotten`, ordered by time.
+    #[serde(deserialize_with = "super::maps::read")]
     by_age: OrdMap<(u64, JobId), ()>,
 }
 

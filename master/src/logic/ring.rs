@@ -110,11 +110,13 @@ pub struct Rings {
     oldest: RingVersion,
     /// The members of each version, sorted by UUID. Contains the versions from `oldest` to
     /// `newest`, the older ones that register shards use, and those in `absent`.
+    #[serde(deserialize_with = "super::maps::read")]
     versions: OrdMap<RingVersion, Arc<Vec<VersionMember>>>,
     /// The versions before `oldest`, ascending, in which some blocks may have lost all owners, at
     /// least one of them only as unresponsive. Such blocks are unavailable, not lost.
     absent: Vec<RingVersion>,
     /// The state of every storage node in the roster.
+    #[serde(deserialize_with = "super::maps::read")]
     standings: OrdMap<NodeId, NodeRingState>,
     /// The active version of each register shard. Empty until the first version exists.
     parts: Vec<ShardRun>,

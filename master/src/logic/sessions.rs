@@ -38,8 +38,10 @@ pub enum Admission {
 /// The request windows of all clients. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sessions {
+    #[serde(deserialize_with = "super::maps::read")]
     clients: OrdMap<NodeId, Session>,
     /// The clients ordered by the time of their last request, for dropping idle ones.
+    #[serde(deserialize_with = "super::maps::read")]
     by_age: OrdMap<(u64, NodeId), ()>,
     /// The log index at which a session was last dropped. An unknown client that connected before
     /// this index may have had a session.

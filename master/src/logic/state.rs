@@ -11,6 +11,7 @@ use proto::status::ErrorCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::attempt_logs::Log;
 use super::cluster::{Cluster, FORMAT};
 use super::commands::{ClientChange, Command};
 use super::output::Output;
@@ -71,7 +72,10 @@ impl StateMachine for Cluster {
         cluster.read_jobs = read_piece(&mut bytes)?;
         cluster.dependencies = read_piece(&mut bytes)?;
         cluster.limited = read_piece(&mut bytes)?;
-        cluster.attempt_logs = read_piece(&mut bytes)?;
+        // As lists, for the reason in `maps.rs`.
+        for (job, logs) in read_piece::<Vec<(_, Vec<((u64, u64), Log)>)>>(&mut bytes)? {
+            cluster.attempt_logs.insert(job, logs.into_iter().collect());
+        }
         cluster.locks = read_piece(&mut bytes)?;
         cluster.access = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {

@@ -38,13 +38,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         JobDescription::new(Runtime::Noop(Noop::default())).encode().into_iter().collect();
     for bytes in network::seeds() {
         let Ok(record) = Record::first(&bytes) else { continue };
-        let (one, two, three) = (record.parts::<1>(), record.parts::<2>(), record.parts::<3>());
-        let parts = one
-            .into_iter()
-            .flatten()
-            .chain(two.into_iter().flatten())
-            .chain(three.into_iter().flatten());
-        seeds.extend(parts.map(<[u8]>::to_vec));
+        seeds.extend(network::parts(&record).into_iter().map(<[u8]>::to_vec));
     }
     seeds
 }

@@ -3,8 +3,12 @@
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use consensus::{Config, Log, LogParams};
+use consensus::{Config, Disk, Log, LogParams, Member};
+use fastrand::Rng;
+use master::logic::cluster::Cluster;
+use node::files::Files;
 use proto::ids::LogIndex;
+use proto::time::Instant;
 
 use super::damage::{self, Image};
 use crate::disk::SimFiles;
@@ -54,16 +58,21 @@ pub(super) fn log_seeds() -> Vec<Vec<u8>> {
 }
 
 fn is_snapshot(path: &Path) -> bool {
-    path.starts_with(Path::new(FOLDER).join("snapshots"))
+    path.starts_with(Path::new(FOLDER).join("snapshots")) && !path.ends_with("reserve")
 }
 
-/// Replaces the snapshots with the input and its valid checksum.
+/// Replaces the snapshots with the input and its valid checksum, and decodes them. The master does
+/// not run, because it trusts that a state with a valid checksum is consistent.
 pub(super) fn run_snapshot(input: &[u8]) -> bool {
     let mut image = VALID.clone();
     for (_, content) in image.0.iter_mut().filter(|(path, _)| is_snapshot(path)) {
         *content = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
     }
-    starts(&image.disk())
+    let files: Arc<dyn Files> = Arc::new(image.disk());
+    Disk::open(&files, Path::new(FOLDER)).is_ok_and(|(_, recovered)| {
+        Member::new(Config::default(), recovered, Cluster::default(), Rng::with_seed(1), Instant(0))
+            .is_ok()
+    })
 }
 
 pub(super) fn snapshot_seeds() -> Vec<Vec<u8>> {

@@ -11,7 +11,7 @@ use proto::access::required_tier;
 use proto::catalogue::PROTOCOL_VERSION;
 use proto::ids::{ClusterId, Incarnation, NodeId};
 use proto::messages::session::Hello;
-use proto::record::{Records, encode, stamp};
+use proto::record::{Record, Records, encode, stamp};
 use proto::status::Role;
 use proto::time::{Duration, Instant};
 
@@ -60,6 +60,18 @@ fn receive(frame: &[u8]) {
     sessions.check_invariants();
 }
 
+/// Returns the variable parts of a record, or none if they are malformed.
+pub(super) fn parts<'a>(record: &Record<'a>) -> Vec<&'a [u8]> {
+    let parts = match record.layout().parts.len() {
+        1 => record.parts::<1>().map(Vec::from),
+        2 => record.parts::<2>().map(Vec::from),
+        3 => record.parts::<3>().map(Vec::from),
+        4 => record.parts::<4>().map(Vec::from),
+        _ => Ok(Vec::new()),
+    };
+    parts.unwrap_or_default()
+}
+
 /// Returns true if the frame consists of well-formed records.
 pub(super) fn run(frame: &[u8]) -> bool {
     receive(frame);
@@ -67,6 +79,7 @@ pub(super) fn run(frame: &[u8]) -> bool {
     for record in Records::of(frame) {
         let Ok(record) = record else { return false };
         // Any result is fine, as long as there is one.
+        parts(&record);
         let _ = (
             record.to_keep(),
             Refusal::from_record(&record),
