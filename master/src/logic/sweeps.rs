@@ -93,7 +93,8 @@ impl Sweeps {
     /// 0 means unknown and gives false.
     #[must_use]
     pub fn is_stamp_expired(&self, stored_round: u64) -> bool {
-        stored_round != 0 && stored_round + ROUNDS_TO_DELETE <= self.round()
+        // The stamp comes from a peer. Masters of release 0.1.0 wrap too.
+        stored_round != 0 && stored_round.wrapping_add(ROUNDS_TO_DELETE) <= self.round()
     }
 
     /// Records that a reference was released, so there may be garbage.
