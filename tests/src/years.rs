@@ -274,10 +274,11 @@ impl Life {
         self.figures.disk_bytes = self.figures.disk_bytes.max(self.files.used_bytes());
     }
 
-    /// Restarts the master after a power loss, and returns the figures of the period that ends.
+    /// Restarts the master, and returns the figures of the period that ends.
     fn restart(&mut self, start: u64) -> Period {
         let jobs = self.master.cluster().jobs.clone();
-        self.files.lose_power(&mut self.rng, 0);
+        // Every write survives. This only frees the memory of removed files.
+        self.files.lose_power(&mut self.rng, 1_000);
         let clock = Clock::start();
         self.master =
             LoneMaster::start(&self.files, config(self.plan, start)).expect("the disk opens");
