@@ -32,7 +32,7 @@ fn closed(change: impl FnOnce(&mut Cluster, &Entry) -> Result<(), Output> + 'sta
     })
 }
 
-/// Returns the sender if it is no admin. Until its masters restart, a cluster that is being closed
+/// Returns the sender if it is not an admin. Until its masters restart, a cluster that is being closed
 /// treats everybody as an admin.
 fn restricted(entry: &Entry) -> Option<&Actor> {
     entry.actor.as_ref().filter(|actor| !actor.is_admin())
