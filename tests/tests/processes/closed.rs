@@ -11,7 +11,10 @@ fn only_invited_people_get_in_and_an_invitation_works_once() {
     site.prints("echo text > in; run --input in -- sh -c 'cat $REMUDA_INPUTS/in'", "text\n");
     site.prints(&format!("remuda jobs --cluster {address} | grep -c ' ada '"), "1\n");
     site.says(&format!("as eve remuda jobs --cluster {address}"), 1, "the cluster is closed");
-    site.await_log("master-1", "a peer without a key");
+    // If the client hangs up first, the master learns no reason.
+    site.await_ok(&format!(
+        "as eve remuda jobs --cluster {address}; grep -q 'a peer without a key' master-1.log"
+    ));
     let keyed = "--cluster $(grep -o 'tcp://[^\"]*' config/remuda/default.toml)";
     site.says(&format!("as eve remuda jobs {keyed}"), 1, "does not know this key");
     site.await_log("master-1", "is unknown");
