@@ -13,7 +13,7 @@ fn only_invited_people_get_in_and_an_invitation_works_once() {
     site.says(&format!("as eve remuda jobs --cluster {address}"), 1, "the cluster is closed");
     // If the client hangs up first, the master learns no reason.
     site.await_ok(&format!(
-        "as eve remuda jobs --cluster {address}; grep -q 'a peer without a key' master-1.log"
+        "as eve remuda jobs --cluster {address} || grep -q 'a peer without a key' master-1.log"
     ));
     let keyed = "--cluster $(grep -o 'tcp://[^\"]*' config/remuda/default.toml)";
     site.says(&format!("as eve remuda jobs {keyed}"), 1, "does not know this key");

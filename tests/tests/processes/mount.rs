@@ -393,6 +393,11 @@ fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     assert!(blocks > 0, "the counters count");
     assert!(read(3 * gib + 5) == [0; 4_096]);
     let fetched = storage_counters(&cluster).get_count;
+    // The daemon answers a reader before it writes the block to its cache.
+    until("the blocks in the cache", LONG, || {
+        let cached = shell(&cluster.place().join("mnt.cache"), "find . -path './blocks-*' -type f");
+        (cached.lines().count() as u64 >= fetched - before.get_count).then_some(())
+    });
 
     // A killed daemon leaves a stale mount, which the next daemon removes. The cache survives, but
     // is verified before use.
