@@ -10,11 +10,10 @@ fn only_invited_people_get_in_and_an_invitation_works_once() {
     let address = site.master_address(1);
     site.prints("echo text > in; run --input in -- sh -c 'cat $REMUDA_INPUTS/in'", "text\n");
     site.prints(&format!("remuda jobs --cluster {address} | grep -c ' ada '"), "1\n");
-    site.says(&format!("as eve remuda jobs --cluster {address}"), 1, "the cluster is closed");
-    // If the client hangs up first, the master learns no reason.
-    site.await_ok(&format!(
-        "as eve remuda jobs --cluster {address} || grep -q 'a peer without a key' master-1.log"
-    ));
+    // The end that sees the missing key first names the reason and hangs up.
+    let keyless = format!("if as eve remuda jobs --cluster {address} 2>eve; then exit 1; fi");
+    site.ok(&keyless);
+    site.await_ok("grep -q 'cluster is closed' eve || grep -q 'without a key' master-1.log");
     let keyed = "--cluster $(grep -o 'tcp://[^\"]*' config/remuda/default.toml)";
     site.says(&format!("as eve remuda jobs {keyed}"), 1, "does not know this key");
     site.await_log("master-1", "is unknown");

@@ -395,7 +395,7 @@ fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     let fetched = storage_counters(&cluster).get_count;
     // The daemon answers a reader before it writes the block to its cache.
     until("the blocks in the cache", LONG, || {
-        let cached = shell(&cluster.place().join("mnt.cache"), "find . -path './blocks-*' -type f");
+        let cached = shell(&cluster.place().join("mnt.cache"), "find blocks-* -type f");
         (cached.lines().count() as u64 >= fetched - before.get_count).then_some(())
     });
 
