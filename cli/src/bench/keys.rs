@@ -157,11 +157,7 @@ impl Site {
         let single = median(singles.collect::<Result<_, _>>()?);
         let [source, got] = ["source", "got"].map(|name| cluster.folder().join(name));
         native::make(&source, FILE_BYTES, &mut fastrand::Rng::with_seed(1))?;
-        let file = client.put_file(&source).or_fail()?;
-        // As in `files.rs`: a virtual machine writes faster to pages that it has just freed.
-        native::copy(&[(source.clone(), got.clone())], native::Until::Written)?;
-        std::fs::remove_file(&got).context(|| format!("remove {}", got.display()))?;
-        let begin = clock.now();
+        let (file, begin) = (client.put_file(&source).or_fail()?, clock.now());
         client.get_file(file, &got).or_fail()?;
         let get = clock.now().since(begin);
         native::compare(&source, &got)?;
