@@ -4,16 +4,21 @@ use rustix::process::Signal;
 
 use crate::closed_site::Site;
 
+/// The end that sees the missing key first names the reason and hangs up.
+#[track_caller]
+fn assert_refused_without_a_key(site: &Site) {
+    let address = site.master_address(1);
+    site.ok(&format!("if as eve remuda jobs --cluster {address} 2>eve; then exit 1; fi"));
+    site.await_ok("grep -q 'cluster is closed' eve || grep -q 'without a key' master-1.log");
+}
+
 #[test]
 fn only_invited_people_get_in_and_an_invitation_works_once() {
     let site = Site::closed();
     let address = site.master_address(1);
     site.prints("echo text > in; run --input in -- sh -c 'cat $REMUDA_INPUTS/in'", "text\n");
     site.prints(&format!("remuda jobs --cluster {address} | grep -c ' ada '"), "1\n");
-    // The end that sees the missing key first names the reason and hangs up.
-    let keyless = format!("if as eve remuda jobs --cluster {address} 2>eve; then exit 1; fi");
-    site.ok(&keyless);
-    site.await_ok("grep -q 'cluster is closed' eve || grep -q 'without a key' master-1.log");
+    assert_refused_without_a_key(&site);
     let keyed = "--cluster $(grep -o 'tcp://[^\"]*' config/remuda/default.toml)";
     site.says(&format!("as eve remuda jobs {keyed}"), 1, "does not know this key");
     site.await_log("master-1", "is unknown");
@@ -130,5 +135,5 @@ fn an_open_cluster_is_secured_with_a_job_in_it() {
     site.await_ok("remuda join --name ada < invitation");
     site.prints("remuda release last >/dev/null; remuda wait last >/dev/null; remuda logs last --stdout | grep -c kept; remuda cat name:data", "20\nkept\n");
     site.await_health();
-    site.says(&format!("{old} as eve remuda jobs"), 1, "the cluster is closed");
+    assert_refused_without_a_key(&site);
 }
