@@ -393,9 +393,11 @@ fn blocks_are_fetched_on_demand_and_cached_across_restarts() {
     assert!(blocks > 0, "the counters count");
     assert!(read(3 * gib + 5) == [0; 4_096]);
     let fetched = storage_counters(&cluster).get_count;
-    // The daemon answers a reader before it writes the block to its cache.
+    // The daemon answers a reader before it writes the block. A complete file ends with a mark.
+    let list_complete =
+        "for it in blocks-*/*; do tail -c 64 $it | grep -qa rmbk && echo; done; true";
     until("the blocks in the cache", LONG, || {
-        let cached = shell(&cluster.place().join("mnt.cache"), "find blocks-* -type f");
+        let cached = shell(&cluster.place().join("mnt.cache"), list_complete);
         (cached.lines().count() as u64 >= fetched - before.get_count).then_some(())
     });
 
