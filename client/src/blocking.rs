@@ -14,6 +14,7 @@ use proto::status::BlockKind;
 use proto::time::Duration;
 
 use crate::completion::{Pending, completion};
+use crate::direct::DirectConnections;
 use crate::error::ClientError;
 use crate::logic::answers::{
     Answer, DescribedJob, JobSummary, KeyValue, NodeSummary, OutcomeRun, RootPage, SegmentTasks,
@@ -132,6 +133,11 @@ impl Client {
         let (contact, credentials) = (Arc::clone(&self.contact), self.credentials.clone());
         let client = Client::start(contact, credentials, node::machine::id(""))?;
         Ok(Client { timeout: self.timeout, ..client })
+    }
+
+    /// Returns a new set of connections to single nodes, with this client's key.
+    pub(crate) fn connect_directly(&self) -> Result<DirectConnections, ClientError> {
+        DirectConnections::new(self.credentials())
     }
 
     /// Returns the client's key and masters, or `None` for an open cluster.

@@ -81,7 +81,7 @@ impl Client {
             return Ok(explained);
         }
         explained.nodes = self.nodes()?;
-        let mut direct = DirectConnections::new(self.credentials())?;
+        let mut direct = self.connect_directly()?;
         let query = explain_query(job, task, LogIndex(0));
         let balancers = ask_balancers(&mut direct, &query, master.group, task, &mut explained);
         let workers = ask_workers(&mut direct, &query, &balancers, task, &mut explained);

@@ -12,7 +12,6 @@ use proto::status::BlockKind;
 use proto::wire::items_of;
 
 use crate::blocking::Client;
-use crate::direct::DirectConnections;
 use crate::error::ClientError;
 use crate::logic::answers::NodeSummary;
 use crate::nodes::ask_each;
@@ -54,7 +53,7 @@ impl Client {
         let request = encode(&LackingQuery::default(), &[]);
         let mut all = UnderReplicated::default();
         for lacking in
-            ask_each(&mut DirectConnections::new(self.credentials())?, nodes, &request, read)
+            ask_each(&mut self.connect_directly()?, nodes, &request, read)
                 .into_iter()
                 .flatten()
         {

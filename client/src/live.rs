@@ -73,7 +73,7 @@ impl Client {
     pub fn workers(&self) -> Result<Workers<'_>, ClientError> {
         Ok(Workers {
             client: self,
-            direct: DirectConnections::new(self.credentials())?,
+            direct: self.connect_directly()?,
             roster: Vec::new(),
             roster_due: Instant(0),
             silent: BTreeMap::new(),

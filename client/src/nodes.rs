@@ -103,7 +103,7 @@ impl Client {
     pub fn answering(&self, nodes: &[NodeSummary]) -> Result<Vec<bool>, ClientError> {
         let request = encode(&Ping::default(), &[]);
         let answers =
-            ask_each(&mut DirectConnections::new(self.credentials())?, nodes, &request, |_| Ok(()));
+            ask_each(&mut self.connect_directly()?, nodes, &request, |_| Ok(()));
         Ok(answers.iter().map(Option::is_some).collect())
     }
 
@@ -113,7 +113,7 @@ impl Client {
     /// # Errors
     /// See [`Client::answering`].
     pub fn statuses(&self, nodes: &[NodeSummary]) -> Result<Vec<Option<String>>, ClientError> {
-        Ok(ask_statuses(&mut DirectConnections::new(self.credentials())?, nodes))
+        Ok(ask_statuses(&mut self.connect_directly()?, nodes))
     }
 
     /// Asks the nodes of an open cluster for their keys. If `masters` names addresses with keys, the
@@ -128,7 +128,7 @@ impl Client {
     ) -> Result<Vec<Option<PublicKey>>, ClientError> {
         let request = encode(&KeyRequest::default(), &[masters.as_bytes()]);
         let read = |record: &Record<'_>| Ok(PublicKey(record.read::<KeyOffer>()?.public_key));
-        Ok(ask_each(&mut DirectConnections::new(self.credentials())?, nodes, &request, read))
+        Ok(ask_each(&mut self.connect_directly()?, nodes, &request, read))
     }
 
     /// Removes one incarnation of a permanently lost worker, balancer or storage node from the
@@ -157,7 +157,7 @@ impl Client {
     pub fn storage(&self) -> Result<Vec<(NodeSummary, Option<StorageState>)>, ClientError> {
         let mut nodes = self.nodes()?;
         nodes.retain(|node| node.role == Role::Storage);
-        let states = ask_storage(&mut DirectConnections::new(self.credentials())?, &nodes);
+        let states = ask_storage(&mut self.connect_directly()?, &nodes);
         Ok(nodes.into_iter().zip(states).collect())
     }
 }

@@ -38,6 +38,7 @@ use rustix::process::{
 use crate::cgroup::{Cgroup, Cgroups, PidsCgroup, PidsCgroups};
 use crate::runtime::TemporaryFolders;
 use processes::PID_FILE;
+pub use processes::children;
 pub use starter::helper_main;
 pub(crate) use user::OWNER;
 pub use user::TaskUser;

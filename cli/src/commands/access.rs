@@ -1,7 +1,7 @@
 //! `remuda access` and `remuda revoke`: list and change the access list of a closed cluster.
 
 use client::Client;
-use proto::access::{PublicKey, key_of, without_key};
+use proto::access::{PublicKey, key_of};
 use proto::ids::NodeId;
 use proto::messages::access::{AccessEntry, AccessQuery, AccessRevoke};
 use proto::messages::owner::OwnerSet;
@@ -48,7 +48,7 @@ fn keys(client: &Client) -> Result<Vec<KeyJson>, Failure> {
     let (reply, roster) =
         (client.ask(&AccessQuery::default(), &[]).or_fail()?, client.nodes().or_fail()?);
     let addresses: std::collections::BTreeMap<_, _> =
-        roster.iter().map(|it| (key_of(&it.address), without_key(&it.address))).collect();
+        roster.iter().map(|it| (key_of(&it.address), it.plain_address())).collect();
     let mut keys = Vec::new();
     for entry in reply.open() {
         let (entry, parts) = entry.or_fail()?;

@@ -3,7 +3,6 @@
 use client::StorageState;
 use client::logic::answers::NodeSummary;
 use client::logic::rings::RingReport;
-use proto::access::without_key;
 use proto::status::RingState;
 use serde::Serialize;
 
@@ -80,7 +79,7 @@ fn shown(
         ring: on_ring.map(|it| it.state.name()),
         lacking: on_ring.map(|it| it.progress.lacking_count),
         node: node.node.to_string(),
-        address: without_key(&node.address).to_owned(),
+        address: node.plain_address().to_owned(),
         zone: node.zone,
         answers: state.is_some(),
         total_bytes: state.map(|it| it.total_bytes),

@@ -113,7 +113,7 @@ impl ExplanationFormatter<'_> {
         let silent = silent.iter().map(|node| SilentNodeJson {
             node: node.node.to_string(),
             tier: node.role.name(),
-            address: without_key(&node.address).to_owned(),
+            address: node.plain_address().to_owned(),
         });
         ExplanationJson {
             job: job.job.to_string(),
@@ -155,7 +155,7 @@ impl ExplanationFormatter<'_> {
             lines.extend(advice.map(|advice| format!("  hint: {advice}")));
         };
         let does_not_answer = |node: &NodeSummary| {
-            let text = format!("{} {} does not answer", node.role, without_key(&node.address));
+            let text = format!("{} {} does not answer", node.role, node.plain_address());
             (text, Some("check the cluster: remuda health".to_owned()))
         };
         // An unresponsive auxiliary does not prevent dispatching.

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::logic::rings::RingReport;
 use client::{Client, NodeState, survey};
-use proto::access::without_key;
 use proto::ids::NodeId;
 use proto::messages::access::{AccessEntry, AccessQuery};
 use proto::status::{KeyRole, RingState, Role};
@@ -78,7 +77,7 @@ struct Health {
 pub(crate) fn run(flags: &OutputArgs) -> Result<(), Failure> {
     let found = find(&flags.cluster_args)?;
     let mut nodes = survey(&found.addresses).or_fail()?;
-    nodes.iter_mut().for_each(|it| it.node.address = without_key(&it.node.address).to_owned());
+    nodes.iter_mut().for_each(|it| it.node.address = it.node.plain_address().to_owned());
     let client = Client::connect(found.addresses).or_fail()?;
     let mut health = health(&nodes, ring::beside(&client).as_ref());
     if has_only_personal_workers(&client, &nodes) {

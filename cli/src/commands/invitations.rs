@@ -9,7 +9,6 @@ use node::keys::{Credentials, KeyFile, KeyPair};
 use proto::access::{PublicKey, check_name};
 use proto::ids::MachineId;
 use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke};
-use proto::messages::recovery::MemberQuery;
 use proto::status::{KeyRole, Role};
 use proto::time::Duration;
 
@@ -43,13 +42,8 @@ pub(super) fn invite(flags: &Invite) -> Result<(), Failure> {
     let is_single = tier.is_none_or(|tier| tier == Role::Master);
     let uses = flags.uses.unwrap_or(if is_single { 1 } else { u64::MAX });
     let key = add_invitation(&client, role, &flags.name, (uses, lifetime))?;
-    let members = client.ask(&MemberQuery::default(), &[]).or_fail()?;
-    let mut masters = Vec::new();
-    for member in members.open() {
-        let (member, [address]) = member.or_fail()?;
-        masters
-            .extend((member.is_voter == 1).then(|| String::from_utf8_lossy(address).into_owned()));
-    }
+    let voters = super::masters::members(&client)?.into_iter().filter(|it| it.is_voter);
+    let masters = voters.map(|it| it.summary.address).collect();
     if client.credentials().is_none() {
         return Err(Failure::failed("the masters still run without keys")
             .hint("remove `insecure` from their configuration and restart them"));

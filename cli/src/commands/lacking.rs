@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use client::UnderReplicatedBlock;
 use client::logic::answers::NodeSummary;
-use proto::access::without_key;
 use proto::ids::NodeId;
 use proto::status::Role;
 use serde::Serialize;
@@ -60,7 +59,7 @@ fn text(blocks: &[UnderReplicatedBlock], total: u64, roster: &[NodeSummary]) -> 
         return "all blocks have enough replicas\n".to_owned();
     }
     let addresses: BTreeMap<NodeId, &str> =
-        roster.iter().map(|it| (it.node, without_key(&it.address))).collect();
+        roster.iter().map(|it| (it.node, it.plain_address())).collect();
     let place = |node: &NodeId| {
         addresses.get(node).map_or_else(|| node.to_string(), |address| (*address).to_owned())
     };

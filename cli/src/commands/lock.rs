@@ -105,16 +105,10 @@ fn reap(command: &Child) -> Option<ExitStatus> {
 
 /// Kills the children of this process until none is left. Their children move up at each death.
 fn kill_descendants() {
-    let own = std::process::id().to_string();
-    let child_of = |entry: std::fs::DirEntry| {
-        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-        let parent = stat.rsplit(") ").next()?.split(' ').nth(1)?;
-        Pid::from_raw(entry.file_name().to_str()?.parse().ok()?).filter(|_| parent == own)
-    };
     loop {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let children = worker::spawn::children().unwrap_or_default();
         let is_killed = |child: &Pid| process::kill_process(*child, Signal::KILL).is_ok();
-        let killed: Vec<Pid> = entries.filter_map(child_of).filter(is_killed).collect();
+        let killed: Vec<Pid> = children.into_iter().filter(is_killed).collect();
         if killed.is_empty() {
             return;
         }

@@ -2,7 +2,7 @@
 
 use client::Client;
 use client::logic::answers::NodeSummary;
-use proto::access::{key_of, without_key};
+use proto::access::{key_of};
 use proto::ids::{Incarnation, LogIndex, MachineId, NodeId};
 use proto::messages::access::AccessRevoke;
 use proto::messages::recovery::{MemberQuery, MemberRemove};
@@ -18,10 +18,10 @@ use crate::output::human::Table;
 /// A member of the Raft group.
 pub(super) struct Member {
     id: u64,
-    is_voter: bool,
+    pub(super) is_voter: bool,
     /// Nil for a master that is not in the roster yet.
     pub(super) node: NodeId,
-    summary: NodeSummary,
+    pub(super) summary: NodeSummary,
 }
 
 pub(super) fn members(client: &Client) -> Result<Vec<Member>, Failure> {
@@ -68,7 +68,7 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
         let node = if it.node.is_nil() { String::new() } else { it.node.to_string() };
         let answers = if answers { "yes" } else { "no" };
         table.row(vec![
-            without_key(&it.summary.address).into(),
+            it.summary.plain_address().into(),
             state.into(),
             answers.into(),
             node,
@@ -89,7 +89,7 @@ pub(super) fn remove(text: &str, cluster: &ClusterArgs) -> Result<(), Failure> {
     let Some((gone, _)) = gone.first() else { return Ok(()) };
     let learners = || others.iter().filter(|(it, _)| !it.is_voter && gone.is_voter);
     if let Some((learner, _)) = learners().find(|(_, answers)| !answers) {
-        let address = without_key(&learner.summary.address);
+        let address = learner.summary.plain_address();
         return Err(Failure::failed(format!(
             "{address} would take its place, but does not answer"
         ))
@@ -110,6 +110,6 @@ pub(super) fn remove(text: &str, cluster: &ClusterArgs) -> Result<(), Failure> {
     if voters.len() % 2 == 0 {
         output::note("an even number of masters survives no more failures than one fewer");
     }
-    let address = without_key(&meant.address);
+    let address = meant.plain_address();
     output::print(&format!("{address} is no master any more: stop it and delete its data folder\n"))
 }

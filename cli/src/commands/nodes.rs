@@ -47,7 +47,7 @@ impl NodeJson {
             node: node.node.to_string(),
             tier: node.role.name(),
             leads: node.leads,
-            address: without_key(&node.address).to_owned(),
+            address: node.plain_address().to_owned(),
             telemetry: node.telemetry_address,
             incarnation: node.incarnation.0,
             group: node.group,
@@ -138,7 +138,7 @@ fn show_forgotten(forgotten: Vec<NodeSummary>, as_json: bool) -> Result<(), Fail
 
 /// Describes a node for use in a message.
 pub(super) fn described(node: &NodeSummary) -> String {
-    format!("{} {} at {}", node.role, node.node, without_key(&node.address))
+    format!("{} {} at {}", node.role, node.node, node.plain_address())
 }
 
 /// Finds a node by its UUID, a prefix of its UUID, or its address.
@@ -147,7 +147,7 @@ pub(super) fn named<'a>(roster: &'a [NodeSummary], text: &str) -> Result<&'a Nod
     let is_beginning = !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
     let digits = digits.to_lowercase();
     let is_meant = |node: &&NodeSummary| {
-        without_key(&node.address) == without_key(text)
+        node.plain_address() == without_key(text)
             || is_beginning && format!("{:032x}", node.node.0).starts_with(&digits)
     };
     let mut meant = roster.iter().filter(is_meant);

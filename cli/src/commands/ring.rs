@@ -7,7 +7,6 @@ use client::Client;
 use client::logic::answers::{Answer, NodeSummary};
 use client::logic::jobs::Request;
 use client::logic::rings::{NodeRingReport, RingReport};
-use proto::access::without_key;
 use proto::ids::NodeId;
 use proto::messages::node::StorageProgress;
 use proto::status::RingState;
@@ -157,7 +156,7 @@ fn shown(standing: &RingReport, roster: &[NodeSummary]) -> RingStatusJson {
         } = it.progress;
         RingNodeJson {
             node: it.node.to_string(),
-            address: known.map(|known| without_key(&known.address).to_owned()).unwrap_or_default(),
+            address: known.map(|known| known.plain_address().to_owned()).unwrap_or_default(),
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
             weight: it.weight,
             state: it.state.name(),
@@ -223,7 +222,7 @@ fn told(standing: &RingReport, roster: &BTreeMap<NodeId, &NodeSummary>) -> Vec<S
     }
     for node in &parts {
         if let Some(silent) = node.silent.filter(|silent| *silent >= SILENT) {
-            let address = roster.get(&node.node).map_or("", |it| without_key(&it.address));
+            let address = roster.get(&node.node).map_or("", |it| it.plain_address());
             let removal = node.removal.map_or_else(String::new, |removal| {
                 format!(", and is taken off the ring in {}", span(removal))
             });

@@ -151,6 +151,14 @@ pub struct NodeSummary {
     pub zone: String,
 }
 
+impl NodeSummary {
+    /// Returns the address as people see it, without the node's key.
+    #[must_use]
+    pub fn plain_address(&self) -> &str {
+        proto::access::without_key(&self.address)
+    }
+}
+
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {

@@ -79,6 +79,11 @@ impl Process {
         Ok(found)
     }
 
+    fn children() -> io::Result<Vec<Process>> {
+        let own = rustix::process::getpid().as_raw_nonzero().get();
+        Ok(Process::all()?.into_iter().filter(|it| it.parent == own).collect())
+    }
+
     /// Returns true if the process was started with an output folder below `folder`.
     fn is_task_of(&self, folder: &Path) -> bool {
         let Ok(environment) = std::fs::read(format!("/proc/{}/environ", self.pid)) else {
@@ -184,15 +189,21 @@ pub(crate) fn group_memory(group: u32) -> u64 {
     pages.saturating_mul(rustix::param::page_size() as u64)
 }
 
+/// Returns the children of this process, including those that have ended and are not reaped yet.
+///
+/// # Errors
+/// Fails if `/proc` cannot be read.
+pub fn children() -> io::Result<Vec<Pid>> {
+    Ok(Process::children()?.iter().map(|child| child.pid).collect())
+}
+
 /// Kills every child of this process and waits briefly for one to exit. If this process is a
 /// subreaper, it inherits their children.
 ///
 /// # Errors
 /// Fails if `/proc` cannot be read.
 pub(super) fn kill_children() -> io::Result<()> {
-    let own = rustix::process::getpid().as_raw_nonzero().get();
-    let children: Vec<Process> =
-        Process::all()?.into_iter().filter(|it| it.parent == own).collect();
+    let children = Process::children()?;
     // A child's process ID is not reused until the child is reaped.
     for child in &children {
         let _ = kill_process(child.pid, Signal::KILL);
