@@ -5,6 +5,7 @@
 //! [`Network`]; other threads use its [`Waker`].
 
 mod handshakes;
+mod probe;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
@@ -17,7 +18,8 @@ use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
-use self::handshakes::{Gate, Handshake, Monitor, Watched, key_of_frame};
+use self::handshakes::{Gate, Handshake, Watched, key_of_frame};
+use self::probe::Probe;
 use crate::clock::Clock;
 use crate::exposure;
 use crate::exposure::{Exposed, Exposure};
@@ -75,7 +77,7 @@ const STALLED: Duration = Duration::from_secs(10);
 /// still linger.
 const LINKS_PER_CONTEXT: usize = 512;
 
-/// The most links whose handshakes are watched at a time. Each takes two more sockets. A link that
+/// The most links whose handshakes are watched at a time. Each takes up to three more sockets. A link that
 /// is not watched times out instead of learning why it is refused.
 const WATCHED_LINKS: usize = 16;
 
@@ -305,9 +307,7 @@ impl Network {
         socket.set_reconnect_ivl(RECONNECT_MS)?;
         socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
         let watched = self.links.values().filter(|it| it.socket.monitor.is_some()).count();
-        let may_be_closed = server.is_some() || address.starts_with("tcp://");
-        let is_watched = may_be_closed && watched < WATCHED_LINKS;
-        let socket = Watched::new(socket, is_watched.then_some(context))?;
+        let socket = Watched::new(socket, (watched < WATCHED_LINKS).then_some(context))?;
         socket.get().connect(address)?;
         Ok(socket)
     }
@@ -515,20 +515,18 @@ impl Network {
         let monitor = self.bound.as_ref().and_then(|bound| bound.socket.monitor.as_ref());
         for handshake in std::iter::from_fn(|| monitor?.next()).take(1_024) {
             let reason = match handshake {
-                Handshake::Succeeded | Handshake::Refused(_) => continue,
+                Handshake::Succeeded | Handshake::Refused(_) | Handshake::BrokenOff => continue,
                 Handshake::Mismatch => "a peer without a key tried to connect",
                 Handshake::Garbled => "a handshake was replayed, or meant for another node's key",
             };
             self.sessions.log_refusal(now, &"unknown", reason);
         }
+        let has_key = self.credentials.is_some();
         for (link, open) in &mut self.links {
-            let Some(handshake) = open.socket.monitor.as_ref().and_then(Monitor::next) else {
-                continue;
-            };
-            open.socket.stop_watching();
-            if let Some((code, text)) = handshake.refusal(self.credentials.is_some()) {
-                let text = format!("{}: {text}", without_key(&open.address));
-                self.sessions.not_opened(*link, code, text);
+            let (context, address) = (&self.contexts[open.context], without_key(&open.address));
+            let handshake = open.socket.handshake(|| Probe::start(context, address, has_key));
+            if let Some((code, text)) = handshake.and_then(|it| it.refusal(has_key)) {
+                self.sessions.not_opened(*link, code, format!("{address}: {text}"));
             }
         }
     }

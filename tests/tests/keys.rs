@@ -217,10 +217,9 @@ fn strangers_are_refused_with_a_reason_and_hear_nothing_else() {
     plain.network = Network::client(identity(5, Role::Client), server.clock).expect("a network");
     let address = without_key(server.network.address()).to_owned();
     plain.network.perform(NetworkEffect::Open { link: LINK, address: address.clone() });
-    // The end that sees the missing key first names the reason and hangs up.
-    server.run(&mut plain, |server, it| it.denial.is_some() || server.refusal_count() > 1);
+    server.run(&mut plain, |server, it| it.denial.is_some() && server.refusal_count() > 1);
     assert!(!plain.is_connected);
-    assert!(plain.denial.is_none_or(|text| text.contains("the cluster is closed")));
+    assert!(plain.denial.is_some_and(|text| text.contains("the cluster is closed")));
     drop(plain.network);
 
     // This member expects the master of another cluster at the address.

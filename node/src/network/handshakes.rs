@@ -6,6 +6,7 @@ use proto::access::PublicKey;
 use proto::status::{ErrorCode, KeyRole};
 use proto::time::Instant;
 
+use super::probe::Probe;
 use crate::logic::sessions::Sessions;
 use crate::polled::Polled;
 
@@ -72,13 +73,15 @@ pub(super) enum Handshake {
     Mismatch,
     /// The peer sent bytes that make no handshake with this node's key.
     Garbled,
+    /// The connection ended without a reason.
+    BrokenOff,
 }
 
 impl Handshake {
     /// Returns the refusal to report for a link, if the handshake failed for a known reason.
     pub(super) fn refusal(self, has_key: bool) -> Option<(ErrorCode, &'static str)> {
         Some(match self {
-            Handshake::Succeeded | Handshake::Garbled => return None,
+            Handshake::Succeeded | Handshake::Garbled | Handshake::BrokenOff => return None,
             Handshake::Refused(NOT_READY) => {
                 (ErrorCode::Unavailable, "the node has not yet got the access list from a master")
             }
@@ -92,7 +95,8 @@ impl Handshake {
             }
             Handshake::Mismatch => (
                 ErrorCode::NotAllowed,
-                "the cluster is closed: ask an admin for an invitation (remuda invite)",
+                "the cluster is closed: ask an admin for an invitation (remuda invite), or if you \
+                 have joined, name your cluster file or a master in it",
             ),
         })
     }
@@ -110,6 +114,7 @@ impl Monitor {
         let reader = context.socket(zmq::PAIR)?;
         reader.set_rcvhwm(0)?;
         let events = zmq_sys::ZMQ_EVENT_HANDSHAKE_SUCCEEDED
+            | zmq_sys::ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL
             | zmq_sys::ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL
             | zmq_sys::ZMQ_EVENT_HANDSHAKE_FAILED_AUTH;
         socket.monitor(&address, events.cast_signed())?;
@@ -125,6 +130,7 @@ impl Monitor {
         Some(match u32::from(u16::from_ne_bytes(*event)) {
             zmq_sys::ZMQ_EVENT_HANDSHAKE_SUCCEEDED => Handshake::Succeeded,
             zmq_sys::ZMQ_EVENT_HANDSHAKE_FAILED_AUTH => Handshake::Refused(value),
+            zmq_sys::ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL => Handshake::BrokenOff,
             _ if value == MECHANISM_MISMATCH => Handshake::Mismatch,
             _ => Handshake::Garbled,
         })
@@ -142,6 +148,7 @@ impl Monitor {
 pub(super) struct Watched {
     pub(super) socket: Polled,
     pub(super) monitor: Option<Monitor>,
+    probe: Option<Probe>,
 }
 
 impl Watched {
@@ -149,24 +156,48 @@ impl Watched {
     pub(super) fn new(socket: zmq::Socket, context: Option<&zmq::Context>) -> zmq::Result<Watched> {
         let socket = Polled::new(socket)?;
         let monitor = context.map(|context| Monitor::start(context, socket.get())).transpose()?;
-        Ok(Watched { socket, monitor })
+        Ok(Watched { socket, monitor, probe: None })
     }
 
     pub(super) fn get(&self) -> &zmq::Socket {
         self.socket.get()
     }
 
-    /// Returns the socket and its monitor, for polling.
+    /// Returns the socket, its monitor and its probe, for polling.
     pub(super) fn polled(&self) -> impl Iterator<Item = &Polled> + Clone {
-        std::iter::once(&self.socket).chain(self.monitor.iter().map(|monitor| &monitor.0))
+        let monitor = self.monitor.iter().map(|monitor| &monitor.0);
+        std::iter::once(&self.socket).chain(monitor).chain(self.probe.iter().map(|it| &it.socket))
     }
 
-    /// Returns true if the monitor has a result.
+    /// Returns true if the monitor or the probe has news.
     pub(super) fn has_handshake(&self) -> bool {
-        self.monitor.as_ref().is_some_and(|it| !it.0.events(zmq::POLLIN).is_empty())
+        self.polled().skip(1).any(|it| !it.events(zmq::POLLIN).is_empty())
     }
 
-    pub(super) fn stop_watching(&mut self) {
+    /// Returns the end of a link's handshake once it is known, and then stops watching. Calls
+    /// `probe` if a key may be missing at one end.
+    pub(super) fn handshake(
+        &mut self,
+        probe: impl FnOnce() -> zmq::Result<Probe>,
+    ) -> Option<Handshake> {
+        let differs = self.probe.as_mut().and_then(Probe::differs);
+        self.probe.take_if(|_| differs.is_some());
+        let end = match differs {
+            Some(true) => Handshake::Mismatch,
+            _ => match self.monitor.as_ref()?.next()? {
+                Handshake::Mismatch | Handshake::BrokenOff => {
+                    self.probe = probe().ok();
+                    return None;
+                }
+                end => end,
+            },
+        };
+        self.stop_watching();
+        Some(end)
+    }
+
+    fn stop_watching(&mut self) {
+        self.probe = None;
         if let Some(monitor) = self.monitor.take() {
             monitor.stop(&mut self.socket);
         }
