@@ -14,6 +14,7 @@ mod get_state;
 mod gets;
 mod ids;
 mod nodes;
+mod pace;
 mod put_state;
 mod puts;
 mod registers;
@@ -516,6 +517,7 @@ impl Transfer {
             }
             BlockContent::TYPE => {
                 let (head, [content]) = record.open::<BlockContent, 1>()?;
+                self.nodes.time_block(now, node, request);
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Get(key)) => {
                         self.take_content(now, node, key, &head, content)
@@ -525,6 +527,7 @@ impl Transfer {
             }
             BlockPlace::TYPE => {
                 let (place, [path]) = record.open::<BlockPlace, 1>()?;
+                self.nodes.time_block(now, node, request);
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Get(key)) => self.take_place(now, node, key, &place, path),
                     other => self.unexpected(now, node, other),

@@ -133,8 +133,8 @@ impl Transfer {
                 return self.retry_or_fail_get(now, key, why);
             };
             let address = self.view.address(node).map(str::to_owned);
-            let is_reached =
-                address.is_some_and(|address| self.nodes.reach(node, &address).is_some());
+            let state = address.and_then(|address| self.nodes.reach(node, &address));
+            let is_reached = state.is_some_and(|it| !it.may_be_sending(now, key));
             let tried = if is_reached { Tried::Asked } else { Tried::Failed };
             if let Some(place) = fetch.places.get_mut(at) {
                 place.1 = tried;

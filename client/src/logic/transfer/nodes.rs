@@ -11,6 +11,7 @@ use proto::ids::{NodeId, RequestId, RingVersion};
 use proto::time::{Duration, Instant};
 
 use super::ids::{BlockKey, FetchKey};
+use super::pace::{self, LARGE_BYTES, Pace};
 use crate::logic::registers::AskKey;
 
 /// The maximum number of content bytes in flight to or from one node. This is eight blocks, a
@@ -35,11 +36,6 @@ const UNWILLING_FORGOTTEN: Duration = Duration::from_secs(5);
 
 /// The smallest size to which `busy` replies can shrink a window.
 const SMALL_WINDOW: usize = 16;
-
-/// The time without a reply after which a block is requested from another node too. Late replies
-/// are still accepted, so slow links keep working. The goal is that reads resume within half a
-/// second after a node dies.
-const GET_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The time after which a late fetch is abandoned.
 const GET_LOST: Duration = Duration::from_secs(30);
@@ -84,6 +80,12 @@ pub(super) struct InFlight {
     version: RingVersion,
 }
 
+impl InFlight {
+    fn is_large_get(&self) -> bool {
+        matches!(self.asked, NodeRequest::Get(_)) && self.bytes >= LARGE_BYTES
+    }
+}
+
 /// One storage node.
 #[derive(Debug)]
 pub(super) struct Node {
@@ -94,6 +96,8 @@ pub(super) struct Node {
     gets: BTreeMap<RequestId, InFlight>,
     /// The overdue fetches, which were also sent to another node.
     late_gets: BTreeMap<RequestId, InFlight>,
+    /// The number of `gets` that fetch a large block.
+    large_count: usize,
     bytes: u64,
     last_heard: Instant,
     last_asked: Instant,
@@ -125,6 +129,7 @@ impl Node {
             puts: BTreeMap::new(),
             gets: BTreeMap::new(),
             late_gets: BTreeMap::new(),
+            large_count: 0,
             bytes: 0,
             last_heard: Instant::default(),
             last_asked: Instant::default(),
@@ -182,6 +187,12 @@ impl Node {
         (self.is_down(now), self.is_suspect, self.bytes)
     }
 
+    /// Returns true if a late request for this large block may still be on its way.
+    pub(super) fn may_be_sending(&self, now: Instant, key: FetchKey) -> bool {
+        let is_it = |it: &&InFlight| it.is_large_get() && it.asked == NodeRequest::Get(key);
+        self.late_gets.values().filter(is_it).any(|it| now < it.since + pace::LONGEST)
+    }
+
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
         requests.first_key_value().map(|(_, request)| request.since)
     }
@@ -190,11 +201,6 @@ impl Node {
         let since = Node::first(&self.puts)?;
         let timeout = PUT_TIMEOUT + PUT_TIMEOUT_PER_MIB.times(self.bytes >> 20);
         Some((since.max(self.last_heard) + timeout).min(since + PUT_LOST))
-    }
-
-    fn get_deadline(&self) -> Option<Instant> {
-        let since = Node::first(&self.gets)?;
-        Some(since.max(self.last_heard) + GET_TIMEOUT)
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
@@ -242,6 +248,7 @@ pub(super) struct Nodes {
     last_request: u64,
     /// The ring version that new requests use.
     version: RingVersion,
+    pace: Pace,
     effects: Vec<NetworkEffect>,
 }
 
@@ -255,6 +262,7 @@ impl Nodes {
             range,
             last_request: 0,
             version: RingVersion(0),
+            pace: Pace::default(),
             effects: Vec::new(),
         }
     }
@@ -368,8 +376,9 @@ impl Nodes {
         if let NodeRequest::Query(_) = asked {
             state.query_in_flight = Some(request);
         }
-        let requests = state.requests(&asked);
-        requests.insert(request, InFlight { asked, bytes, since: now, version: self.version });
+        let in_flight = InFlight { asked, bytes, since: now, version: self.version };
+        state.large_count += usize::from(in_flight.is_large_get());
+        state.requests(&in_flight.asked).insert(request, in_flight);
         Some(request)
     }
 
@@ -409,6 +418,21 @@ impl Nodes {
         }
     }
 
+    /// Learns the pace from a block that has arrived. Call it before [`Nodes::answered`].
+    pub(super) fn time_block(&mut self, now: Instant, node: NodeId, request: RequestId) {
+        let Some(state) = self.nodes.get(&node) else { return };
+        let in_flight = state.gets.get(&request).or_else(|| state.late_gets.get(&request));
+        if let Some(large) = in_flight.filter(|it| it.is_large_get()) {
+            self.pace.record(now.since(large.since.max(state.last_heard)));
+        }
+    }
+
+    fn get_deadline(&self, node: &Node) -> Option<Instant> {
+        let since = Node::first(&node.gets)?.max(node.last_heard);
+        let owing_count = || self.nodes.values().filter(|it| it.large_count > 0).take(2).count();
+        Some(since + self.pace.timeout(node.large_count > 0, owing_count))
+    }
+
     /// Removes an answered request and grows the window.
     pub(super) fn answered(
         &mut self,
@@ -438,8 +462,9 @@ impl Nodes {
     /// Removes a request without a reply.
     pub(super) fn forget(&mut self, node: NodeId, request: RequestId) -> Option<NodeRequest> {
         let state = self.nodes.get_mut(&node)?;
-        let in_flight = state.puts.remove(&request);
-        let in_flight = in_flight.or_else(|| state.gets.remove(&request));
+        let in_flight = state.gets.remove(&request);
+        state.large_count -= usize::from(in_flight.as_ref().is_some_and(InFlight::is_large_get));
+        let in_flight = in_flight.or_else(|| state.puts.remove(&request));
         let in_flight = in_flight.or_else(|| state.late_gets.remove(&request))?;
         state.bytes -= in_flight.bytes;
         if state.query_in_flight == Some(request) {
@@ -528,7 +553,7 @@ impl Nodes {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
         };
-        state.bytes = 0;
+        (state.bytes, state.large_count) = (0, 0);
         state.query_in_flight = None;
         let mut all: Vec<NodeRequest> = std::mem::take(&mut state.puts)
             .into_values()
@@ -558,8 +583,8 @@ impl Nodes {
     /// Returns the requests that have timed out, and marks unresponsive nodes as dead.
     pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Overdue> {
         let mut overdue = Vec::new();
-        let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
-        for node in ids {
+        let deadlines = self.nodes.iter().map(|(node, state)| (*node, self.get_deadline(state)));
+        for (node, get_deadline) in deadlines.collect::<Vec<_>>() {
             let Some(state) = self.nodes.get_mut(&node) else {
                 continue;
             };
@@ -587,8 +612,8 @@ impl Nodes {
                 }
                 continue;
             }
-            if state.get_deadline().is_some_and(|deadline| now >= deadline) {
-                state.is_suspect = true;
+            if get_deadline.is_some_and(|deadline| now >= deadline) {
+                (state.is_suspect, state.large_count) = (true, 0);
                 let late = state.gets.values().map(|request| request.asked.clone()).collect();
                 state.late_gets.append(&mut state.gets);
                 overdue.push(Overdue::Late(node, late));
@@ -601,7 +626,7 @@ impl Nodes {
     /// is called, so that a loop that overslept wakes at once.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let of_node = |node: &Node| {
-            let silent = [node.put_deadline(), node.get_deadline(), node.lost_deadline()];
+            let silent = [node.put_deadline(), self.get_deadline(node), node.lost_deadline()];
             silent.into_iter().chain([node.held_until, node.idle_deadline()]).flatten().min()
         };
         self.nodes.values().filter_map(of_node).min()
@@ -612,6 +637,8 @@ impl Nodes {
             let all = [&state.puts, &state.gets, &state.late_gets];
             let bytes: u64 = all.iter().flat_map(|it| it.values()).map(|it| it.bytes).sum();
             assert_eq!(state.bytes, bytes, "bytes to {node}");
+            let large_count = state.gets.values().filter(|it| it.is_large_get()).count();
+            assert_eq!(state.large_count, large_count, "large blocks from {node}");
             let count: usize = all.iter().map(|it| it.len()).sum();
             // Puts and gets have one window each, and one query may be sent in addition.
             assert!(count <= 2 * WINDOW_REQUESTS + 1, "windows of {node}");

@@ -90,6 +90,11 @@ pub(super) struct Cluster {
     /// True if the files of nodes on this machine can be opened, and the number of attempts to open
     /// one.
     pub(super) files: (bool, u32),
+    /// The bytes per second at which each node's answers reach the client. 0 is unlimited.
+    pub(super) link_rate: u64,
+    pub(super) answer_bytes: usize,
+    /// The time at which each node has sent its last answer.
+    sent: BTreeMap<NodeId, Instant>,
     steps: usize,
     sources: BTreeMap<PutId, (FilePlan, Vec<u8>)>,
     pub(super) links: BTreeMap<Link, NodeId>,
@@ -134,6 +139,9 @@ impl Cluster {
             reads: 0,
             machines: BTreeMap::new(),
             files: (true, 0),
+            link_rate: 0,
+            answer_bytes: 0,
+            sent: BTreeMap::new(),
             steps: 0,
             sources: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -289,7 +297,7 @@ impl Cluster {
             match output {
                 Output::FetchRing => {
                     self.ring_fetches += 1;
-                    self.wire.push_back((self.now + LATENCY, Delivery::Ring));
+                    self.send(self.now + LATENCY, Delivery::Ring);
                 }
                 Output::ReadSource { put, index } => {
                     self.reads += 1;
@@ -330,6 +338,10 @@ impl Cluster {
         }
     }
 
+    fn send(&mut self, due: Instant, delivery: Delivery) {
+        self.wire.insert(self.wire.partition_point(|(other, _)| *other <= due), (due, delivery));
+    }
+
     fn perform(&mut self, effects: Vec<NetworkEffect>) {
         for effect in effects {
             let due = self.now + LATENCY;
@@ -340,7 +352,7 @@ impl Cluster {
                     // No node listens at an old address.
                     if address == self.address(node) {
                         self.links.insert(link, node);
-                        self.wire.push_back((due, Delivery::Connected(link, node, false)));
+                        self.send(due, Delivery::Connected(link, node, false));
                     }
                 }
                 NetworkEffect::Close { link } => {
@@ -349,7 +361,7 @@ impl Cluster {
                 NetworkEffect::Send { to, record } => {
                     let Peer::Link(link) = to else { panic!("to nobody") };
                     if let Some(node) = self.links.get(&link) {
-                        self.wire.push_back((due, Delivery::Request(link, *node, record)));
+                        self.send(due, Delivery::Request(link, *node, record));
                     }
                 }
             }
@@ -381,8 +393,12 @@ impl Cluster {
                 if self.links.get(&link) == Some(&node) {
                     let record = Records::of(&record).next().unwrap().unwrap();
                     if let Some(answer) = self.nodes.get_mut(&node).unwrap().answer(node, &record) {
-                        let due = self.now + LATENCY;
-                        self.wire.push_back((due, Delivery::Answer(link, node, answer)));
+                        self.answer_bytes += answer.len();
+                        let micros = (answer.len() as u64 * 1_000_000).checked_div(self.link_rate);
+                        let sent = self.sent.entry(node).or_default();
+                        *sent = self.now.max(*sent) + Duration::from_micros(micros.unwrap_or(0));
+                        let due = *sent + LATENCY;
+                        self.send(due, Delivery::Answer(link, node, answer));
                     }
                 }
             }
@@ -412,7 +428,7 @@ impl Cluster {
         let links: Vec<Link> =
             self.links.iter().filter(|(_, at)| **at == node).map(|(link, _)| *link).collect();
         for link in links {
-            self.wire.push_back((self.now + LATENCY, Delivery::Connected(link, node, true)));
+            self.send(self.now + LATENCY, Delivery::Connected(link, node, true));
         }
     }
 }

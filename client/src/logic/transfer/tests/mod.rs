@@ -509,6 +509,35 @@ fn a_slow_reader_slows_the_network_down() {
 }
 
 #[test]
+fn a_slow_link_carries_few_blocks_twice() {
+    for (blocks, link_rate) in [(12, 4 << 20), (12, 400 << 10), (1, 1 << 20)] {
+        let mut cluster = Cluster::new(3, 2);
+        let content = bytes(blocks * BLOCK_BYTES + 1, 12);
+        let (file, _) = cluster.put(&content);
+        cluster.run();
+        cluster.link_rate = link_rate;
+        let get = cluster.get(file, 0..u64::MAX);
+        cluster.run();
+        assert!(cluster.content(get) == content);
+        // The first block on its own cannot tell a slow link from a dead node.
+        let carried = cluster.answer_bytes / BLOCK_BYTES;
+        assert_eq!(carried, blocks.max(2), "at {link_rate} bytes per second");
+    }
+}
+
+#[test]
+fn a_dead_node_delays_a_large_file_only_briefly() {
+    let mut cluster = Cluster::new(3, 2);
+    let content = bytes(12 * BLOCK_BYTES, 13);
+    let (file, _) = cluster.put(&content);
+    cluster.run();
+    cluster.node(2).mood = Behavior::Silent;
+    let get = cluster.get(file, 0..u64::MAX);
+    let time = cluster.run();
+    assert!(cluster.content(get) == content && time < Duration::from_millis(700), "{time}");
+}
+
+#[test]
 fn an_empty_put_succeeds_at_once() {
     let mut cluster = Cluster::new(1, 1);
     let mut effects: Vec<node::logic::network::NetworkEffect> = Vec::new();
