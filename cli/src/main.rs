@@ -3,6 +3,7 @@
 //! This file only turns arguments into an exit code. See `flags` for the command line and
 //! `commands` for the implementations.
 
+mod allocator;
 mod bench;
 mod commands;
 mod dev;
@@ -21,6 +22,7 @@ fn main() -> ExitCode {
         Some(::mount::WATCHDOG) => return ::mount::watchdog_main(),
         _ => {}
     }
+    allocator::keep_block_buffers();
     match commands::run(flags::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

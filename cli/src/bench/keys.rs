@@ -142,8 +142,8 @@ impl Site {
         })
     }
 
-    /// Returns the times for the first task, the noop job, the spawn job, one task, and the file.
-    fn measure(&self, shape: Shape) -> Result<[Duration; 5], Failure> {
+    /// Returns the times for the first task, the noop job, the spawn job, one task, and two gets.
+    fn measure(&self, shape: Shape) -> Result<[Duration; 6], Failure> {
         let (cluster, client, clock) = (&self.cluster, self.cluster.client(), Clock::start());
         self.add(Role::Worker, 0, shape)?;
         processes::job(client, "/bin/true", &[], 1)?;
@@ -157,11 +157,18 @@ impl Site {
         let single = median(singles.collect::<Result<_, _>>()?);
         let [source, got] = ["source", "got"].map(|name| cluster.folder().join(name));
         native::make(&source, FILE_BYTES, &mut fastrand::Rng::with_seed(1))?;
-        let (file, begin) = (client.put_file(&source).or_fail()?, clock.now());
-        client.get_file(file, &got).or_fail()?;
-        let get = clock.now().since(begin);
-        native::compare(&source, &got)?;
-        Ok([first, noop, spawn, single, get])
+        let file = client.put_file(&source).or_fail()?;
+        // A virtual machine may have to ask its host for each new page of the file. The second get
+        // reuses the pages of the first.
+        let get = || {
+            let begin = clock.now();
+            client.get_file(file, &got).or_fail()?;
+            let time = clock.now().since(begin);
+            native::compare(&source, &got)?;
+            std::fs::remove_file(&got).context(|| format!("remove {}", got.display()))?;
+            Ok::<_, Failure>(time)
+        };
+        Ok([first, noop, spawn, single, get()?, get()?])
     }
 }
 
@@ -184,12 +191,16 @@ pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Resul
         let time = bare::encrypted_transfer(Clock::start(), FILE_BYTES, STORAGE_NODES.into());
         bare.push(time.context(|| "measure bare CURVE sockets".into())?);
     }
-    let medians = |turns: &[[Duration; 5]]| {
-        [0, 1, 2, 3, 4].map(|at| median(turns.iter().map(|it| it[at]).collect()))
+    let medians = |turns: &[[Duration; 6]]| {
+        [0, 1, 2, 3, 4, 5].map(|at| median(turns.iter().map(|it| it[at]).collect()))
     };
-    let ([first, noop, spawn, single, get], open) = (medians(&closed), medians(&open));
+    let ([first, noop, spawn, single, get, again], open) = (medians(&closed), medians(&open));
     let rate = |count: u64, time: Duration| count as f64 / time.as_secs_f64();
     let rated = |metric, count, time, unit| Line::new("keys", metric, rate(count, time), unit);
+    let against_bare = {
+        let bare = rate(FILE_BYTES >> 20, median(bare));
+        move |line: Line| line.beside(bare, "bare CURVE sockets with as many threads")
+    };
     let get_line = rated("get_mib_per_s", FILE_BYTES >> 20, get, "MiB/s");
     [
         rated("noop_per_s", NOOP_TASKS, noop, "tasks/s").beside(rate(NOOP_TASKS, open[1]), OPEN),
@@ -197,10 +208,8 @@ pub(super) fn run(room: &ClusterRunner, shape: Shape, printer: Printer) -> Resul
             .beside(rate(SPAWN_TASKS, open[2]), OPEN),
         Line::new("keys", "task_p50_ms", ms(single), "ms").beside(ms(open[3]), OPEN),
         get_line.clone().beside(rate(FILE_BYTES >> 20, open[4]), OPEN),
-        get_line.beside(
-            rate(FILE_BYTES >> 20, median(bare)),
-            "bare CURVE sockets with as many threads",
-        ),
+        against_bare(get_line),
+        against_bare(rated("second_get_mib_per_s", FILE_BYTES >> 20, again, "MiB/s")),
         Line::new("keys", "invite_to_task_ms", ms(first), "ms"),
         Line::new("keys", "revoke_ms", ms(median(revocations)), "ms"),
     ]
