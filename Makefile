@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-python test-install test-snakemake test-slurm sim years fuzz chaos bench images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-closed test-python test-install test-snakemake test-slurm sim years fuzz chaos bench images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -68,6 +68,10 @@ test: setup-tests check ## run setup, check and all tests, then list the skipped
 test-rust: setup-tests ## build everything and run the Rust tests whose names contain TESTS, such as TESTS=jobs::
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout $(TEST_TIMEOUT) cargo test --locked --workspace --lib --bins --tests -- $(TESTS)
+
+test-closed: setup-tests ## run the tests of real processes with keys in every local cluster; TESTS=jobs:: selects some
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout $(TEST_TIMEOUT) scripts/test-closed $(TESTS)
 
 test-python: setup-tests ## run only the tests of the Python package; TESTS="-k resume" selects some
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

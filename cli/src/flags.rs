@@ -567,9 +567,12 @@ pub(crate) struct DevStart {
     #[command(flatten)]
     pub(crate) folder: DevFolder,
     /// Listen on loopback ports from PORT on, two for each process, in place of Unix sockets. Every user
-    /// of this machine can then run programs as you
+    /// of this machine can then run programs as you, unless the cluster is closed
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) tcp: Option<u16>,
+    /// Give a new cluster keys, and make you its admin
+    #[arg(long)]
+    pub(crate) closed: bool,
     /// Return when the cluster is ready, and keep it running in the background
     #[arg(long)]
     pub(crate) detach: bool,

@@ -1,9 +1,9 @@
 //! Determines which cluster the user means and returns the addresses of its nodes.
 //!
 //! The sources are, in order: the flag, the environment, the working folder, the only running local
-//! cluster, and the only closed cluster that the user has joined. This module does not connect and never falls back to a different cluster. A local
-//! cluster (`remuda dev`) is a folder with `dev.toml`, which lists its processes, and `lock`, which
-//! is held while it runs.
+//! cluster, and the only closed cluster that the user has joined. This module does not connect and
+//! never falls back to a different cluster. A local cluster (`remuda dev`) is a folder with
+//! `dev.toml`, which lists its processes, and `lock`, which is held while it runs.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -308,6 +308,8 @@ fn is_held(folder: &Path) -> bool {
 
 #[derive(Deserialize)]
 struct Plan {
+    #[serde(default)]
+    closed: bool,
     process: Vec<Process>,
 }
 
@@ -324,12 +326,12 @@ fn find_local(folder: &Path) -> Result<ClusterAddresses, FindError> {
     let path = folder.join(PLAN);
     let plan: Plan = read_toml(&path)?;
     let masters = plan.process.into_iter().filter(|process| process.tier == Role::Master);
-    let addresses = masters.map(|process| process.listen).collect();
+    let key = plan.closed.then(|| format!("{KEY_ENTRY}{}", folder.join(keys::NODE_FILE).display()));
+    let addresses = masters.map(|process| process.listen).chain(key).collect();
     checked(&path, addresses, Some(folder.to_owned()))
 }
 
-/// A file with the addresses of a cluster: `NAME.toml` in `~/.config/remuda`, or a file given by
-/// its path.
+/// The cluster file of an open cluster. Release 0.1.0 has this type; [`KeyFile`] also has the key.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
@@ -337,7 +339,7 @@ pub struct ClusterFile {
     pub addresses: Vec<String>,
 }
 
-/// Reads a [`ClusterFile`].
+/// Reads a cluster file: `NAME.toml` in `~/.config/remuda`, or a file given by its path.
 ///
 /// # Errors
 /// [`FindError`].
@@ -366,11 +368,7 @@ fn checked(
 fn read_toml<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, FindError> {
     let text = node::text::read(path);
     let text = text.map_err(|source| FindError::Read { path: path.to_owned(), source })?;
-    toml::from_str(&text).map_err(|error| {
-        let offset = error.span().map_or(0, |span| span.start);
-        let (line, why) = node::text::explain_syntax(&text, offset, error.message());
-        FindError::File { path: path.to_owned(), why: format!("line {line}: {why}") }
-    })
+    node::text::parse_toml(&text).map_err(|why| FindError::File { path: path.to_owned(), why })
 }
 
 /// Checks an address to connect to. The error is the form that was expected.

@@ -53,9 +53,7 @@ impl Client {
         let request = encode(&LackingQuery::default(), &[]);
         let mut all = UnderReplicated::default();
         for lacking in
-            ask_each(&mut self.connect_directly()?, nodes, &request, read)
-                .into_iter()
-                .flatten()
+            ask_each(&mut self.connect_directly()?, nodes, &request, read).into_iter().flatten()
         {
             all.total += lacking.total;
             all.blocks.extend(lacking.blocks);

@@ -102,8 +102,7 @@ impl Client {
     /// random numbers.
     pub fn answering(&self, nodes: &[NodeSummary]) -> Result<Vec<bool>, ClientError> {
         let request = encode(&Ping::default(), &[]);
-        let answers =
-            ask_each(&mut self.connect_directly()?, nodes, &request, |_| Ok(()));
+        let answers = ask_each(&mut self.connect_directly()?, nodes, &request, |_| Ok(()));
         Ok(answers.iter().map(Option::is_some).collect())
     }
 

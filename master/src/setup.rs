@@ -13,15 +13,15 @@ use node::keys::{self, Credentials, KeyFile, KeyPair};
 use node::logic::network::{Link, NetworkEffect, NetworkEvent};
 use node::network::Network;
 use node::stop::Stop;
-use proto::access::{with_key, without_key};
-use proto::ids::{ClusterId, LogIndex};
+use proto::access::{PublicKey, with_key, without_key};
+use proto::ids::{ClusterId, LogIndex, NodeId};
 use proto::status::Role;
 use proto::time::Duration;
 
 use crate::backup_file::Backup;
 use crate::config::Config;
 use crate::error::MasterError;
-use crate::logic::access::Access;
+use crate::logic::access::{Access, LocalKeys};
 use crate::logic::cluster::Cluster;
 
 /// How long a new master waits for a reply from one address before it tries the next.
@@ -110,14 +110,32 @@ pub fn init(config: &Config) -> Result<ClusterId, MasterError> {
 /// # Errors
 /// See [`init`].
 pub fn init_closed(config: &Config) -> Result<(ClusterId, Credentials), MasterError> {
+    let key = new_key()?;
+    let (cluster, address) = init_with(config, |master| Access::founded(master, key.public()))?;
+    Ok((cluster, Credentials { key, masters: vec![address], file: None }))
+}
+
+/// Like [`init`], for a closed local cluster.
+///
+/// # Errors
+/// See [`init`].
+pub fn init_local(config: &Config, keys: &LocalKeys) -> Result<ClusterId, MasterError> {
+    Ok(init_with(config, |master| Access::founded_locally(master, keys))?.0)
+}
+
+/// Creates a closed cluster. Returns its UUID and the address of its master.
+fn init_with(
+    config: &Config,
+    access: impl FnOnce((PublicKey, NodeId)) -> Access,
+) -> Result<(ClusterId, String), MasterError> {
     let mut first = FirstMaster::open(&config.node)?;
     let cluster = first.folder.cluster().unwrap_or(ClusterId::from_random(bits()?));
-    let (own, key) = (new_key()?, new_key()?);
-    let access = Access::founded((own.public(), first.folder.node()), key.public());
+    let own = new_key()?;
+    let state = Cluster::founded_with(access((own.public(), first.folder.node())));
     first.close(own)?;
-    let invitation = Credentials { key, masters: vec![first.address.clone()], file: None };
-    first.bootstrap(cluster, (LogIndex(1), LogTime(0)), &Cluster::founded_with(access))?;
-    Ok((cluster, invitation))
+    let address = first.address.clone();
+    first.bootstrap(cluster, (LogIndex(1), LogTime(0)), &state)?;
+    Ok((cluster, address))
 }
 
 /// Initializes a data folder for the first master of a restored cluster. Returns its address.

@@ -16,17 +16,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use client::Named;
 use fuser::{FileAttr, FileType, INodeNo};
-use proto::ids::{BlockId, FileId, JobId};
+use proto::ids::{FileId, JobId};
 use proto::limits::NAME_BYTES;
 use proto::tree::ModificationTime;
 
 use crate::cache_times::{CHANGING, UNCHANGING};
 use crate::files::{FileKind, Files};
 use crate::images::Images;
-use crate::logic::disk::BlockName;
 use crate::logic::inodes::{Inode, Inodes, Part, PartId, PartKey, Source};
 use crate::logic::inputs::{InvalidInput, ResolvedInput, tree_of};
 use crate::logic::listing::Listing;
@@ -515,8 +513,6 @@ impl View {
             Err(refusal) => then(Err(refusal)),
         });
     }
-
-
 }
 
 fn job_part(source: Source) -> Part {

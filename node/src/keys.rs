@@ -127,11 +127,7 @@ impl KeyFile {
     pub fn read(path: &Path) -> io::Result<KeyFile> {
         let named = |kind, why: String| io::Error::new(kind, format!("{}: {why}", path.display()));
         let text = crate::text::read(path).map_err(|it| named(it.kind(), it.to_string()))?;
-        toml::from_str(&text).map_err(|error| {
-            let offset = error.span().map_or(0, |span| span.start);
-            let (line, why) = crate::text::explain_syntax(&text, offset, error.message());
-            named(io::ErrorKind::InvalidData, format!("line {line}: {why}"))
-        })
+        crate::text::parse_toml(&text).map_err(|why| named(io::ErrorKind::InvalidData, why))
     }
 
     /// Replaces a file atomically and durably. Only its owner can read it.
@@ -226,16 +222,15 @@ impl Credentials {
     /// Fails if the file cannot be updated. The process can go on without that.
     pub fn learn(&mut self, named: &str) -> io::Result<()> {
         let named: Vec<&str> = named.split(',').filter(|it| key_of(it).is_some()).collect();
+        let stays = |old: &str| named.iter().any(|new| key_of(new) == key_of(old));
         let is_news = |known: &[String]| {
-            let stays = |old: &String| named.iter().any(|new| key_of(new) == key_of(old));
             let is_known = |new: &&str| known.iter().any(|old| old == new);
-            !(named.is_empty() || named.iter().all(is_known) && known.iter().all(stays))
+            !(named.is_empty() || named.iter().all(is_known) && known.iter().all(|it| stays(it)))
         };
         // Another address of a remaining master stays, because it may lead through a tunnel.
         let merged = |known: &[String]| -> Vec<String> {
-            let stays = |old: &&str| named.iter().any(|new| key_of(new) == key_of(old));
             let others = known.iter().map(String::as_str).filter(|it| !named.contains(it));
-            others.filter(stays).chain(named.iter().copied()).map(str::to_owned).collect()
+            others.filter(|it| stays(it)).chain(named.iter().copied()).map(str::to_owned).collect()
         };
         for new in named.iter().map(|it| (*it).to_owned()) {
             if !self.masters.contains(&new) {

@@ -170,6 +170,18 @@ pub fn explain_syntax(text: &str, offset: usize, message: &str) -> (usize, Strin
     (before + 1, message)
 }
 
+/// Parses TOML.
+///
+/// # Errors
+/// The line and its fault. The error does not quote the line, which may hold a secret.
+pub fn parse_toml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    toml::from_str(text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let (line, why) = explain_syntax(text, offset, error.message());
+        format!("line {line}: {why}")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

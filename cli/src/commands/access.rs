@@ -19,6 +19,9 @@ use crate::quantity::span;
 /// The fewest digits that select a key or a node to revoke.
 const DIGITS: usize = 8;
 
+/// An invitation that lasts longer than this century is shown without an end.
+const ENDLESS_S: u64 = 100 * 365 * 86_400;
+
 /// The JSON form of a key.
 #[derive(Debug, Serialize)]
 struct KeyJson {
@@ -83,7 +86,7 @@ pub(super) fn list(flags: &Access) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["key", "role", "name", "state", "age", "invited by", "node"]);
     for it in keys {
-        let state = match it.left_s.filter(|_| it.state == "invited") {
+        let state = match it.left_s.filter(|left_s| it.state == "invited" && *left_s < ENDLESS_S) {
             Some(left_s) => format!("invited for {}", span(Duration::from_secs(left_s))),
             None => it.state.to_owned(),
         };

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use consensus::DiskError;
 use master::MasterError;
+use master::logic::access::LocalKeys;
 use node::config::Loaded;
 use proto::ids::ClusterId;
 use proto::status::Role;
@@ -73,13 +74,15 @@ pub(crate) enum InitResult {
 }
 
 /// Creates a cluster whose first master has this configuration, unless that master already has one.
-pub(crate) fn found(config: Option<&Path>) -> Result<InitResult, Failure> {
-    initialize(config, false)
+/// With `keys`, the cluster is closed and starts with them.
+pub(crate) fn found(config: &Path, keys: Option<&LocalKeys>) -> Result<InitResult, Failure> {
+    let Some(keys) = keys else { return initialize(Some(config), false) };
+    let config: Loaded<master::Config> = super::serve::load(Some(config), &[])?;
+    init_result(master::init_local(&config.settings, keys), &config.settings.node.data)
 }
 
 fn initialize(config: Option<&Path>, must_close: bool) -> Result<InitResult, Failure> {
     let config: Loaded<master::Config> = super::serve::load(config, &[])?;
-    let data = &config.settings.node.data;
     let node = &config.settings.node;
     if must_close && node.insecure {
         return Err(Failure::usage("--closed contradicts `insecure = true`"));
@@ -89,6 +92,10 @@ fn initialize(config: Option<&Path>, must_close: bool) -> Result<InitResult, Fai
     } else {
         init_closed(&config.settings)
     };
+    init_result(made, &node.data)
+}
+
+fn init_result(made: Result<ClusterId, MasterError>, data: &Path) -> Result<InitResult, Failure> {
     match made {
         Ok(cluster) => Ok(InitResult::Now(cluster)),
         Err(error) => {
@@ -128,7 +135,7 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let (config, data) = (folder.path().join("master.toml"), folder.path().join("data"));
             std::fs::write(&config, format!("[node]\ndata = {data:?}\n{settings}\n")).unwrap();
-            found(Some(&config)).unwrap();
+            found(&config, None).unwrap();
             assert_eq!(data.join(node::keys::NODE_FILE).exists(), is_closed, "{settings}");
         }
     }
@@ -140,10 +147,10 @@ mod tests {
         let data = folder.path().join("data");
         let text = format!("[node]\ndata = {data:?}\nlisten = \"tcp://127.0.0.1:7000\"\n");
         std::fs::write(&config, text).unwrap();
-        let InitResult::Now(cluster) = found(Some(&config)).unwrap() else {
+        let InitResult::Now(cluster) = found(&config, None).unwrap() else {
             panic!("there was no cluster before");
         };
-        assert_eq!(found(Some(&config)).unwrap(), InitResult::Before(cluster));
+        assert_eq!(found(&config, None).unwrap(), InitResult::Before(cluster));
         let refused = run(&Cluster::Init { config: Some(config), closed: false }).unwrap_err();
         assert!(format!("{refused:?}").contains(&cluster.to_string()), "{refused:?}");
     }

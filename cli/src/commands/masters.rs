@@ -2,7 +2,7 @@
 
 use client::Client;
 use client::logic::answers::NodeSummary;
-use proto::access::{key_of};
+use proto::access::key_of;
 use proto::ids::{Incarnation, LogIndex, MachineId, NodeId};
 use proto::messages::access::AccessRevoke;
 use proto::messages::recovery::{MemberQuery, MemberRemove};
@@ -67,12 +67,7 @@ pub(super) fn list(cluster: &ClusterArgs) -> Result<(), Failure> {
         };
         let node = if it.node.is_nil() { String::new() } else { it.node.to_string() };
         let answers = if answers { "yes" } else { "no" };
-        table.row(vec![
-            it.summary.plain_address().into(),
-            state.into(),
-            answers.into(),
-            node,
-        ]);
+        table.row(vec![it.summary.plain_address().into(), state.into(), answers.into(), node]);
     }
     output::print(&table.render())
 }

@@ -55,6 +55,9 @@ fn arguments(flags: &DevStart) -> Vec<OsString> {
     if flags.no_restart {
         arguments.push("--no-restart".into());
     }
+    if flags.closed {
+        arguments.push("--closed".into());
+    }
     arguments.extend(["--dir".into(), flags.folder.dir.clone().into()]);
     arguments
 }
@@ -90,7 +93,7 @@ mod tests {
     #[test]
     fn the_supervisor_gets_the_flags_of_the_caller() {
         let line = "remuda dev --detach --masters 1 --storage 2 --slots 4 --inputs mount \
-                    --no-restart --dir a/b";
+                    --no-restart --closed --dir a/b";
         let parse = |arguments: Vec<OsString>| {
             let Command::Dev(flags) = Flags::try_parse_from(arguments).unwrap().command else {
                 panic!("another command");

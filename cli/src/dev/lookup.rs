@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use client::Client;
+use node::keys::KEY_ENTRY;
 use proto::status::Role;
 use proto::time::Duration;
 
-use super::plan::{Plan, Planned};
-use super::{record, roster};
+use super::plan::Plan;
+use super::{keys, record, roster};
 use crate::commands::connect::OrFail;
 use crate::failure::{Context, Failure};
 
@@ -25,12 +26,19 @@ pub(super) fn plan_of(folder: &Path) -> Result<Plan, Failure> {
     })
 }
 
+/// Returns the addresses of the masters, and the key file of a closed cluster.
+pub(super) fn addresses(plan: &Plan, folder: &Path) -> Vec<String> {
+    let key = plan.closed.then(|| format!("{KEY_ENTRY}{}", keys::user_file(folder).display()));
+    plan.masters().into_iter().chain(key).collect()
+}
+
 /// Creates a client of the plan's masters with the timeout `timeout`. It tries running masters
 /// first.
 pub(super) fn client_of(plan: &Plan, folder: &Path, timeout: Duration) -> Result<Client, Failure> {
-    let mut masters: Vec<&Planned> = plan.of(Role::Master).collect();
-    masters.sort_by_key(|planned| !is_running(folder, &planned.name()));
-    let masters = masters.into_iter().map(|planned| planned.listen.clone()).collect();
+    let mut masters = addresses(plan, folder);
+    masters.sort_by_key(|address| {
+        !plan.of(Role::Master).any(|it| it.listen == *address && is_running(folder, &it.name()))
+    });
     let mut client = Client::connect(masters).context(|| "start a client".into())?;
     client.set_timeout(timeout);
     Ok(client)

@@ -13,6 +13,7 @@
 mod control;
 mod detach;
 mod files;
+mod keys;
 mod listeners;
 mod lock;
 mod lookup;

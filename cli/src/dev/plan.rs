@@ -27,6 +27,9 @@ pub(crate) struct Plan {
     /// The value of `--machines`, if given: which nodes pretend to share a machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machines: Option<String>,
+    /// True if the cluster has keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) closed: bool,
     /// The processes.
     #[serde(rename = "process")]
     pub(crate) processes: Vec<Planned>,
@@ -105,7 +108,8 @@ impl Plan {
                 processes.push(Planned { tier, number, listen, telemetry });
             }
         }
-        Ok((Plan { slots, inputs, machines, processes }, listeners))
+        let closed = before.map_or(flags.closed, |plan| plan.closed);
+        Ok((Plan { slots, inputs, machines, closed, processes }, listeners))
     }
 
     /// Returns the listen address of the first process.
@@ -128,6 +132,10 @@ impl Plan {
     }
 
     fn check(&self, flags: &DevStart) -> Result<(), Failure> {
+        if flags.closed && !self.closed {
+            return Err(Failure::usage("the cluster in this folder was made without keys")
+                .hint("leave --closed out, or make another cluster with --dir"));
+        }
         let fixed = [
             (Role::Master, flags.masters),
             (Role::Storage, flags.storage),
@@ -197,6 +205,15 @@ mod tests {
         let other = DevStart { masters: Some(3), ..DevStart::default() };
         let refused = Plan::settle(Some(&plan), &other).unwrap_err();
         assert!(format!("{refused:?}").contains("made with 1 x master"), "{refused:?}");
+    }
+
+    #[test]
+    fn a_cluster_stays_closed_or_open() {
+        let closed = DevStart { closed: true, ..small() };
+        let (plan, _) = Plan::settle(None, &closed).unwrap();
+        assert!(Plan::settle(Some(&plan), &small()).unwrap().0.closed);
+        let refused = Plan::settle(Some(&Plan { closed: false, ..plan }), &closed).unwrap_err();
+        assert!(format!("{refused:?}").contains("made without keys"), "{refused:?}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use node::clock::Clock;
 use node::stop::Stop;
+use proto::access::without_key;
 use proto::ids::ClusterId;
 use proto::status::Role;
 use proto::time::Duration;
@@ -17,12 +18,12 @@ use super::control::Requests;
 use super::files::replace;
 use super::listeners::Listeners;
 use super::lock::{Holder, Lock};
-use super::lookup::client_of;
+use super::lookup::{addresses, client_of};
 use super::plan::{Plan, Planned};
 use super::record::Record;
 use super::registry::Entry;
 use super::supervisor::{Change, Program, Report, Restart, Starter, Supervisor};
-use super::{detach, lock, registry, roster};
+use super::{detach, keys, lock, registry, roster};
 use crate::commands::cluster::InitResult;
 use crate::commands::{cluster, serve};
 use crate::failure::{Context, Failure};
@@ -57,7 +58,7 @@ pub(crate) fn start(flags: &DevStart) -> Result<(), Failure> {
         detach::leave_session()?;
     }
     let (made, _listeners) = prepare(flags)?;
-    if flags.tcp.is_some() {
+    if flags.tcp.is_some() && !made.plan.closed {
         eprintln!("warning: with --tcp every user of this machine can run programs as you");
     }
     let stop = Stop::on_signals().context(|| "watch for signals".into())?;
@@ -164,6 +165,9 @@ fn prepare(flags: &DevStart) -> Result<(PreparedCluster, Listeners), Failure> {
     for planned in &plan.processes {
         write_config(&folder, &plan, planned, Some(cluster))?;
     }
+    if plan.closed {
+        keys::update_user_file(&folder, &plan)?;
+    }
     Ok((PreparedCluster { folder, plan, cluster, _lock: Arc::new(lock) }, listeners))
 }
 
@@ -210,7 +214,8 @@ fn ensure_cluster(folder: &Path, plan: &Plan) -> Result<ClusterId, Failure> {
         return Ok(cluster);
     }
     let config = write_config(folder, plan, first, None)?;
-    match cluster::found(Some(&config))? {
+    let first_keys = plan.closed.then(|| keys::first_keys(folder)).transpose()?;
+    match cluster::found(&config, first_keys.as_ref())? {
         InitResult::Now(cluster) | InitResult::Before(cluster) => Ok(cluster),
     }
 }
@@ -241,8 +246,17 @@ fn write_config(
     node.insert("telemetry".into(), planned.telemetry.clone().into());
     // Until the cluster exists, its first master has no masters to join.
     let joins = cluster.is_some() || planned.tier != Role::Master || planned.number > 1;
-    let masters = if joins { plan.masters() } else { Vec::new() };
-    let others = masters.into_iter().filter(|address| *address != planned.listen);
+    let masters = match (joins, plan.closed) {
+        (false, _) => Vec::new(),
+        (true, false) => plan.masters(),
+        (true, true) => keys::masters(folder, plan),
+    };
+    if plan.closed
+        && let Some(invitation) = keys::invitation(folder, plan, planned.tier)?
+    {
+        node.insert("join".into(), invitation.into());
+    }
+    let others = masters.into_iter().filter(|address| without_key(address) != planned.listen);
     node.insert("masters".into(), others.collect::<Vec<_>>().into());
     if let Some(machines) = &plan.machines {
         let machine = match machines.as_str() {
@@ -360,7 +374,10 @@ fn announce(made: &PreparedCluster, told: ReadyNotice, stop: &Stop) -> Result<()
     let Some(()) = wait_until_it_answers(made, stop)? else {
         return Ok(());
     };
-    let addresses = format!("{}\n", made.plan.masters().join(","));
+    if made.plan.closed {
+        keys::update_user_file(&made.folder, &made.plan)?;
+    }
+    let addresses = format!("{}\n", addresses(&made.plan, &made.folder).join(","));
     match told {
         ReadyNotice::DetachingParent => return detach::release_caller(&made.folder, &addresses),
         ReadyNotice::Person => {

@@ -77,6 +77,17 @@ impl Actor {
     }
 }
 
+/// The keys with which a closed local cluster starts.
+#[derive(Clone, Debug)]
+pub struct LocalKeys {
+    /// The key of the person who starts the cluster.
+    pub admin: PublicKey,
+    /// The name of that person.
+    pub admin_name: String,
+    /// An invitation for each tier.
+    pub invitations: Vec<(KeyRole, PublicKey)>,
+}
+
 /// The access list and everything else that only a closed cluster has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Access {
@@ -115,6 +126,22 @@ impl Access {
         access.keys.insert(master, Key { node, ..Key::new(KeyRole::Master, "", "", 0) });
         let invited = Key::new(KeyRole::Admin, "", MASTER, 0);
         access.keys.insert(invitation, Key { invitation: Some((1, 24 * HOUR_US)), ..invited });
+        access
+    }
+
+    /// Creates the list of a new local cluster: its first master, its admin, and invitations that
+    /// never end.
+    #[must_use]
+    pub fn founded_locally((master, node): (PublicKey, NodeId), keys: &LocalKeys) -> Access {
+        let mut access = Access { index: LogIndex(1), ..Access::default() };
+        access.keys.insert(master, Key { node, ..Key::new(KeyRole::Master, "", "", 0) });
+        access.keys.insert(keys.admin, Key::new(KeyRole::Person, &keys.admin_name, MASTER, 0));
+        let admin = Person { is_admin: true, weight: 1, ..Person::default() };
+        access.people.insert(keys.admin_name.clone(), admin);
+        for (role, key) in &keys.invitations {
+            let invitation = Some((u64::MAX, u64::MAX));
+            access.keys.insert(*key, Key { invitation, ..Key::new(*role, "", MASTER, 0) });
+        }
         access
     }
 

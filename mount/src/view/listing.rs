@@ -1,6 +1,16 @@
 //! Lists the folders of the mount.
 
-use super::*;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::Named;
+use fuser::FileType;
+
+use super::{Entry, Sink, View, lock, named_part, refused};
+use crate::cache_times::{CHANGING, UNCHANGING};
+use crate::logic::inodes::{Inode, PartId, PartKey};
+use crate::logic::tree::{FOLDER_MODE, Tree};
+use crate::refusal::Refusal;
 
 /// The maximum number of names listed. Further names can still be looked up.
 const NAMES: usize = 100_000;

@@ -1,6 +1,15 @@
 //! Reads files of the mount, and reads their small siblings ahead.
 
-use super::*;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proto::ids::BlockId;
+
+use super::{View, lock};
+use crate::logic::disk::BlockName;
+use crate::logic::inodes::{Inode, PartId};
+use crate::logic::tree::{EntryKind, Tree};
+use crate::refusal::Refusal;
 
 /// The largest file that is read ahead with its siblings. Below this estimated size, the round trip
 /// costs more than the bytes.

@@ -2,12 +2,15 @@
 
 use std::sync::mpsc::channel;
 
+use bytes::Bytes;
 use proto::digest::Digest;
+use proto::ids::BlockId;
 use proto::status::BlockKind;
 
 use super::*;
 use crate::blocks::Blocks;
 use crate::cache::Cache;
+use crate::logic::disk::BlockName;
 use crate::logic::inputs::INPUTS;
 use crate::remote_store::BlockCallback;
 use crate::thread_pool::ThreadPool;

@@ -9,7 +9,7 @@ use std::process::Command;
 use cluster_tests::needs::{Need, has};
 use cluster_tests::wait::until;
 
-use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
+use crate::cluster::{Cluster, CommandOutput, LONG, is_closed_run, kill, program};
 use crate::ports::Ports;
 
 const NOBODY: u32 = 65_534;
@@ -65,7 +65,8 @@ fn a_cluster_moves_from_sockets_to_ports_and_back_and_keeps_its_jobs() {
         [(&["--tcp", &first][..], format!("tcp://127.0.0.1:{first},")), (&[], "ipc://".into())]
     {
         let said = cluster.dev(flags);
-        assert_eq!(said.stderr.contains("every user of this machine"), !flags.is_empty());
+        let is_exposed = !flags.is_empty() && !is_closed_run();
+        assert_eq!(said.stderr.contains("every user of this machine"), is_exposed);
         assert!(said.ok().starts_with(&address));
         assert_eq!(cluster.run(&["logs", &job]).ok(), "before\n");
         cluster.submit(&["--wait", "--", "echo", "after"]);
@@ -92,12 +93,22 @@ fn masters_that_move_one_by_one_are_found_by_all_nodes_and_clients() {
         kill(master.pid.unwrap());
         until("the new address in the roster", LONG, || {
             cluster
-                .run(&["nodes", "--json", "--cluster", &moved])
+                .run(&["nodes", "--json", "--cluster", &cluster.through(&moved)])
                 .stdout
                 .contains(&moved)
                 .then_some(())
         });
-        let job = cluster.submit(&["--cluster", &storage, "--wait", "--", "echo", &moved]);
-        assert_eq!(cluster.run(&["logs", "--cluster", &moved, &job]).ok().trim(), moved);
+        let job = cluster.submit(&[
+            "--cluster",
+            &cluster.through(&storage),
+            "--wait",
+            "--",
+            "echo",
+            &moved,
+        ]);
+        assert_eq!(
+            cluster.run(&["logs", "--cluster", &cluster.through(&moved), &job]).ok().trim(),
+            moved
+        );
     }
 }

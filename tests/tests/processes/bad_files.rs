@@ -46,7 +46,8 @@ fn answer<T>(node: &RawClient, request: u64, read: impl Fn(&proto::record::Recor
 impl Forger {
     fn at(cluster: &Cluster) -> Forger {
         let context = zmq::Context::new();
-        let connect = |address: &str| RawClient::connect(&context, address, NodeId(0xf0_4e));
+        let connect =
+            |address: &str| RawClient::connect(&context, &cluster.port(address), NodeId(0xf0_4e));
         let mut master = connect(&cluster.leader("master").address);
         master.send(encode(&RingQuery::default(), &[]), 2);
         let ring_version = answer(&master, 2, |record| {

@@ -3,7 +3,7 @@
 use cluster_tests::wait::until;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, LONG, kill};
+use crate::cluster::{Cluster, LONG, is_closed_run, kill};
 
 /// A cluster with one slot, so tasks run in the order of their dispatch.
 const NARROW: &[&str] =
@@ -156,7 +156,10 @@ fn retried_tasks_keep_their_original_indices_and_lines() {
     assert_eq!((&shown["retry_of"], &shown["name"]), (&Value::from(&*first), &Value::from("some")));
     let text = cluster.run(&["status", &third]).ok();
     assert!(text.contains(&format!("retries 1 task of {first}")), "{text}");
-    assert!(shown["owner"].as_str().is_some_and(|it| it.contains('@')), "{shown}");
+    assert!(
+        shown["owner"].as_str().is_some_and(|it| it.contains('@') || is_closed_run()),
+        "{shown}"
+    );
     let said = cluster.run(&["retry", &third, "--failed"]);
     assert!(said.exit == 2 && said.stderr.contains("has no failed tasks"), "{said:?}");
     assert_eq!(cluster.run(&["retry", &third]).exit, 2, "which ones must be said");

@@ -3,13 +3,33 @@
 use rustix::process::Signal;
 
 use crate::closed_site::Site;
+use crate::cluster::Cluster;
+use crate::ports::Ports;
 
-/// The end that sees the missing key first names the reason and hangs up.
+/// Either end may notice the missing key first, so the client tries many times.
 #[track_caller]
 fn assert_refused_without_a_key(site: &Site) {
     let address = site.master_address(1);
-    site.ok(&format!("if as eve remuda jobs --cluster {address} 2>eve; then exit 1; fi"));
-    site.await_ok("grep -q 'cluster is closed' eve || grep -q 'without a key' master-1.log");
+    for _ in 0..20 {
+        site.says(&format!("as eve remuda jobs --cluster {address}"), 1, "the cluster is closed");
+        site.await_log("master-1", "a peer without a key");
+    }
+}
+
+#[test]
+fn a_closed_local_cluster_admits_only_its_user_and_keeps_its_keys() {
+    let (cluster, ports) = (Cluster::home(), Ports::claim());
+    cluster.allow_warning("a peer without a key");
+    cluster.run(&["dev", "--detach", "--closed", "--workers", "1"]).ok();
+    let job = cluster.submit(&["--wait", "--", "echo", "before"]);
+    cluster.stop();
+    let started =
+        cluster.run(&["dev", "--detach", "--workers", "2", "--tcp", &ports.first.to_string()]);
+    assert_eq!(started.stderr, "");
+    assert_eq!(cluster.run(&["logs", "--cluster", started.ok().trim(), &job]).ok(), "before\n");
+    assert_eq!(cluster.shell("remuda access | grep -c ' worker .* valid '").ok(), "2\n");
+    let refused = cluster.run(&["jobs", "--cluster", &cluster.leader("master").address]);
+    assert!(refused.exit == 1 && refused.stderr.contains("the cluster is closed"), "{refused:?}");
 }
 
 #[test]

@@ -10,6 +10,8 @@ use std::sync::mpsc::channel;
 use std::sync::{Mutex, PoisonError};
 
 use cluster_tests::wait::until;
+use node::keys::{KeyFile, KeyPair, NODE_FILE};
+use proto::access::PublicKey;
 use proto::time::Duration;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
@@ -26,6 +28,11 @@ const KILLED: &str = "the worker died with tasks the last time";
 
 /// The warning about the disk of the machine that runs the tests.
 const FILLING: &str = "the disk is filling up";
+
+/// Returns true if all local clusters get keys, as in `make test-closed`.
+pub(crate) fn is_closed_run() -> bool {
+    std::env::var_os("CLOSED_CLUSTERS").is_some()
+}
 
 /// Returns the path of the `remuda` binary, next to the folder of the test binaries.
 pub(crate) fn program() -> PathBuf {
@@ -94,6 +101,22 @@ pub(crate) struct Listed {
     pub(crate) address: String,
     pub(crate) leads: bool,
     pub(crate) starts: u64,
+}
+
+/// The address of a node. In a closed cluster, also the admin's key and the node's.
+pub(crate) struct Port {
+    address: String,
+    keys: Option<(KeyPair, PublicKey)>,
+}
+
+impl Port {
+    #[track_caller]
+    pub(crate) fn connect(&self, socket: &zmq::Socket) {
+        if let Some((own, server)) = &self.keys {
+            own.secure(socket, Some(*server)).expect("options");
+        }
+        socket.connect(&self.address).expect("an address");
+    }
 }
 
 /// A local cluster and a working folder for its user.
@@ -202,7 +225,56 @@ impl Cluster {
     /// Starts or restarts the cluster and waits until it responds.
     #[track_caller]
     pub(crate) fn dev(&self, shape: &[&str]) -> CommandOutput {
-        self.run(&[&["dev", "--detach"], shape].concat())
+        if !is_closed_run() {
+            return self.run(&[&["dev", "--detach"], shape].concat());
+        }
+        let is_new = !self.folder().join("dev.toml").exists();
+        let closed: &[&str] = if is_new { &["--closed"] } else { &[] };
+        let started = self.run(&[&["dev", "--detach"], closed, shape].concat());
+        for path in self.key_copies() {
+            std::fs::create_dir_all(path.parent().expect("a folder")).expect("make a folder");
+            // A cluster that did not start has no key.
+            let _ = std::fs::copy(self.folder().join(NODE_FILE), path);
+        }
+        started
+    }
+
+    /// Returns the places where commands, and clients in this process, look for an address's key.
+    fn key_copies(&self) -> [PathBuf; 2] {
+        let name = self.place().file_name().map(Path::new).expect("a name").with_extension("toml");
+        let shared = client::credentials::config_folder().expect("XDG_CONFIG_HOME is set");
+        [self.place().join("config/remuda").join(&name), shared.join(&name)]
+    }
+
+    /// Returns the line of table `[node]` that lets another node into a cluster with keys.
+    #[track_caller]
+    pub(crate) fn join_setting(&self, tier: &str) -> String {
+        if !is_closed_run() {
+            return String::new();
+        }
+        let command = self.run(&["invite", tier]).ok();
+        format!("join = '{}'\n", command.split('\'').nth(1).expect("an invitation"))
+    }
+
+    /// Returns the value of `--cluster` that reaches the cluster through a node. With keys, a
+    /// client finds the masters only through its file.
+    pub(crate) fn through(&self, address: &str) -> String {
+        if is_closed_run() {
+            self.key_copies()[0].display().to_string()
+        } else {
+            address.to_owned()
+        }
+    }
+
+    /// Returns the way of raw sockets to the node at `address`.
+    #[track_caller]
+    pub(crate) fn port(&self, address: &str) -> Port {
+        let key = |folder: PathBuf| KeyFile::read(&folder.join(NODE_FILE)).ok()?.key;
+        let keys = key(self.folder()).map(|own| {
+            let node = self.status().into_iter().find(|it| it.address == address).expect("a node");
+            (own, key(self.folder().join(node.name)).expect("its key").public())
+        });
+        Port { address: address.to_owned(), keys }
     }
 
     /// Stops the cluster.
@@ -303,6 +375,10 @@ impl Drop for Cluster {
         }
         let Ok(true) = self.folder().join("dev.toml").try_exists() else { return };
         let stopped = self.command(&["dev", "stop"]).output();
+        if is_closed_run() {
+            // Another cluster may get the same addresses.
+            self.key_copies().iter().for_each(|path| drop(std::fs::remove_file(path)));
+        }
         let is_stopped = stopped.is_ok_and(|output| output.status.success());
         if !is_stopped && let Some(pid) = self.supervisor() {
             kill(pid);

@@ -10,7 +10,7 @@ use proto::record::{Message, Records, encode, stamp};
 use proto::status::{ErrorCode, Role};
 use proto::time::Duration;
 
-use crate::cluster::{Cluster, LONG};
+use crate::cluster::{Cluster, LONG, Port};
 use crate::strangers::{RawClient, count, most_memory_mib};
 
 /// Returns a valid `hello` that begins a session.
@@ -51,13 +51,13 @@ fn garbage() -> Vec<Vec<u8>> {
 }
 
 /// Sends all invalid frames to one port and returns the error codes of the replies.
-fn attack(address: &str) -> Vec<u16> {
+fn attack(port: &Port) -> Vec<u16> {
     let context = zmq::Context::new();
     let socket = context.socket(zmq::DEALER).expect("a socket");
     socket.set_linger(0).expect("an option");
     socket.set_sndtimeo(5_000).expect("an option");
     socket.set_rcvtimeo(1_000).expect("an option");
-    socket.connect(address).expect("an address");
+    port.connect(&socket);
     socket.send(hello(), 0).expect("sent");
     for frame in garbage() {
         socket.send(frame, 0).expect("sent");
@@ -121,10 +121,10 @@ fn mutated(stranger: &mut RawClient, random: &mut fastrand::Rng, request: u64) -
 }
 
 /// Sends `frames` mutated frames to one port and counts the replies.
-fn bombard(address: &str, frames: usize) -> ReplyCounts {
+fn bombard(port: &Port, frames: usize) -> ReplyCounts {
     let context = zmq::Context::new();
     let mut random = fastrand::Rng::with_seed(frames as u64);
-    let mut stranger = RawClient::connect(&context, address, NodeId(0xbad));
+    let mut stranger = RawClient::connect(&context, port, NodeId(0xbad));
     let mut told = ReplyCounts::default();
     for number in 0..frames {
         if number % FRAMES_PER_HELLO == 0 {
@@ -154,9 +154,10 @@ fn bombard(address: &str, frames: usize) -> ReplyCounts {
 fn mutated_frames_are_accepted_or_refused_and_crash_no_node() {
     let cluster = Cluster::start(&["--masters", "1", "--workers", "1", "--slots", "1"]);
     let frames = count("REMUDA_FRAMES", 20_000);
+    cluster.allow_warning("access refused");
     let before = cluster.status();
     for process in &before {
-        let told = bombard(&process.address, frames);
+        let told = bombard(&cluster.port(&process.address), frames);
         let most = most_memory_mib(process.pid.expect("it runs"));
         println!("{}: {told:?} of {frames}, {most} MiB at most", process.name);
         assert!(told.accepted > 0 && told.refused > 0, "{}: {told:?}", process.name);
@@ -172,9 +173,10 @@ fn mutated_frames_are_accepted_or_refused_and_crash_no_node() {
 #[test]
 fn garbage_at_every_port_is_refused_and_crashes_no_node() {
     let cluster = Cluster::start(&["--masters", "3", "--workers", "1", "--slots", "1"]);
+    cluster.allow_warning("access refused");
     let before = cluster.status();
     for process in &before {
-        let codes = attack(&process.address);
+        let codes = attack(&cluster.port(&process.address));
         let told = codes.iter().filter(|&&code| code == ErrorCode::Malformed.to_wire()).count();
         assert!(told > 0, "{} said nothing of what was wrong: {codes:?}", process.tier);
     }

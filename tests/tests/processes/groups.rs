@@ -169,8 +169,9 @@ fn join(cluster: &Cluster) -> Joined {
     let port = listener.local_addr().expect("its address").port();
     let config = cluster.place().join("third.toml");
     let text = format!(
-        "[node]\ndata = {:?}\nlisten = \"tcp://127.0.0.1:{port}\"\nmasters = [{master:?}]\n",
+        "[node]\ndata = {:?}\nlisten = \"tcp://127.0.0.1:{port}\"\nmasters = [{master:?}]\n{}",
         cluster.place().join("third"),
+        cluster.join_setting("balancer")
     );
     std::fs::write(&config, text).expect("write a configuration");
     drop(listener);

@@ -46,7 +46,8 @@ impl Worker {
         let (config, log) = (place.join("worker.toml"), place.join("worker.log"));
         let text = format!(
             "[node]\ndata = {data:?}\nlisten = \"tcp://127.0.0.1:0\"\n\
-             telemetry = \"tcp://127.0.0.1:0\"\nmasters = [{master:?}]\n[worker]\n{settings}\n"
+             telemetry = \"tcp://127.0.0.1:0\"\nmasters = [{master:?}]\n{}[worker]\n{settings}\n",
+            cluster.join_setting("worker")
         );
         fs::write(&config, text).expect("write the settings");
         let worker = cluster.command(&["serve", "worker", "--config"]);

@@ -430,7 +430,8 @@ fn a_root_worker_runs_tasks_as_another_user() {
     let config = fixture.cluster.place().join("worker.toml");
     let text = format!(
         "[node]\ndata = {data:?}\nlisten = \"tcp://127.0.0.1:0\"\n\
-         telemetry = \"tcp://127.0.0.1:0\"\nmasters = [{master:?}]\n[worker]\nslots = 2\n"
+         telemetry = \"tcp://127.0.0.1:0\"\nmasters = [{master:?}]\n{}[worker]\nslots = 2\n",
+        fixture.cluster.join_setting("worker")
     );
     std::fs::write(&config, text).unwrap();
     let mut command = fixture.cluster.command(&["serve", "worker", "--config"]);

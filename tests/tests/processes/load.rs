@@ -20,7 +20,7 @@ use proto::record::{Message, Records, encode};
 use proto::status::{ErrorCode, JobState};
 use proto::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, Frozen, LONG, kill};
+use crate::cluster::{Cluster, Frozen, LONG, Port, kill};
 use crate::strangers::{RawClient, count, most_memory_mib, submission};
 
 const CLIENTS: usize = 1_000;
@@ -158,13 +158,13 @@ impl Submitter {
 }
 
 /// Runs one thread's share of the clients until they finish.
-fn play(thread: usize, addresses: &[String], each: usize) -> SubmitResults {
+fn play(thread: usize, masters: &[Port], each: usize) -> SubmitResults {
     let (context, clock, description) = (zmq::Context::new(), Clock::start(), description());
     let mut random = fastrand::Rng::with_seed(thread as u64 + 1);
     let mut submitters: Vec<Submitter> = (0..CLIENTS / THREADS)
         .map(|number| {
             let node = NodeId((thread as u128) << 64 | (number as u128 + 1) << 16 | 0xc11e);
-            let stranger = RawClient::connect(&context, &addresses[number % addresses.len()], node);
+            let stranger = RawClient::connect(&context, &masters[number % masters.len()], node);
             let is_greedy = number < GREEDY;
             Submitter {
                 stranger,
@@ -196,7 +196,8 @@ fn play(thread: usize, addresses: &[String], each: usize) -> SubmitResults {
 fn a_thousand_clients_submit_and_each_acknowledged_job_is_done() {
     node::descriptors::raise().expect("a socket for each client");
     let cluster = Cluster::start(&["--masters", "3", "--balancers", "1", "--storage", "1"]);
-    let addresses: Vec<String> = cluster.tier("master").into_iter().map(|it| it.address).collect();
+    let addresses: Vec<Port> =
+        cluster.tier("master").iter().map(|it| cluster.port(&it.address)).collect();
     let each = count("REMUDA_SUBMISSIONS", 2);
     let (told, longest) = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
@@ -245,8 +246,11 @@ fn clients_that_never_read_use_bounded_memory_and_block_no_others() {
     let context = zmq::Context::new();
     let deaf: Vec<RawClient> = (0..6)
         .map(|number| {
-            let mut stranger =
-                RawClient::connect(&context, &master.address, NodeId(0xdeaf + number));
+            let mut stranger = RawClient::connect(
+                &context,
+                &cluster.port(&master.address),
+                NodeId(0xdeaf + number),
+            );
             for request in 0..1_500 {
                 let list = JobList { limit: 500, ..JobList::default() };
                 stranger.send(encode(&list, &[]), request + 2);

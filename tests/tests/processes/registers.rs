@@ -58,7 +58,8 @@ fn a_register_is_stored_on_its_replicas_and_readable_through_any_node() {
             assert_eq!((copy.exit, copy.stdout.as_str()), (1, ""), "{copy:?}");
             assert!(copy.stderr.contains("no copy of register 17"), "{copy:?}");
         }
-        let through = cluster.run(&["register", "get", "17", "--cluster", &node.address]);
+        let through =
+            cluster.run(&["register", "get", "17", "--cluster", &cluster.through(&node.address)]);
         assert_eq!(through.ok(), "shared");
     }
     let found = cluster.run(&["register", "get", "0x11", "--json"]).json();

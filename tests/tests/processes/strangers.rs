@@ -8,6 +8,8 @@ use proto::messages::session::Hello;
 use proto::record::{encode, set_request_id, stamp};
 use proto::status::{ProgramKind, Role};
 
+use crate::cluster::Port;
+
 /// A connection to one node.
 pub(crate) struct RawClient {
     socket: zmq::Socket,
@@ -19,11 +21,11 @@ pub(crate) struct RawClient {
 impl RawClient {
     /// Connects and sends `hello`.
     #[track_caller]
-    pub(crate) fn connect(context: &zmq::Context, address: &str, node: NodeId) -> RawClient {
+    pub(crate) fn connect(context: &zmq::Context, port: &Port, node: NodeId) -> RawClient {
         let socket = context.socket(zmq::DEALER).expect("a socket");
         socket.set_linger(0).expect("an option");
         socket.set_sndtimeo(20_000).expect("an option");
-        socket.connect(address).expect("an address");
+        port.connect(&socket);
         let mut stranger = RawClient { socket, node, generation: 0, sequence: 0 };
         stranger.hello();
         stranger

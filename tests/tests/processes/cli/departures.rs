@@ -89,6 +89,7 @@ fn a_new_worker_at_the_address_of_a_lost_one_is_a_different_node() {
     // Avoid mounts, because one would stay behind in the folder.
     let cluster = Cluster::start(&[SHAPE, &["--inputs", "materialise"]].concat());
     until_health(&cluster, 0, "worker ok 2 of 2");
+    cluster.allow_warning("meant for another node's key");
     let lost = cluster.tier("worker").remove(0);
     kill(lost.pid.expect("it runs"));
     until_health(&cluster, 1, "worker degraded 1 of 2");
