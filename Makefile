@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-closed test-python test-install test-snakemake test-slurm sim years fuzz chaos bench images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-closed test-python test-install test-source test-snakemake test-slurm sim years fuzz chaos bench images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -79,6 +79,9 @@ test-python: setup-tests ## run only the tests of the Python package; TESTS="-k 
 
 test-install: setup-tests wheel ## install the wheel and the git repository with pip, and run the slow Python tests
 	@timeout 5400 scripts/test-install
+
+test-source: ## install the git repository with cargo and with pip, and run each on a closed cluster
+	@timeout 5400 scripts/test-source
 
 test-snakemake: setup-tests ## run a workflow through the Snakemake plugin; needs root
 	@timeout $(BUILD_TIMEOUT) $(build_tests)

@@ -2,12 +2,15 @@
 
 Usage: client.py MASTER STORAGE JOB_UUID TASKS DESCRIPTION FILE_UUID
 UUIDs and the description are hexadecimal digits. Prints "accepted", then the file's bytes.
+For a closed cluster, the addresses end in `#KEY`, and SECRET_KEY has the `key` of a cluster file.
 """
 
+import os
 import struct
 import sys
 
 import zmq
+from zmq.utils import z85
 
 HEADER = "<BQQQ"
 ENVELOPE = "QQQQ"
@@ -37,6 +40,11 @@ def dial(context, address):
     socket = context.socket(zmq.DEALER)
     socket.setsockopt(zmq.RCVTIMEO, 20_000)
     socket.setsockopt(zmq.LINGER, 0)
+    address, _, server_key = address.partition("#")
+    if server_key:
+        secret = z85.encode(bytes.fromhex(os.environ["SECRET_KEY"]))
+        socket.curve_secretkey, socket.curve_publickey = secret, zmq.curve_public(secret)
+        socket.curve_serverkey = bytes.fromhex(server_key)
     socket.connect(address)
     return socket
 

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use cluster_tests::wait::until;
 use node::keys::{KeyFile, KeyPair, NODE_FILE};
-use proto::access::PublicKey;
+use proto::access::{PublicKey, with_key};
 use proto::time::Duration;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
@@ -110,6 +110,15 @@ pub(crate) struct Port {
 }
 
 impl Port {
+    /// Passes the address to a program, with the node's key, and the admin's key in `SECRET_KEY`.
+    pub(crate) fn pass_to(&self, program: &mut Command) {
+        let Some((own, server)) = &self.keys else {
+            program.arg(&self.address);
+            return;
+        };
+        program.arg(with_key(&self.address, *server)).env("SECRET_KEY", own.secret_text());
+    }
+
     #[track_caller]
     pub(crate) fn connect(&self, socket: &zmq::Socket) {
         if let Some((own, server)) = &self.keys {
@@ -228,7 +237,7 @@ impl Cluster {
         if !is_closed_run() {
             return self.run(&[&["dev", "--detach"], shape].concat());
         }
-        let is_new = !self.folder().join("dev.toml").exists();
+        let is_new = !self.folder().join("dev.toml").exists() && !shape.contains(&"--closed");
         let closed: &[&str] = if is_new { &["--closed"] } else { &[] };
         let started = self.run(&[&["dev", "--detach"], closed, shape].concat());
         for path in self.key_copies() {

@@ -27,8 +27,10 @@ fn check(cluster: &Cluster, program: &mut Command, job: &str) {
         put.trim().strip_prefix("file:").expect("it says where the file is").replace('-', "");
     let description = JobDescription::new(Runtime::Noop(Noop::default())).encode().expect("short");
     let description: String = description.iter().map(|byte| format!("{byte:02x}")).collect();
-    let address = |tier: &str| cluster.tier(tier).remove(0).address;
-    program.args([&address("master"), &address("storage"), job, "1000", &description, &uuid]);
+    for tier in ["master", "storage"] {
+        cluster.port(&cluster.tier(tier)[0].address).pass_to(program);
+    }
+    program.args([job, "1000", &description, &uuid]);
     // A storage node takes up to a second to learn of nodes that joined after it, and does not look
     // for the file on them until then. Submitting the same job again has no effect.
     let output = until("the program succeeds", Duration::from_secs(20), || {
@@ -51,6 +53,11 @@ fn the_c_and_python_clients_of_the_first_release_still_work() {
     check_both(crate::released::first_interfaces().path());
 }
 
+#[test]
+fn a_python_script_uses_a_closed_cluster() {
+    check_python(&Cluster::start(&["--closed", "--masters", "1"]), &repository(""));
+}
+
 /// Checks both clients under `root`, using the header there.
 fn check_both(root: &Path) {
     let cluster = &Cluster::start(&["--masters", "1", "--balancers", "1", "--workers", "1"]);
@@ -66,7 +73,10 @@ fn check_both(root: &Path) {
         .expect("there is a C compiler");
     assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
     check(cluster, &mut Command::new(&program), "c0000000000040008000000000000001");
+    check_python(cluster, root);
+}
 
+fn check_python(cluster: &Cluster, root: &Path) {
     // `make setup` creates the environment with pyzmq.
     let python = repository(".venv/bin/python3");
     assert!(python.is_file(), "{} is missing: run `make setup`", python.display());
