@@ -20,7 +20,25 @@ use super::state_machine::{Applied, StateMachine};
 use super::storage::size;
 
 impl<S: StateMachine> Member<S> {
-    pub(super) fn apply(&mut self, entry: &Entry, effects: &mut Vec<EffectOf<S>>) {
+    /// Applies a batch of entries. Returns false if the member halts before the last one.
+    pub(super) fn apply_all(&mut self, entries: &[Entry], effects: &mut Vec<EffectOf<S>>) -> bool {
+        // A digest reads the whole state, and the log of a quiet cluster has thousands of checks.
+        // The newest check with a verdict covers those before it.
+        let judged = entries.iter().rev().find_map(|entry| {
+            let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
+            verdict_of(&fenced(&entry.data, entry.term).filter(|_| is_normal)?)
+        });
+        self.digests.skip_before(judged.map_or(0, |verdict| verdict.index));
+        for entry in entries {
+            if self.halted {
+                return false;
+            }
+            self.apply(entry, effects);
+        }
+        true
+    }
+
+    fn apply(&mut self, entry: &Entry, effects: &mut Vec<EffectOf<S>>) {
         assert_eq!(entry.index, self.applied + 1, "entries are applied one after the other");
         let new_term = entry.term > self.applied_term;
         self.applied = entry.index;
@@ -58,13 +76,10 @@ impl<S: StateMachine> Member<S> {
                     effects.push(Effect::Completed { ticket, index, output });
                 }
             }
+            Kind::DigestCheck if self.digests.is_skipped(index) => {}
             Kind::DigestCheck => self.mark(index, effects),
             Kind::DigestVerdict => {
-                let Ok(verdict) = bytemuck::try_pod_read_unaligned::<Verdict>(stamped.body) else {
-                    return;
-                };
-                let mark = StateDigest { index: verdict.index, digest: verdict.digest };
-                if self.digests.contradicts(mark) {
+                if let Some(mark) = verdict_of(stamped).filter(|it| self.digests.contradicts(*it)) {
                     let index = LogIndex(mark.index);
                     self.halt(HaltReason::Differs { index }, effects);
                 }
@@ -164,6 +179,13 @@ impl<S: StateMachine> Member<S> {
 /// entry.
 pub(super) fn fenced(bytes: &[u8], term: u64) -> Option<Stamped<'_>> {
     Stamped::decode(bytes).filter(|stamped| stamped.proposer_term == term)
+}
+
+/// Returns the content of a verdict, or `None` for any other entry.
+fn verdict_of(stamped: &Stamped<'_>) -> Option<StateDigest> {
+    let body = matches!(stamped.kind, Kind::DigestVerdict).then_some(stamped.body)?;
+    let Verdict { index, digest } = bytemuck::try_pod_read_unaligned(body).ok()?;
+    Some(StateDigest { index, digest })
 }
 
 #[cfg(test)]

@@ -30,12 +30,22 @@ pub(super) struct Digests {
     /// members.
     others: BTreeMap<MemberId, [u8; 32]>,
     judged: bool,
+    /// The index of the first check whose digest is needed.
+    first_needed: u64,
 }
 
 impl Digests {
     pub(super) fn new(every: Duration, now: Instant) -> Digests {
         let others = BTreeMap::new();
-        Digests { every, since: now, stale: false, last: None, others, judged: false }
+        Digests {
+            every,
+            since: now,
+            stale: false,
+            last: None,
+            others,
+            judged: false,
+            first_needed: 0,
+        }
     }
 
     /// Records that a command was applied.
@@ -51,6 +61,16 @@ impl Digests {
             self.since = now;
         }
         due
+    }
+
+    /// Skips the checks before an index.
+    pub(super) fn skip_before(&mut self, index: u64) {
+        self.first_needed = index;
+    }
+
+    /// Returns true if the digest of a check is not needed.
+    pub(super) fn is_skipped(&self, index: u64) -> bool {
+        index < self.first_needed
     }
 
     /// Records this member's digest at a newly applied check.

@@ -106,11 +106,8 @@ impl<S: StateMachine> Member<S> {
         if let Some((index, _)) = reset {
             self.install(index, effects);
         }
-        for entry in &committed {
-            if self.halted {
-                return;
-            }
-            self.apply(entry, effects);
+        if !self.apply_all(&committed, effects) {
+            return;
         }
         self.report_applied_to_raft();
         if let Some(changes) = self.changed.take() {

@@ -1,11 +1,17 @@
 //! A state machine for tests that records every command with its log index and log time.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use proto::ids::LogIndex;
 
 use crate::logic::ids::{LogTime, MemberId};
 use crate::logic::state_machine::{Applied, RestoreError, StateMachine};
+
+thread_local! {
+    /// The number of digests that this test has computed.
+    pub(super) static DIGEST_COUNT: Cell<usize> = const { Cell::new(0) };
+}
 
 /// One command as it was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +81,7 @@ impl StateMachine for Ledger {
     }
 
     fn digest(&self) -> [u8; 32] {
+        DIGEST_COUNT.set(DIGEST_COUNT.get() + 1);
         let mut digest = [0; 32];
         digest[..4].copy_from_slice(&crc32c::crc32c(&Ledger::encode(&self.lines)).to_le_bytes());
         digest

@@ -3,6 +3,7 @@
 use proto::time::Duration;
 
 use super::cluster::{Cluster, Outcome, id};
+use super::ledger::DIGEST_COUNT;
 use crate::logic::ids::LogTime;
 use crate::logic::job::Done;
 use crate::logic::{Config, Event, Failure, HaltReason, Role};
@@ -82,6 +83,31 @@ fn a_member_whose_state_differs_stops_and_the_others_continue() {
         cluster.run_until("another leads", |cluster| cluster.leader().is_some());
         let leader = cluster.leader().unwrap();
         cluster.commit(leader, b"two");
+    }
+}
+
+#[test]
+fn a_member_that_catches_up_computes_few_digests_and_still_stops_if_it_differs() {
+    let config = Config { digest_every: Duration::from_secs(2), ..Config::default() };
+    for is_broken in [false, true] {
+        let mut cluster = Cluster::three_with(config.clone());
+        for number in 0..20 {
+            cluster.commit(id(1), &[number]);
+            cluster.run(Duration::from_secs(3));
+        }
+        cluster.kill(id(3));
+        cluster.commit(id(1), b"missed");
+        cluster.run(Duration::from_secs(3));
+        DIGEST_COUNT.set(0);
+        cluster.start(id(3));
+        if is_broken {
+            let member = cluster.nodes.get_mut(&id(3)).unwrap().member.as_mut().unwrap();
+            *member.state_mut() = Default::default();
+        }
+        cluster.run(Duration::from_secs(3));
+        assert!((1..=3).contains(&DIGEST_COUNT.get()), "{} digests", DIGEST_COUNT.get());
+        let differs = matches!(cluster.nodes[&id(3)].halted, Some(HaltReason::Differs { .. }));
+        assert_eq!(differs, is_broken);
     }
 }
 
