@@ -507,6 +507,7 @@ impl Transfer {
             }
             BlockStored::TYPE => {
                 let stored: BlockStored = record.read()?;
+                self.nodes.time_block(now, node, request);
                 match self.nodes.answered(now, node, request) {
                     Some(NodeRequest::Put(key)) => {
                         self.nodes.clear_unavailable(node);

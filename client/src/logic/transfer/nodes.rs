@@ -11,7 +11,7 @@ use proto::ids::{NodeId, RequestId, RingVersion};
 use proto::time::{Duration, Instant};
 
 use super::ids::{BlockKey, FetchKey};
-use super::pace::{self, LARGE_BYTES, Pace};
+use super::pace::{LARGE_BYTES, Pace};
 use crate::logic::registers::AskKey;
 
 /// The maximum number of content bytes in flight to or from one node. This is eight blocks, a
@@ -37,6 +37,15 @@ const UNWILLING_FORGOTTEN: Duration = Duration::from_secs(5);
 /// The smallest size to which `busy` replies can shrink a window.
 const SMALL_WINDOW: usize = 16;
 
+/// The time without a reply after which a block is requested from another node too. Late replies
+/// are still accepted. The goal is that reads resume within half a second after a node dies.
+const GET_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The limits to which a slow link raises [`GET_TIMEOUT`] and [`PUT_TIMEOUT`]; see [`Pace`].
+const LONGEST_GET_TIMEOUT: Duration = Duration::from_secs(20);
+
+const LONGEST_PUT_TIMEOUT: Duration = Duration::from_secs(50);
+
 /// The time after which a late fetch is abandoned.
 const GET_LOST: Duration = Duration::from_secs(30);
 
@@ -46,7 +55,7 @@ const PUT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The extra timeout per mebibyte in flight to the node, so that 4 MiB/s counts as slow, not dead.
 const PUT_TIMEOUT_PER_MIB: Duration = Duration::from_millis(250);
 
-/// The time after which an unacknowledged put to a responsive node counts as lost.
+/// The time after which the oldest unacknowledged put to a responsive node counts as lost.
 const PUT_LOST: Duration = Duration::from_secs(60);
 
 /// The initial and the maximum time for which a dead node is skipped. The time doubles with each
@@ -84,6 +93,10 @@ impl InFlight {
     fn is_large_get(&self) -> bool {
         matches!(self.asked, NodeRequest::Get(_)) && self.bytes >= LARGE_BYTES
     }
+
+    fn is_large_put(&self) -> bool {
+        matches!(self.asked, NodeRequest::Put(_)) && self.bytes >= LARGE_BYTES
+    }
 }
 
 /// One storage node.
@@ -96,9 +109,12 @@ pub(super) struct Node {
     gets: BTreeMap<RequestId, InFlight>,
     /// The overdue fetches, which were also sent to another node.
     late_gets: BTreeMap<RequestId, InFlight>,
-    /// The number of `gets` that fetch a large block.
-    large_count: usize,
+    /// The numbers of `puts` and `gets` with a large block.
+    large_puts: usize,
+    large_gets: usize,
     bytes: u64,
+    /// The time at which the oldest of `puts` was last answered. Later puts wait behind it.
+    last_put_done: Instant,
     last_heard: Instant,
     last_asked: Instant,
     /// The end of the pause after a `busy` reply. [`Nodes::release`] clears it once it has passed.
@@ -129,7 +145,9 @@ impl Node {
             puts: BTreeMap::new(),
             gets: BTreeMap::new(),
             late_gets: BTreeMap::new(),
-            large_count: 0,
+            large_puts: 0,
+            large_gets: 0,
+            last_put_done: Instant::default(),
             bytes: 0,
             last_heard: Instant::default(),
             last_asked: Instant::default(),
@@ -190,17 +208,11 @@ impl Node {
     /// Returns true if a late request for this large block may still be on its way.
     pub(super) fn may_be_sending(&self, now: Instant, key: FetchKey) -> bool {
         let is_it = |it: &&InFlight| it.is_large_get() && it.asked == NodeRequest::Get(key);
-        self.late_gets.values().filter(is_it).any(|it| now < it.since + pace::LONGEST)
+        self.late_gets.values().filter(is_it).any(|it| now < it.since + LONGEST_GET_TIMEOUT)
     }
 
     fn first(requests: &BTreeMap<RequestId, InFlight>) -> Option<Instant> {
         requests.first_key_value().map(|(_, request)| request.since)
-    }
-
-    fn put_deadline(&self) -> Option<Instant> {
-        let since = Node::first(&self.puts)?;
-        let timeout = PUT_TIMEOUT + PUT_TIMEOUT_PER_MIB.times(self.bytes >> 20);
-        Some((since.max(self.last_heard) + timeout).min(since + PUT_LOST))
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
@@ -248,7 +260,8 @@ pub(super) struct Nodes {
     last_request: u64,
     /// The ring version that new requests use.
     version: RingVersion,
-    pace: Pace,
+    get_pace: Pace,
+    put_pace: Pace,
     effects: Vec<NetworkEffect>,
 }
 
@@ -262,7 +275,8 @@ impl Nodes {
             range,
             last_request: 0,
             version: RingVersion(0),
-            pace: Pace::default(),
+            get_pace: Pace::new(LONGEST_GET_TIMEOUT),
+            put_pace: Pace::new(LONGEST_PUT_TIMEOUT),
             effects: Vec::new(),
         }
     }
@@ -377,7 +391,8 @@ impl Nodes {
             state.query_in_flight = Some(request);
         }
         let in_flight = InFlight { asked, bytes, since: now, version: self.version };
-        state.large_count += usize::from(in_flight.is_large_get());
+        state.large_puts += usize::from(in_flight.is_large_put());
+        state.large_gets += usize::from(in_flight.is_large_get());
         state.requests(&in_flight.asked).insert(request, in_flight);
         Some(request)
     }
@@ -418,19 +433,35 @@ impl Nodes {
         }
     }
 
-    /// Learns the pace from a block that has arrived. Call it before [`Nodes::answered`].
+    /// Learns the pace from a block that has arrived or is stored. Call it before
+    /// [`Nodes::answered`].
     pub(super) fn time_block(&mut self, now: Instant, node: NodeId, request: RequestId) {
-        let Some(state) = self.nodes.get(&node) else { return };
-        let in_flight = state.gets.get(&request).or_else(|| state.late_gets.get(&request));
-        if let Some(large) = in_flight.filter(|it| it.is_large_get()) {
-            self.pace.record(now.since(large.since.max(state.last_heard)));
+        let Some(state) = self.nodes.get_mut(&node) else { return };
+        if state.puts.keys().next() == Some(&request) {
+            state.last_put_done = now;
+        }
+        let all = [&state.puts, &state.gets, &state.late_gets];
+        let Some(in_flight) = all.into_iter().find_map(|it| it.get(&request)) else { return };
+        let wait = now.since(in_flight.since.max(state.last_heard));
+        if in_flight.is_large_get() {
+            self.get_pace.record(wait);
+        } else if in_flight.is_large_put() {
+            self.put_pace.record(wait);
         }
     }
 
     fn get_deadline(&self, node: &Node) -> Option<Instant> {
         let since = Node::first(&node.gets)?.max(node.last_heard);
-        let owing_count = || self.nodes.values().filter(|it| it.large_count > 0).take(2).count();
-        Some(since + self.pace.timeout(node.large_count > 0, owing_count))
+        let busy_count = || self.nodes.values().filter(|it| it.large_gets > 0).count();
+        Some(since + GET_TIMEOUT.max(self.get_pace.timeout(node.large_gets, busy_count)))
+    }
+
+    fn put_deadline(&self, node: &Node) -> Option<Instant> {
+        let since = Node::first(&node.puts)?;
+        let busy_count = || self.nodes.values().filter(|it| it.large_puts > 0).count();
+        let timeout = PUT_TIMEOUT + PUT_TIMEOUT_PER_MIB.times(node.bytes >> 20);
+        let timeout = timeout.max(self.put_pace.timeout(node.large_puts, busy_count));
+        Some((since.max(node.last_heard) + timeout).min(since.max(node.last_put_done) + PUT_LOST))
     }
 
     /// Removes an answered request and grows the window.
@@ -463,9 +494,10 @@ impl Nodes {
     pub(super) fn forget(&mut self, node: NodeId, request: RequestId) -> Option<NodeRequest> {
         let state = self.nodes.get_mut(&node)?;
         let in_flight = state.gets.remove(&request);
-        state.large_count -= usize::from(in_flight.as_ref().is_some_and(InFlight::is_large_get));
+        state.large_gets -= usize::from(in_flight.as_ref().is_some_and(InFlight::is_large_get));
         let in_flight = in_flight.or_else(|| state.puts.remove(&request));
         let in_flight = in_flight.or_else(|| state.late_gets.remove(&request))?;
+        state.large_puts -= usize::from(in_flight.is_large_put());
         state.bytes -= in_flight.bytes;
         if state.query_in_flight == Some(request) {
             state.query_in_flight = None;
@@ -553,7 +585,7 @@ impl Nodes {
         let Some(state) = self.nodes.get_mut(&node) else {
             return Vec::new();
         };
-        (state.bytes, state.large_count) = (0, 0);
+        (state.bytes, state.large_puts, state.large_gets) = (0, 0, 0);
         state.query_in_flight = None;
         let mut all: Vec<NodeRequest> = std::mem::take(&mut state.puts)
             .into_values()
@@ -583,13 +615,16 @@ impl Nodes {
     /// Returns the requests that have timed out, and marks unresponsive nodes as dead.
     pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Overdue> {
         let mut overdue = Vec::new();
-        let deadlines = self.nodes.iter().map(|(node, state)| (*node, self.get_deadline(state)));
-        for (node, get_deadline) in deadlines.collect::<Vec<_>>() {
+        let deadlines = self
+            .nodes
+            .iter()
+            .map(|(node, it)| (*node, self.put_deadline(it), self.get_deadline(it)));
+        for (node, put_deadline, get_deadline) in deadlines.collect::<Vec<_>>() {
             let Some(state) = self.nodes.get_mut(&node) else {
                 continue;
             };
             if let Some(since) = Node::first(&state.puts)
-                && state.put_deadline().is_some_and(|deadline| now >= deadline)
+                && put_deadline.is_some_and(|deadline| now >= deadline)
             {
                 if state.last_heard > since {
                     // The node is responsive, so this request was lost.
@@ -613,7 +648,7 @@ impl Nodes {
                 continue;
             }
             if get_deadline.is_some_and(|deadline| now >= deadline) {
-                (state.is_suspect, state.large_count) = (true, 0);
+                (state.is_suspect, state.large_gets) = (true, 0);
                 let late = state.gets.values().map(|request| request.asked.clone()).collect();
                 state.late_gets.append(&mut state.gets);
                 overdue.push(Overdue::Late(node, late));
@@ -626,7 +661,7 @@ impl Nodes {
     /// is called, so that a loop that overslept wakes at once.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let of_node = |node: &Node| {
-            let silent = [node.put_deadline(), self.get_deadline(node), node.lost_deadline()];
+            let silent = [self.put_deadline(node), self.get_deadline(node), node.lost_deadline()];
             silent.into_iter().chain([node.held_until, node.idle_deadline()]).flatten().min()
         };
         self.nodes.values().filter_map(of_node).min()
@@ -637,8 +672,10 @@ impl Nodes {
             let all = [&state.puts, &state.gets, &state.late_gets];
             let bytes: u64 = all.iter().flat_map(|it| it.values()).map(|it| it.bytes).sum();
             assert_eq!(state.bytes, bytes, "bytes to {node}");
-            let large_count = state.gets.values().filter(|it| it.is_large_get()).count();
-            assert_eq!(state.large_count, large_count, "large blocks from {node}");
+            let large_gets = state.gets.values().filter(|it| it.is_large_get()).count();
+            assert_eq!(state.large_gets, large_gets, "large blocks from {node}");
+            let large_puts = state.puts.values().filter(|it| it.is_large_put()).count();
+            assert_eq!(state.large_puts, large_puts, "large blocks to {node}");
             let count: usize = all.iter().map(|it| it.len()).sum();
             // Puts and gets have one window each, and one query may be sent in addition.
             assert!(count <= 2 * WINDOW_REQUESTS + 1, "windows of {node}");

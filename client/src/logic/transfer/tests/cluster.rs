@@ -90,11 +90,12 @@ pub(super) struct Cluster {
     /// True if the files of nodes on this machine can be opened, and the number of attempts to open
     /// one.
     pub(super) files: (bool, u32),
-    /// The bytes per second at which each node's answers reach the client. 0 is unlimited.
+    /// The bytes per second between the client and each node. 0 is unlimited.
     pub(super) link_rate: u64,
-    pub(super) answer_bytes: usize,
-    /// The time at which each node has sent its last answer.
-    sent: BTreeMap<NodeId, Instant>,
+    /// The bytes of all requests and answers.
+    pub(super) carried_bytes: usize,
+    /// The time at which the last record to or from each node is sent.
+    sent: BTreeMap<(NodeId, bool), Instant>,
     steps: usize,
     sources: BTreeMap<PutId, (FilePlan, Vec<u8>)>,
     pub(super) links: BTreeMap<Link, NodeId>,
@@ -140,7 +141,7 @@ impl Cluster {
             machines: BTreeMap::new(),
             files: (true, 0),
             link_rate: 0,
-            answer_bytes: 0,
+            carried_bytes: 0,
             sent: BTreeMap::new(),
             steps: 0,
             sources: BTreeMap::new(),
@@ -338,6 +339,15 @@ impl Cluster {
         }
     }
 
+    /// Returns the time at which a request or an answer arrives.
+    fn carry(&mut self, node: NodeId, is_answer: bool, bytes: usize) -> Instant {
+        self.carried_bytes += bytes;
+        let micros = (bytes as u64 * 1_000_000).checked_div(self.link_rate);
+        let sent = self.sent.entry((node, is_answer)).or_default();
+        *sent = self.now.max(*sent) + Duration::from_micros(micros.unwrap_or(0));
+        *sent + LATENCY
+    }
+
     fn send(&mut self, due: Instant, delivery: Delivery) {
         self.wire.insert(self.wire.partition_point(|(other, _)| *other <= due), (due, delivery));
     }
@@ -360,8 +370,9 @@ impl Cluster {
                 }
                 NetworkEffect::Send { to, record } => {
                     let Peer::Link(link) = to else { panic!("to nobody") };
-                    if let Some(node) = self.links.get(&link) {
-                        self.send(due, Delivery::Request(link, *node, record));
+                    if let Some(&node) = self.links.get(&link) {
+                        let due = self.carry(node, false, record.len());
+                        self.send(due, Delivery::Request(link, node, record));
                     }
                 }
             }
@@ -393,11 +404,7 @@ impl Cluster {
                 if self.links.get(&link) == Some(&node) {
                     let record = Records::of(&record).next().unwrap().unwrap();
                     if let Some(answer) = self.nodes.get_mut(&node).unwrap().answer(node, &record) {
-                        self.answer_bytes += answer.len();
-                        let micros = (answer.len() as u64 * 1_000_000).checked_div(self.link_rate);
-                        let sent = self.sent.entry(node).or_default();
-                        *sent = self.now.max(*sent) + Duration::from_micros(micros.unwrap_or(0));
-                        let due = *sent + LATENCY;
+                        let due = self.carry(node, true, answer.len());
                         self.send(due, Delivery::Answer(link, node, answer));
                     }
                 }

@@ -510,17 +510,19 @@ fn a_slow_reader_slows_the_network_down() {
 
 #[test]
 fn a_slow_link_carries_few_blocks_twice() {
-    for (blocks, link_rate) in [(12, 4 << 20), (12, 400 << 10), (1, 1 << 20)] {
+    for (blocks, link_rate) in [(12, 4 << 20), (12, 300 << 10), (1, 512 << 10)] {
         let mut cluster = Cluster::new(3, 2);
-        let content = bytes(blocks * BLOCK_BYTES + 1, 12);
+        let mut content = vec![0; blocks * BLOCK_BYTES + 1];
+        content.chunks_mut(BLOCK_BYTES).zip(1..).for_each(|(block, number)| block[0] = number);
+        cluster.link_rate = link_rate;
         let (file, _) = cluster.put(&content);
         cluster.run();
-        cluster.link_rate = link_rate;
+        assert_eq!(std::mem::take(&mut cluster.carried_bytes) / BLOCK_BYTES, 2 * blocks);
         let get = cluster.get(file, 0..u64::MAX);
         cluster.run();
         assert!(cluster.content(get) == content);
         // The first block on its own cannot tell a slow link from a dead node.
-        let carried = cluster.answer_bytes / BLOCK_BYTES;
+        let carried = cluster.carried_bytes / BLOCK_BYTES;
         assert_eq!(carried, blocks.max(2), "at {link_rate} bytes per second");
     }
 }
