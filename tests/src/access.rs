@@ -16,7 +16,15 @@ use proto::wire::bytes_of;
 use crate::process::id::node_id;
 
 /// The most processes of one kind.
-const PLACES: usize = 4;
+const PLACES: usize = 5;
+
+/// The place of the worker that only closed clusters have, and whose key is revoked.
+pub(crate) const REVOKED_PLACE: usize = PLACES - 1;
+
+/// Returns that worker.
+pub(crate) fn revoked_worker() -> NodeId {
+    node_id(b'w', REVOKED_PLACE, 0)
+}
 
 /// Returns the key of a process. It stays the same when the process restarts.
 pub(crate) fn key_of(node: NodeId) -> PublicKey {

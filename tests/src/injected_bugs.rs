@@ -92,6 +92,8 @@ mistakes! {
     IgnoredOwner = "ignored-owner" Pipeline "",
     /// The masters' sessions keep their first access list, and writes lose their key.
     IgnoredRevocation = "ignored-revocation" Pipeline "invariant 13",
+    /// The masters' sessions keep their first access list, and status frames lose their key.
+    TrustedWorker = "trusted-worker" Pipeline "invariant 13",
 }
 
 impl InjectedBug {

@@ -45,6 +45,7 @@ pub(crate) fn cluster(rng: &mut Rng) -> Vec<ProcessSpec> {
     // A storage node that loses its disk would need a new invitation.
     if storage_count == 0 && chance(&mut rng.clone(), 700) {
         specs.extend((0..2).map(|place| ProcessSpec::Person { place }));
+        specs.push(worker(crate::access::REVOKED_PLACE, 2));
     }
     specs
 }

@@ -22,6 +22,7 @@ use proto::ids::{Epoch, LogIndex, NodeId, RingVersion};
 use proto::record::Records;
 use proto::time::{Duration, Instant};
 
+use crate::access::REVOKED_PLACE;
 use crate::checkers::blocks::{Blocks, DiskId};
 use crate::checkers::dispatches::DispatchChecker;
 use crate::checkers::history::History;
@@ -129,6 +130,8 @@ pub(crate) struct World {
     order: Order,
     lock_holders: LockHolders,
     revocation: Revocation,
+    /// The worker whose key is revoked, until its end is scheduled.
+    revoked_worker: Option<ProcessId>,
     /// The newest primary of each group, and its epoch.
     primaries: BTreeMap<u64, (Epoch, NodeId)>,
     /// The balancers of each group, as of the newest state that a master showed.
@@ -215,6 +218,7 @@ impl World {
             order: Order::default(),
             lock_holders: LockHolders::default(),
             revocation: Revocation::default(),
+            revoked_worker: None,
             primaries: BTreeMap::new(),
             groups: BTreeMap::new(),
             newest: LogIndex(0),
@@ -252,6 +256,10 @@ impl World {
         self.machines[process.0].origin = Some(origin);
     }
 
+    fn is_closed(&self) -> bool {
+        self.machines.iter().any(|it| matches!(it.spec, ProcessSpec::Person { .. }))
+    }
+
     fn place(&mut self, spec: ProcessSpec) {
         let id = ProcessId(self.machines.len());
         match &spec {
@@ -272,6 +280,10 @@ impl World {
                 }
             }
             ProcessSpec::Balancer { .. } => self.balancers.push(id),
+            // The cluster must do without this one anyway.
+            ProcessSpec::Worker { place: REVOKED_PLACE, .. } if self.is_closed() => {
+                self.revoked_worker = Some(id)
+            }
             ProcessSpec::Worker { .. } => self.workers.push(id),
         }
         if spec.has_disk() {

@@ -153,6 +153,15 @@ impl Cluster {
                 Ok(actor) => self.apply_client(Some(actor), requester, change, index, log_time_us),
                 Err(refusal) => refusal,
             },
+            Command::FromNode(key, inner) => {
+                match (self.access.actor(key), Command::decode_inner(&inner)) {
+                    (Ok(_), Some(inner)) => self.apply(index, log_time_us, inner),
+                    (Ok(_), None) => {
+                        Output::refused(ErrorCode::Malformed, "a node's command is unknown")
+                    }
+                    (Err(refusal), _) => refusal,
+                }
+            }
             Command::NodesGone { nodes } => {
                 self.remove_gone(&nodes, index, log_time_us);
                 Output::Noted

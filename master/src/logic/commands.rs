@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use node::logic::network::Sender;
 use proto::access::PublicKey;
 use proto::ids::{
     Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
@@ -307,6 +308,9 @@ pub enum Command {
         /// Each node, with its incarnation.
         nodes: Vec<(NodeId, Incarnation)>,
     },
+    /// An encoded command that a node of a closed cluster caused, with that node's key. The master
+    /// that proposed it may not have known yet that the key is revoked. It cannot be nested.
+    FromNode(PublicKey, Vec<u8>),
 }
 
 /// A segment that a worker reports after the outcomes of its tasks.
@@ -328,6 +332,20 @@ impl Command {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_extend(self, vec![VERSION]).expect("commands have an encoding")
+    }
+
+    /// Adds the key of the node that caused the command, if it has one.
+    #[must_use]
+    pub(super) fn caused_by(self, sender: &Sender) -> Command {
+        match sender.permit {
+            Some(permit) => Command::FromNode(permit.key, self.encode()),
+            None => self,
+        }
+    }
+
+    /// Decodes the command inside a [`Command::FromNode`].
+    pub(super) fn decode_inner(bytes: &[u8]) -> Option<Command> {
+        Command::decode(bytes).filter(|inner| !matches!(inner, Command::FromNode(..)))
     }
 
     /// Decodes a log entry. Returns `None` if the bytes are not a valid command; `apply` then

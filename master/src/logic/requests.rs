@@ -362,7 +362,7 @@ impl Master {
             self.read(now, who, effects);
             return Ok(());
         }
-        self.invoke(now, &Command::Register(registration), who, effects);
+        self.invoke(now, &Command::Register(registration).caused_by(sender), who, effects);
         Ok(())
     }
 
@@ -451,7 +451,7 @@ impl Master {
             return Err(RecordError::Value { message_type: RunsLost::TYPE, field: "runs" });
         };
         let who = ReplyTarget::peer(sender, record, ExpectedReply::Unfinished);
-        self.invoke(now, &Command::RunsLost { runs }, who, effects);
+        self.invoke(now, &Command::RunsLost { runs }.caused_by(sender), who, effects);
         Ok(())
     }
 
@@ -475,7 +475,7 @@ impl Master {
         let workers = self.silences.news(now, number, said, nodes);
         if !workers.is_empty() {
             let command = Command::WorkersSilent { group: number, epoch, workers };
-            self.invoke(now, &command, ReplyTarget::Discard, effects);
+            self.invoke(now, &command.caused_by(sender), ReplyTarget::Discard, effects);
         }
         Ok(())
     }
@@ -516,7 +516,7 @@ impl Master {
             runs: frame.runs,
             segments: frame.segments,
         };
-        self.invoke(now, &command, who, effects);
+        self.invoke(now, &command.caused_by(sender), who, effects);
     }
 
     fn on_join(

@@ -31,7 +31,11 @@ impl StateMachine for Cluster {
     }
 
     fn is_allowed_on_full_disk(command: &[u8]) -> bool {
-        match Command::decode(command) {
+        let command = match Command::decode(command) {
+            Some(Command::FromNode(_, inner)) => Command::decode_inner(&inner),
+            command => command,
+        };
+        match command {
             // These commands make the log grow with the workload. Workers keep their outcomes until
             // there is room.
             Some(Command::Complete { .. }) | None => false,

@@ -28,7 +28,8 @@ impl BugInjector {
 
     /// Returns true if a master withholds this version of the access list from its sessions.
     pub(super) fn withholds_access(&self, index: LogIndex) -> bool {
-        self.planted == Some(InjectedBug::IgnoredRevocation) && index > LogIndex(1)
+        matches!(self.planted, Some(InjectedBug::IgnoredRevocation | InjectedBug::TrustedWorker))
+            && index > LogIndex(1)
     }
 
     /// Returns the altered record that a master receives instead of `record`. May also alter
@@ -55,6 +56,10 @@ impl BugInjector {
                 None
             }
             InjectedBug::IgnoredRevocation if record.message_type() == KeyTransaction::TYPE => {
+                sender.permit = None;
+                None
+            }
+            InjectedBug::TrustedWorker if record.message_type() == WorkerStatus::TYPE => {
                 sender.permit = None;
                 None
             }

@@ -48,6 +48,7 @@ pub(crate) struct MasterProcess {
     told_job: Option<LogIndex>,
     told_ring: RingVersion,
     told_ended: usize,
+    told_access: LogIndex,
     /// The last segment of each job that was reported to the checkers, as of index `listed`.
     told_segments: BTreeMap<JobId, u64>,
     listed: LogIndex,
@@ -132,6 +133,7 @@ impl MasterProcess {
             told_job: None,
             told_ring: RingVersion(0),
             told_ended: 0,
+            told_access: LogIndex(0),
             told_segments: BTreeMap::new(),
             listed: LogIndex(0),
             applied,
@@ -157,10 +159,13 @@ impl MasterProcess {
         // Jobs that depend on a job that has ended are about to start.
         let ended = cluster.jobs.values().filter(|job| job.state.is_final()).count();
         let is_new = is_new_job || ring != self.told_ring || ended != self.told_ended;
+        // The first frame after a revocation must not hide in the same state.
+        let is_new = is_new || cluster.access.index() != self.told_access;
         let is_due = now.since(self.told_at) >= STATE_CHECK_INTERVAL || is_new;
         if cluster.applied > self.told && is_due {
             self.logic.member().check_invariants();
             (self.told, self.told_at) = (cluster.applied, now);
+            self.told_access = cluster.access.index();
             (self.told_job, self.told_ring, self.told_ended) = (newest, ring, ended);
             requests.push(Request::Note(Observation::State(Box::new(cluster.clone()))));
         }
@@ -247,7 +252,9 @@ impl Tier for MasterProcess {
             match effect {
                 Effect::Network(effect) => self.edge.perform(now, effect, requests),
                 Effect::Disk(job) => requests.push(Request::Work(Job::Master(job))),
-                Effect::Access(index, _) if self.mistakes.withholds_access(index) => {}
+                Effect::Access(index, _) if self.mistakes.withholds_access(index) => {
+                    self.edge.set_access(index, &access::founded().access.permits());
+                }
                 Effect::Access(index, permits) => self.edge.set_access(index, &permits),
                 Effect::Greet(greeting) => self.edge.set_greeting(greeting),
                 Effect::Halt(reason) => {

@@ -1,5 +1,5 @@
 //! Two people of a closed cluster. `p2` writes a key again and again, and tries to cancel the jobs
-//! of others. `p1` is an admin, and revokes `p2` at some time.
+//! of others. `p1` is an admin, and revokes a worker and then `p2`, each at some time.
 
 use client::logic::answers::Answer;
 use client::logic::client::{Client, Done};
@@ -19,6 +19,7 @@ use super::id::node_id;
 use super::jobs::{LINKS, deliver_to_client, edge_of};
 use super::spec::{Start, masters};
 use super::tier::Tier;
+use crate::access::{key_of, revoked_worker};
 use crate::checkers::check;
 use crate::checkers::revocations::ACCESS;
 use crate::random::span;
@@ -34,6 +35,8 @@ pub(crate) struct PersonClient {
     edge: Edge,
     logic: Client,
     is_admin: bool,
+    /// Until the admin has revoked the worker: the pause between that and the revocation of `p2`.
+    second_wait: Option<Duration>,
     /// The time and the content of the next request, or `None` while one is in flight.
     next: Option<(Instant, Question)>,
     is_finishing: bool,
@@ -48,11 +51,13 @@ fn write() -> Question {
 impl PersonClient {
     pub(crate) fn start(place: usize, start: &Start<'_>, requests: &mut Vec<Request>) -> Self {
         let (mut rng, is_admin) = (Rng::with_seed(start.seed), place == 0);
-        let wait = if is_admin { span(&mut rng, PAUSE, Duration::from_secs(40)) } else { PAUSE };
+        let [wait, second_wait] = [(); 2].map(|()| span(&mut rng, PAUSE, Duration::from_secs(20)));
+        let wait = if is_admin { wait } else { PAUSE };
         let mut process = PersonClient {
             edge: edge_of(node_id(b'p', place, start.life << 16), 1, start.limits),
             logic: Client::new(LINKS, masters(start.member_count), rng),
             is_admin,
+            second_wait: Some(second_wait),
             next: Some((start.now + wait, write())),
             is_finishing: false,
             now: start.now,
@@ -96,6 +101,9 @@ impl Tier for PersonClient {
         while let Some(replied) = self.logic.session_mut().next_replied() {
             let read = |bytes: Vec<u8>| Record::first(&bytes).ok()?.read::<session::Done>().ok();
             match replied.result.ok().and_then(read) {
+                Some(_) if let Some(wait) = self.second_wait.take() => {
+                    self.next = Some((now + wait, write()));
+                }
                 Some(done) => {
                     let index = LogIndex(done.index);
                     requests.push(Request::Note(Observation::Keyed { index, is_revocation: true }));
@@ -112,7 +120,10 @@ impl Tier for PersonClient {
             && !self.is_finishing
         {
             if self.is_admin {
-                let revoke = Exchange::new(encode(&AccessRevoke::default(), &[b"p2"]), None);
+                let public_key = key_of(revoked_worker()).0;
+                let name: &[u8] = if self.second_wait.is_some() { b"" } else { b"p2" };
+                let revoke = AccessRevoke { public_key, ..AccessRevoke::default() };
+                let revoke = Exchange::new(encode(&revoke, &[name]), None);
                 let revoke = revoke.expect("a request of the catalogue");
                 self.logic.session_mut().ask(now, revoke, TIMEOUT, &mut effects).expect("room");
             } else {

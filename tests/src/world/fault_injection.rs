@@ -12,7 +12,7 @@ use crate::delivery::{Delivery, FaultEnd};
 use crate::faults::{Death, Fault, Targets};
 use crate::machine::LocalClock;
 use crate::network::SILENCE;
-use crate::process::{Event, Process, ProcessId, ProcessSpec, Start};
+use crate::process::{Event, Process, ProcessId, Start};
 use crate::random::{chance, span};
 use crate::report::Counter;
 
@@ -162,6 +162,12 @@ impl World {
         self.trace.event(now, "-", "mend", &[], || format!("{repair:?}"));
         match repair {
             FaultEnd::Start(process) => return self.start(process),
+            FaultEnd::Retire(process) => {
+                if self.machines[process.0].process.is_some() {
+                    self.crash(process, Death::Killed);
+                }
+                self.machines[process.0].is_broken = true;
+            }
             FaultEnd::Continue { process, pause } => {
                 if self.machines[process.0].pause == Some(pause) {
                     self.advance(process);
@@ -293,8 +299,7 @@ impl World {
         let now = self.agenda.now();
         let drift = i64::try_from(self.swarm.drift).unwrap_or(0);
         let member_count = self.members.len();
-        let is_closed =
-            self.machines.iter().any(|it| matches!(it.spec, ProcessSpec::Person { .. }));
+        let is_closed = self.is_closed();
         let machine = &mut self.machines[process.0];
         if machine.process.is_some() || machine.is_broken {
             return Ok(());

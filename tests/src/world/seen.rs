@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use master::logic::cluster::Cluster;
 use proto::ids::NodeId;
 use proto::record::Records;
+use proto::time::Duration;
 
 use super::World;
 use crate::bank::{Effect, Transfer};
 use crate::checkers::Violation;
 use crate::checkers::history::{Applied, Seen};
 use crate::checkers::leaders::Change;
-use crate::delivery::Delivery;
+use crate::delivery::{Delivery, FaultEnd};
 use crate::network::Source;
 use crate::process::master::STATE_CHECK_INTERVAL;
 use crate::process::{Observation, ProcessId, place_of};
@@ -98,6 +99,17 @@ impl World {
         }
     }
 
+    /// Checks the revoked worker, and lets it go on reporting for a while.
+    fn watch_revoked_worker(&mut self, cluster: &Cluster) -> Result<(), Violation> {
+        if self.revocation.state(cluster)?
+            && let Some(process) = self.revoked_worker.take()
+        {
+            self.report.add(Counter::Revocations, 1);
+            self.agenda.after(Duration::from_secs(3), Delivery::Repair(FaultEnd::Retire(process)));
+        }
+        Ok(())
+    }
+
     /// Returns the process of a balancer.
     fn balancer(&self, node: NodeId) -> Option<ProcessId> {
         self.balancers.get(place_of(node)).copied()
@@ -163,6 +175,7 @@ impl World {
                 self.order.state(&cluster);
                 self.follow_rings(&cluster);
                 self.seat(&cluster);
+                self.watch_revoked_worker(&cluster)?;
                 self.check_master_invariants(&cluster);
                 let newest = cluster.rings.newest();
                 let members = cluster.rings.members(newest).iter();

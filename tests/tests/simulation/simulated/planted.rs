@@ -74,4 +74,5 @@ found! {
     two_writers_that_hold_one_lock_are_found SharedLock;
     masters_that_ignore_whose_job_it_is_are_found IgnoredOwner;
     masters_that_serve_a_revoked_key_are_found IgnoredRevocation;
+    masters_that_record_the_results_of_a_revoked_worker_are_found TrustedWorker;
 }
