@@ -84,10 +84,13 @@ impl Site {
         let (folder, is_first) = (self.cluster.folder(), (tier, number) == (Role::Master, 0));
         let mut command = node_command(folder, &format!("{tier}-{number}"))?;
         command.args(["serve", tier.name(), "--parent", &std::process::id().to_string()]);
-        command.env(
-            "REMUDA_NODE_LISTEN",
-            if is_first { self.first_master.clone() } else { free_address()? },
-        );
+        // Only a master needs a fixed port. A connection may take a port that was just free.
+        let listen = match tier {
+            Role::Master if is_first => self.first_master.clone(),
+            Role::Master => free_address()?,
+            _ => "tcp://127.0.0.1:0".to_owned(),
+        };
+        command.env("REMUDA_NODE_LISTEN", listen);
         command.env("REMUDA_WORKER_SLOTS", shape.slots.to_string());
         if self.is_closed && !is_first {
             let line = output_of(node_command(folder, "")?.args([
