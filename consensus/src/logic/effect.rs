@@ -283,4 +283,7 @@ pub enum StartError {
     /// The settings contradict each other.
     #[error("the settings of consensus are not usable: {0}")]
     Config(String),
+    /// The disk has a term or an index that no cluster reaches.
+    #[error("the log is damaged: it has the term or index {0}; replace this master")]
+    Impossible(u64),
 }

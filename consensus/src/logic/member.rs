@@ -42,6 +42,9 @@ const UNCOMMITTED_BYTES: u64 = 64 << 20;
 /// The maximum number of bytes of entries that are applied in one step.
 const APPLY_BYTES: u64 = 16 << 20;
 
+/// The highest term or index that a member accepts from its disk. No real cluster comes near it.
+const HIGHEST: u64 = u64::MAX / 2;
+
 /// The maximum number of missed ticks that are replayed after the driver was late. Further ticks
 /// are skipped, because a stalled member must process its messages before it starts an election.
 const TICKS_AT_ONCE: u64 = 3;
@@ -126,7 +129,7 @@ impl<S: StateMachine> Member<S> {
     /// member that has no snapshot yet.
     ///
     /// # Errors
-    /// If the state machine cannot restore the snapshot, or the settings are invalid.
+    /// If the state machine cannot restore the snapshot, or the settings or the log are invalid.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -140,7 +143,7 @@ impl<S: StateMachine> Member<S> {
         let mut latest = None;
         let mut members = BTreeMap::new();
         let mut configuration = Configuration::default();
-        let mut metadata = Default::default();
+        let mut metadata = raft::eraftpb::SnapshotMetadata::default();
         let mut log_time = LogTime::default();
         if let Some((head, content, state)) = snapshot {
             machine = restore(&content, state)?;
@@ -151,6 +154,13 @@ impl<S: StateMachine> Member<S> {
         }
         let (term, vote, commit) = (hard.term, hard.vote, hard.commit);
         let hard_state = HardState { term, vote, commit, ..HardState::default() };
+        // Raft adds to these numbers without a check.
+        let stored = [term, metadata.term, metadata.index].into_iter();
+        if let Some(number) =
+            stored.chain(entries.iter().map(|it| it.term)).find(|it| *it > HIGHEST)
+        {
+            return Err(StartError::Impossible(number));
+        }
         let raft_config = raft_config(&config, me, metadata.index)?;
         let ticks = config.election_ticks;
         let election_timeout = rng.usize(ticks..2 * ticks);
