@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel demo test test-rust test-closed test-python test-install test-source test-snakemake test-slurm sim years fuzz chaos bench images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-install test-source test-snakemake test-slurm sim years fuzz chaos bench images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -49,6 +49,9 @@ dist: build ## pack a release archive into target/dist
 
 wheel: setup ## build the wheel of the Python package into target/dist, for glibc 2.28 and later
 	@timeout 3600 scripts/wheel
+
+released: setup ## build the programs of the earlier releases into target/released, for the tests of upgrades
+	@timeout 7200 scripts/released
 
 check: setup-tests ## check formatting, clippy, ruff, mypy, and the rules of architecture and style
 	timeout 300 scripts/check-python

@@ -5,6 +5,7 @@
 
 use std::fs::OpenOptions;
 use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// A requirement that not every machine meets.
@@ -32,18 +33,23 @@ pub enum Need {
     Rsync,
     /// Giving one process another clock with `faketime`.
     Faketime,
-    /// The binary of version 0.1.0. See [`released_program`].
-    Released,
+    /// The program of the release with this data format. See [`released_program`].
+    Released(u32),
 }
 
-/// Returns the path of the zstd-compressed binary of version 0.1.0.
+/// Returns the file with the program of the release that introduced a data format: a binary packed
+/// with zstd, or a wheel.
 ///
-/// The binary is too large for the repository, so it is stored next to it. `REMUDA_RELEASED`
-/// overrides the path.
+/// These files are too large for the repository. They are in the folder that `REMUDA_RELEASED`
+/// names, next to the repository, or where `make released` puts them.
 #[must_use]
-pub fn released_program() -> std::path::PathBuf {
-    let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/released/1/remuda.zst");
-    std::env::var_os("REMUDA_RELEASED").map_or(beside.into(), Into::into)
+pub fn released_program(format: u32) -> Option<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let usual = || vec![root.join("../shared/released"), root.join("target/released")];
+    let folders = std::env::var_os("REMUDA_RELEASED").map_or_else(usual, |it| vec![it.into()]);
+    let entries = folders.iter().filter_map(|it| it.join(format.to_string()).read_dir().ok());
+    let mut paths = entries.flatten().flatten().map(|entry| entry.path());
+    paths.find(|it| it.ends_with("remuda.zst") || it.extension().is_some_and(|it| it == "whl"))
 }
 
 impl Need {
@@ -62,7 +68,7 @@ impl Need {
             Need::Loop => "loop",
             Need::Rsync => "rsync",
             Need::Faketime => "faketime",
-            Need::Released => "program of version 0.1.0 (REMUDA_RELEASED)",
+            Need::Released(_) => "program of an earlier release (make released)",
         }
     }
 
@@ -82,7 +88,7 @@ impl Need {
             Need::FsckErofs => runs("fsck.erofs", &["--help"]),
             Need::Erofs => runs("grep", &["-qw", "erofs", "/proc/filesystems"]),
             Need::Loop => runs("losetup", &["--find"]),
-            Need::Released => released_program().is_file(),
+            Need::Released(format) => released_program(format).is_some(),
             Need::Faketime => runs("faketime", &["-f", "+0", "true"]),
             Need::Rsync => runs("rsync", &["--version"]),
         }

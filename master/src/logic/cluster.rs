@@ -49,7 +49,8 @@ use super::sweeps::Sweeps;
 /// The maximum number of listed jobs. Further submissions are refused as busy.
 const LISTED_JOBS: usize = 200_000;
 
-/// The newest data format that this version reads. Version 0.1.0 has format 1.
+/// The newest data format that this version reads. Formats 1 and 2 are released, in 0.1.0 and
+/// 0.2.0, and never change. The next new command, setting or state raises this to 3.
 pub const FORMAT: u32 = 2;
 
 /// The replicated state of the masters.

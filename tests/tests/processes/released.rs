@@ -18,11 +18,15 @@ use crate::cluster::{Cluster, CommandOutput, LONG, kill, program};
 use crate::third_party::repository;
 use crate::work::{ended, until_it_goes_on};
 
-/// Unpacks the C header, clients, configurations, help and JSON fields of the first release.
-pub(crate) fn first_interfaces() -> tempfile::TempDir {
+/// The data formats of the releases, 0.1.0 and 0.2.0.
+const RELEASED: [u32; 2] = [1, 2];
+
+/// Unpacks the C header, clients, configurations, help and JSON fields of the release that
+/// introduced a data format.
+pub(crate) fn interfaces(format: u32) -> tempfile::TempDir {
     let root = tempfile::tempdir().expect("a folder");
     let mut unpack = Command::new("tar");
-    unpack.arg("-xf").arg(repository("tests/released/1/interfaces.tar.zst"));
+    unpack.arg("-xf").arg(repository(&format!("tests/released/{format}/interfaces.tar.zst")));
     assert!(unpack.current_dir(&root).status().expect("tar runs").success());
     root
 }
@@ -61,18 +65,23 @@ fn flags_and_fields(root: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn commands_flags_and_json_fields_of_the_first_release_are_still_there() {
-    let first = flags_and_fields(first_interfaces().path());
-    assert!(first.contains("$ remuda submit --help --array") && first.len() > 400, "{first:?}");
-    assert_eq!(&first - &flags_and_fields(&repository("")), BTreeSet::new());
+fn commands_flags_and_json_fields_of_every_release_are_still_there() {
+    for (format, newest_flag) in RELEASED.into_iter().zip(["--array", "--table"]) {
+        let released = flags_and_fields(interfaces(format).path());
+        let flag = format!("$ remuda submit --help {newest_flag}");
+        assert!(released.contains(&flag) && released.len() > 400, "{released:?}");
+        assert_eq!(&released - &flags_and_fields(&repository("")), BTreeSet::new());
+    }
 }
 
 #[test]
-fn configurations_of_the_first_release_are_still_accepted() {
-    let (root, home) = (first_interfaces(), Cluster::home());
-    for tier in ["master", "balancer", "storage", "worker"] {
-        let config = root.path().join(format!("deploy/{tier}.toml"));
-        home.run(&["serve", tier, "--show-config", "--config", config.to_str().unwrap()]).ok();
+fn configurations_of_every_release_are_still_accepted() {
+    let home = Cluster::home();
+    for root in RELEASED.map(interfaces) {
+        for tier in ["master", "balancer", "storage", "worker"] {
+            let config = root.path().join(format!("deploy/{tier}.toml"));
+            home.run(&["serve", tier, "--show-config", "--config", config.to_str().unwrap()]).ok();
+        }
     }
 }
 
@@ -89,15 +98,28 @@ fn the_data_folder_of_every_format_opens_without_loss() {
 
 #[test]
 fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
+    upgrade_from(1);
+}
+
+#[test]
+fn a_cluster_of_the_second_release_is_upgraded_node_by_node_while_a_job_runs() {
+    upgrade_from(2);
+}
+
+fn upgrade_from(format: u32) {
     const TASKS: u64 = 1_500;
-    if !has(Need::Released) {
+    if !has(Need::Released(format)) {
         return;
     }
     let cluster = Cluster::home();
     let [old, installed, hurry] = ["old", "installed", "hurry"].map(|it| cluster.place().join(it));
-    let mut unpack = Command::new("sh");
-    unpack.args(["-c", r#"zstd -qdc "$0" >"$1" && chmod +x "$1" && cp "$1" "$2""#]);
-    assert!(unpack.args([&released_program(), &old, &installed]).status().unwrap().success());
+    let unpack = match format {
+        1 => r#"zstd -qdc "$0" >old"#,
+        _ => r#"python3 -m zipfile -e "$0" wheel && mv wheel/*.data/scripts/remuda old"#,
+    };
+    let script = format!("{unpack} && chmod +x old && cp old installed");
+    let mut unpack = cluster.command_of(Path::new("sh"), &["-c", &script]);
+    assert!(unpack.arg(released_program(format).unwrap()).status().unwrap().success());
     let run = |program, arguments: &[&str]| {
         CommandOutput::of(cluster.command_of(program, arguments).output().unwrap()).ok()
     };
@@ -105,13 +127,11 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
     fs::write(cluster.place().join("input"), "task ").unwrap();
     let script = format!("[ -e {hurry:?} ] || sleep 0.5; cat $REMUDA_INPUTS/input; echo {{index}}");
     let array = format!("1-{TASKS}");
-    let job =
-        run(&old, &["submit", "--array", &array, "--input", "input", "--", "sh", "-c", &script]);
+    let flags = ["--array", &array, "--replicas", "3", "--input", "input", "--", "sh", "-c", &script];
+    let job = run(&old, &[&["submit"], &flags[..]].concat());
     let job = job.trim();
-    // A job without new features encodes as before, so the masters treat it as a repeated
-    // submission.
-    let again = ["--job", job, "--array", &array, "--input", "input", "--", "sh", "-c", &script];
-    assert_eq!(cluster.submit(&again), job);
+    // The masters treat the same command line of the new program as a repeated submission.
+    assert_eq!(cluster.submit(&[&["--job", job], &flags[..]].concat()), job);
 
     // The supervisor restarts a dead process from the same path.
     fs::remove_file(&installed).unwrap();
@@ -125,7 +145,7 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
         let small = cluster.submit(&["--priority", "1", "--array", "1-2", "--", "echo", "small"]);
         assert_eq!(cluster.run(&["logs", "--follow", &small]).ok(), "small\nsmall\n");
         run(&old, &["forget", &small]);
-        if process.name == "master-3" {
+        if format == 1 && process.name == "master-3" {
             client.set_patience(Duration::from_secs(2));
             client.forget_read("", JobId(1)..=JobId(1)).expect_err("an old master is a member");
             let error = client.submit(calls()).expect_err("an old master cannot read calls");
@@ -134,13 +154,14 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_while_a_job_runs() {
                 ["needs data format 2", "cannot be read"].map(|it| error.to_string().contains(it));
             assert!(is_refused.contains(&true), "{error}");
         }
+        let incarnation = || {
+            let node = client.nodes().ok()?.into_iter().find(|it| it.address == process.address);
+            node.map(|it| it.incarnation)
+        };
+        let before = until(&format!("{} in the roster", process.name), LONG, incarnation);
         kill(process.pid.unwrap());
         until(&format!("{} with the new program", process.name), LONG, || {
-            let nodes = client.nodes().ok()?;
-            nodes.into_iter().find(|it| {
-                it.address == process.address
-                    && it.incarnation.0 > 1 + u64::from(process.name == "master-1")
-            })
+            incarnation().filter(|it| *it > before)
         });
         until_it_goes_on(&cluster, job, ended(&cluster, job), LONG);
     }

@@ -50,7 +50,12 @@ fn a_c_program_and_a_python_script_submit_a_job_and_fetch_a_file() {
 
 #[test]
 fn the_c_and_python_clients_of_the_first_release_still_work() {
-    check_both(crate::released::first_interfaces().path());
+    check_both(crate::released::interfaces(1).path());
+}
+
+#[test]
+fn the_c_and_python_clients_of_the_second_release_still_work() {
+    check_both(crate::released::interfaces(2).path());
 }
 
 #[test]

@@ -21,6 +21,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cluster::{Cluster, CommandOutput, LONG, program};
 use session::Session;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 const SMALL: &[&str] =
     &["--masters", "1", "--balancers", "1", "--storage", "1", "--workers", "1", "--slots", "2"];
 
@@ -72,7 +74,7 @@ fn the_help_of_every_command_matches_its_snapshot() {
 fn the_version_names_a_commit_or_says_that_it_is_unknown() {
     let cluster = Cluster::home();
     let said = cluster.run(&["--version"]).ok();
-    let built_from = said.strip_prefix("remuda 0.1.0 (").and_then(|it| it.strip_suffix(")\n"));
+    let built_from = said.strip_prefix(&format!("remuda {VERSION} (")).and_then(|it| it.strip_suffix(")\n"));
     let is_commit = |it: &str| it.len() >= 7 && it.chars().all(|it| it.is_ascii_hexdigit());
     let is_known = |it: &str| {
         it == "built outside of its repository" || it.strip_prefix("commit ").is_some_and(is_commit)
@@ -693,7 +695,8 @@ fn the_installation_and_the_release_archive_are_complete() {
         PathBuf::from(String::from_utf8(packed.stdout).expect("a path").trim_end())
     };
     let archive = pack("one");
-    assert_eq!(archive.file_name().unwrap(), "remuda-0.1.0-some-target.tar.gz");
+    let name = format!("remuda-{VERSION}-some-target");
+    assert_eq!(archive.file_name().unwrap(), format!("{name}.tar.gz").as_str());
     let listed = Command::new("tar").arg("tzf").arg(&archive).output().expect("run tar");
     let listed = String::from_utf8(listed.stdout).expect("paths");
     for path in [
@@ -712,7 +715,7 @@ fn the_installation_and_the_release_archive_are_complete() {
         "share/zsh/site-functions/_remuda",
         "share/fish/vendor_completions.d/remuda.fish",
     ] {
-        let path = format!("remuda-0.1.0-some-target/{path}");
+        let path = format!("{name}/{path}");
         assert!(listed.lines().any(|it| it == path), "{path} is not in\n{listed}");
     }
     let is_page = |it: &&str| it.contains("/share/man/man1/remuda") && it.ends_with(".1");
@@ -721,7 +724,7 @@ fn the_installation_and_the_release_archive_are_complete() {
     // The binary runs where it is unpacked, and the systemd units start it.
     let unpacked = Command::new("tar").arg("xzf").arg(&archive).arg("-C").arg(place).status();
     assert!(unpacked.expect("run tar").success());
-    let unpacked = place.join("remuda-0.1.0-some-target");
+    let unpacked = place.join(name);
     let version = Command::new(unpacked.join("bin/remuda")).arg("--version").output();
     assert!(version.expect("run what was unpacked").status.success());
     for tier in ["master", "balancer", "storage", "worker"] {
