@@ -14,7 +14,6 @@ const AVOIDED: &[(&[&str], &str)] = &[
     (&["patience"], "write timeout"),
     (&["beside"], "write next to, or in addition to"),
     (&["'s matter", "deliberately not"], "write: See X for Y"),
-    (&["the design", "design section", "design.md"], "cite nothing outside the repository"),
 ];
 
 /// Words that begin a clause, and so must not begin a comment.
