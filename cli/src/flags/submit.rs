@@ -66,7 +66,7 @@ pub(crate) struct Submit {
     /// One task for each line of this file (- for standard input); `find -print0` works too
     #[arg(long, value_name = "FILE", help_heading = TASKS)]
     pub(crate) each_line: Option<PathBuf>,
-    /// One task for each row of this CSV or TSV file (- for standard input); its first row names the
+    /// One task for each row of this CSV or TSV file (- for standard input); its header names the
     /// columns
     #[arg(long, value_name = "FILE", conflicts_with = "each_line", help_heading = TASKS)]
     pub(crate) table: Option<PathBuf>,
@@ -106,7 +106,7 @@ pub(crate) struct Submit {
     /// Keep each task's working folder on its worker
     #[arg(long, help_heading = FILES)]
     pub(crate) keep_scratch: bool,
-    /// Number of storage nodes that keep a copy of the uploads [default: the cluster's]
+    /// Number of storage nodes that keep a copy of the uploads and outputs [default: the cluster's]
     #[arg(long, value_name = "N", help_heading = FILES)]
     #[arg(value_parser = number(1..=REPLICAS as u8, "default: the cluster's"))]
     pub(crate) replicas: Option<u8>,

@@ -287,8 +287,8 @@ impl Draft {
             if let Work::Command { arguments, .. } = &self.work {
                 texts.extend(arguments.iter().map(Vec::as_slice));
             }
-            let mut table = table::read(given)?;
-            extras.options.columns = Some(table.columns_in(&texts)?);
+            let table = table::read(given, &texts)?;
+            extras.options.columns = Some(table.columns);
             table.list
         } else {
             list::read(given)?

@@ -24,12 +24,16 @@ fn a_table_from_a_spreadsheet_fills_in_its_columns() {
         r"id,the name\n1,a b\n2,c\n",
         r#"\357\273\277id;the name\r\n1;"a b"\r\n2;c\r\n;\r\n"#,
         r"id\tthe name\r1\ta b\r2\tc\r",
+        r"Run 7\n\n# by hand\nID, The Name\n1, a b\n2, c\n",
     ];
     for table in tables {
         let script =
             format!("printf '{table}' >t; run --table t -- echo {{id}} '{{the name}}' {{x}}");
         cluster.prints(&script, "1 a b {x}\n2 c {x}\n");
     }
+    cluster.says("submit --table t -- echo {id}", 0, "line 4 of t has the command's columns");
+    let by_input = "mkdir d; echo x >d/1; echo y >d/2; run --table t --input i=d/{id}";
+    cluster.prints(&format!("{by_input} -- sh -c 'cat $REMUDA_INPUTS/i'"), "x\ny\n");
     cluster.says(r"printf 'a,line\n1,2\n' >t; submit --table t -- true", 2, "line");
     cluster.says(r"printf 'a,b\n1,2,3\n' >t; submit --table t -- true", 2, "2");
 }
