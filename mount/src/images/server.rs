@@ -13,8 +13,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry, ReplyOpen,
-    Request,
+    KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyOpen, Request,
 };
 use proto::ids::BlockId;
 
@@ -314,6 +314,24 @@ impl Filesystem for Server {
             Some(attributes) => reply.attr(&UNCHANGING, &attributes),
             None => reply.error(Errno::ESTALE),
         }
+    }
+
+    /// Lists no images, so that `du`, `tar` and the like pass over the worker's folder without
+    /// fetching them. The kernel opens them by name.
+    fn readdir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        for (next, name) in [(1, "."), (2, "..")] {
+            if next > offset && reply.add(INodeNo(ROOT), next, FileType::Directory, name) {
+                break;
+            }
+        }
+        reply.ok();
     }
 
     fn open(&self, _: &Request, number: INodeNo, flags: OpenFlags, reply: ReplyOpen) {

@@ -32,6 +32,38 @@ pub(crate) fn is_possible() -> bool {
     has(Need::Fuse) && has(Need::Root) && has(Need::Erofs)
 }
 
+#[test]
+fn programs_that_walk_folders_pass_through_a_running_cluster() {
+    if !is_possible() || !has(Need::Rsync) {
+        return;
+    }
+    for way in ["erofs", "plain"] {
+        let cluster = Cluster::start(&[
+            "--masters",
+            "1",
+            "--storage",
+            "1",
+            "--workers",
+            "1",
+            "--inputs",
+            way,
+        ]);
+        let script = r#"
+            mkdir d; seq 500000 >d/large; echo a >d/small; ln -s small d/link; remuda put d d >&2
+            remuda submit --input name:d -- sh -c "touch $PWD/started; sleep 600" >&2
+            until [ -e started ]; do sleep 0.1; done
+            worker=.remuda/worker-1
+            du -s .remuda >&2; ls -lR .remuda >/dev/null; df $worker/*/ >&2
+            find .remuda -name small | grep -q .
+            # Status 1 only reports that a log has grown meanwhile.
+            tar -cf all.tar --xattrs --acls $worker || [ $? = 1 ]
+            rsync -aAX $worker/ by-rsync; cp -a $worker by-cp; chmod -R u+w by-*
+            for copy in by-*; do find $copy -name large -exec cmp d/large {} \; -print | grep -q .; done
+            remuda cancel last >&2"#;
+        cluster.prints(script, "");
+    }
+}
+
 /// A plain mount and EROFS images side by side, as in a worker. Dropping it unmounts both.
 pub(crate) struct BothMounts {
     images: Images,
