@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-install test-source test-snakemake test-slurm sim years fuzz chaos bench images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-install test-source test-snakemake test-slurm sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -131,6 +131,9 @@ BENCH := noop spawn latency submit speedup files registers idle recover scale
 
 bench: build ## run the benchmarks on temporary clusters; BENCH="noop latency" selects some
 	@for figure in $(BENCH); do timeout 900 target/release/remuda bench $$figure; done
+
+compare: $(if $(WHEEL),,wheel) ## compare Python calls with a process pool, Ray and Dask; WHEEL=FILE measures that wheel
+	@timeout 3600 scripts/compare $(or $(WHEEL),target/dist/remuda-*.whl)
 
 # The tag of the container images.
 TAG := latest

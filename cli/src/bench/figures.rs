@@ -8,6 +8,7 @@ use super::{
 };
 use crate::failure::{Context, Failure};
 use crate::flags::{Bench, Figure};
+use crate::output;
 
 /// The benchmarks of `remuda bench all`, in the order in which they run.
 const ALL: [Figure; 11] = [
@@ -47,6 +48,9 @@ fn take(
     printer: Printer,
 ) -> Result<(), Failure> {
     let shape = Shape::of(flags);
+    if let Some(work) = work_of_tasks(figure) {
+        output::note(work);
+    }
     match figure {
         Figure::Speedup => speedup::run(room, shape.masters, printer),
         Figure::Dependencies => dependencies::run(room, shape, printer),
@@ -73,6 +77,25 @@ fn take(
         }
         figure => run_on_new_cluster(room, shape, figure, flags, printer),
     }
+}
+
+/// Says what the tasks of a benchmark do, because its figures mean little without that.
+fn work_of_tasks(figure: Figure) -> Option<&'static str> {
+    Some(match figure {
+        Figure::Noop | Figure::Latency | Figure::Submit | Figure::Scale | Figure::Dependencies => {
+            "these tasks start no process and have no output"
+        }
+        Figure::Spawn => "each task runs /bin/true and has no output",
+        Figure::Speedup => "each task sleeps for 50 ms, so the workers do not compete for CPUs",
+        Figure::Script => "each call sleeps for 50 ms, so the workers do not compete for CPUs",
+        Figure::Python => {
+            "each call returns its argument; for array_mib it reads an array of 1 GiB"
+        }
+        Figure::Keys => "tasks start no process and have no output; for spawn they run /bin/true",
+        Figure::Locality => "each task reads one input with cat",
+        Figure::Recover => "the tasks of the load log their start and sleep for 10 ms",
+        Figure::Files | Figure::Registers | Figure::Idle | Figure::All => return None,
+    })
 }
 
 /// Runs one benchmark on a new cluster.

@@ -23,6 +23,7 @@ import remuda
 Figures = dict[str, float]
 
 ROUNDS = 500
+CHUNK = 1000
 ANSWERS = 240
 MIB = 1 << 20
 
@@ -55,10 +56,12 @@ def speed(count: str) -> Figures:
     with concurrent.futures.ProcessPoolExecutor(None, multiprocessing.get_context("fork")) as pool:
         check(pool.map(same, few[:100]), len(few[:100]))
         check(client.map(same, few), len(few))
-        rates, pool_rates = [], []
+        rates, pool_rates, chunked_rates = [], [], []
         for _ in range(3):
             rates.append(len(items) / timed(lambda: check(client.map(same, items), len(items))))
             pool_rates.append(len(few) / timed(lambda: check(pool.map(same, few), len(few))))
+            chunked = timed(lambda: check(pool.map(same, items, chunksize=CHUNK), len(items)))
+            chunked_rates.append(len(items) / chunked)
         # Workers store the accounting of those calls first.
         time.sleep(2)
         times, pool_times = [], []
@@ -68,6 +71,7 @@ def speed(count: str) -> Figures:
     return {
         "rate": statistics.median(rates),
         "pool_rate": statistics.median(pool_rates),
+        "chunked_pool_rate": statistics.median(chunked_rates),
         "p50": statistics.median(times) * 1e3,
         "p95": statistics.quantiles(times, n=20)[-1] * 1e3,
         "max": max(times) * 1e3,

@@ -16,6 +16,8 @@ const CALLS: u64 = 1_000_000;
 
 const POOL: &str = "ProcessPoolExecutor, which stores nothing";
 
+const CHUNKED_POOL: &str = "ProcessPoolExecutor with chunksize=1000, which stores nothing";
+
 const SMALL: &str = "after 10,000 calls";
 
 /// Runs `remuda bench python`. The largest map makes ten times `calls` calls.
@@ -29,12 +31,14 @@ pub(super) fn run(
     let line = |metric, value, unit| Line::new("python", metric, value, unit);
     let cluster = room.start(shape, RestartPolicy::ComeBack)?;
     print_sync(&cluster, printer)?;
-    let [rate, pool_rate, p50, p95, max, pool_p50] = measure(
+    let [rate, pool_rate, chunked_pool_rate, p50, p95, max, pool_p50] = measure(
         &cluster,
         &["speed", &calls.to_string()],
-        ["rate", "pool_rate", "p50", "p95", "max", "pool_p50"],
+        ["rate", "pool_rate", "chunked_pool_rate", "p50", "p95", "max", "pool_p50"],
     )?;
     printer.line(&line("calls_per_s", rate, "calls/s").beside(pool_rate, POOL))?;
+    let against_chunks = line("against_chunks_per_s", rate, "calls/s");
+    printer.line(&against_chunks.beside(chunked_pool_rate, CHUNKED_POOL))?;
     printer.line(&line("p50_ms", p50, "ms").beside(pool_p50, POOL).up_to(p95, max))?;
     end(cluster)?;
 
@@ -92,6 +96,6 @@ fn measure<const N: usize>(
     let found: Vec<f64> = names.iter().filter_map(|name| figures.get(*name).copied()).collect();
     found.try_into().map_err(|_| {
         Failure::failed(format!("the measurement in {} failed", python.display()))
-            .hint("it needs the package: pip install remuda")
+            .hint("it needs the package: make wheel && pip install target/dist/remuda-*.whl")
     })
 }
