@@ -5,11 +5,15 @@ With the package of a release, it makes that release's `python-names.json`.
 
 import inspect
 import json
+import re
 
 import remuda
 import remuda._options
 import remuda.fsspec
 import remuda.joblib
+
+# Users get these objects from the package, so their constructors may change.
+RECEIVED = ("File", "Future", "Job", "Lock", "Ref", "Status", "Task", "TaskOutput")
 
 
 def parameters(value):
@@ -39,8 +43,9 @@ def describe(name, value):
             if base is not value and not base.__name__.startswith("_"):
                 yield f"{name} is a {base.__name__}", None
             if is_ours(base):
-                members = {**dict.fromkeys(getattr(base, "__annotations__", ())), **vars(base)}
-                for member, it in members.items():
+                assigned = re.findall(r"\bself\.(\w+)(?::.*)? = ", inspect.getsource(base))
+                attributes = dict.fromkeys([*assigned, *getattr(base, "__annotations__", ())])
+                for member, it in {**attributes, **vars(base)}.items():
                     if is_public(member, it):
                         yield f"{name}.{member}", parameters(it)
 
@@ -51,6 +56,8 @@ for module in (remuda.fsspec, remuda.joblib):
         if not name.startswith("_") and getattr(value, "__module__", "") == module.__name__:
             names[f"{module.__name__}.{name}"] = value
 found = dict(item for name, value in names.items() for item in describe(name, value))
+for name in RECEIVED:
+    found.pop(f"remuda.{name}.__init__", None)
 for keyword in remuda._options.OptionArguments.__annotations__:
     found[f"remuda.Client.options({keyword}=)"] = None
 lines = (f"{json.dumps(name)}: {json.dumps(found[name])}" for name in sorted(found))

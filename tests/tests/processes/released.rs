@@ -127,7 +127,8 @@ fn upgrade_from(format: u32) {
     fs::write(cluster.place().join("input"), "task ").unwrap();
     let script = format!("[ -e {hurry:?} ] || sleep 0.5; cat $REMUDA_INPUTS/input; echo {{index}}");
     let array = format!("1-{TASKS}");
-    let flags = ["--array", &array, "--replicas", "3", "--input", "input", "--", "sh", "-c", &script];
+    let flags =
+        ["--array", &array, "--replicas", "3", "--input", "input", "--", "sh", "-c", &script];
     let job = run(&old, &[&["submit"], &flags[..]].concat());
     let job = job.trim();
     // The masters treat the same command line of the new program as a repeated submission.

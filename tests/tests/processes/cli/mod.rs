@@ -74,7 +74,8 @@ fn the_help_of_every_command_matches_its_snapshot() {
 fn the_version_names_a_commit_or_says_that_it_is_unknown() {
     let cluster = Cluster::home();
     let said = cluster.run(&["--version"]).ok();
-    let built_from = said.strip_prefix(&format!("remuda {VERSION} (")).and_then(|it| it.strip_suffix(")\n"));
+    let built_from =
+        said.strip_prefix(&format!("remuda {VERSION} (")).and_then(|it| it.strip_suffix(")\n"));
     let is_commit = |it: &str| it.len() >= 7 && it.chars().all(|it| it.is_ascii_hexdigit());
     let is_known = |it: &str| {
         it == "built outside of its repository" || it.strip_prefix("commit ").is_some_and(is_commit)
