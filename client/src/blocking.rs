@@ -52,7 +52,7 @@ pub struct Page<T, N> {
 /// A client of one cluster. Dropping it aborts the operations in progress.
 #[derive(Debug)]
 pub struct Client {
-    service: ServiceHandle,
+    service: Arc<ServiceHandle>,
     contact: Arc<Mutex<Contact>>,
     credentials: Option<Credentials>,
     timeout: Duration,
@@ -116,7 +116,7 @@ impl Client {
         machine: MachineId,
     ) -> Result<Client, ClientError> {
         let writer = node::random::bits().map_err(ClientError::Start)?;
-        let service = ServiceHandle::start(Arc::clone(&contact), machine)?;
+        let service = Arc::new(ServiceHandle::start(Arc::clone(&contact), machine)?);
         Ok(Client {
             service,
             contact,
@@ -153,6 +153,19 @@ impl Client {
     /// raise its replica count but never lowers it.
     pub fn set_replicas(&mut self, replica_count: u8) {
         self.terms.replica_count = replica_count;
+    }
+
+    /// Returns a client that stores files with this number of replicas; see
+    /// [`Client::set_replicas`]. It shares the connections, which stay open until both are dropped.
+    #[must_use]
+    pub fn with_replicas(&self, replica_count: u8) -> Client {
+        Client {
+            service: Arc::clone(&self.service),
+            contact: Arc::clone(&self.contact),
+            credentials: self.credentials.clone(),
+            terms: PutTerms { replica_count, ..self.terms },
+            ..*self
+        }
     }
 
     /// Applies the umask of this process to the permissions of downloads, as `tar` does.
@@ -428,8 +441,9 @@ impl Client {
         let blocks = blocks.iter().map(source).collect();
         let plan = FilePlan { file: FileId(0), length: 0, blocks, manifest: None };
         let (reply, pending) = completion();
-        // Keep the current number of replicas.
-        let terms = PutTerms { replica_count: 0, is_only_found: true };
+        // The nodes make the missing replicas afterwards. A count of 1 would skip an owner.
+        let replica_count = Some(self.terms.replica_count).filter(|it| *it > 1).unwrap_or(0);
+        let terms = PutTerms { replica_count, is_only_found: true };
         let source = Box::new(Memory(Arc::from([])));
         let _ = self.service.tell(Command::Put { plan, source, terms, reply });
         pending

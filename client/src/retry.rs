@@ -93,6 +93,8 @@ impl Client {
         let of = retry.job;
         description.retry = Some(retry);
         description.is_held = false;
+        // A job of an earlier release may ask for more replicas than a new job can.
+        description.replica_count = description.replica_count.min(limits::REPLICAS as u8);
         change(&mut description, &mut options);
         // Only a job that runs a program can store its description as a file.
         if matches!(description.runtime, Runtime::Noop(_))

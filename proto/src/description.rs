@@ -98,7 +98,8 @@ pub struct JobDescription {
     pub is_held: bool,
     /// True if the scratch folder is kept after a task ends.
     pub keep_scratch: bool,
-    /// The number of replicas of the tasks' outputs; 0 for the cluster's default.
+    /// The number of replicas of the tasks' outputs; 0 for the cluster's default. See
+    /// [`JobDescription::output_replicas`].
     pub replica_count: u8,
     /// The submitter, as claimed by the client. For display.
     pub owner: String,
@@ -339,6 +340,16 @@ impl JobDescription {
             retry: None,
             writable_inputs: false,
         }
+    }
+
+    /// Returns the number of replicas that workers request for outputs and accounting; 0 for the
+    /// cluster's default.
+    ///
+    /// A job that asks for one replica gets the default, because its outputs exist nowhere else and
+    /// share their segments with other jobs.
+    #[must_use]
+    pub fn output_replicas(&self) -> u8 {
+        if self.replica_count > 1 { self.replica_count.min(limits::REPLICAS as u8) } else { 0 }
     }
 
     /// Completes this description with the fields of its stored part. See [`Runtime::Stored`].

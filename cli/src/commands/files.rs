@@ -80,14 +80,18 @@ fn notes(report: PutReport, replicas: Option<u8>) -> Vec<String> {
                 already stored"
         ));
     }
-    if let Some(wanted) = replicas.filter(|wanted| usize::from(*wanted) > report.replica_count) {
-        notes.push(format!(
-            "{wanted} replicas were requested, but there are only {} storage nodes; \
-                the rest follow when more nodes join",
-            report.replica_count
-        ));
-    }
+    notes.extend(replicas.and_then(|wanted| too_few_nodes(wanted, report.replica_count)));
     notes
+}
+
+/// Returns a note if the cluster has fewer storage nodes than the wanted number of replicas.
+pub(super) fn too_few_nodes(wanted: u8, node_count: usize) -> Option<String> {
+    (usize::from(wanted) > node_count).then(|| {
+        format!(
+            "{wanted} replicas were requested, but there are only {node_count} storage nodes; \
+                the rest follow when more nodes join"
+        )
+    })
 }
 
 /// Runs `remuda get`.

@@ -114,6 +114,15 @@ fn submit(client: &mut Client, planned: &mut Planned) -> Result<JobId, Failure> 
             }
             // The upload took so long that some of it may have been deleted.
             Err(error) if error.is_lapsed() => {}
+            // Earlier releases left `--replicas` out of the description.
+            Err(error)
+                if error.code() == Some(ErrorCode::JobDiffers)
+                    && planned.draft.remove_replicas() =>
+            {
+                let note =
+                    "the job exists already, and its outputs have the default number of replicas";
+                planned.notes.push(note.into());
+            }
             // Version 0.1.0 may have submitted the same command line without these variables.
             Err(error)
                 if error.code() == Some(ErrorCode::JobDiffers) && !planned.implied.is_empty() =>
@@ -127,10 +136,17 @@ fn submit(client: &mut Client, planned: &mut Planned) -> Result<JobId, Failure> 
     }
 }
 
-/// Prints a note if no worker is large enough for a task, or if a dependency has already failed.
+/// Prints a note if the cluster is too small for the job, or if a dependency has already failed.
 fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), Failure> {
     if !planned.flags.wait && !planned.draft.options().after.is_empty() {
         waiting::note_if_stuck(client, job)?;
+    }
+    if let Some(wanted) = planned.flags.replicas {
+        let ring = client.ring().or_fail()?.ring;
+        let node_count = ring.members().iter().filter(|it| it.weight > 0).count();
+        if let Some(note) = super::files::too_few_nodes(wanted, node_count) {
+            output::note(&note);
+        }
     }
     let limits = &planned.flags.limits;
     if limits.cpus.is_none_or(|milli| milli <= 1_000) && limits.mem.is_none() {

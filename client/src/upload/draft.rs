@@ -172,6 +172,11 @@ impl CheckedDraft {
         options.results.iter_mut().for_each(|it| it.job = new(it.job));
     }
 
+    /// Leaves the number of replicas of the outputs to the cluster. Returns true if it was set.
+    pub fn remove_replicas(&mut self) -> bool {
+        std::mem::take(&mut self.draft.settings.replica_count) > 0
+    }
+
     /// Removes a variable from the environment. Returns true if it was set.
     pub fn remove_variable(&mut self, name: &str) -> bool {
         self.draft.settings.environment.extract_if(.., |it| it.0 == name).count() > 0
@@ -219,6 +224,7 @@ impl Draft {
             return Err(DraftError::TaskCount { count });
         }
         let trial = self.trial();
+        trial.check_replicas()?;
         trial.validate()?;
         extras.options.validate(&trial)?;
         let mut notes = check_work(&self.work)?;

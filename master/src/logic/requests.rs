@@ -292,7 +292,7 @@ impl Master {
             ..JobSubmit::default()
         };
         let bytes = encode(&canonical, &parts);
-        let refusal = match Submission::check(&bytes).map(|it| it.format()) {
+        let refusal = match Submission::check_new(&bytes).map(|it| it.format()) {
             Ok(format) if format > self.cluster().format => Some(needs_format("the job", format)),
             checked => checked.err(),
         };

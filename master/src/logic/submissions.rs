@@ -59,8 +59,17 @@ fn too_large(text: String) -> Output {
 }
 
 impl<'a> Submission<'a> {
-    /// Validates a `job_submit` record. A master calls this when the request arrives, and again in
-    /// `apply`.
+    /// Validates a `job_submit` record when the request arrives, with the limits for new jobs.
+    ///
+    /// # Errors
+    /// Returns the refusal to send to the client.
+    pub fn check_new(record: &'a [u8]) -> Result<Submission<'a>, Output> {
+        let submission = Submission::check(record)?;
+        submission.full.description.check_replicas().map_err(|error| invalid(error.to_string()))?;
+        Ok(submission)
+    }
+
+    /// Validates a `job_submit` record by the rules of `apply`, which never change.
     ///
     /// # Errors
     /// Returns the refusal to send to the client.

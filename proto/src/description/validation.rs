@@ -24,7 +24,8 @@ const TEXT_BYTES_MAX: usize = 128 << 10;
 /// Longest path of an input or an output pattern.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// The maximum number of replicas in a description.
+/// The maximum number of replicas in a stored job. See [`JobDescription::check_replicas`] for new
+/// jobs.
 const REPLICAS_MAX: u8 = 9;
 
 /// Why a description cannot be accepted, as a sentence for its author.
@@ -176,6 +177,16 @@ impl JobDescription {
             "{} replicas are more than {REPLICAS_MAX}",
             self.replica_count
         );
+        Ok(())
+    }
+
+    /// Checks that storage can keep the number of replicas that a new job asks for.
+    ///
+    /// # Errors
+    /// [`Invalid`].
+    pub fn check_replicas(&self) -> Result<(), Invalid> {
+        let (count, most) = (self.replica_count, limits::REPLICAS);
+        demand!(usize::from(count) <= most, "{count} replicas are more than {most}");
         Ok(())
     }
 

@@ -56,6 +56,7 @@ mod recovery;
 mod register_history;
 mod registers;
 mod released;
+mod replicas;
 mod resources;
 mod shell;
 mod small_disk;

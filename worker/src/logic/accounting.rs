@@ -32,8 +32,9 @@ const MOST_RUNS: usize = 1_000;
 /// The waiting entries and the segment that is being stored.
 #[derive(Clone, Debug, Default)]
 pub struct Accounting {
-    /// The entries of each job in arrival order. There may be a million, so never scan them all.
-    waiting: BTreeMap<JobId, VecDeque<AccountingEntry>>,
+    /// The entries in arrival order, by job and its number of replicas. There may be a million, so
+    /// never scan them all.
+    waiting: BTreeMap<(JobId, u8), VecDeque<AccountingEntry>>,
     waiting_count: usize,
     /// The time by which the oldest entry must be packed.
     due: Option<Instant>,
@@ -44,13 +45,19 @@ pub struct Accounting {
 
 impl Accounting {
     /// Adds entries of tasks whose outcome is recorded.
-    pub fn add(&mut self, now: Instant, job: JobId, entries: Vec<AccountingEntry>) {
+    pub fn add(
+        &mut self,
+        now: Instant,
+        job: JobId,
+        replica_count: u8,
+        entries: Vec<AccountingEntry>,
+    ) {
         if entries.is_empty() {
             return;
         }
         self.due.get_or_insert(now + LONGEST_WAIT);
         self.waiting_count += entries.len();
-        self.waiting.entry(job).or_default().extend(entries);
+        self.waiting.entry((job, replica_count)).or_default().extend(entries);
     }
 
     /// Stops waiting for more entries from now on, because the worker is shutting down.
@@ -87,12 +94,12 @@ impl Accounting {
     fn make_segment(&mut self, now: Instant) -> (StoredSegment, NewSegment) {
         let mut sections: Vec<(JobId, Vec<AccountingEntry>)> = Vec::new();
         let mut runs: Vec<TaskRun> = Vec::new();
-        let mut room = MOST;
+        let (mut room, mut replica_count) = (MOST, 0);
         while room > 0
             && runs.len() < MOST_RUNS
             && let Some(mut job) = self.waiting.first_entry()
         {
-            let id = *job.key();
+            let (id, replicas_of_job) = *job.key();
             let of_job = job.get_mut();
             let mut entries: Vec<_> = of_job.drain(..room.min(of_job.len())).collect();
             entries.sort_unstable_by_key(|entry| (entry.task_index, entry.attempt));
@@ -109,6 +116,7 @@ impl Accounting {
             if taken == 0 {
                 break;
             }
+            replica_count = replica_count.max(replicas_of_job);
             sections.push((id, entries));
         }
         self.due = (self.waiting_count > 0).then_some(now + LONGEST_WAIT);
@@ -118,7 +126,7 @@ impl Accounting {
             .collect();
         let content = segment::encode(&parts);
         let file = Digest::of(BlockKind::Content, &content).file_id();
-        (StoredSegment { file, runs, stored_round: 0 }, NewSegment { file, content })
+        (StoredSegment { file, runs, stored_round: 0 }, NewSegment { file, content, replica_count })
     }
 
     /// Records that the segment is durable with this stamp. Returns the report for the masters.
@@ -180,7 +188,7 @@ mod tests {
     #[test]
     fn few_entries_wait_two_seconds_and_many_do_not() {
         let mut accounting = Accounting::default();
-        accounting.add(Instant(5), JobId(2), entries(0..10));
+        accounting.add(Instant(5), JobId(2), 0, entries(0..10));
         assert_eq!(accounting.next_segment(Instant(5)), None);
         let due = accounting.next_deadline().unwrap();
         assert_eq!(due.since(Instant(5)), LONGEST_WAIT);
@@ -188,8 +196,8 @@ mod tests {
         assert_eq!(Segment::open(&segment.content).unwrap().sections().len(), 1);
 
         // While a segment is being stored, entries accumulate regardless of their number.
-        accounting.add(due, JobId(2), entries(100..1_500));
-        accounting.add(due, JobId(1), entries(7..8));
+        accounting.add(due, JobId(2), 0, entries(100..1_500));
+        accounting.add(due, JobId(1), 0, entries(7..8));
         assert_eq!(accounting.next_segment(due + LONGEST_WAIT), None);
         let stored = accounting.stored(1).unwrap();
         assert_eq!((stored.file, tasks(&stored)), (segment.file, vec![(0, 10)]));
@@ -205,10 +213,10 @@ mod tests {
         let mut accounting = Accounting::default();
         let now = Instant(5);
         for job in 0..3 {
-            accounting.add(now, JobId(job), entries(0..20_000));
+            accounting.add(now, JobId(job), 0, entries(0..20_000));
         }
         let scattered = (0..5_000).flat_map(|n| entries(3 * n..3 * n + 1)).rev().collect();
-        accounting.add(now, JobId(9), scattered);
+        accounting.add(now, JobId(9), 0, scattered);
         accounting.flush_at_once();
         let mut seen = 0;
         while let Some(segment) = accounting.next_segment(now) {

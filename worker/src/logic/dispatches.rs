@@ -88,6 +88,7 @@ impl Worker {
                     cause: Cause::NotStarted,
                     segment: FileId(0),
                     stored_round: u64::MAX,
+                    replica_count: 0,
                     entries: Vec::new(),
                 });
             }

@@ -71,6 +71,7 @@ impl Worker {
             cause: if is_shutdown { Cause::Shutdown } else { end.cause },
             segment: FileId(0),
             stored_round: end.stored_round,
+            replica_count: description.output_replicas(),
             entries: if is_internal { Vec::new() } else { vec![entry] },
         };
         if end.outputs.is_empty() {
@@ -121,6 +122,7 @@ impl Worker {
             cause: Cause::CutOff,
             segment: FileId(0),
             stored_round: u64::MAX,
+            replica_count: 0,
             entries: Vec::new(),
         });
     }

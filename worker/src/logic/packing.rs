@@ -185,7 +185,8 @@ impl OutputPacker {
         for outcome in &mut self.storing {
             outcome.segment = file;
         }
-        NewSegment { file, content }
+        let replica_count = self.storing.iter().map(|it| it.replica_count).max().unwrap_or(0);
+        NewSegment { file, content, replica_count }
     }
 
     /// Records that the segment is durable with this stamp. Returns the outcomes to report, ordered
@@ -257,6 +258,7 @@ mod tests {
             cause: Cause::None,
             segment: FileId(0),
             stored_round: u64::MAX,
+            replica_count: 0,
             entries: vec![entry],
         };
         Written { outcome, outputs: vec![output], job_task_count: FEW, job_age: None }

@@ -202,7 +202,7 @@ impl Worker {
                 pieces.peek().is_some_and(|piece| piece.contains(&{ entry.task_index }))
             });
         }
-        self.accounting.add(now, outcome.job, entries);
+        self.accounting.add(now, outcome.job, outcome.replica_count, entries);
     }
 
     /// Handles the timers for registration, unanswered frames and the master link.

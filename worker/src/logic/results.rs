@@ -43,6 +43,8 @@ pub struct Outcome {
     /// The lowest stamp of the segment and the files that it refers to; `u64::MAX` if nothing is
     /// stored.
     pub stored_round: u64,
+    /// The number of replicas of the tasks' segment; 0 for the cluster's default.
+    pub replica_count: u8,
     /// The accounting of each task, in task order. Empty for tasks that could not start.
     pub entries: Vec<AccountingEntry>,
 }
@@ -266,6 +268,7 @@ mod tests {
             cause: Cause::None,
             segment: FileId(0),
             stored_round: u64::MAX,
+            replica_count: 0,
         }
     }
 

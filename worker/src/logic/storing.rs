@@ -1,8 +1,8 @@
 //! Uploads segments to the storage nodes with the client library's `Transfer`.
 //!
 //! This module keeps one segment of each kind until it is durable, and requests the ring from the
-//! masters. The transfer chooses the number of replicas and the nodes, and handles dead nodes. See
-//! `packing.rs` and `accounting.rs` for how segments are built.
+//! masters. The transfer chooses the nodes, and handles dead nodes. See `packing.rs` and
+//! `accounting.rs` for how segments are built.
 
 use client::logic::rings::RingAnswer;
 use client::logic::transfer::{Output, PutId, PutTerms, SourceBlock, Transfer};
@@ -30,6 +30,8 @@ pub struct NewSegment {
     pub file: FileId,
     /// The content.
     pub content: Vec<u8>,
+    /// The highest number of replicas that one of its jobs needs; 0 for the cluster's default.
+    pub replica_count: u8,
 }
 
 /// The kind of a segment. One of each kind can be in flight, so that outcomes never wait for less
@@ -104,7 +106,9 @@ impl SegmentUploads {
                 kind: BlockKind::Content,
                 length: pending.segment.content.len() as u64,
             };
-            match self.transfer.put(now, vec![source], PutTerms::default(), network) {
+            let terms =
+                PutTerms { replica_count: pending.segment.replica_count, is_only_found: false };
+            match self.transfer.put(now, vec![source], terms, network) {
                 Ok(put) => pending.put = Some(put),
                 Err(_) => pending.again_at = now + RETRY_DELAY,
             }

@@ -405,7 +405,7 @@ impl Runtime for CommandRuntime {
             }
         };
         listed.is_at(RunningStage::Outputs);
-        let client = &self.context.client;
+        let client = &self.context.client.with_replicas(task.spec.description.output_replicas());
         let was_lost = ending.state == TaskState::Lost;
         let trace = folder.look(left_no_processes);
         let ending = match trace {

@@ -82,7 +82,9 @@ impl MergeRuntime {
             let file = gathered.merge(unnamed_file(&self.place)?, || cancel.is_cancelled())?;
             // The file is unnamed, so this is its only path.
             let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-            let (segment, _, begun) = self.client.begin_put_file(Path::new(&path))?;
+            let replica_count = self.client.describe_fully(job)?.0.description.output_replicas();
+            let client = self.client.with_replicas(replica_count);
+            let (segment, _, begun) = client.begin_put_file(Path::new(&path))?;
             (segment, wait(begun, cancel)?.stamp)
         };
         let request = self.request((job, fold), segment, segment_count, stored_round);

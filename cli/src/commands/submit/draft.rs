@@ -122,6 +122,7 @@ fn set_fields(
     job.priority = flags.priority.unwrap_or(job.priority);
     job.is_held = flags.hold;
     job.owner = client::owner::of_this_process();
+    job.replica_count = flags.replicas.unwrap_or(0);
     job.keep_scratch = flags.keep_scratch;
     job.writable_inputs = flags.writable_inputs;
 

@@ -74,6 +74,7 @@ impl Fixture {
             cause: Cause::None,
             segment: FileId(0),
             stored_round: u64::MAX,
+            replica_count: 0,
             entries: (0..count).map(entry).collect(),
         });
     }

@@ -390,8 +390,9 @@ impl<'a> Run<'a> {
             return Ending::of(TaskState::Lost, 0, Cause::InputFailed);
         }
         let folder = interpreter.folder();
-        let ending =
-            outputs::gather(ending, folder, &Default::default(), &self.context.client, self.cancel);
+        let client =
+            self.context.client.with_replicas(self.task.spec.description.output_replicas());
+        let ending = outputs::gather(ending, folder, &Default::default(), &client, self.cancel);
         folder.forget_cuts();
         ending
     }
