@@ -65,7 +65,8 @@ def start_pool() -> Iterator[System]:
 
 @contextlib.contextmanager
 def start_ray() -> Iterator[System]:
-    os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+    # Remuda's local cluster has no keys either.
+    os.environ.update(RAY_USAGE_STATS_ENABLED="0", RAY_AUTH_MODE="disabled")
     import ray
 
     def map_all(function: Function, items: list[Any]) -> Any:
@@ -73,7 +74,8 @@ def start_ray() -> Iterator[System]:
 
     # Ray sends a function to its workers once, if it is wrapped once.
     remote: dict[Function, Function] = {it: ray.remote(it).remote for it in (same, same_for_each)}
-    with ray.init("local", num_cpus=CPUS, include_dashboard=False, logging_level=logging.ERROR):
+    quiet = {"include_dashboard": False, "log_to_driver": False, "logging_level": logging.ERROR}
+    with ray.init("local", num_cpus=CPUS, **quiet):
         yield System(map_all, lambda function, item: ray.get(remote[function](item)))
 
 

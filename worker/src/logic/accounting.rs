@@ -209,6 +209,19 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_gets_the_highest_number_of_replicas_among_its_jobs() {
+        let mut accounting = Accounting::default();
+        accounting.flush_at_once();
+        for (counts, wanted) in [([0, 4, 3], 4), ([0, 0, 0], 0)] {
+            for (job, count) in (1..).zip(counts) {
+                accounting.add(Instant(5), JobId(job), count, entries(0..1));
+            }
+            assert_eq!(accounting.next_segment(Instant(5)).unwrap().replica_count, wanted);
+            assert!(accounting.stored(1).is_some());
+        }
+    }
+
+    #[test]
     fn segments_are_bounded_in_entries_and_runs_and_lose_no_entry() {
         let mut accounting = Accounting::default();
         let now = Instant(5);
