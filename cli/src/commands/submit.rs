@@ -141,9 +141,10 @@ fn about_cluster(planned: &Planned, client: &Client, job: JobId) -> Result<(), F
     if !planned.flags.wait && !planned.draft.options().after.is_empty() {
         waiting::note_if_stuck(client, job)?;
     }
-    if let Some(wanted) = planned.flags.replicas {
-        let ring = client.ring().or_fail()?.ring;
-        let node_count = ring.members().iter().filter(|it| it.weight > 0).count();
+    if let Some(wanted) = planned.flags.replicas
+        && let Ok(answer) = client.ring()
+    {
+        let node_count = answer.ring.members().iter().filter(|it| it.weight > 0).count();
         if let Some(note) = super::files::too_few_nodes(wanted, node_count) {
             output::note(&note);
         }

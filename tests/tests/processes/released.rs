@@ -119,12 +119,18 @@ fn upgrade_from(format: u32) {
     };
     let script = format!("{unpack} && chmod +x old && cp old installed");
     let mut unpack = cluster.command_of(Path::new("sh"), &["-c", &script]);
-    assert!(unpack.arg(released_program(format).unwrap()).status().unwrap().success());
+    assert!(
+        unpack
+            .arg(released_program(format).expect("it is there"))
+            .status()
+            .expect("sh runs")
+            .success()
+    );
     let run = |program, arguments: &[&str]| {
-        CommandOutput::of(cluster.command_of(program, arguments).output().unwrap()).ok()
+        CommandOutput::of(cluster.command_of(program, arguments).output().expect("it runs")).ok()
     };
     run(&installed, &["dev", "--detach", "--slots", "2"]);
-    fs::write(cluster.place().join("input"), "task ").unwrap();
+    fs::write(cluster.place().join("input"), "task ").expect("write a file");
     let script = format!("[ -e {hurry:?} ] || sleep 0.5; cat $REMUDA_INPUTS/input; echo {{index}}");
     let array = format!("1-{TASKS}");
     let flags =
@@ -135,13 +141,13 @@ fn upgrade_from(format: u32) {
     assert_eq!(cluster.submit(&[&["--job", job], &flags[..]].concat()), job);
 
     // The supervisor restarts a dead process from the same path.
-    fs::remove_file(&installed).unwrap();
-    std::os::unix::fs::symlink(program(), &installed).unwrap();
+    fs::remove_file(&installed).expect("remove a file");
+    std::os::unix::fs::symlink(program(), &installed).expect("make a link");
     let mut processes = cluster.status();
     // In this order, every tier runs both versions for a while, and the masters do until the end.
     processes.sort_by_key(|it| (it.name.chars().last(), it.name == "master-3"));
     let masters = cluster.tier("master").into_iter().map(|it| it.address).collect();
-    let mut client = client::Client::connect(masters).unwrap();
+    let mut client = client::Client::connect(masters).expect("a client");
     for process in processes {
         let small = cluster.submit(&["--priority", "1", "--array", "1-2", "--", "echo", "small"]);
         assert_eq!(cluster.run(&["logs", "--follow", &small]).ok(), "small\nsmall\n");
@@ -160,21 +166,22 @@ fn upgrade_from(format: u32) {
             node.map(|it| it.incarnation)
         };
         let before = until(&format!("{} in the roster", process.name), LONG, incarnation);
-        kill(process.pid.unwrap());
+        kill(process.pid.expect("it runs"));
         until(&format!("{} with the new program", process.name), LONG, || {
             incarnation().filter(|it| *it > before)
         });
         until_it_goes_on(&cluster, job, ended(&cluster, job), LONG);
     }
     for process in cluster.status() {
-        let runs = fs::read_link(format!("/proc/{}/exe", process.pid.unwrap())).unwrap();
+        let runs = fs::read_link(format!("/proc/{}/exe", process.pid.expect("it runs")))
+            .expect("its program");
         assert_eq!((runs, process.starts), (program(), 2), "{}", process.name);
     }
     assert!(ended(&cluster, job) < TASKS, "the job ran all the time");
     client.set_patience(LONG);
     client.forget_read("", JobId(1)..=JobId(1)).expect("the new format is in force");
     client.submit(calls()).expect("every master reads calls");
-    fs::write(hurry, "").unwrap();
+    fs::write(hurry, "").expect("write a file");
     cluster.run(&["wait", job]).ok();
     let wanted: String = (1..=TASKS).map(|index| format!("task {index}\n")).collect();
     assert!(cluster.run(&["logs", job]).ok() == wanted && run(&old, &["logs", job]) == wanted);

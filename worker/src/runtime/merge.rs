@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::logic::answers::Answer;
-use client::logic::jobs::Request;
+use client::logic::jobs::{JobSelector, Request};
 use client::logic::session::CallFailure;
 use client::{Client, ClientError, PendingResult};
 use proto::description::Runtime as RuntimeKind;
@@ -82,8 +82,8 @@ impl MergeRuntime {
             let file = gathered.merge(unnamed_file(&self.place)?, || cancel.is_cancelled())?;
             // The file is unnamed, so this is its only path.
             let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-            let replica_count = self.client.describe_fully(job)?.0.description.output_replicas();
-            let client = self.client.with_replicas(replica_count);
+            let description = self.client.describe(JobSelector::Id(job))?.description;
+            let client = self.client.with_replicas(description.output_replicas());
             let (segment, _, begun) = client.begin_put_file(Path::new(&path))?;
             (segment, wait(begun, cancel)?.stamp)
         };
