@@ -573,6 +573,9 @@ pub(crate) struct DevStart {
     /// Give a new cluster keys, and make you its admin
     #[arg(long)]
     pub(crate) closed: bool,
+    /// Give tasks all your environment variables
+    #[arg(long)]
+    pub(crate) inherit_env: bool,
     /// Return when the cluster is ready, and keep it running in the background
     #[arg(long)]
     pub(crate) detach: bool,

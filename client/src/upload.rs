@@ -301,7 +301,11 @@ impl Client {
         self.submission_with(job, task_count, (description, &Options::default()), script)
     }
 
-    pub(crate) fn submission_with(
+    /// Works like [`Client::submission`], for a job with options.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn submission_with(
         &self,
         job: JobId,
         task_count: u64,

@@ -70,8 +70,10 @@ impl Files {
         py: Python<'_>,
         path: PathBuf,
         with_times: bool,
+        skips_clusters: bool,
     ) -> PyResult<(PointerTuple, u64)> {
         let mut options = FolderOptions::default();
+        options.skips_clusters = skips_clusters;
         options.keeps_times = with_times;
         self.store(py, move |client| {
             Ok(client.put_tree_with(&path, options, &mut |_| {})?.0.pointer)

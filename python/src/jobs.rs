@@ -1,13 +1,16 @@
 //! Submits and queries jobs.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use client::logic::answers::JobSummary;
 use client::logic::jobs::{JobSelector, Submission};
-use client::{Client, Draft, DraftInput, DraftProgram, InputFrom, LinesFrom, Tasks, Work};
-use proto::description::{Array, Calls, JobDescription, Lines, PYTHON, Retry, Runtime};
+use client::{Client, Draft, DraftInput, DraftProgram, Extras, InputFrom, LinesFrom, Tasks, Work};
+use proto::description::{
+    After, Array, Calls, JobDescription, Lines, PYTHON, Retry, Runtime, Start, WORKDIR_INPUT,
+};
 use proto::ids::{JobId, LogIndex};
 use proto::status::{Role, TaskState};
 use pyo3::exceptions::PyValueError;
@@ -15,6 +18,7 @@ use pyo3::prelude::*;
 
 use crate::files::{PointerTuple, pointer};
 use crate::link::{Connection, Link, draft_exception, id, seconds};
+use crate::live::{self, Stream};
 
 /// Runs of tasks as `(start, end)` pairs.
 type Runs = Vec<(u64, u64)>;
@@ -57,9 +61,15 @@ struct Options {
     priority: i32,
     env: Vec<(String, String)>,
     replicas: u8,
+    in_place: Option<OsString>,
+    workdir: Option<PathBuf>,
 }
 
 impl Options {
+    fn in_place(&self) -> Start {
+        self.in_place.clone().map_or(Start::Scratch, |path| Start::InPlace(path.into_vec()))
+    }
+
     fn description(self, name: String, runtime: Runtime) -> JobDescription {
         JobDescription {
             name,
@@ -94,6 +104,8 @@ struct CallsJob {
     files: Vec<PointerTuple>,
     items: Option<(PointerTuple, PointerTuple)>,
     retry: Option<(String, Runs)>,
+    /// The jobs whose results the calls read.
+    after: Vec<String>,
     round: u64,
 }
 
@@ -140,6 +152,12 @@ impl Jobs {
             files: job.files.iter().map(pointer).collect::<PyResult<_>>()?,
             is_fresh: job.fresh,
         };
+        let mut options = proto::description::Options::default();
+        options.start = job.options.in_place();
+        for other in &job.after {
+            // A call whose argument is missing fails by itself, so the other calls need not wait.
+            options.after.push(After { job: id(other)?, is_any_end: true });
+        }
         let mut description = job.options.description(job.name, Runtime::Calls(calls));
         if let Some(((text, text_length, _), (offsets, ..))) = job.items {
             description.lines =
@@ -149,10 +167,12 @@ impl Jobs {
             let tasks = runs.into_iter().map(|(start, end)| start..end).collect();
             description.retry = Some(Retry { job: id(&other)?, tasks });
         }
-        description.validate().map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let valid = description.validate().and_then(|()| options.validate(&description));
+        valid.map_err(|error| PyValueError::new_err(error.to_string()))?;
         let job_id = id(&job.id)?;
         self.0.run(py, move |client| {
-            let submission = client.submission(job_id, job.count, description, job.program)?;
+            let submission =
+                client.submission_with(job_id, job.count, (description, &options), job.program)?;
             client.submit(Submission { stored_round: job.round, ..submission }).map(drop)
         })
     }
@@ -166,6 +186,13 @@ impl Jobs {
         };
         let arguments = job.arguments.into_iter().map(OsString::into_vec).collect();
         let mut draft = Draft::new(Work::Command { program, arguments });
+        let mut extras = Extras::default();
+        extras.options.start = job.options.in_place();
+        if let Some(folder) = job.options.workdir.clone() {
+            let (name, from) = (WORKDIR_INPUT.to_owned(), InputFrom::Local(folder));
+            draft.inputs.push(DraftInput { name, from, entry: String::new() });
+            extras.options.start = Start::Workdir;
+        }
         let settings = job.options.description(job.name, draft.settings.runtime);
         draft.settings = JobDescription { outputs: job.outputs, ..settings };
         draft.tasks = match job.lines {
@@ -181,7 +208,7 @@ impl Jobs {
             };
             draft.inputs.push(DraftInput { name, from, entry: String::new() });
         }
-        let draft = draft.check().map_err(|error| draft_exception(&error))?;
+        let draft = draft.check_with(extras).map_err(|error| draft_exception(&error))?;
         self.0.run(py, move |client| {
             let job = client::new_job_id()?;
             client.upload_and_submit(&draft, job, &mut |_| {}).map(|_| job.to_string())
@@ -231,11 +258,11 @@ impl Jobs {
         })
     }
 
-    /// Returns the total slots of all registered workers.
-    fn slots(&self, py: Python<'_>) -> PyResult<u64> {
+    /// Returns the slots of each registered worker.
+    fn slots(&self, py: Python<'_>) -> PyResult<Vec<u64>> {
         let nodes = self.0.run(py, Client::nodes)?;
         let workers = nodes.iter().filter(|it| it.role == Role::Worker);
-        Ok(workers.map(|it| u64::from(it.slot_count)).sum())
+        Ok(workers.map(|it| u64::from(it.slot_count)).collect())
     }
 
     /// Returns a page of outcomes, starting at task `first`.
@@ -248,6 +275,17 @@ impl Jobs {
                 (it.tasks.start, it.tasks.end, it.state.name(), it.cause.name(), it.exit_code)
             })
             .collect())
+    }
+
+    /// Returns what the running tasks of these jobs have printed after the given offsets.
+    fn printed(
+        &self,
+        py: Python<'_>,
+        jobs: Vec<String>,
+        offsets: BTreeMap<Stream, u64>,
+    ) -> PyResult<Vec<(Stream, Vec<u8>)>> {
+        let jobs = jobs.into_iter().map(|it| id(&it)).collect::<PyResult<Vec<_>>>()?;
+        self.0.run(py, move |client| live::printed(client, &jobs, &offsets))
     }
 
     /// Waits up to `longest` seconds for the end of a job.

@@ -5,12 +5,14 @@
 //!
 //! - `link.rs` wraps the client, makes its calls interruptible, and converts errors.
 //! - `exit.rs` handles threads that return while the interpreter shuts down.
+//! - `live.rs` reads the output of running tasks.
 //! - `jobs.rs`, `files.rs`, `lock.rs` and `results.rs` define the classes that Python uses.
 
 mod exit;
 mod files;
 mod jobs;
 mod link;
+mod live;
 mod lock;
 mod results;
 

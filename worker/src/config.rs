@@ -46,6 +46,8 @@ pub struct WorkerConfig {
     /// worker that is not root runs tasks as its own user. In a closed cluster, `owner` means the
     /// system user of each job's owner, or `nobody` if an admin has set none.
     pub user: String,
+    /// True if tasks get all environment variables of the worker, except Remuda's own.
+    pub inherit_env: bool,
     /// How inputs are provided to tasks.
     pub inputs: InputsWay,
     /// The kind of mount, if inputs are mounted.

@@ -135,6 +135,11 @@ pub fn run_as(config: Config, stay: FolderLifetime, stop: &Stop) -> Result<(), W
     let mut context = RuntimeContext::new(clock, spawner, client, inputs, &masters)
         .of_worker(setting.node, setting.incarnation);
     context.runs_as_owners = worker.user == OWNER;
+    if worker.inherit_env {
+        let is_own = |name: &[u8]| name.starts_with(b"REMUDA_") || name.starts_with(b"_REMUDA_");
+        context.inherited =
+            std::env::vars_os().filter(|(name, _)| !is_own(name.as_encoded_bytes())).collect();
+    }
     let (running, inputs) = (context.running.clone(), context.inputs.clone());
     let slots = Slots::start(setting.slot_count, &context, move || waker.wake());
     let slots = slots.map_err(system("start a thread for each slot"))?;

@@ -52,12 +52,12 @@ fn arguments(flags: &DevStart) -> Vec<OsString> {
     for (flag, way) in [("--inputs", &flags.inputs), ("--machines", &flags.machines)] {
         arguments.extend(way.iter().flat_map(|way| [flag.into(), way.into()]));
     }
-    if flags.no_restart {
-        arguments.push("--no-restart".into());
-    }
-    if flags.closed {
-        arguments.push("--closed".into());
-    }
+    let switches = [
+        ("--no-restart", flags.no_restart),
+        ("--closed", flags.closed),
+        ("--inherit-env", flags.inherit_env),
+    ];
+    arguments.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|it| it.0.into()));
     arguments.extend(["--dir".into(), flags.folder.dir.clone().into()]);
     arguments
 }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_supervisor_gets_the_flags_of_the_caller() {
         let line = "remuda dev --detach --masters 1 --storage 2 --slots 4 --inputs mount \
-                    --no-restart --closed --dir a/b";
+                    --no-restart --closed --inherit-env --dir a/b";
         let parse = |arguments: Vec<OsString>| {
             let Command::Dev(flags) = Flags::try_parse_from(arguments).unwrap().command else {
                 panic!("another command");

@@ -30,6 +30,9 @@ pub(crate) struct Plan {
     /// True if the cluster has keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) closed: bool,
+    /// The value of `--inherit-env`, which holds for one start.
+    #[serde(skip)]
+    pub(crate) inherit_env: bool,
     /// The processes.
     #[serde(rename = "process")]
     pub(crate) processes: Vec<Planned>,
@@ -109,7 +112,8 @@ impl Plan {
             }
         }
         let closed = before.map_or(flags.closed, |plan| plan.closed);
-        Ok((Plan { slots, inputs, machines, closed, processes }, listeners))
+        let inherit_env = flags.inherit_env;
+        Ok((Plan { slots, inputs, machines, closed, inherit_env, processes }, listeners))
     }
 
     /// Returns the listen address of the first process.

@@ -276,6 +276,9 @@ fn write_config(
         // Tasks run as the user who starts the local cluster, even if that is root.
         let user = rustix::process::geteuid().as_raw();
         worker.insert("user".into(), user.to_string().into());
+        if plan.inherit_env {
+            worker.insert("inherit_env".into(), true.into());
+        }
         if let Some(inputs) = &plan.inputs {
             let (inputs, way) = match inputs.as_str() {
                 "erofs" | "plain" => ("mount", inputs.as_str()),

@@ -33,7 +33,7 @@ pub(super) fn is_link(name: &str, path: &[u8]) -> InputError {
 }
 
 /// Converts a client error into the error for the tasks that need the data.
-pub(super) fn missing(whose: &str, error: &ClientError) -> InputError {
+pub(crate) fn missing(whose: &str, error: &ClientError) -> InputError {
     let text = format!("{whose} cannot be fetched: {}", node::log::chain(error));
     if is_final(error) {
         InputError::Job(Cause::InputFailed, text)

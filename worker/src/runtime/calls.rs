@@ -4,6 +4,7 @@
 //! - `interpreter.rs` manages one process. `agent.py` runs in it, and `wire.rs` defines their
 //!   messages.
 //! - `run.rs` sends a slot's calls in batches and turns the agent's reports into task results.
+//! - `upstream.rs` fetches the results of an earlier job for them.
 //!
 //! See `docs/decisions/tasks/calls.md` for the reasons.
 
@@ -12,12 +13,13 @@ mod interpreter;
 mod pool;
 mod run;
 mod state;
+mod upstream;
 mod wire;
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use proto::description::{Calls, PYTHON};
+use proto::description::{Calls, PYTHON, Start};
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, TaskState};
 use proto::time::Duration;
@@ -30,6 +32,7 @@ use super::cancel::Cancel;
 use super::command::FAILURE_PAUSE;
 use super::context::RuntimeContext;
 use super::error::RunError;
+use super::stage::folder_in_place;
 use super::task::{Ending, RemainingTasks, Task};
 use crate::logic::{EXIT_NOT_STARTED, TaskEnd};
 
@@ -47,15 +50,29 @@ pub(super) fn execute(
     let mut run = Run::new(context, slot, epoch, *task, following, cancel);
     let ending = wake.map_err(RunError::from).and_then(|wake| {
         context.check_user()?;
+        if let Start::InPlace(path) = &task.spec.options.start {
+            // The job's own code enters the folder.
+            folder_in_place(path, context.spawner.user())?;
+        }
         let mut interpreter = warm_interpreter(context, task, calls, cancel, &wake)?;
-        let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
-        if matches!(ending, Err(RunError::HelperDied)) {
-            context.spawner.kill_left_over(interpreter.folder().path())?;
+        loop {
+            let ending = run.calls(&mut interpreter, calls.is_fresh, &wake);
+            if matches!(ending, Err(RunError::HelperDied)) {
+                context.spawner.kill_left_over(interpreter.folder().path())?;
+            }
+            let ending = ending?;
+            // Earlier calls may have left the memory or the threads that this call lacked.
+            if interpreter.is_used
+                && matches!(ending.cause, Cause::MemoryLimit | Cause::ProcessLimit)
+            {
+                interpreter = Interpreter::start(context, &interpreter.environment, cancel, &wake)?;
+                continue;
+            }
+            if interpreter.exit_code().is_none() {
+                context.interpreters.keep(context.clock.now(), interpreter);
+            }
+            return Ok(ending);
         }
-        if ending.is_ok() && interpreter.exit_code().is_none() {
-            context.interpreters.keep(context.clock.now(), interpreter);
-        }
-        ending
     });
     let ending = ending.unwrap_or_else(|obstacle| match obstacle {
         RunError::Task(cause, reason) => not_started(cause, &reason),
@@ -65,7 +82,7 @@ pub(super) fn execute(
             Ending::of(TaskState::Lost, 0, cause)
         }
         RunError::Cancelled => Ending::of(TaskState::Lost, 0, Cause::Cancelled),
-        RunError::NoFolder(_) => unreachable!("calls start in a folder of the worker"),
+        RunError::NoFolder(_) => Ending::of(TaskState::Returned, 0, Cause::NotStarted),
         RunError::HelperDied => Ending::of(TaskState::Lost, 0, Cause::CutOff),
     });
     run.finish(ending)

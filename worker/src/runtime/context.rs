@@ -40,6 +40,8 @@ pub struct RuntimeContext {
     pub worker: (NodeId, Incarnation),
     /// True if tasks run as the system users of their owners.
     pub runs_as_owners: bool,
+    /// The worker's environment variables that tasks get in addition to the usual ones.
+    pub inherited: Vec<(OsString, OsString)>,
     /// The reason why the current owner's tasks cannot run here.
     user_fault: Option<String>,
 }
@@ -65,6 +67,7 @@ impl RuntimeContext {
             programs,
             account: crate::spawn::account::variables(spawner.user().map(|it| it.uid)),
             runs_as_owners: false,
+            inherited: Vec::new(),
             user_fault: None,
             spawner,
             client,

@@ -160,12 +160,8 @@ pub(super) fn shared_environment(
     ];
     let cluster = Some(&context.cluster).filter(|it| !it.is_empty());
     let cluster = cluster.map(|addresses| (find::VARIABLE, addresses.into()));
-    variables
-        .into_iter()
-        .chain(places)
-        .chain(cluster)
-        .map(|(name, value)| (name.into(), value))
-        .collect()
+    let own = variables.into_iter().chain(places).chain(cluster);
+    context.inherited.iter().cloned().chain(own.map(|(name, value)| (name.into(), value))).collect()
 }
 
 /// Returns a command that runs `program` without arguments in a task's folder.

@@ -16,6 +16,7 @@ use super::per_task_inputs::PerTaskInputs;
 use super::writable_inputs::WritableInputs;
 use crate::inputs::JobInputs;
 use crate::logic::job::JobSpec;
+use crate::spawn::TaskUser;
 
 /// The folders of one task. They must exist until its outputs are collected.
 #[derive(Debug)]
@@ -79,25 +80,26 @@ impl<'a> Stage<'a> {
             (Start::Workdir, _) => {
                 return Err(RunError::Task(Cause::InputFailed, "--workdir names no folder".into()));
             }
-            (Start::InPlace(path), _) => {
-                let path = PathBuf::from(OsStr::from_bytes(path));
-                let found = path.canonicalize().ok().filter(|it| it.is_dir());
-                let found = found.ok_or(RunError::NoFolder(path))?;
-                if let Some(closed) =
-                    folder.user().map(|user| user.closed(&found)).transpose()?.flatten()
-                {
-                    let text = format!(
-                        "tasks run as another user on this worker, who may not enter {}: use --workdir",
-                        closed.display()
-                    );
-                    return Err(RunError::Task(Cause::NotStarted, text));
-                }
-                Some(found)
-            }
+            (Start::InPlace(path), _) => Some(folder_in_place(path, folder.user())?),
         };
         if spec.description.writable_inputs {
             self.sources.written_inputs = Some(inputs.clone());
         }
         Ok(inputs)
     }
+}
+
+/// Returns the folder of `--in-place`, if this worker sees it and the task's user may enter it.
+pub(super) fn folder_in_place(path: &[u8], user: Option<TaskUser>) -> Result<PathBuf, RunError> {
+    let path = PathBuf::from(OsStr::from_bytes(path));
+    let found = path.canonicalize().ok().filter(|it| it.is_dir());
+    let found = found.ok_or(RunError::NoFolder(path))?;
+    if let Some(closed) = user.map(|user| user.closed(&found)).transpose()?.flatten() {
+        let text = format!(
+            "tasks run as another user on this worker, who may not enter {}: use --workdir",
+            closed.display()
+        );
+        return Err(RunError::Task(Cause::NotStarted, text));
+    }
+    Ok(found)
 }

@@ -2,7 +2,7 @@
 
 The worker carries this file, so both ends of the socket are one build. See wire.rs for the
 messages. The job carries the package `remuda`, whose `Runner` unpickles and calls. Stored jobs rely
-on the public members of `Agent`, so these never change.
+on the public members of `Agent`, so these never change. The `Runner` of release 0.2.0 has only `call`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import Any, Callable
 HEAD = struct.Struct("<cI")
 BATCH = struct.Struct("<QIQQ")
 END = struct.Struct("<cIQQQ")
+OUTPUT = struct.Struct("<IQ?")
 USAGE_BYTES = END.size - HEAD.size
 
 # A shorter call cannot have started a process, so the agent saves the system calls that look.
@@ -33,7 +34,7 @@ CLEAN = (1, 1)
 class Agent:
     """One interpreter's connection to its worker, and the facts of the current call."""
 
-    def __init__(self) -> None:
+    def __init__(self, memory_bytes: int) -> None:
         self.job = ""
         self.index = 0
         self.attempt = 0
@@ -58,6 +59,11 @@ class Agent:
         self._scratch_path = os.getcwd()
         self._peak = 0
         self._cpu = 0
+        self._calls_left = int(os.environ.get("_REMUDA_MAX_CALLS", -1))
+        # Without a limit, an interpreter may have the machine's memory divided by its CPUs.
+        machine = os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
+        self._memory_bytes = memory_bytes or machine // (os.cpu_count() or 1)
+        self._first_bytes = 0
 
     def path(self, file: str, length: int, is_tree: bool) -> str:
         """Returns the path of a stored file or tree. It is valid until the call ends."""
@@ -67,6 +73,31 @@ class Agent:
                 request = bytes.fromhex(file.replace("-", "")) + struct.pack("<Q?", length, is_tree)
                 self._paths[key] = os.fsdecode(self._ask(b"F", request))
             return self._paths[key]
+
+    def results(self, job: str, start: int, end: int) -> list[dict[str, Any]]:
+        """Returns the files of task `start` of another job, and of some tasks up to `end`.
+
+        A file is its bytes, or the arguments for `path`. Needs a worker after release 0.2.0.
+        """
+        with self._lock:
+            reply = self._ask(
+                b"R", bytes.fromhex(job.replace("-", "")) + struct.pack("<QQ", start, end)
+            )
+        tasks, at = [], 0
+        while at < len(reply):
+            files: dict[str, Any] = {}
+            count, at = int.from_bytes(reply[at : at + 4], "little"), at + 4
+            for _ in range(count):
+                name_length, length, is_stored = OUTPUT.unpack_from(reply, at)
+                name = at + OUTPUT.size
+                content = name + name_length
+                at = content + (16 if is_stored else length)
+                data = reply[content:at]
+                files[os.fsdecode(reply[name:content])] = (
+                    (data.hex(), length, False) if is_stored else data
+                )
+            tasks.append(files)
+        return tasks
 
     def lend(self) -> int:
         """Lends the call's slot to other calls. Returns a token for `reclaim`."""
@@ -131,9 +162,10 @@ class Agent:
                     self._loans = 0
                     self._send(b"P")
             else:
-                self._run_batch(runner.call, body)
+                self._run_batch(runner, body)
 
-    def _run_batch(self, call: Callable[[int, bytes], Any], body: bytes) -> None:
+    def _run_batch(self, runner: Any, body: bytes) -> None:
+        call = runner.call
         first, count, self.attempt, deadline = BATCH.unpack_from(body)
         offsets = struct.unpack_from(f"<{count + 1}Q", body, BATCH.size)
         base = BATCH.size + 8 * (count + 1) - offsets[0]
@@ -156,6 +188,9 @@ class Agent:
                 cpu, is_spent = self._inspect()
             else:
                 self._cpu += cpu
+            self._calls_left -= 1
+            if not self._calls_left:
+                is_spent = True
             try:
                 flush()
             except (OSError, ValueError):
@@ -172,18 +207,19 @@ class Agent:
                         self._write(message[written:])
                 os.fchdir(self._scratch)
             else:
-                self._hand_over(result, wall, cpu, is_spent)
+                self._hand_over(runner, result, (wall, cpu), is_spent)
             began = monotonic_ns()
 
     def _inspect(self) -> tuple[int, bool]:
-        """Looks for traces of a call. Returns its CPU time, and whether it left processes."""
+        """Looks for traces of a call. Returns its CPU time, and whether it must be the last."""
         if os.getpid() != self._pid:
             # A forked child returned from the call.
             os._exit(0)
         sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
         now = process_time_ns()
         cpu, self._cpu = max(now - self._cpu, 0), now
-        self._peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+        has_grown, self._peak = peak > self._peak and self._has_grown(), peak
         try:
             is_clean = (
                 os.fstat(self._scratch).st_mtime == os.stat(self.outputs).st_mtime == CLEAN[1]
@@ -194,12 +230,24 @@ class Agent:
         try:
             os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         except ChildProcessError:
-            return cpu, False
+            return cpu, has_grown
         return cpu, True
 
-    def _hand_over(self, result: Any, wall: int, cpu: int, is_spent: bool) -> None:
+    def _has_grown(self) -> bool:
+        """True if calls have left behind half of the memory that was free after the first one."""
+        try:
+            with open("/proc/self/statm", "rb") as file:
+                _, resident, shared, *_ = map(int, file.read().split())
+        except OSError:
+            return False
+        used = (resident - shared) * resource.getpagesize()
+        self._first_bytes = first = self._first_bytes or used
+        return used - first > max(self._memory_bytes - first, first // 4) // 2
+
+    def _hand_over(self, runner: Any, result: Any, times: tuple[int, int], is_spent: bool) -> None:
         """Has the worker collect streams and files. `result` is bytes or (failed, files)."""
         has_failed, files = (False, {"result.pickle": result}) if type(result) is bytes else result
+        files.update(getattr(runner, "last_files", dict)())
         try:
             os.makedirs(self.outputs, exist_ok=True)
             for name, content in files.items():
@@ -211,7 +259,7 @@ class Agent:
             self._serial += 1
             self._loans = 0
             flags = struct.pack("<??", has_failed, is_spent)
-            self._write(END.pack(b"E", USAGE_BYTES + len(flags), wall, cpu, self._peak) + flags)
+            self._write(END.pack(b"E", USAGE_BYTES + len(flags), *times, self._peak) + flags)
             self._receive()
         self._clean()
 
@@ -249,8 +297,8 @@ def print_lines_at_once() -> None:
 
 
 def main() -> None:
-    """The arguments are the version that the job needs, then the folders of its code."""
-    version, *code = sys.argv[1:]
+    """The arguments are the job's version of Python and memory limit, then the folders of its code."""
+    version, memory_bytes, *code = sys.argv[1:]
     found = "{}.{}".format(*sys.version_info)
     if found != version:
         sys.exit(f"it is Python {found}")
@@ -260,9 +308,11 @@ def main() -> None:
     faulthandler.enable()
     # The worker sends SIGTERM at the time limit; the stack then shows where the call was.
     faulthandler.register(signal.SIGTERM, chain=True)
+    # A pool ends its children with SIGTERM too.
+    os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGTERM))
     from remuda._runner import Runner
 
-    Agent().serve(Runner)
+    Agent(int(memory_bytes)).serve(Runner)
 
 
 if __name__ == "__main__":

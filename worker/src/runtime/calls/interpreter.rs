@@ -79,7 +79,11 @@ impl Interpreter {
         let folder = Folder(Some(made));
         fs::write(&agent, AGENT)?;
         fs::set_permissions(&agent, Permissions::from_mode(0o644))?;
-        let mut arguments: Vec<PathBuf> = vec![agent, environment.version.clone().into()];
+        let mut arguments: Vec<PathBuf> = vec![
+            agent,
+            environment.version.clone().into(),
+            environment.memory_bytes.to_string().into(),
+        ];
         let mut code = Vec::new();
         for tree in &environment.code {
             let (prepared, path) = inputs.show(*tree, cancel)?;
@@ -103,6 +107,7 @@ impl Interpreter {
             handled: 0,
             outgoing: Vec::new(),
             is_open: true,
+            is_used: false,
             process: None,
             exit_code: None,
             sample_due: context.clock.now() + SAMPLE,

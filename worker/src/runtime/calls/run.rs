@@ -5,12 +5,13 @@
 //! slow call does not delay the others.
 
 use std::fs;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use proto::description::RESULT_OUTPUT;
-use proto::ids::TaskIndex;
+use proto::ids::{JobId, TaskIndex};
 use proto::name::Pointer;
 use proto::segment::{Output, OutputContent};
 use proto::status::{Cause, OutputKind, TaskState};
@@ -19,6 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::interpreter::START;
 use super::state::{Interpreter, Loaded};
+use super::upstream;
 use super::wire::{self, Batch, Report, Usage};
 use crate::inputs::InputError;
 use crate::inputs::placeholders::origin;
@@ -132,6 +134,7 @@ impl<'a> Run<'a> {
         is_fresh: bool,
         wake: &OwnedFd,
     ) -> Result<Ending, RunError> {
+        self.long_call = None;
         self.load(interpreter);
         self.send_batch(interpreter, !is_fresh)?;
         let ending = self.follow(interpreter, wake)?;
@@ -261,6 +264,7 @@ impl<'a> Run<'a> {
                 }
             }
             Report::Value(usage, pickle) => {
+                interpreter.is_used = true;
                 let (name, content) = (RESULT_OUTPUT.to_vec(), OutputContent::Packed(pickle));
                 let output =
                     Output { kind: OutputKind::File, name, mode: 0o644, is_cut: false, content };
@@ -273,6 +277,7 @@ impl<'a> Run<'a> {
                 if let Some(cause) = interpreter.exceeded_limit(began, has_failed)? {
                     return self.abort(interpreter, cause, wake).map(Step::Return);
                 }
+                interpreter.is_used = true;
                 if is_spent {
                     interpreter.end(self.context, false, wake)?;
                 }
@@ -292,6 +297,7 @@ impl<'a> Run<'a> {
             // The slot already gave back the rest of that earlier batch.
             Report::Paused { .. } => {}
             Report::File(pointer) => self.show(interpreter, pointer)?,
+            Report::Results(job, tasks) => self.pass_results(interpreter, job, tasks)?,
             Report::Lend => {
                 let lent = self.following.lend();
                 interpreter
@@ -363,16 +369,36 @@ impl<'a> Run<'a> {
 
     /// Answers a request for the path of a stored file.
     fn show(&mut self, interpreter: &mut Interpreter, pointer: Pointer) -> Result<(), RunError> {
+        self.answer(interpreter, |run, interpreter| {
+            let (prepared, path) = run.context.inputs.show(pointer, run.cancel)?;
+            match interpreter.loaded.as_mut().filter(|_| run.is_preparing) {
+                Some(loaded) => loaded.files.push(prepared.into()),
+                None => interpreter.files.push(prepared.into()),
+            }
+            Ok(path.into_os_string().into_vec())
+        })
+    }
+
+    /// Answers a request for the results of another job.
+    fn pass_results(
+        &mut self,
+        interpreter: &mut Interpreter,
+        job: JobId,
+        tasks: Range<u64>,
+    ) -> Result<(), RunError> {
+        self.answer(interpreter, |run, _| upstream::fetch(run.context, job, tasks, run.cancel))
+    }
+
+    /// Sends the interpreter what `fetch` returns. The time limit does not count the fetching.
+    fn answer(
+        &mut self,
+        interpreter: &mut Interpreter,
+        fetch: impl FnOnce(&Self, &mut Interpreter) -> Result<Vec<u8>, InputError>,
+    ) -> Result<(), RunError> {
         self.tell();
         let began = self.context.clock.now();
-        match self.context.inputs.show(pointer, self.cancel) {
-            Ok((prepared, path)) => {
-                match interpreter.loaded.as_mut().filter(|_| self.is_preparing) {
-                    Some(loaded) => loaded.files.push(prepared.into()),
-                    None => interpreter.files.push(prepared.into()),
-                }
-                interpreter.send(&wire::reply(Ok(path.as_os_str().as_bytes())));
-            }
+        match fetch(self, interpreter) {
+            Ok(body) => interpreter.send(&wire::reply(Ok(&body))),
             Err(InputError::Job(_, reason)) => interpreter.send(&wire::reply(Err(&reason))),
             Err(other) => return Err(other.into()),
         }

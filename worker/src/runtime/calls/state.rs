@@ -61,6 +61,8 @@ pub(super) struct Interpreter {
     pub(super) outgoing: Vec<u8>,
     /// False once the agent's end of the socket is closed.
     pub(super) is_open: bool,
+    /// True once a call has ended in it.
+    pub(super) is_used: bool,
     pub(super) process: Option<(u32, OwnedFd)>,
     pub(super) exit_code: Option<i32>,
     pub(super) sample_due: Instant,

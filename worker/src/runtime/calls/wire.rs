@@ -3,9 +3,13 @@
 //! A message is a letter, the length of its body as four bytes, and the body. Numbers are
 //! little-endian. A call can write to the socket too, so the worker trusts nothing that it reads.
 
+use std::ops::Range;
+
 use proto::ids::{FileId, JobId};
 use proto::limits::PACKED_OUTPUT_BYTES;
 use proto::name::Pointer;
+use proto::segment::{Output, OutputContent};
+use proto::status::OutputKind;
 use proto::time::Duration;
 
 /// The encoded size of a [`Usage`]: three numbers.
@@ -35,6 +39,8 @@ pub(super) enum Report {
     Paused { deadline_ns: u64 },
     /// `F`: asks for the path of a stored file or tree.
     File(Pointer),
+    /// `R`: asks for the outputs of tasks of another job.
+    Results(JobId, Range<u64>),
     /// `L`: asks to lend the slot.
     Lend,
     /// `U`: ends the loan.
@@ -49,7 +55,7 @@ pub(super) struct Garbled;
 pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
     let Some((&[kind, a, b, c, d], rest)) = bytes.split_first_chunk() else { return Ok(None) };
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
-    if length > USAGE_BYTES + PACKED_OUTPUT_BYTES || !b"SPVEXFLU".contains(&kind) {
+    if length > USAGE_BYTES + PACKED_OUTPUT_BYTES || !b"SPVEXFRLU".contains(&kind) {
         return Err(Garbled);
     }
     let Some(mut body) = rest.get(..length) else { return Ok(None) };
@@ -65,6 +71,9 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<(Report, usize)>, Garbled> {
         b'F' => {
             let file = FileId(u128::from_be_bytes(take(body)?));
             Report::File(Pointer { file, length: number(body)?, is_tree: flag(body)? })
+        }
+        b'R' => {
+            Report::Results(JobId(u128::from_be_bytes(take(body)?)), number(body)?..number(body)?)
         }
         b'L' => Report::Lend,
         _ => Report::Reclaim,
@@ -132,6 +141,23 @@ pub(super) fn reply(reply: Result<&[u8], &str>) -> Vec<u8> {
     match reply {
         Ok(body) => message(b'Y', &[body]),
         Err(reason) => message(b'N', &[reason.as_bytes()]),
+    }
+}
+
+/// Appends the files of one task to a reply to `R`: their number, then for each the lengths of its
+/// name and its content, whether it is stored, its name, and its bytes or its UUID.
+pub(super) fn add_outputs(reply: &mut Vec<u8>, outputs: &[Output]) {
+    let files = || outputs.iter().filter(|it| it.kind == OutputKind::File);
+    reply.extend((files().count() as u32).to_le_bytes());
+    for Output { name, content, .. } in files() {
+        let (length, is_stored, bytes) = match content {
+            OutputContent::Packed(bytes) => (bytes.len() as u64, 0, bytes.as_slice()),
+            OutputContent::File { file, length } => (*length, 1, &file.0.to_be_bytes()[..]),
+        };
+        reply.extend((name.len() as u32).to_le_bytes());
+        reply.extend(length.to_le_bytes());
+        reply.push(is_stored);
+        reply.extend(name.iter().chain(bytes));
     }
 }
 

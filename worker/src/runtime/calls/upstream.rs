@@ -1,0 +1,50 @@
+//! Fetches the results of an earlier job for the calls that take them as arguments.
+
+use std::ops::Range;
+
+use client::Results;
+use proto::ids::JobId;
+use proto::time::Duration;
+
+use super::wire;
+use crate::inputs::{InputError, missing};
+use crate::runtime::cancel::Cancel;
+use crate::runtime::command::SAMPLE;
+use crate::runtime::context::RuntimeContext;
+
+/// A reply ends with the first segment that takes it beyond this size or this time. Later calls
+/// probably need the following results, but the current call must not wait long for them.
+const REPLY_BYTES: usize = 1 << 20;
+const REPLY_TIME: Duration = Duration::from_millis(20);
+
+/// Returns the encoded outputs of the first of `tasks` and of some that follow it. Waits for the
+/// first task if it has not ended.
+pub(super) fn fetch(
+    context: &RuntimeContext,
+    job: JobId,
+    tasks: Range<u64>,
+    cancel: &Cancel,
+) -> Result<Vec<u8>, InputError> {
+    let (reader, until) = (Results::default(), context.clock.now() + REPLY_TIME);
+    reader.add(job, std::slice::from_ref(&tasks), true);
+    let (mut reply, mut next) = (Vec::new(), tasks.start);
+    while next < tasks.end && reply.len() < REPLY_BYTES {
+        let left = until.since(context.clock.now());
+        if cancel.is_cancelled() {
+            return Err(InputError::Cancelled);
+        } else if left == Duration::ZERO && !reply.is_empty() {
+            break;
+        }
+        let arrival = reader
+            .next(&context.client, if reply.is_empty() { SAMPLE } else { left })
+            .map_err(|(_, error)| missing(&format!("the results of job {job}"), &error))?;
+        let Some(arrival) = arrival else { continue };
+        next = arrival.tasks.end;
+        let mut written = arrival.outputs.into_iter().peekable();
+        for task in arrival.tasks {
+            let outputs = written.next_if(|it| it.task_index == task).map(|it| it.outputs);
+            wire::add_outputs(&mut reply, &outputs.unwrap_or_default());
+        }
+    }
+    Ok(reply)
+}
