@@ -13,9 +13,8 @@ import os
 import sys
 from pathlib import Path
 
-from PIL import Image, ImageOps
-
 import remuda
+from PIL import Image, ImageOps
 
 SIDE = 48
 

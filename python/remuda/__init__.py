@@ -10,10 +10,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from concurrent.futures import as_completed, wait
-
     from ._client import Client
     from ._errors import (
+        CallExited,
         CallFailed,
         ClusterError,
         ClusterNotFound,
@@ -22,9 +21,11 @@ if TYPE_CHECKING:
         LockLost,
         NotPicklable,
         RemoteError,
+        RemudaError,
+        RemudaWarning,
     )
     from ._executor import Executor
-    from ._future import Future, gather
+    from ._future import Future, as_completed, gather, wait
     from ._job import Job
     from ._local import LocalCluster
     from ._lock import Lock
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from ._task import Task, current_task
 
 __all__ = [
+    "CallExited",
     "CallFailed",
     "Client",
     "ClusterError",
@@ -51,6 +53,8 @@ __all__ = [
     "NotPicklable",
     "Ref",
     "RemoteError",
+    "RemudaError",
+    "RemudaWarning",
     "Status",
     "Task",
     "TaskOutput",
@@ -74,10 +78,10 @@ _MODULES = {
     "Status": "._status",
     "Task": "._task",
     "TaskOutput": "._output",
-    "as_completed": "concurrent.futures",
+    "as_completed": "._future",
     "current_task": "._task",
     "gather": "._future",
-    "wait": "concurrent.futures",
+    "wait": "._future",
 }
 
 if not TYPE_CHECKING:

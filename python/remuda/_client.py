@@ -3,30 +3,38 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import inspect
 import operator
 import os
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
-from . import _commands, _fingerprint, _resume, _task
+from . import _commands, _notebook, _resume, _task
 from ._connection import Connection, Connector
 from ._dispatcher import Call, Dispatcher
 from ._errors import ClusterError, ClusterNotFound
-from ._future import Future
-from ._job import Job
+from ._future import Future, gather
+from ._job import Job, interrupt_jobs
 from ._lock import Lock
 from ._options import OptionArguments, Options, StrPath
 from ._output import TaskOutput
-from ._parts import Part
+from ._parts import Part, pieces_of
 from ._stored import File, Ref, Stored, read_pieces
 from ._stream import Stream
-from ._submission import nested, prepare_map
+from ._submission import Arguments, name_of, nested, prepare_map
+from ._upstream import Source
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing_extensions import Self, Unpack
+
+    from ._local import LocalCluster
 
 T = TypeVar("T")
+
+# The masters let a job wait for this many others.
+_AWAITED_JOBS = 128
 
 
 # The calls of an interpreter share their connections to the worker's cluster; by connect_timeout.
@@ -42,23 +50,31 @@ def _unpickled(cluster: str | None, connect_timeout: float, options: Options) ->
 class Client:
     """A client of one cluster. It connects at its first request.
 
-    `cluster` is a name, a file or addresses, as `remuda --cluster` takes them. Without it, the client
-    uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster that `remuda` finds.
+    `cluster` is a `LocalCluster`, or a name, a file or addresses, as `remuda --cluster` takes them.
+    Without it, the client uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster that `remuda` finds.
     A request raises `ClusterNotFound` after `connect_timeout` seconds without a master.
 
     Threads may share a client, a forked child may go on using it, and a call may capture it.
     """
 
-    def __init__(self, cluster: StrPath | None = None, *, connect_timeout: float = 10) -> None:
+    def __init__(
+        self, cluster: StrPath | LocalCluster | None = None, *, connect_timeout: float = 10
+    ) -> None:
         if not connect_timeout > 0:
             raise ValueError(
                 f"connect_timeout is a number of seconds above 0, not {connect_timeout!r}"
             )
         if cluster is None and _task.header:
             self._connector = _in_call.setdefault(connect_timeout, Connector(None, connect_timeout))
-        else:
+        elif cluster is None or isinstance(cluster, (str, os.PathLike)):
             self._connector = Connector(
                 None if cluster is None else os.fspath(cluster), connect_timeout
+            )
+        elif hasattr(cluster, "_connect"):
+            self._connector = cluster._connect(connect_timeout)
+        else:
+            raise TypeError(
+                f"cluster is a LocalCluster or an address, not a {type(cluster).__name__}"
             )
         self._options = Options()
 
@@ -71,6 +87,41 @@ class Client:
     def __repr__(self) -> str:
         return f"<remuda.Client {self._connector.cluster or 'not connected'}>"
 
+    def _repr_html_(self) -> str:
+        return _notebook.titled("Client", self._overview)
+
+    def _overview(self) -> str:
+        jobs = self._connection().jobs
+        active = [it for it in jobs.newest(1000) if it[2] in ("queued", "running")]
+        return _notebook.table(
+            {
+                "cluster": self._connector.cluster,
+                "workers": len(slots := jobs.slots()),
+                "slots": sum(slots),
+                "unfinished jobs": len(active),
+                "running tasks": sum(it[6] for it in active),
+            }
+        )
+
+    def close(self) -> None:
+        """Ends the connection, also for the clients from `options`. Submitted work goes on.
+
+        Open futures fail with `ClusterNotFound`, so read them first.
+        """
+        # The calls of an interpreter share theirs.
+        if self._connector not in _in_call.values():
+            self._connector.flush()
+            self._connector.close("the client")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        if isinstance(error, KeyboardInterrupt) and not self._connector.closed:
+            self._connector.interrupt()
+            interrupt_jobs(self._connector)
+        self.close()
+
     def options(self, **options: Unpack[OptionArguments]) -> Client:
         """Returns this client with other settings for the tasks that it submits.
 
@@ -80,11 +131,16 @@ class Client:
         time_limit: for each attempt, in seconds or as "1h30m".
         retries: how often a failed task runs again. A lost worker costs no retry.
         max_fails: a job stops after more failed tasks than this.
-        priority: higher runs first. env: environment variables. replicas: copies on storage.
+        priority: higher runs first. replicas: copies on storage.
+        env: environment variables; a list of names sends those of this process.
+        in_place: tasks start in the current folder. workdir: each starts in a copy of this folder.
         python: the path of the interpreter on the workers.
         packages: "mine", a list of requirements, or a requirements file; they travel with the job.
         modules: local modules to send although this process has not imported them.
-        fresh: a new interpreter for each call.
+        exclude: patterns of files and folders in local packages that do not travel.
+        fresh: a new interpreter for each call. max_calls: a new one after this many calls.
+        initializer, initargs: a call that each interpreter makes first. Its globals stay.
+        echo: False keeps what calls print out of this process's standard error.
         """
         client = object.__new__(Client)
         client._connector, client._options = self._connector, self._options.changed(options)
@@ -107,40 +163,103 @@ class Client:
         /,
         *iterables: Iterable[Any],
         name: str | None = None,
-        resume: bool | Literal["anyway"] = False,
+        resume: _resume.Resume = False,
         buffersize: int | None = None,
+        **kwargs: Any,
     ) -> Job[T]:
         """Calls `fn` for each item, as the built-in `map` does, in one job on the cluster.
 
-        A job with a `name` is kept, and `job(name)` finds it from any process. `resume=True` takes up
-        the job with this name and equal items, and runs only the missing calls. It raises
-        `FunctionChanged` if `fn` has changed, unless it is "anyway".
+        Other keywords go to `fn`. A `Job` among the iterables stands for its results: the cluster
+        starts the map when that job has ended, and passes them on.
+
+        A job with a `name` is kept, and `job(name)` finds it from any process. `resume` takes up the
+        job with this name and equal items, and runs only the missing calls. If `fn` has changed, True
+        raises `FunctionChanged`, "auto" starts anew, and "anyway" keeps the finished results.
 
         With `buffersize`, at most that many items are ahead of the reader, so they may be endless.
         """
         if not iterables:
             raise TypeError("map() needs a function and at least one iterable")
-        if resume not in (True, False, "anyway"):
-            raise ValueError(f'resume must be True, False or "anyway", not {resume!r}')
+        return self._stage(_with(fn, kwargs), Arguments("map", iterables), name, resume, buffersize)
+
+    def starmap(
+        self,
+        fn: Callable[..., T],
+        iterable: Iterable[Iterable[Any]],
+        /,
+        *,
+        name: str | None = None,
+        resume: _resume.Resume = False,
+        buffersize: int | None = None,
+        **kwargs: Any,
+    ) -> Job[T]:
+        """Calls `fn(*item)` for each item. All else is as for `map`."""
+        arguments = Arguments("starmap", [iterable])
+        return self._stage(_with(fn, kwargs), arguments, name, resume, buffersize)
+
+    def reduce(
+        self,
+        fn: Callable[..., T],
+        /,
+        *jobs: Iterable[Any],
+        name: str | None = None,
+        resume: _resume.Resume = False,
+        **kwargs: Any,
+    ) -> Job[T]:
+        """Calls `fn` once, with a list of all results for each job, when the jobs have ended.
+
+        The returned job has one task; `result()` gives its value. All else is as for `map`.
+        """
+        if not jobs:
+            raise TypeError("reduce() needs a function and at least one job")
+        return self._stage(_with(fn, kwargs), Arguments("reduce", jobs), name, resume, None)
+
+    def gather(
+        self,
+        futures: Iterable[Future[T] | Job[T]] | Job[T],
+        errors: Literal["raise", "return"] = "raise",
+        timeout: float | None = None,
+    ) -> list[Any]:
+        """Returns the results of futures or of a job, as `remuda.gather` does."""
+        return gather(futures, errors, timeout)
+
+    def _stage(
+        self,
+        fn: Callable[..., T],
+        arguments: Arguments,
+        name: str | None,
+        resume: _resume.Resume,
+        buffersize: int | None,
+    ) -> Job[T]:
+        if resume not in (True, False, "anyway", "auto"):
+            raise ValueError(f'resume must be True, False, "auto" or "anyway", not {resume!r}')
         if resume and (not name or buffersize is not None):
             raise ValueError("resume needs a name and all items at once, without buffersize")
         if buffersize is not None:
             if operator.index(buffersize) < 1:
                 raise ValueError("buffersize must be None or above 0")
-            return Stream(self, fn, iterables, name, buffersize)._own()
-        if not name:
-            return self._map(fn, iterables, None)._own()
-        items = _fingerprint.Items()
-        calls = prepare_map(self._connection(), nested(self._options), fn, iterables, items)
-        function = _fingerprint.of_function(fn, self._options.modules)
-        parts = _resume.submit(calls, name, items.digest(), function, resume) if calls else []
-        return Job[T](self, parts, name, has_calls=True)._own()
+            return Stream(self, fn, arguments, name, buffersize)._own()
+        connection = self._connection()
+        named = _resume.NamedMap(connection, name, resume) if name else None
+        sources = {} if named and named.needs_values else _sources(connection, arguments, resume)
+        arguments = Arguments(
+            arguments.form,
+            [it for at, it in enumerate(arguments.iterables) if at not in sources],
+            [Source(at, pieces_of(it._parts)) for at, it in sources.items()],
+        )
+        if named:
+            upstream = [(it._key or it._parts[0].job, it._parts[0].job) for it in sources.values()]
+            parts, key = named.submit(nested(self._options), fn, arguments, upstream)
+            job = Job[T](self, parts, name, has_calls=True)
+            job._key = key if resume else None
+        else:
+            job = self._map(fn, arguments, None)
+        job._sources = list(sources.values())
+        return job._own(name_of(fn), named.ended if named else ())
 
-    def _map(
-        self, fn: Callable[..., T], iterables: Sequence[Iterable[Any]], name: str | None
-    ) -> Job[T]:
+    def _map(self, fn: Callable[..., T], arguments: Arguments, name: str | None) -> Job[T]:
         """A map that cannot be resumed."""
-        calls = prepare_map(self._connection(), nested(self._options), fn, iterables)
+        calls = prepare_map(self._connection(), nested(self._options), fn, arguments)
         if not calls:
             return Job(self, [], name, has_calls=True)
         job = str(uuid.uuid4())
@@ -183,7 +302,7 @@ class Client:
         """
         connection, path = self._connection(), os.path.abspath(path)
         if os.path.isdir(path):
-            stored = Stored.by(connection, lambda files: files.put_folder(path, False))
+            stored = Stored.by(connection, lambda files: files.put_folder(path, False, False))
             file, named = File(connection, stored), stored.pointer
         else:
             if os.path.exists(path) and not os.path.isfile(path):
@@ -225,14 +344,49 @@ class Client:
         """Returns a job by its UUID, its name (the newest of that name) or "last"."""
         connection = self._connection()
         found, name, _, count, *_ = connection.jobs.status(str(job))
-        program, retried = connection.jobs.describe(found)
-        parts = _resume.parts_of(connection, found, program) if retried else []
-        return Job(self, parts or [Part.of(found, [(0, count)])], name, program is not None)
+        program, _ = connection.jobs.describe(found)
+        parts, key = _resume.parts_of(connection, found, program)
+        handle = Job[Any](self, parts or [Part.of(found, [(0, count)])], name, program is not None)
+        handle._key = key or found
+        return handle
 
     def jobs(self, limit: int = 100) -> list[Job[Any]]:
         """Returns the cluster's jobs, the newest first."""
         newest = self._connection().jobs.newest(limit)
         return [Job(self, [Part.of(it[0], [(0, it[3])])], it[1]) for it in newest]
+
+
+def _with(fn: Callable[..., T], kwargs: dict[str, Any]) -> Callable[..., T]:
+    """Returns the function with its keywords. Refuses those that every call would refuse."""
+    if not (kwargs and callable(fn)):
+        return fn
+    try:
+        inspect.signature(fn, follow_wrapped=False).bind_partial(**kwargs)
+    except ValueError:
+        # A compiled function may have no signature.
+        pass
+    except TypeError as error:
+        options = ", ".join(f"{it}=..." for it in kwargs if it in OptionArguments.__annotations__)
+        hint = f". Settings of the job go into client.options({options})" if options else ""
+        raise TypeError(f"the other keywords go to {name_of(fn)}(), which {error}{hint}") from None
+    return functools.partial(fn, **kwargs)
+
+
+def _sources(connection: Connection, arguments: Arguments, resume: object) -> dict[int, Job[Any]]:
+    """Returns, by their positions, the jobs whose results workers can read. This process reads the rest.
+
+    A map that resumes knows a job by its key. Without one, only the results say if the job is the same.
+    """
+    found = {
+        position: it
+        for position, it in enumerate(arguments.iterables)
+        if type(it) is Job
+        and it._parts
+        and it._has_calls
+        and it._connection.address == connection.address
+        and (it._key or not resume)
+    }
+    return found if sum(len(it._parts) for it in found.values()) <= _AWAITED_JOBS else {}
 
 
 def _write_whole(path: str, pieces: Iterable[bytes]) -> None:

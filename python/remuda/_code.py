@@ -1,149 +1,149 @@
-"""Finds and stores the code that travels with a job: this package, local modules, packages."""
+"""Stores the code that travels with a job: this package, local modules and their state, packages."""
 
 from __future__ import annotations
 
-import importlib.util
+import collections
+import dataclasses
 import os
+import pickle
 import sys
-import sysconfig
 import time
-from collections.abc import Iterable, Iterator
-from typing import Any
 
-from . import _packages, _task
+from . import _layout, _local_state, _modules, _packages, _source, _task
 from ._connection import Connection
+from ._errors import warn
 from ._options import Options
-from ._stored import Stored, cached
-
-# Every job carries these, so they are not local modules.
-_RUNTIME = ("remuda", "cloudpickle")
+from ._pickler import ResultPickler
+from ._stored import LARGE_BYTES, Packer, Stored, cached
 
 # A loop of `submit` looks at the files of local modules this often, in seconds.
 _RESCAN = 1.0
 
-_STANDARD = tuple(sysconfig.get_path(it) + os.sep for it in ("stdlib", "platstdlib"))
+# It looks at their globals each time, unless that takes longer than this, in seconds.
+_QUICK_SURVEY = 0.002
 
-# By the file of a module.
-_is_local: dict[str, bool] = {}
-
-
-def attributes(module: object) -> dict[str, Any]:
-    """Returns the globals of a module without loading a lazy one."""
-    try:
-        found: dict[str, Any] = object.__getattribute__(module, "__dict__")
-    except AttributeError:
-        return {}
-    return found
+_MODULES_BYTES = 2 << 10
 
 
-def _is_local_file(path: str) -> bool:
-    if path not in _is_local:
-        is_installed = path.startswith(_STANDARD) or any(map(_packages.is_site, path.split(os.sep)))
-        _is_local[path] = not is_installed and os.path.isfile(path)
-    return _is_local[path]
+@dataclasses.dataclass
+class Code:
+    """The code of a job."""
 
-
-def local_file(name: str) -> str | None:
-    """Returns the file of an imported module that is neither installed nor the script."""
-    path = attributes(sys.modules.get(name)).get("__file__")
-    if not isinstance(path, str) or not _is_local_file(path):
-        return None
-    is_own = name.partition(".")[0] in (*_RUNTIME, "__main__", "__mp_main__")
-    return None if is_own else path
-
-
-def _walk(folder: str, inside: str, above: frozenset[str]) -> Iterator[tuple[str, str]]:
-    """Yields the files of a package. Follows links, except those that lead in a circle."""
-    real = os.path.realpath(folder)
-    if real in above or os.path.exists(os.path.join(folder, "pyvenv.cfg")):
-        return
-    for entry in os.scandir(folder):
-        if entry.name.startswith(".") or entry.name == "__pycache__":
-            continue
-        if entry.is_dir():
-            yield from _walk(entry.path, f"{inside}/{entry.name}", above | {real})
-        elif entry.is_file():
-            yield f"{inside}/{entry.name}", entry.path
-
-
-def files_of(modules: dict[str, str]) -> dict[str, str]:
-    """Maps paths in a tree to local files. A module brings its whole package."""
-    files: dict[str, str] = {}
-    packages: list[str] = []
-    for name, path in sorted(modules.items()):
-        if any(name.startswith(package) for package in packages):
-            continue
-        inside, base = name.replace(".", "/"), os.path.basename(path)
-        if os.path.isdir(path) or base.startswith("__init__."):
-            packages.append(f"{name}.")
-            folder = path if os.path.isdir(path) else os.path.dirname(path)
-            files.update(_walk(folder, inside, frozenset()))
-        else:
-            files[inside + (base[base.index(".") :] if base.endswith(".so") else ".py")] = path
-    return files
-
-
-def find(names: Iterable[str]) -> dict[str, str]:
-    """Returns the file or folder of the top-level module of each name, without importing it."""
-    found = {}
-    for name in {name.partition(".")[0] for name in names}:
-        spec = importlib.util.find_spec(name)
-        folders = list(spec.submodule_search_locations or ()) if spec else []
-        path = folders[0] if folders else spec and spec.has_location and spec.origin
-        if not path:
-            raise ModuleNotFoundError(
-                f"modules=[{name!r}]: this Python has no file for it", name=name
-            )
-        found[name] = path
-    return found
+    # The trees that interpreters search for modules, in that order.
+    trees: tuple[Stored, ...] = ()
+    # The local files by their paths in the tree.
+    files: dict[str, str] = dataclasses.field(default_factory=dict)
+    # The sources of the user's own imported modules.
+    sources: dict[str, _source.Source] = dataclasses.field(default_factory=dict)
+    # The parcel of their states, and the files that it refers to.
+    state: bytes = b""
+    stored: tuple[Stored, ...] = ()
+    workdir: Stored | None = None
 
 
 def _tree(connection: Connection, files: dict[str, str]) -> Stored:
     states = ((name, path, os.stat(path)) for name, path in files.items())
-    key = frozenset((name, path, it.st_mtime_ns, it.st_size) for name, path, it in states)
+    key = frozenset((name, path, it.st_ctime_ns, it.st_size) for name, path, it in states)
     pairs = list(files.items())
     return cached(connection, key, lambda: Stored.by(connection, lambda to: to.put_files(pairs)))
 
 
-class Code:
-    """The trees of one connection's jobs with the same modules and packages."""
+class Finder:
+    """Finds the code of one connection's jobs with the same modules and packages."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
-        self._trees: tuple[Stored, ...] = ()
-        self._modules: dict[str, str] = {}
-        self._state: object = None
-        self._scanned = 0.0
+        self._code = Code()
+        self._wanted: frozenset[str] = frozenset()
+        self._imported: object = None
+        self._scanned = self._survey_due = 0.0
+        self._bindings: list[object] = []
+        self._has_warned = False
 
-    def _module_state(self) -> object:
+    def find(self, connection: Connection, wanted: set[str], rescan: bool) -> Code:
+        """Returns the code. `wanted` are the modules that the script's functions import."""
+        code, is_recent = self._code, time.monotonic() - self._scanned < _RESCAN
+        if rescan or not (
+            is_recent and wanted <= self._wanted and self._imported == self._specs(code)
+        ):
+            self._wanted |= wanted
+            code = self._scan(connection)
+            self._imported, self._scanned = self._specs(code), time.monotonic()
+            self._survey_due = 0.0
+        if code.sources or not code.state:
+            code = self._survey(connection, code)
+        self._code = code
+        return code
+
+    def _specs(self, code: Code) -> object:
         # A reloaded module has a new spec.
-        specs = (attributes(sys.modules.get(name)).get("__spec__") for name in self._modules)
+        specs = (
+            _modules.attributes(sys.modules.get(name)).get("__spec__") for name in code.sources
+        )
         return len(sys.modules), tuple(map(id, specs))
 
-    def trees(self, connection: Connection, rescan: bool) -> tuple[Stored, ...]:
-        is_recent = time.monotonic() - self._scanned < _RESCAN
-        if rescan or not is_recent or self._state != self._module_state():
-            paths = ((name, local_file(name)) for name in list(sys.modules))
-            modules = {name: path for name, path in paths if path}
-            local = files_of({**modules, **find(self._options.modules)})
-            runtime = cached(
-                connection, "runtime", lambda: _tree(connection, files_of(find(_RUNTIME)))
+    def _scan(self, connection: Connection) -> Code:
+        options, code = self._options, Code()
+        for name, path in _modules.local_modules().items():
+            if _modules.is_users(name) and (source := _source.of(name, path)):
+                code.sources[name] = source
+        if folder := options.workdir:
+            code.workdir = Stored.by(connection, lambda to: to.put_folder(folder, False, True))
+        if _task.header:
+            # The calls of a call get its own code.
+            pointers, address = tuple(_task.header["code"]), connection.address
+            code.trees = cached(
+                connection, pointers, lambda: tuple(Stored(address, it, None) for it in pointers)
             )
-            own = [_tree(connection, local)] if local else []
-            self._trees = (runtime, *own, *_packages.trees(connection, self._options.packages))
-            self._modules = modules
-            self._state, self._scanned = self._module_state(), time.monotonic()
-        return self._trees
-
-
-def trees(connection: Connection, options: Options, *, rescan: bool) -> tuple[Stored, ...]:
-    """Returns the trees that a job's interpreters search for modules, in that order."""
-    if _task.header:
-        # The calls of a call get its own code.
-        pointers = tuple(_task.header["code"])
-        address = connection.address
-        return cached(
-            connection, pointers, lambda: tuple(Stored(address, it, None) for it in pointers)
+            return code
+        named = _layout.of_named(options.modules, options.exclude)
+        code.files = {**_layout.of_local(self._wanted, options.exclude), **named}
+        self._warn_if_large({k: v for k, v in code.files.items() if k not in named})
+        runtime = cached(
+            connection, "runtime", lambda: _tree(connection, _layout.of_named(_modules.RUNTIME))
         )
-    code = cached(connection, ("code", options.modules, options.packages), lambda: Code(options))
-    return code.trees(connection, rescan)
+        own = [_tree(connection, code.files)] if code.files else []
+        code.trees = (runtime, *own, *_packages.trees(connection, options.packages))
+        return code
+
+    def _warn_if_large(self, files: dict[str, str]) -> None:
+        sizes: collections.Counter[str] = collections.Counter()
+        for name, path in files.items():
+            for cut in range(name.count("/") + 2):
+                sizes["/".join(name.split("/")[:cut])] += os.path.getsize(path)
+        if sizes[""] > _layout.LARGE_CODE_BYTES and not self._has_warned:
+            self._has_warned = True
+            # The innermost folder that has most of the largest package.
+            most = max(size for name, size in sizes.items() if name)
+            large = [name for name, size in sizes.items() if name and 2 * size > most]
+            inner = [it for it in large if it not in files and "/" in it] or large
+            folder = max(inner, key=lambda it: (it.count("/"), sizes[it]))
+            warn(
+                f"{sizes[''] >> 20} MiB of local modules travel with the job, and {folder} has "
+                f"{sizes[folder] >> 20} MiB of them. If calls do not need it, leave it out with "
+                f"options(exclude=[{folder!r}])"
+            )
+
+    def _survey(self, connection: Connection, code: Code) -> Code:
+        began = time.monotonic()
+        modules = [sys.modules[name] for name in code.sources if name in sys.modules]
+        bindings = [it for module in modules for it in _local_state.bindings(module)]
+        if began < self._survey_due and _local_state.are_same(bindings, self._bindings):
+            return code
+        packer, sent = Packer(connection), set(code.files.values())
+
+        def pack(value: object) -> bytes:
+            return packer.pack(value, "a global", ResultPickler(LARGE_BYTES), keep=True)
+
+        found = {name: _local_state.survey(name, sent, pack) for name in code.sources}
+        states = pickle.dumps({name: it for name, it in found.items() if it}, 5)
+        state = packer.wrap(states, _MODULES_BYTES, keep=True)
+        took = time.monotonic() - began
+        self._survey_due = time.monotonic() + 10 * took if took > _QUICK_SURVEY else 0.0
+        self._bindings = bindings
+        return dataclasses.replace(code, state=state, stored=tuple(packer.stored.values()))
+
+
+def find(connection: Connection, options: Options, wanted: set[str], *, rescan: bool) -> Code:
+    key = ("code", options.modules, options.packages, options.exclude, options.workdir)
+    return cached(connection, key, lambda: Finder(options)).find(connection, wanted, rescan)

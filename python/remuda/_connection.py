@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sysconfig
 import threading
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from . import _native
@@ -15,8 +16,8 @@ from ._errors import ClusterError, ClusterNotFound
 if TYPE_CHECKING:
     from ._dispatcher import Dispatcher
 
-# The address of each open LocalCluster, the newest last.
-local_clusters: list[str] = []
+# The environment that each open LocalCluster has inherited, by its address; the newest last.
+local_clusters: dict[str, dict[str, str]] = {}
 
 
 class Connection:
@@ -32,15 +33,18 @@ class Connection:
         self.dispatcher: Dispatcher | None = None
         self.lock = threading.Lock()
 
-    def run(self, command: str, *arguments: str) -> str:
+    def run(
+        self, command: str, *arguments: str, flags: Sequence[str] = (), timeout: float | None = None
+    ) -> str:
         """Runs a command of the `remuda` program on this cluster, and returns its output."""
         done = subprocess.run(
-            [find_program(), command, "--cluster", self.address, "--", *arguments],
+            [find_program(), command, *flags, "--cluster", self.address, "--", *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             errors="replace",
             check=False,
+            timeout=timeout,
         )
         if done.returncode:
             raise ClusterError(done.stderr.strip().removeprefix("error: "))
@@ -53,31 +57,45 @@ class Connector:
     def __init__(self, cluster: str | None, connect_timeout: float) -> None:
         self.cluster = cluster
         self.connect_timeout = connect_timeout
-        self._is_closed = False
+        # What was closed: the client, or its LocalCluster.
+        self.closed = ""
         # By process and number of replicas.
         self._connections: dict[tuple[int, int], Connection] = {}
 
     def get(self, replicas: int = 0) -> Connection:
-        if self._is_closed:
-            raise ClusterNotFound("the LocalCluster of this client is closed")
+        if self.closed:
+            raise ClusterNotFound(f"{self.closed} is closed")
         key = (os.getpid(), replicas)
         connection = self._connections.get(key)
         if connection is None:
             cluster = self.cluster
             if cluster is None and local_clusters and not os.environ.get("REMUDA_CLUSTER"):
-                cluster = local_clusters[-1]
+                cluster = next(reversed(local_clusters))
             connection = Connection(cluster, self.connect_timeout, replicas)
             # A forked child reaches the same cluster, whichever others run by then.
             self.cluster = connection.address
             connection = self._connections.setdefault(key, connection)
         return connection
 
-    def close(self) -> None:
-        """Fails all open futures, because the cluster ends."""
-        self._is_closed = True
-        for (process, _), connection in list(self._connections.items()):
-            if process == os.getpid() and connection.dispatcher:
-                connection.dispatcher.abandon()
+    def _dispatchers(self) -> list[Dispatcher]:
+        own = (it for (process, _), it in list(self._connections.items()) if process == os.getpid())
+        return [it.dispatcher for it in own if it.dispatcher]
+
+    def flush(self) -> None:
+        """Waits until the masters have the submitted calls."""
+        for dispatcher in self._dispatchers():
+            dispatcher.flush()
+
+    def interrupt(self) -> None:
+        """Cancels the submitted calls."""
+        for dispatcher in self._dispatchers():
+            dispatcher.interrupt()
+
+    def close(self, what: str) -> None:
+        """Fails all open futures and all later requests."""
+        self.closed = self.closed or what
+        for dispatcher in self._dispatchers():
+            dispatcher.abandon(f"{what} was closed before the call ended")
         self._connections.clear()
 
 

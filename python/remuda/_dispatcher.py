@@ -1,7 +1,8 @@
 """Sends the calls of `submit` in jobs, and completes their futures.
 
 One thread sends: all calls that came during a submission form the next job, so a single call waits
-for no timer. Another thread reads results. Both end when they have had nothing to do for a while.
+for no timer. Another thread reads results. Both start and end together, because Python 3.12
+starts no thread while it exits.
 """
 
 from __future__ import annotations
@@ -16,20 +17,29 @@ import pickle
 import threading
 import uuid
 import weakref
-from concurrent.futures import CancelledError
+from collections.abc import Iterable, Iterator
+from concurrent.futures import CancelledError, InvalidStateError
 from typing import Any, Callable
 
-from . import _code, _native, _runner, _task
+from . import _lookout, _native, _setup, _task
 from ._connection import Connection
+from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound
-from ._future import Future
+from ._future import Future, interrupt
+from ._job import was_interrupted
 from ._options import Options
 from ._output import Decoder, Entry, Failure
-from ._stored import Packer, Stored
-from ._submission import Calls, Items, nested, pack_function
+from ._parcels import CALL
+from ._parts import joined
+from ._pickler import ArgumentsPickler, Needs, ResultPickler
+from ._stored import LARGE_BYTES, KnownArrays, Packer, Stored
+from ._submission import Calls, Items, name_of, nested, pack_function
 
 _JOB_CALLS = 10_000
-_IDLE_SECONDS = 5.0
+
+# The threads end after this many ticks without a call. A tick is in seconds.
+_TICK = 0.5
+_IDLE_TICKS = 10
 
 # Jobs have consecutive UUIDs in blocks. The masters forget a block once it is read and two newer ones
 # exist, so a loop of `submit` does not push other jobs out, and `remuda logs` shows the latest calls.
@@ -46,12 +56,16 @@ class Call:
         connection: Connection,
         options: Options,
         call: tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]],
-        known: dict[int, Any] | None = None,
+        known: KnownArrays | None = None,
+        name: str = "",
     ) -> None:
         self.packer = packer = Packer(connection, known)
-        self.function = pack_function(packer, call[0])
+        self.function, role = pack_function(packer, call[0])
+        self.name = name or name_of(call[0])
         packer.futures = {}
-        self.arguments = packer.pack(call[1:], "an argument")
+        self.arguments = packer.pack(
+            call[1:], "an argument", ArgumentsPickler(LARGE_BYTES, packer.needs)
+        )
         self.waits_for: list[Future[Any]] = list(packer.futures)
         packer.futures = None
         # One call's failures must not cancel the other calls of its job.
@@ -61,8 +75,12 @@ class Call:
             if options.max_fails is not None
             else options
         )
-        self.code = _code.trees(connection, options, rescan=False)
+        self.setup, self.code = _setup.pack(packer, options, role, rescan=False)
+        packer.needs = Needs()
+        # Its job once it is sent, and its position among the items of its first job.
+        self.job, self.index = "", 0
         self.future: Future[Any] = Future()
+        self.future._call = weakref.ref(self)
         # True if the future counts as running, and cannot be cancelled, once the call is sent.
         self.runs_when_sent = False
         self._once = threading.Lock()
@@ -76,23 +94,52 @@ class Call:
         return self._is_running
 
     def complete(self, value: Any) -> None:
-        if self.begin() and not self.future.done():
-            if isinstance(value, Failure):
-                self.future.set_exception(value.error)
-            else:
-                self.future.set_result(value)
+        # Ctrl-C may complete it from another thread.
+        with contextlib.suppress(InvalidStateError):
+            if self.begin() and not self.future.done():
+                if isinstance(value, Failure):
+                    self.future.set_exception(value.error)
+                else:
+                    self.future.set_result(value)
 
-    def parcel(self, job_function: bytes) -> bytes:
+    def interrupt(self) -> None:
+        """Cancels the call although it runs, and the calls that it waits for."""
+        if not self.future.done():
+            if not self.future.cancel():
+                self.complete(Failure(CancelledError("Ctrl-C has cancelled the call")))
+            Dispatcher.of(self.packer.connection).drop_unwanted()
+            interrupt(self.waits_for)
+
+    def obstacles(self) -> str:
+        if self.job:
+            return _lookout.obstacles(self.packer.connection, self.job)
+        earlier = next((it._call() for it in self.waits_for if not it.done()), None)
+        return earlier.obstacles() if earlier else ""
+
+    def parcel(self, first: Call) -> bytes:
+        """Returns the item for a job that has the function and the setup of `first`."""
         values = [future.result() for future in self.waits_for]
-        results = self.packer.pack(values, "the result of a future") if values else None
-        own = None if self.function == job_function else self.function
-        return bytes([_runner.CALL]) + pickle.dumps((own, self.arguments, results), 5)
+        role = "the result of a future"
+        results = self.packer.pack(values, role, ResultPickler(LARGE_BYTES)) if values else None
+        setup = None if self.setup == first.setup else self.setup
+        function = None if self.function == first.function else self.function
+        return bytes([CALL]) + pickle.dumps((setup, function, self.arguments, results), 5)
 
 
 def _notify_waiters(once: threading.Lock, future: Future[Any]) -> None:
     # `wait` and `as_completed` see a cancelled future only after this.
     if future.cancelled() and once.acquire(blocking=False):
         future.set_running_or_notify_cancel()
+
+
+@contextlib.contextmanager
+def _failing(calls: Iterable[Call]) -> Iterator[None]:
+    """Passes an exception on to the futures of the calls."""
+    try:
+        yield
+    except Exception as error:
+        for call in calls:
+            call.complete(Failure(error))
 
 
 @dataclasses.dataclass
@@ -106,6 +153,9 @@ class _Block:
 @dataclasses.dataclass
 class _Sent:
     calls: dict[int, Call]
+    submission: Calls
+    # The job that first had these calls.
+    origin: str
     block: _Block
     decoder: Decoder
     loan: contextlib.ExitStack
@@ -118,14 +168,17 @@ class Dispatcher:
         self._connection = connection
         self._process = os.getpid()
         self._changed = threading.Condition()
-        self._queues: dict[tuple[Options, tuple[Stored, ...]], collections.deque[Call]] = {}
+        self._queues: dict[tuple[Options, tuple[Stored, ...], object], collections.deque[Call]] = {}
         self._sent: dict[str, _Sent] = {}
-        self._to_cancel: list[str] = []
+        # True if futures were cancelled whose calls the cluster has.
+        self._has_unwanted = False
         self._blocks: list[_Block] = []
         self._results = _native.Results(connection.native)
-        self._threads: set[str] = set()
+        self._echoes: dict[str, Echo] = {}
+        # Identifies the two threads while they run.
+        self._threads: object = None
         self._is_sending = False
-        self._is_abandoned = False
+        self._abandoned = ""
         _dispatchers.add(self)
 
     @classmethod
@@ -161,35 +214,37 @@ class Dispatcher:
             future.add_done_callback(on_done)
 
     def _enqueue(self, call: Call) -> None:
+        workdir = call.code.workdir and call.code.workdir.pointer
         with self._changed:
-            self._queues.setdefault((call.options, call.code), collections.deque()).append(call)
-            self._start(self._send_all)
+            key = (call.options, call.code.trees, workdir)
+            self._queues.setdefault(key, collections.deque()).append(call)
+            if self._threads is None:
+                threads = object()
+                for work in (self._send_all, self._receive_all):
+                    name = f"remuda{work.__name__}"
+                    threading.Thread(target=work, args=(threads,), name=name, daemon=True).start()
+                self._threads = threads
             self._changed.notify_all()
 
-    def _start(self, work: Callable[[], None]) -> None:
-        if work.__name__ not in self._threads:
-            threading.Thread(target=work, name=f"remuda{work.__name__}", daemon=True).start()
-            self._threads.add(work.__name__)
-
-    def _send_all(self) -> None:
+    def _send_all(self, threads: object) -> None:
         while True:
             with self._changed:
                 self._is_sending = False
                 self._changed.notify_all()
-                if not self._changed.wait_for(
-                    lambda: self._queues or self._to_cancel, _IDLE_SECONDS
-                ):
-                    self._threads.remove("_send_all")
+                self._changed.wait_for(
+                    lambda: self._queues or self._has_unwanted or self._threads is not threads
+                )
+                if self._threads is not threads:
                     return
                 self._is_sending = True
-                to_cancel, self._to_cancel = self._to_cancel, []
+                has_unwanted, self._has_unwanted = self._has_unwanted, False
                 calls = self._take_calls()
             self._send(calls)
             del calls
             # The jobs then run to their end, or stay until the masters' retention ends.
             with contextlib.suppress(ClusterError, ClusterNotFound):
-                for job in to_cancel:
-                    self._connection.jobs.cancel(job)
+                if has_unwanted:
+                    self._cancel_unwanted()
                 self._forget_read()
 
     def _take_calls(self) -> list[Call]:
@@ -204,35 +259,47 @@ class Dispatcher:
 
     def _send(self, calls: list[Call]) -> None:
         is_alone = len(calls) == 1 and not calls[0].runs_when_sent
-        calls = [call for call in calls if (not call.future.done() if is_alone else call.begin())]
-        parcels, packed = [], []
+        calls = [call for call in calls if (is_alone or call.begin()) and not call.future.done()]
+        parcels: list[bytes] = []
+        packed: list[Call] = []
         for call in calls:
             try:
-                parcels.append(call.parcel(calls[0].function))
+                parcels.append(call.parcel(calls[0]))
+                call.index = len(packed)
                 packed.append(call)
             except Exception as error:
                 call.complete(Failure(error))
-        if not packed:
-            return
-        try:
-            self._submit(calls[0], packed, parcels)
-        except Exception as error:
-            for call in packed:
-                call.complete(Failure(error))
+        if packed:
+            with _failing(packed):
+                self._submit(self._stored(calls[0], packed, parcels), packed)
 
-    def _submit(self, first: Call, calls: list[Call], parcels: list[bytes]) -> None:
-        connection, items = self._connection, Items(self._connection)
+    def _stored(self, first: Call, calls: list[Call], parcels: list[bytes]) -> Calls:
         self._check_open()
+        items = Items(self._connection)
         for start in range(0, len(parcels), 100):
             items.extend(parcels[start : start + 100])
         items.finish()
-        files = {pointer: it for call in calls for pointer, it in call.packer.stored.items()}
-        block = self._block(first.options.owner)
+        files = {key: it for call in (first, *calls) for key, it in call.packer.stored.items()}
+        for call in calls:
+            call.arguments, call.waits_for = b"", []
+        return Calls(
+            self._connection,
+            first.options,
+            first.code,
+            first.setup,
+            first.function,
+            items,
+            list(files.values()),
+        )
+
+    def _submit(self, submission: Calls, calls: list[Call], origin: str = "") -> None:
+        """Submits calls. With `origin`, they are some of those that this job had."""
+        connection = self._connection
+        block = self._block(submission.options.owner)
         job = str(uuid.UUID(int=block.first + block.used))
         block.used += 1
-        Calls(
-            connection, first.options, first.code, first.function, items, list(files.values())
-        ).submit(job)
+        runs = joined([(call.index, call.index + 1) for call in calls]) if origin else []
+        submission.submit(job, retry=(origin, runs) if origin else None)
         loan = contextlib.ExitStack()
         try:
             # The caller may wait in any way, so its slot is lent as long as these calls are open.
@@ -240,28 +307,47 @@ class Dispatcher:
         except RuntimeError:
             connection.jobs.cancel(job)
             raise
-        for call in calls:
-            call.arguments, call.waits_for = b"", []
         with self._changed:
             self._check_open()
             block.unread += 1
             decoder = Decoder(connection, job, f"job {job}", has_calls=True)
-            self._sent[job] = _Sent(dict(enumerate(calls)), block, decoder, loan)
+            tasks = dict(enumerate(calls))
+            self._sent[job] = _Sent(tasks, submission, origin or job, block, decoder, loan)
             self._results.add(job, [(0, len(calls))], False)
-            self._start(self._receive_all)
+            for call in calls:
+                call.job = job
+                self._has_unwanted |= call.future.done()
         if len(calls) == 1:
-            calls[0].future.add_done_callback(functools.partial(self._cancel, job))
+            calls[0].future.add_done_callback(
+                lambda it: self.drop_unwanted() if it.cancelled() else None
+            )
 
     def _check_open(self) -> None:
-        if self._is_abandoned:
-            raise ClusterNotFound("the LocalCluster was closed before the call ended")
+        if self._abandoned:
+            raise ClusterNotFound(self._abandoned)
 
-    def _cancel(self, job: str, future: Any) -> None:
-        if future.cancelled():
+    def drop_unwanted(self) -> None:
+        """Has the cluster stop the calls whose futures were cancelled."""
+        with self._changed:
+            self._has_unwanted = bool(self._sent)
+            self._changed.notify_all()
+
+    def _cancel_unwanted(self) -> None:
+        """The cluster cancels only whole jobs, so their other calls are submitted again."""
+        with self._changed:
+            jobs = [
+                job
+                for job, sent in self._sent.items()
+                if any(call.future.done() for call in sent.calls.values())
+            ]
+            dropped = [self._sent.pop(job) for job in jobs]
+        for job, sent in zip(jobs, dropped):
+            with _failing(sent.calls.values()), sent.loan:
+                self._connection.jobs.cancel(job)
+                if wanted := [call for call in sent.calls.values() if not call.future.done()]:
+                    self._submit(sent.submission, wanted, sent.origin)
             with self._changed:
-                self._to_cancel.append(job)
-                self._start(self._send_all)
-                self._changed.notify_all()
+                sent.block.unread -= 1
 
     def _block(self, owner: str) -> _Block:
         last = self._blocks[-1] if self._blocks else None
@@ -275,19 +361,38 @@ class Dispatcher:
             ends = (str(uuid.UUID(int=it)) for it in (block.first, block.first + block.used - 1))
             self._connection.jobs.forget_read(block.owner, *ends)
 
-    def _receive_all(self) -> None:
+    def _receive_all(self, threads: object) -> None:
+        lookout, idle_ticks = _lookout.Lookout(self._connection), 0
         while True:
-            arrival = self._results.next(_IDLE_SECONDS)
-            if arrival is None:
-                with self._changed:
-                    if not self._sent:
-                        self._threads.remove("_receive_all")
-                        return
-            elif len(arrival) == 2:
-                self._fail(*arrival)
-            else:
-                self._receive(*arrival)
+            arrival = self._results.next(_TICK)
+            if arrival is not None:
+                (self._fail if len(arrival) == 2 else self._receive)(*arrival)
+            with self._changed:
+                is_busy = bool(arrival or self._sent or self._queues or self._is_sending)
+                idle_ticks = 0 if is_busy else idle_ticks + 1
+                if idle_ticks == _IDLE_TICKS:
+                    self._threads, self._has_unwanted = None, False
+                    self._changed.notify_all()
+                    return
+                if self._sent and lookout.is_due():
+                    calls = {job: next(iter(it.calls.values())) for job, it in self._sent.items()}
+                    lookout.look({job: self._echo(call) for job, call in calls.items()})
+                    del calls
             del arrival
+            if idle_ticks == 1:
+                self.sum_up()
+
+    def _echo(self, call: Call) -> Echo:
+        key = f"{call.name} {call.options.echo}"
+        return self._echoes.get(key) or self._echoes.setdefault(
+            key, Echo(call.name, call.options.echo)
+        )
+
+    def sum_up(self) -> None:
+        """Ends a series of calls. The next one shows its lines and warnings again."""
+        echoes, self._echoes = self._echoes, {}
+        for echo in echoes.values():
+            echo.sum_up()
 
     def _receive(self, job: str, first: int, entries: list[Entry]) -> None:
         with self._changed:
@@ -302,6 +407,8 @@ class Dispatcher:
             sent.loan.close()
         for task, (call, entry) in enumerate(zip(calls, entries), first):
             try:
+                if type(entry) is list:
+                    self._echo(call).ended(self._connection, job, task, entry, is_new=True)
                 value = sent.decoder.value(task, entry)
                 call.future._get_output = functools.partial(
                     sent.decoder.output, task, entry if isinstance(entry, list) else b""
@@ -320,23 +427,39 @@ class Dispatcher:
             for call in sent.calls.values():
                 call.complete(Failure(error))
 
-    def abandon(self) -> None:
+    def abandon(self, reason: str) -> None:
         """Fails all open calls."""
         with self._changed:
-            self._is_abandoned = True
+            self._abandoned = reason
             jobs = list(self._sent)
-        self._fail(jobs, ClusterNotFound("the LocalCluster was closed before the call ended"))
+        self._fail(jobs, ClusterNotFound(reason))
+
+    def interrupt(self) -> None:
+        """Cancels all calls."""
+        # A call that is on its way to the masters is found only in the second round.
+        for _ in range(2 if self._process == os.getpid() else 0):
+            with self._changed:
+                groups = [
+                    *(it.calls.values() for it in self._sent.values()),
+                    *self._queues.values(),
+                ]
+                calls = [call for group in groups for call in group]
+            interrupt(call.future for call in calls)
+            self.flush()
 
     def flush(self) -> None:
         """Waits until the masters have every call that waits for no other."""
         if self._process == os.getpid():
             with self._changed:
                 self._changed.wait_for(
-                    lambda: not (self._queues or self._to_cancel or self._is_sending)
+                    lambda: not (self._queues or self._has_unwanted or self._is_sending)
                 )
 
 
 @atexit.register
 def _flush_all() -> None:
     for dispatcher in list(_dispatchers):
+        if was_interrupted():
+            dispatcher.interrupt()
         dispatcher.flush()
+        dispatcher.sum_up()

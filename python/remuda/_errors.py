@@ -1,15 +1,28 @@
-"""The exceptions of the package."""
+"""The exceptions and warnings of the package."""
 
 from __future__ import annotations
 
+import contextlib
+import os
 import pickle
+import sys
+import warnings
+from typing import Any
 
 
-class ClusterNotFound(ConnectionError):
+class RemudaError(Exception):
+    """The base of all exception classes of this package."""
+
+
+class RemudaWarning(UserWarning):
+    """Calls may give another result than the script would, or lose something."""
+
+
+class ClusterNotFound(RemudaError, ConnectionError):
     """No cluster was found, or its masters do not answer."""
 
 
-class ClusterError(RuntimeError):
+class ClusterError(RemudaError, RuntimeError):
     """The cluster refused a request, or could not carry it out. `code` names the reason."""
 
     def __init__(self, message: str, code: str = "other") -> None:
@@ -21,7 +34,7 @@ class JobNotFound(ClusterError, LookupError):
     """The cluster has no such job, or has forgotten it."""
 
 
-class CallFailed(RuntimeError):
+class CallFailed(RemudaError, RuntimeError):
     """A task failed without a Python exception.
 
     `cause` is "exit", "signal", "memory_limit", "time_limit", "not_started" or another cause that
@@ -34,7 +47,15 @@ class CallFailed(RuntimeError):
         self.returncode = returncode
 
 
-class RemoteError(RuntimeError):
+class CallExited(CallFailed):
+    """A call raised SystemExit, which must not end the script. `code` is the argument of `sys.exit`."""
+
+    def __init__(self, message: str, code: object = None) -> None:
+        super().__init__(message, "exit", code if isinstance(code, int) else int(code is not None))
+        self.code = code
+
+
+class RemoteError(RemudaError, RuntimeError):
     """A call raised an exception that this process cannot rebuild."""
 
     def __init__(self, message: str, type_name: str = "", traceback: str = "") -> None:
@@ -43,20 +64,38 @@ class RemoteError(RuntimeError):
         self.traceback = traceback
 
 
-class RemoteTraceback(Exception):
-    """The traceback on the worker. It is the `__cause__` of a call's exception."""
+class RemoteTraceback(RemudaError):
+    """The traceback on the worker. It is the last `__cause__` of a call's exception."""
 
 
-class NotPicklable(pickle.PicklingError, TypeError):
+class NotPicklable(RemudaError, pickle.PicklingError, TypeError):
     """A function, an argument or a result cannot be pickled."""
 
 
-class FunctionChanged(RuntimeError):
+class FunctionChanged(RemudaError, RuntimeError):
     """`resume=True` found results of another function under the same name."""
 
 
-class LockLost(RuntimeError):
+class LockLost(RemudaError, RuntimeError):
     """A lock could not be renewed in time, so another client may hold it."""
+
+
+def warn(text: str) -> None:
+    """Issues a `RemudaWarning` for the line of the user's code that called this package."""
+    frame: Any = sys._getframe()
+    level, own = 1, (os.path.dirname(__file__) + os.sep, contextlib.__file__)
+    while frame.f_back and frame.f_code.co_filename.startswith(own):
+        frame, level = frame.f_back, level + 1
+    if frame.f_globals.get("__name__") == "threading":
+        # A thread of this package has no such line.
+        warnings.warn_explicit(text, RemudaWarning, "remuda", 0)
+    else:
+        warnings.warn(text, RemudaWarning, stacklevel=level)
+
+
+def say(text: str) -> None:
+    """Prints a line of Remuda's own."""
+    print(f"remuda: {text}", file=sys.stderr, flush=True)
 
 
 def add_note(error: BaseException, note: str) -> None:

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Callable, TypeVar
 from ._client import Client
 from ._dispatcher import Call, Dispatcher
 from ._errors import ClusterError, ClusterNotFound
-from ._future import Future
-from ._job import Job
+from ._future import Future, interrupt
+from ._job import Job, was_interrupted
 from ._options import OptionArguments
 
 if TYPE_CHECKING:
@@ -33,12 +33,15 @@ class Executor(futures.Executor):
     """Replaces a `ProcessPoolExecutor`. `options` are those of `Client.options`.
 
     `max_workers` bounds the calls on the cluster at a time; without it, all are sent at once.
+    `max_tasks_per_child` is the pool's name for the option `max_calls`.
     """
 
     def __init__(
         self,
         client: Client | None = None,
         max_workers: int | None = None,
+        *,
+        max_tasks_per_child: int | None = None,
         **options: Unpack[OptionArguments],
     ) -> None:
         if not isinstance(client, (Client, type(None))):
@@ -47,6 +50,8 @@ class Executor(futures.Executor):
             )
         if max_workers is not None and operator.index(max_workers) <= 0:
             raise ValueError("max_workers must be greater than 0")
+        if max_tasks_per_child is not None:
+            options["max_calls"] = max_tasks_per_child
         self._client = (client or Client()).options(**options)
         self._max_workers = max_workers
         self._changed = threading.Condition()
@@ -119,6 +124,16 @@ class Executor(futures.Executor):
         finally:
             self._jobs.discard(job)
 
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            self._interrupt()
+        self.shutdown()
+
+    def _interrupt(self) -> None:
+        with self._changed:
+            pending = [*self._jobs, *self._sent, *(call.future for call in self._waiting)]
+        interrupt(pending)
+
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         with self._changed:
             self._is_shut_down = True
@@ -129,8 +144,12 @@ class Executor(futures.Executor):
             for job in list(self._jobs):
                 job.cancel()
         if wait:
-            with self._changed:
-                self._changed.wait_for(lambda: not self._sent)
+            try:
+                with self._changed:
+                    self._changed.wait_for(lambda: not self._sent)
+            except KeyboardInterrupt:
+                self._interrupt()
+                raise
             for job in list(self._jobs):
                 job.wait()
 
@@ -138,6 +157,8 @@ class Executor(futures.Executor):
 def wait_at_exit() -> None:
     """Waits for the calls of all executors, as `concurrent.futures` promises."""
     for executor in list(_busy):
+        if was_interrupted():
+            executor._interrupt()
         executor.shutdown()
 
 

@@ -1,34 +1,54 @@
-"""`Future`: the result of one call from `submit`."""
+"""`Future`: the result of one call from `submit`. Also the functions that wait for several."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
 from concurrent import futures
-from typing import Any, Callable, Literal, TypeVar
+from typing import Any, Callable, Literal, Protocol, TypeVar
 
-from . import _runner
-from ._job import deadline_of, returns_errors
+from . import _parcels
+from ._job import Deadline, Job, returns_errors
 from ._output import TaskOutput
 from ._stored import current_packer
 
 T = TypeVar("T")
 
 
+class OpenCall(Protocol):
+    """The call behind a future. See `_dispatcher.py`."""
+
+    def interrupt(self) -> None: ...
+    def obstacles(self) -> str: ...
+
+
 class Future(futures.Future[T]):
     """A `concurrent.futures.Future` that can also be awaited, and be an argument of another call.
 
-    `cancel` succeeds if the call has not been sent, or is the only one of its job.
+    `cancel` succeeds if the call has not been sent, or is the only one of its job. Ctrl-C while the
+    script waits for the future cancels the call in any case.
     """
+
+    # For the futures that `as_completed` makes of a job: the position of the item.
+    index: int | None = None
 
     def __init__(self) -> None:
         super().__init__()
         self._get_output: Callable[[], TaskOutput] | None = None
+        # A weak reference, so that the future does not keep the arguments.
+        self._call: Callable[[], OpenCall | None] = type(None)
 
     def __await__(self) -> Generator[Any, None, T]:
         import asyncio
 
         return asyncio.wrap_future(self).__await__()
+
+    def result(self, timeout: float | None = None) -> T:
+        self.exception(timeout)
+        return super().result()
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        with _Waiting([self], timeout):
+            return super().exception(timeout)
 
     def output(self) -> TaskOutput:
         """Waits for the call, and returns its streams and files."""
@@ -43,25 +63,102 @@ class Future(futures.Future[T]):
             return next, (iter([self.result()]),)
         if self not in waited:
             waited[self] = len(waited)
-        return _runner.future_result, (waited[self],)
+        return _parcels.future_result, (waited[self],)
+
+
+def interrupt(waited: Iterable[object]) -> None:
+    """Cancels the calls of futures, also those that run. The last goes first, so none is started."""
+    for future in reversed(list(waited)):
+        if isinstance(future, Job):
+            future._on_interrupt()
+        elif isinstance(future, Future) and (call := future._call()):
+            call.interrupt()
+
+
+class _Waiting:
+    """A block that waits for futures, and raises no exception of their calls."""
+
+    def __init__(self, waited: Iterable[Any], timeout: float | None) -> None:
+        self._waited, self._timeout = waited, timeout
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            interrupt(self._waited)
+        elif isinstance(error, futures.TimeoutError) and Deadline(self._timeout).asks_why:
+            open_calls = (
+                it._call() for it in self._waited if isinstance(it, Future) and not it.done()
+            )
+            if (call := next(open_calls, None)) and (why := call.obstacles()):
+                error.args = (f"the call has not ended in time, and cannot start: {why}",)
 
 
 def gather(
-    futures: Iterable[futures.Future[T]],
+    futures: Iterable[futures.Future[T] | Job[T]] | Job[T],
     errors: Literal["raise", "return"] = "raise",
     timeout: float | None = None,
 ) -> list[Any]:
-    """Returns the results in order. With `errors="return"`, exceptions stand among them."""
-    returns, deadline = returns_errors(errors), deadline_of(timeout)
-    return [_outcome(future, returns, deadline) for future in list(futures)]
+    """Returns the results of futures or of a job, in order. A job among futures gives a list.
+
+    With `errors="return"`, exceptions stand among the results.
+    """
+    if isinstance(futures, Job):
+        return list(futures.results(errors=errors, timeout=timeout))
+    returns, deadline, waited = returns_errors(errors), Deadline(timeout), list(futures)
+    return [_outcome(it, waited, returns, deadline) for it in waited]
 
 
-def _outcome(future: futures.Future[T], returns: bool, deadline: float) -> T | BaseException:
-    timeout = None if deadline == float("inf") else deadline - time.monotonic()
-    if not returns:
-        return future.result(timeout)
+def _outcome(
+    future: futures.Future[T] | Job[T], waited: list[Any], returns: bool, deadline: Deadline
+) -> Any:
+    timeout = deadline.timeout()
+    if isinstance(future, Job):
+        with _Waiting(waited, None):
+            return gather(future, "return" if returns else "raise", timeout)
+    if not isinstance(future, futures.Future):
+        raise TypeError(f"gather takes futures and jobs, not a {type(future).__name__}")
     try:
-        error = future.exception(timeout)
+        with _Waiting(waited, timeout):
+            error = futures.Future.exception(future, timeout)
     except futures.CancelledError as cancelled:
+        if not returns:
+            raise
         return cancelled
-    return future.result() if error is None else error
+    return error if returns and error is not None else futures.Future.result(future)
+
+
+def wait(
+    fs: Iterable[futures.Future[T]],
+    timeout: float | None = None,
+    return_when: str = futures.ALL_COMPLETED,
+) -> Any:
+    """As `concurrent.futures.wait`. Ctrl-C cancels the calls."""
+    if isinstance(fs, Job):
+        raise TypeError("wait takes futures: a job has job.wait()")
+    with _Waiting(waited := list(fs), None):
+        return futures.wait(waited, timeout, return_when)
+
+
+def as_completed(
+    fs: Iterable[futures.Future[T]] | Job[T], timeout: float | None = None
+) -> Iterator[futures.Future[T]]:
+    """As `concurrent.futures.as_completed`. Ctrl-C cancels the calls.
+
+    For a job, it yields a finished future for each task; its `index` is the position of the item.
+    """
+    if isinstance(fs, Job):
+        for index, is_failure, value in fs._outcomes(timeout):
+            made: Future[T] = Future()
+            made.index = index
+            (made.set_exception if is_failure else made.set_result)(value)
+            yield made
+        return
+    left = dict.fromkeys(fs)
+    ended = futures.as_completed(list(left), timeout)
+    while left:
+        with _Waiting(left, timeout):
+            future = next(ended)
+        del left[future]
+        yield future

@@ -6,20 +6,23 @@ import atexit
 import bisect
 import collections
 import contextlib
+import itertools
+import math
 import operator
 import os
 import sys
 import time
 import uuid
-from collections.abc import AsyncIterator, Generator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator, Sequence
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from . import _native, _task
+from . import _lookout, _native, _notebook, _progress, _task
 from ._connection import Connection
-from ._errors import ClusterError, ClusterNotFound
-from ._output import Decoder, Entry, TaskOutput, unwrap
-from ._parts import Part
+from ._echo import Echo
+from ._errors import ClusterError, ClusterNotFound, say
+from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
+from ._parts import Part, joined
 from ._status import Status
 
 if TYPE_CHECKING:
@@ -33,6 +36,11 @@ Chunk = tuple[int, Decoder, int, list[Entry]]
 # A wait looks at its timeout this often, in seconds.
 _TICK = 0.2
 
+# A wait that needs no results still reads them, for their output and warnings: up to this many bytes,
+# in which each task counts with its accounting.
+_LISTENED_BYTES = 64 << 20
+_TASK_BYTES = 150
+
 # The process and the handle of the latest jobs that were submitted here.
 _submitted: collections.deque[tuple[int, Job[Any]]] = collections.deque(maxlen=16)
 
@@ -43,8 +51,34 @@ def returns_errors(errors: str) -> bool:
     return errors == "return"
 
 
-def deadline_of(timeout: float | None) -> float:
-    return float("inf") if timeout is None else time.monotonic() + timeout
+class Deadline:
+    """The end of a timeout in seconds, or of none."""
+
+    def __init__(self, timeout: float | None) -> None:
+        self._end = math.inf if timeout is None else time.monotonic() + timeout
+        # A short timeout is a poll, which does not ask the cluster why the work waits.
+        self.asks_why = timeout is not None and timeout >= 0.5
+
+    def left(self) -> float:
+        return self._end - time.monotonic()
+
+    def timeout(self) -> float | None:
+        return None if self._end == math.inf else self.left()
+
+
+class _Interruptible:
+    """A block in which Ctrl-C concerns a job. `contextlib` would fail on a frozen exception."""
+
+    def __init__(self, job: Job[Any]) -> None:
+        self._job = job
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        # A call's own KeyboardInterrupt has the remote traceback as its cause.
+        if isinstance(error, KeyboardInterrupt) and error.__cause__ is None:
+            self._job._on_interrupt()
 
 
 class Job(Generic[T]):
@@ -61,13 +95,26 @@ class Job(Generic[T]):
         self._parts = parts
         self._known_calls = has_calls
         self._is_own = False
+        # The key of a map that can be resumed, and the jobs whose results are its arguments.
+        self._key: str | None = None
+        self._sources: Sequence[Job[Any]] = ()
+        self._echo = Echo(name or "call", shows_output=False)
+        # The parts that ran while this process had the handle, and True once it has read them.
+        self._new_parts: set[str] = set()
+        self._was_heard = False
         self.name = name or None
         # A map without items makes no job, and has the nil UUID.
         self.id = uuid.UUID(parts[-1].job) if parts else uuid.UUID(int=0)
 
-    def _own(self) -> Job[T]:
-        """Marks the job as one that Ctrl-C concerns."""
+    def _own(self, function: str = "", ended: Sequence[str] = ()) -> Job[T]:
+        """Marks the job as one that Ctrl-C concerns, and whose calls print in this process.
+
+        `ended` are the parts that an earlier run has completed.
+        """
         self._is_own = True
+        if self._known_calls:
+            self._echo = Echo(self.name or function or "call", self._client._options.echo)
+            self._new_parts = {part.job for part in self._parts}.difference(ended)
         _submitted.append((os.getpid(), self))
         return self
 
@@ -84,6 +131,9 @@ class Job(Generic[T]):
     def __repr__(self) -> str:
         return f"<remuda.Job {self.name or ''}{' ' if self.name else ''}{self.id}>"
 
+    def _repr_html_(self) -> str:
+        return _notebook.titled(f"Job {self.id}", lambda: self.status()._repr_html_())
+
     def __reduce__(self) -> tuple[Any, ...]:
         return Job, (self._client, self._parts, self.name, self._known_calls)
 
@@ -96,10 +146,30 @@ class Job(Generic[T]):
     def __iter__(self) -> Iterator[T]:
         return self.results()
 
-    def __getitem__(self, index: int) -> T:
-        """Returns one result. Waits only for that task."""
+    @overload
+    def __getitem__(self, index: int) -> T: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[T]: ...
+    def __getitem__(self, index: int | slice) -> T | list[T]:
+        """Returns one result, or a list of them for a slice. Waits only for those tasks."""
+        if isinstance(index, slice):
+            wanted = range(len(self))[index]
+            ends = (
+                (min(wanted[0], wanted[-1]), max(wanted[0], wanted[-1]) + 1) if wanted else (0, 0)
+            )
+            runs = [ends] if abs(wanted.step) == 1 else joined([(n, n + 1) for n in wanted])
+            chunks = self._read([part.only_items(runs) for part in self._parts], True)
+            values = [value for _, value in self._values(chunks, False, Deadline(None))]
+            return values if wanted.step > 0 else values[::-1]
         decoder, task, entry = self._entry(index)
         value: T = decoder.read(task, entry)
+        return value
+
+    def result(self, timeout: float | None = None) -> T:
+        """Returns the result of a job with one task, such as that of `Client.reduce`."""
+        if len(self) != 1:
+            raise TypeError(f"the job has {len(self)} results: use list(job) or job[index]")
+        (value,) = self.results(timeout=timeout)
         return value
 
     def output(self, index: int) -> TaskOutput:
@@ -123,14 +193,23 @@ class Job(Generic[T]):
         With `errors="return"`, exceptions stand among the results. `timeout` counts from this call;
         the job goes on after a TimeoutError.
         """
-        pairs = self._values(self._chunks(True), returns_errors(errors), deadline_of(timeout))
+        pairs = self._values(self._chunks(True), returns_errors(errors), Deadline(timeout))
         return map(operator.itemgetter(1), pairs)
 
     def as_completed(
         self, *, errors: Literal["raise", "return"] = "raise", timeout: float | None = None
     ) -> Iterator[tuple[int, Any]]:
         """Yields (index, result) as the tasks end."""
-        return self._values(self._chunks(False), returns_errors(errors), deadline_of(timeout))
+        return self._values(self._chunks(False), returns_errors(errors), Deadline(timeout))
+
+    def _outcomes(self, timeout: float | None) -> Iterator[tuple[int, bool, Any]]:
+        """Yields the index, whether the call failed, and its result or exception, as the tasks end."""
+        for first_item, decoder, first, entries in self._arrived(
+            self._chunks(False), Deadline(timeout)
+        ):
+            for offset, entry in enumerate(entries):
+                value = decoder.value(first + offset, entry)
+                yield first_item + offset, isinstance(value, Failure), unwrap(value, True)
 
     async def __aiter__(self) -> AsyncIterator[T]:
         import asyncio
@@ -147,21 +226,27 @@ class Job(Generic[T]):
                         yield unwrap(value, False)
 
     def _values(
-        self, chunks: Iterator[Chunk | None], returns: bool, deadline: float
+        self, chunks: Iterator[Chunk | None], returns: bool, deadline: Deadline
     ) -> Iterator[tuple[int, Any]]:
-        with self._interruptible():
-            for chunk in chunks:
-                if chunk is None:
-                    self._check(deadline)
-                    continue
-                first_item, decoder, first_task, entries = chunk
+        with _Interruptible(self):
+            for first_item, decoder, first_task, entries in self._arrived(chunks, deadline):
                 for offset, entry in enumerate(entries):
                     # No variable holds the value, so it is freed when the reader drops it.
                     yield first_item + offset, decoder.read(first_task + offset, entry, returns)
 
-    def _check(self, deadline: float) -> None:
-        if time.monotonic() >= deadline:
-            raise futures.TimeoutError(f"{self!r} has not ended in time, and goes on")
+    def _arrived(self, chunks: Iterator[Chunk | None], deadline: Deadline) -> Iterator[Chunk]:
+        with _Interruptible(self):
+            for chunk in chunks:
+                if chunk is None:
+                    self._check(deadline)
+                else:
+                    yield chunk
+
+    def _check(self, deadline: Deadline) -> None:
+        if deadline.left() <= 0:
+            why = self._obstacles() if deadline.asks_why else ""
+            how = f"cannot start: {why}" if why else "goes on"
+            raise futures.TimeoutError(f"{self!r} has not ended in time, and {how}")
 
     def _entry(self, index: int) -> tuple[Decoder, int, Entry]:
         position = operator.index(index)
@@ -169,19 +254,37 @@ class Job(Generic[T]):
             raise IndexError(f"the job has {len(self)} tasks, and no task {index}")
         position %= len(self)
         parts = [part.only_items([(position, position + 1)]) for part in self._parts]
-        with self._interruptible(), contextlib.closing(self._read(parts, True)) as chunks:
+        with _Interruptible(self), contextlib.closing(self._read(parts, True)) as chunks:
             _, decoder, task, entries = next(filter(None, chunks))
         return decoder, task, entries[0]
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
-        return self._read(self._parts, in_order)
+        yield from self._read(self._parts, in_order)
+        self._was_heard = True
+
+    def _listen(self) -> Iterator[None]:
+        """Reads the tasks only for their output and warnings. Yields once for each tick."""
+        parts = [part for part in self._parts if part.job in self._new_parts]
+        left, due = _LISTENED_BYTES, time.monotonic() + _TICK
+        for chunk in () if self._was_heard else self._read(parts, False):
+            for entry in chunk[3] if chunk else ():
+                left -= _TASK_BYTES + len(entry)
+            if left < 0:
+                break
+            if chunk is None or time.monotonic() > due:
+                yield None
+                due = time.monotonic() + _TICK
+        self._was_heard = True
 
     def _read(self, parts: list[Part], in_order: bool) -> Generator[Chunk | None, None, None]:
         """Yields each item once, and None after each tick without one."""
         parts = [part for part in parts if part.pieces]
         if not parts:
             return
-        connection = self._connection
+        for source in self._sources:
+            yield from source._listen()
+        connection, echo = self._connection, self._echo
+        lookout = _lookout.Lookout(connection)
         # In order, each part has a reader, and the pieces say whose turn it is.
         readers = [_native.Results(connection.native) for _ in (parts if in_order else parts[:1])]
         sources = {}
@@ -200,6 +303,8 @@ class Job(Generic[T]):
                 left += count
                 while left > 0:
                     arrival = readers[number].next(_TICK)
+                    if lookout.is_due():
+                        lookout.look({part.job: echo for part in parts})
                     if arrival is None:
                         # This raises if the LocalCluster was closed meanwhile.
                         self._client._connection()
@@ -211,17 +316,13 @@ class Job(Generic[T]):
                         part, decoder = sources[job]
                         first, _, item = part.pieces[bisect.bisect(part.pieces, (task + 1,)) - 1]
                         left -= len(entries)
+                        if self._has_calls and list in map(type, entries):
+                            for offset, entry in enumerate(entries):
+                                echo.ended(
+                                    connection, job, task + offset, entry, job in self._new_parts
+                                )
                         yield item + task - first, decoder, task, entries
-
-    @contextlib.contextmanager
-    def _interruptible(self) -> Iterator[None]:
-        try:
-            yield
-        except KeyboardInterrupt as interrupt:
-            # A call's own KeyboardInterrupt has the remote traceback as its cause.
-            if interrupt.__cause__ is None:
-                self._on_interrupt()
-            raise
+        echo.sum_up()
 
     def _on_interrupt(self) -> None:
         if not self._is_own:
@@ -232,7 +333,10 @@ class Job(Generic[T]):
                 self.cancel()
             elif not self.status().has_ended:
                 found = f"client.job({self.name!r})"
-                print(f"remuda: the job goes on; {found} reads or cancels it", file=sys.stderr)
+                say(f"the job goes on; {found} reads or cancels it")
+        # A job with a name goes on, and needs its arguments.
+        for source in () if self.name else self._sources:
+            source._on_interrupt()
 
     def status(self) -> Status:
         """Returns the counts of tasks, and the reasons why some wait."""
@@ -258,34 +362,39 @@ class Job(Generic[T]):
         def explain() -> str:
             return "".join(connection.run("explain", job) for job in active)
 
-        return Status(self.name or str(self.id), state, len(self), done, failed, running, explain)
+        counts = (len(self), done, failed, running)
+        return Status(self.name or str(self.id), state, *counts, explain, self._obstacles)
+
+    def _obstacles(self) -> str:
+        """Says why no task of the job, or of a job that it waits for, can start."""
+        own = (_lookout.obstacles(self._connection, part.job) for part in self._parts[-3:])
+        return next(
+            filter(None, itertools.chain(own, (it._obstacles() for it in self._sources))), ""
+        )
 
     def wait(self, timeout: float | None = None, progress: bool = False) -> Status:
         """Waits for the end, and raises TimeoutError after `timeout` seconds.
 
-        `progress` shows a bar in a terminal or notebook; it needs `pip install remuda[progress]`.
+        `progress` shows a bar. Outside of a notebook, that needs the package tqdm.
         """
-        deadline = deadline_of(timeout)
-        with self._interruptible(), _task.waiting(), contextlib.ExitStack() as stack:
-            bar = stack.enter_context(self._bar()) if progress else None
+        deadline, ticks = Deadline(timeout), self._listen()
+        lookout = _lookout.Lookout(self._connection)
+        with _Interruptible(self), _task.waiting(), contextlib.ExitStack() as stack:
+            show = _progress.display(stack, self.name, len(self)) if progress else None
             while True:
                 status = self.status()
-                if bar is not None:
-                    bar.set_postfix(failed=status.failed, running=status.running, refresh=False)
-                    bar.update(status.done + status.failed - bar.n)
+                if show:
+                    show(status)
                 if status.has_ended:
+                    collections.deque(ticks, maxlen=0)
                     return status
                 self._check(deadline)
-                longest = min(_TICK if progress else 2.0, max(deadline - time.monotonic(), 0))
-                for part in self._parts:
-                    self._connection.jobs.wait(part.job, longest)
-
-    def _bar(self) -> Any:
-        try:
-            from tqdm.auto import tqdm
-        except ImportError as error:
-            raise ImportError("progress=True needs tqdm: pip install 'remuda[progress]'") from error
-        return tqdm(total=len(self), desc=self.name, unit="task", miniters=0)
+                if next(ticks, True):
+                    if lookout.is_due():
+                        lookout.look({part.job: self._echo for part in self._parts})
+                    longest = min(_TICK if progress else 1.0, max(deadline.left(), 0))
+                    for part in self._parts:
+                        self._connection.jobs.wait(part.job, longest)
 
     def cancel(self) -> None:
         """Stops the tasks that have not ended. Finished results stay."""
@@ -300,12 +409,21 @@ class Job(Generic[T]):
         return Job[T](self._client, parts, self.name, self._known_calls)._own()
 
 
-def interrupt_at_exit() -> None:
-    """Handles a Ctrl-C that ended the script outside of this package, as in the body of a loop."""
-    if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt) and not hasattr(sys, "ps1"):
-        for process, job in list(_submitted):
-            if process == os.getpid():
-                job._on_interrupt()
+def was_interrupted() -> bool:
+    """True if Ctrl-C is ending the script."""
+    return isinstance(getattr(sys, "last_value", None), KeyboardInterrupt) and not hasattr(
+        sys, "ps1"
+    )
 
 
-atexit.register(interrupt_at_exit)
+def interrupt_jobs(connector: object = None) -> None:
+    """Handles a Ctrl-C outside of this package, as in the body of a loop: for one client or for all."""
+    for process, job in list(_submitted):
+        if process == os.getpid() and connector in (None, job._client._connector):
+            job._on_interrupt()
+
+
+@atexit.register
+def _interrupt_at_exit() -> None:
+    if was_interrupted():
+        interrupt_jobs()

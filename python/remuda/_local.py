@@ -6,18 +6,21 @@ import atexit
 import contextlib
 import operator
 import os
+import re
 import shutil
 import subprocess
-import sys
 import tempfile
 import threading
 import time
+import weakref
 from concurrent import futures
 
+from . import _notebook
 from ._client import Client
-from ._connection import find_program, local_clusters
-from ._errors import ClusterError
+from ._connection import Connector, find_program, local_clusters
+from ._errors import ClusterError, warn
 from ._executor import wait_at_exit
+from ._job import was_interrupted
 from ._options import StrPath
 
 # The cluster of a killed script needs a moment to free its folder.
@@ -25,14 +28,25 @@ _HANDOVER_SECONDS = 15
 
 _END_SECONDS = 60
 
+_CLOSED = "the LocalCluster"
+
+# The open clusters of this process that have a folder, by its real path.
+_by_folder: dict[str, LocalCluster] = {}
+
 
 class LocalCluster:
     """A cluster on this machine. It ends with its `with` block, with `close` or with this process.
 
     `slots` is the number of tasks at a time on each worker; by default the workers share the CPUs.
-    A `folder` keeps jobs and files for the next start; by default they are temporary.
+    A `folder` keeps jobs and files for the next start; by default they are temporary. If a cluster
+    runs there already, this is that cluster. Tasks inherit the environment of this process.
     `masters=3, storage=3, workers=2` survives the loss of any one process.
     """
+
+    def __new__(cls, *_: object, folder: StrPath | None = None, **__: object) -> LocalCluster:
+        # A notebook's cell may run again.
+        running = None if folder is None else _by_folder.get(os.path.realpath(folder))
+        return running if running and running._runs() else super().__new__(cls)
 
     def __init__(
         self,
@@ -49,7 +63,11 @@ class LocalCluster:
                 raise ValueError(f"{name} must be 1 or more, not {count}")
         counts["slots"] = slots or max(len(os.sched_getaffinity(0)) // workers, 1)
         counts["balancers"] = 2 if masters > 1 else 1
-        command = [find_program(), "dev", "--parent", str(os.getpid())]
+        if hasattr(self, "_counts"):
+            self._take_up(counts)
+            return
+        self._counts = counts
+        command = [find_program(), "dev", "--inherit-env", "--parent", str(os.getpid())]
         command += [f"--{name}={count}" for name, count in counts.items()]
         self._owner = os.getpid()
         self._is_temporary = folder is None
@@ -63,9 +81,36 @@ class LocalCluster:
         except BaseException:
             self._stop()
             raise
-        self.client = Client(self.address)
-        local_clusters.append(self.address)
+        self._connectors: weakref.WeakSet[Connector] = weakref.WeakSet()
+        self._is_open = True
+        self.client = Client(self)
+        local_clusters[self.address] = dict(os.environ)
+        _by_folder[os.path.realpath(self.folder)] = self
         atexit.register(self._close_at_exit)
+
+    def _runs(self) -> bool:
+        return (
+            self._owner == os.getpid()
+            and self._process is not None
+            and self._process.poll() is None
+        )
+
+    def _take_up(self, counts: dict[str, int]) -> None:
+        if counts != self._counts:
+            warn(
+                f"the cluster in {self.folder} runs already, and keeps its size until you close it"
+            )
+        if self.client._connector.closed:
+            self.client = Client(self)
+        local_clusters[self.address] = local_clusters.pop(self.address)
+
+    def _connect(self, connect_timeout: float) -> Connector:
+        """Returns the connector for a client, which ends with this cluster."""
+        connector = Connector(self.address, connect_timeout)
+        self._connectors.add(connector)
+        if not self._is_open:
+            connector.close(_CLOSED)
+        return connector
 
     def _start(self, command: list[str]) -> str:
         until = time.monotonic() + _HANDOVER_SECONDS
@@ -78,6 +123,11 @@ class LocalCluster:
                 process.communicate(timeout=_END_SECONDS)
                 errors.seek(0)
                 reason = errors.read().strip().removeprefix("error: ")
+            if (holder := re.search(r"runs already, by process (\d+)", reason)) and _stays(
+                holder[1]
+            ):
+                self._process = None
+                return Client(self.folder)._connection().address
             if "runs already" not in reason or time.monotonic() > until:
                 raise ClusterError(f"cannot start the local cluster: {reason}")
             time.sleep(0.2)
@@ -96,16 +146,21 @@ class LocalCluster:
             _remove(self.folder)
 
     def close(self) -> None:
-        """Ends the cluster. With a `folder`, unfinished jobs go on at its next start."""
-        if self._process is not None and self._owner == os.getpid():
+        """Ends the cluster, unless another process began it. With a `folder`, unfinished jobs go on
+        at its next start.
+        """
+        if self._is_open and self._owner == os.getpid():
+            self._is_open = False
             atexit.unregister(self._close_at_exit)
-            local_clusters.remove(self.address)
-            self.client._connector.close()
+            local_clusters.pop(self.address, None)
+            _by_folder.pop(os.path.realpath(self.folder), None)
+            for connector in list(self._connectors):
+                connector.close(_CLOSED)
             self._stop()
 
     def _close_at_exit(self) -> None:
         try:
-            if not isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+            if not was_interrupted():
                 wait_at_exit()
         finally:
             self.close()
@@ -118,6 +173,21 @@ class LocalCluster:
 
     def __repr__(self) -> str:
         return f"<remuda.LocalCluster in {self.folder}>"
+
+    def _repr_html_(self) -> str:
+        return _notebook.titled(f"LocalCluster in {self.folder}", Client(self)._overview)
+
+
+def _stays(supervisor: str) -> bool:
+    """False if the supervisor with this process id is ending, because its script has died."""
+    try:
+        with open(f"/proc/{supervisor}/cmdline", "rb") as file:
+            script = re.search(rb"\0--parent\0(\d+)\0", command := file.read())
+        with open(f"/proc/{supervisor}/stat", "rb") as file:
+            parent = file.read().rpartition(b")")[2].split()[1]
+    except OSError:
+        return False
+    return bool(command) and (script is None or script[1] == parent)
 
 
 def _spawn(command: list[str], stderr: int) -> subprocess.Popen[str]:

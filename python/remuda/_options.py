@@ -8,8 +8,9 @@ import math
 import operator
 import os
 import types
+import uuid
 from collections.abc import Iterable, Mapping
-from typing import Any, TypedDict, Union
+from typing import Any, Callable, TypedDict, Union
 
 from . import _native
 
@@ -29,12 +30,28 @@ class OptionArguments(TypedDict, total=False):
     retries: int
     max_fails: int | None
     priority: int
-    env: Mapping[str, str]
+    env: Mapping[str, str | None] | Iterable[str]
     python: StrPath | None
     packages: StrPath | Iterable[str] | None
     modules: Iterable[str | types.ModuleType]
     replicas: int | None
     fresh: bool
+    max_calls: int | None
+    initializer: Callable[..., object] | None
+    initargs: Iterable[Any]
+    in_place: bool
+    workdir: StrPath | None
+    exclude: Iterable[str]
+    echo: bool
+
+
+@dataclasses.dataclass(frozen=True, eq=False)
+class Initializer:
+    """A function that runs once in each interpreter. Only jobs with its `token` share those."""
+
+    function: Callable[..., object]
+    arguments: tuple[Any, ...]
+    token: str = dataclasses.field(default_factory=lambda: uuid.uuid4().hex)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -56,11 +73,19 @@ class Options:
     modules: tuple[str, ...] = ()
     replicas: int = 0
     fresh: bool = False
+    max_calls: int | None = None
+    initializer: Initializer | None = None
+    # Absolute paths.
+    in_place: str | None = None
+    workdir: str | None = None
+    exclude: tuple[str, ...] = ()
+    echo: bool = True
 
     def changed(self, arguments: Mapping[str, Any]) -> Options:
         """Returns these options with some of them replaced."""
         options = self
-        for name, value in arguments.items():
+        # The arguments of an initializer come after it.
+        for name, value in sorted(arguments.items(), key=lambda it: it[0] == "initargs"):
             if name not in OptionArguments.__annotations__:
                 known = ", ".join(OptionArguments.__annotations__)
                 raise TypeError(f"there is no option {name!r}; the options are {known}")
@@ -69,6 +94,8 @@ class Options:
             except (TypeError, ValueError) as error:
                 kind = TypeError if isinstance(error, TypeError) else ValueError
                 raise kind(f"{name}={value!r}: {error}") from None
+        if options.in_place and options.workdir:
+            raise ValueError("give in_place or workdir, not both")
         return options
 
     def _fields(self, name: str, value: Any) -> dict[str, Any]:
@@ -84,6 +111,11 @@ class Options:
             return {"memory_bytes": 0 if value is None else _whole(value, 1 << 20, 2**63)}
         if name == "replicas":
             return {name: 0 if value is None else _whole(value, 1, 5)}
+        if name == "initargs":
+            arguments, known = tuple(value), self.initializer
+            if arguments and not known:
+                raise ValueError("give an initializer too")
+            return {"initializer": known and Initializer(known.function, arguments)}
         return {name: _READERS[name](value)}
 
 
@@ -114,10 +146,35 @@ def _seconds(value: Any) -> float | None:
 
 
 def _env(value: Any) -> tuple[tuple[str, str], ...]:
-    pairs = tuple(dict(value).items())
-    if not all(isinstance(text, str) for pair in pairs for text in pair):
+    given = (
+        [value] if isinstance(value, str) else value.items() if hasattr(value, "items") else value
+    )
+    pairs = dict((it, None) if isinstance(it, str) else it for it in given)
+    for name in [name for name, text in pairs.items() if text is None]:
+        if name not in os.environ:
+            raise ValueError(f"this process has no variable {name!r}")
+        pairs[name] = os.environ[name]
+    if not all(isinstance(text, str) for pair in pairs.items() for text in pair):
         raise TypeError("names and values must be strings")
-    return tuple(sorted(pairs))
+    return tuple(sorted(pairs.items()))
+
+
+def _initializer(value: Any) -> Initializer | None:
+    if value is not None and not callable(value):
+        raise TypeError("give a function")
+    return None if value is None else Initializer(value, ())
+
+
+def _in_place(value: Any) -> str | None:
+    if value not in (True, False):
+        raise TypeError("give True for the current folder")
+    return os.getcwd() if value else None
+
+
+def _workdir(value: Any) -> str | None:
+    if value is not None and not os.path.isdir(value):
+        raise ValueError("give a folder")
+    return None if value is None else os.path.abspath(value)
 
 
 def _packages(value: Any) -> str | tuple[str, ...] | None:
@@ -145,4 +202,10 @@ _READERS: dict[str, Any] = {
     "packages": _packages,
     "modules": _modules,
     "fresh": bool,
+    "max_calls": lambda value: None if value is None else _whole(value, 1),
+    "initializer": _initializer,
+    "in_place": _in_place,
+    "workdir": _workdir,
+    "exclude": lambda value: (value,) if isinstance(value, str) else tuple(map(os.fspath, value)),
+    "echo": bool,
 }

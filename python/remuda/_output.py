@@ -2,27 +2,31 @@
 
 Stored results must open in every later release. A result is the output `result.pickle`, with its
 large buffers in `result.pickle.0` and so on. An exception is the pickled dict in `error.pickle`.
+Warnings are a pickled list of dicts in `result.pickle.warnings`.
 """
 
 from __future__ import annotations
 
 import bisect
+import contextlib
 import dataclasses
 import functools
 import pickle
 import re
+import types
 from concurrent.futures import CancelledError
 from typing import Any, Union
 
 from ._connection import Connection
-from ._errors import CallFailed, RemoteError, RemoteTraceback, add_note
-from ._runner import ERROR, RESULT, Pointer
+from ._errors import CallExited, CallFailed, RemoteError, RemoteTraceback, add_note
+from ._parcels import ERROR, RESULT, Pointer
+from ._rebuild import load_result
 from ._stored import File, Stored, read_pieces
 
 # The outputs of a task: its result's pickle if it left nothing else, or (path, kind, content) of each.
 Entry = Union[bytes, list[tuple[str, str, Union[bytes, Pointer]]]]
 
-_OWN = re.compile(r"error\.pickle|result\.pickle(\.\d+)?")
+_OWN = re.compile(r"error\.pickle|result\.pickle(\.\d+|\.warnings)?")
 
 # An exception quotes this much of the end of a task's standard error.
 _QUOTED_BYTES = 4000
@@ -72,6 +76,11 @@ class TaskOutput:
         """The first and the last 8 MiB of the standard error."""
         return b"".join(read_pieces(self._connection, self._streams.get("stderr", b"")))
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A call gets the same attributes, with paths for the files.
+        names = ("returncode", "stdout", "stderr", "files")
+        return types.SimpleNamespace, (), {name: getattr(self, name) for name in names}
+
     def __repr__(self) -> str:
         return f"<remuda.TaskOutput returncode={self.returncode} files={list(self.files)}>"
 
@@ -117,7 +126,8 @@ class Decoder:
         """As `value` with `unwrap`, and quicker for a small result."""
         if type(entry) is bytes and self.has_calls:
             try:
-                return pickle.loads(entry)
+                # No class fits into so few bytes.
+                return pickle.loads(entry) if len(entry) < 100 else load_result(entry)
             except Exception:
                 # `value` tries again and explains the error.
                 pass
@@ -154,7 +164,7 @@ class Decoder:
             buffers.append(self._fetch(contents[name]))
         data = self._fetch(contents[RESULT])
         try:
-            return pickle.loads(data, buffers=buffers)
+            return load_result(data, buffers)
         except Exception as cause:
             error = pickle.UnpicklingError(
                 f"cannot rebuild the result of task {task} of {self._label} in this process: "
@@ -165,18 +175,31 @@ class Decoder:
 
     def _exception(self, task: int, content: bytearray) -> BaseException:
         report = pickle.loads(content)
-        try:
-            rebuilt = pickle.loads(report["pickle"])
-        except Exception:
-            rebuilt = None
-        if isinstance(rebuilt, BaseException):
-            error = rebuilt
-        else:
-            message = f"{report['type']}: {report['text']}"
-            error = RemoteError(message, report["type"], report["traceback"])
-        note = f"Raised by task {task} of {self._label}."
+        error = last = _rebuilt(report, report["traceback"])
+        if isinstance(error, SystemExit):
+            text = f"task {task} of {self._label} called sys.exit({_code_text(error.code)})"
+            error = last = CallExited(text, error.code)
+        while last.__cause__ is not None:
+            last = last.__cause__
         # Notes need Python 3.11, so the cause has the hint too.
         cause = RemoteTraceback(f"\n{report['traceback']}{report['hint']}".rstrip())
-        BaseException.__setattr__(error, "__cause__", cause)
-        add_note(error, f"{note} {report['hint']}".rstrip())
+        BaseException.__setattr__(last, "__cause__", cause)
+        add_note(error, f"Raised by task {task} of {self._label}. {report['hint']}".rstrip())
         return error
+
+
+def _code_text(code: object) -> str:
+    return "" if code is None else repr(code)
+
+
+def _rebuilt(report: dict[str, Any], traceback: str) -> BaseException:
+    """Returns the exception of a report, with its cause and its context."""
+    error: object = None
+    with contextlib.suppress(Exception):
+        error = load_result(report["pickle"])
+    if not isinstance(error, BaseException):
+        error = RemoteError(f"{report['type']}: {report['text']}", report["type"], traceback)
+    for key in ("cause", "context"):
+        if key in report:
+            BaseException.__setattr__(error, f"__{key}__", _rebuilt(report[key], traceback))
+    return error

@@ -3,20 +3,46 @@
 from __future__ import annotations
 
 import functools
+import glob
 import hashlib
+import importlib.util
 import os
+import shutil
 import subprocess
 import sys
+import sysconfig
 import tempfile
+from typing import Callable
 
 from ._connection import Connection
-from ._runner import platform
+from ._errors import ClusterError
+from ._modules import is_site
 from ._stored import Stored, cached
+from ._task import platform
 
 
-def is_site(name: str) -> bool:
-    """True for the name of a folder that packages are installed into."""
-    return name in ("site-packages", "dist-packages")
+def cache_folder(kind: str, key: str) -> str:
+    """Returns the path for something that is made once, in the user's cache."""
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    return os.path.join(cache, "remuda", kind, hashlib.sha256(key.encode()).hexdigest()[:32])
+
+
+def make_once(folder: str, fill: Callable[[str], None]) -> str:
+    """Makes a folder whole or not at all, unless it is there. Returns its path."""
+    if os.path.isdir(folder):
+        return folder
+    os.makedirs(os.path.dirname(folder), exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=os.path.dirname(folder)) as room:
+        target = os.path.join(room, "new")
+        os.mkdir(target)
+        fill(target)
+        try:
+            os.rename(target, folder)
+        except OSError:
+            # Another process may have been faster.
+            if not os.path.isdir(folder):
+                raise
+    return folder
 
 
 def trees(connection: Connection, packages: str | tuple[str, ...] | None) -> list[Stored]:
@@ -39,7 +65,7 @@ def trees(connection: Connection, packages: str | tuple[str, ...] | None) -> lis
 
 
 def _store(connection: Connection, folder: str) -> Stored:
-    return Stored.by(connection, lambda files: files.put_folder(folder, True))
+    return Stored.by(connection, lambda files: files.put_folder(folder, True, False))
 
 
 def _install(packages: str | tuple[str, ...]) -> str:
@@ -51,19 +77,11 @@ def _install(packages: str | tuple[str, ...]) -> str:
         with open(packages, "rb") as file:
             content = file.read()
     key = repr((arguments, content, sys.version_info[:2], platform()))
-    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    folder = os.path.join(
-        cache, "remuda", "packages", hashlib.sha256(key.encode()).hexdigest()[:32]
-    )
-    if os.path.isdir(folder):
-        return folder
-    os.makedirs(os.path.dirname(folder), exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(folder)) as room:
-        target = os.path.join(room, "packages")
-        os.mkdir(target)
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+
+    def fill(target: str) -> None:
+        name, command = _installer()
         done = subprocess.run(
-            [*pip, "--no-input", "--target", target, *arguments],
+            [*command, "--quiet", "--target", target, *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -71,11 +89,26 @@ def _install(packages: str | tuple[str, ...]) -> str:
             check=False,
         )
         if done.returncode:
-            raise RuntimeError(f"pip cannot install packages={packages!r}:\n{done.stderr.strip()}")
-        try:
-            os.rename(target, folder)
-        except OSError:
-            # Another process may have been faster.
-            if not os.path.isdir(folder):
-                raise
-    return folder
+            reason = done.stderr.strip()
+            raise ClusterError(f"{name} cannot install packages={packages!r}:\n{reason}")
+
+    return make_once(cache_folder("packages", key), fill)
+
+
+def _installer() -> tuple[str, list[str]]:
+    """Returns the name and the command of a program that installs packages for this Python."""
+    install = ["install", "--disable-pip-version-check", "--no-input"]
+    if importlib.util.find_spec("pip"):
+        return "pip", [sys.executable, "-m", "pip", *install]
+    # `uv run` names itself in this variable.
+    folders = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
+    if uv := shutil.which(os.environ.get("UV", "uv"), path=folders):
+        return "uv", [uv, "pip", "install", "--python", sys.executable]
+    standard = glob.escape(sysconfig.get_path("stdlib"))
+    for wheel in glob.glob(os.path.join(standard, "ensurepip", "_bundled", "pip-*.whl")):
+        return "pip", [sys.executable, os.path.join(wheel, "pip"), *install]
+    if pip := shutil.which("pip") or shutil.which("pip3"):
+        return "pip", [pip, "--python", sys.executable, *install]
+    raise ClusterError(
+        'packages=[...] needs pip or uv: install one of them, or use packages="mine"'
+    )

@@ -85,3 +85,8 @@ def joined(runs: list[Run]) -> list[Run]:
             start = result.pop()[0]
         result.append((start, end))
     return result
+
+
+def pieces_of(parts: list[Part]) -> list[tuple[int, int, str, int]]:
+    """Returns the first item, the count, the job and the first task of each piece, by their items."""
+    return sorted((item, count, it.job, task) for it in parts for task, count, item in it.pieces)

@@ -1,7 +1,6 @@
-"""Digests of functions and items that are equal in every run of the same script.
+"""The digests of release 0.2.0, by which its named maps are found and resumed.
 
-Pickles are not: they hold line numbers, the order of sets, and a random UUID for each class of the
-script. They also name a function of a local module without its code.
+They must stay exactly as they are. See `_fingerprint.py` for those of new maps.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ from typing import Any
 
 import cloudpickle
 
-from . import _code
-from ._stored import File, Ref
+from . import _layout, _modules
+from ._stored import File, Ref, plain_parcel
 
 _SIMPLE = frozenset({int, float, str, bytes, bool, tuple, list, dict, type(None)})
 
 # The pickle of a set, or of a value from the script, has one of these.
-_UNSTABLE = (pickle.EMPTY_SET, pickle.FROZENSET, b"cloudpickle", b"remuda")
+_UNSTABLE = (pickle.EMPTY_SET, pickle.FROZENSET, b"__main__", b"cloudpickle", b"remuda")
 
 _METHODS: tuple[type, ...] = (
     types.FunctionType,
@@ -42,11 +41,6 @@ class _Digest:
 
     def write(self, data: Any) -> None:
         self.hash.update(data.raw() if isinstance(data, pickle.PickleBuffer) else data)
-
-
-def _is_own(module: str | None) -> bool:
-    """True for the script, a notebook, or a local module."""
-    return module == "__main__" or module not in sys.modules or bool(_code.local_file(module))
 
 
 def _names(code: types.CodeType) -> set[str]:
@@ -90,7 +84,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             )
         if isinstance(value, types.FunctionType):
             return _function_parts(value)
-        if isinstance(value, type) and _is_own(value.__module__):
+        if isinstance(value, type) and _modules.is_own(value.__module__):
             # Python's own attributes, such as __firstlineno__, begin and end with an underscore.
             kept = [
                 (name, _or_type(member))
@@ -116,13 +110,13 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 def _function_parts(function: types.FunctionType) -> object:
     # A decorator from a library gives its wrapper the module of the wrapped function.
-    if not _is_own(function.__module__):
+    if not _modules.is_own(function.__module__):
         return function.__module__, function.__qualname__, _cells(function, only_simple=True)
     parts = [function.__code__, function.__defaults__, function.__kwdefaults__, _cells(function)]
-    if not _is_own(function.__globals__.get("__name__")):
+    if not _modules.is_own(function.__globals__.get("__name__")):
         return [function.__qualname__, getattr(function, "__wrapped__", None)]
     names = sorted(_names(function.__code__))
-    imported = {name: sys.modules[name] for name in names if _code.local_file(name)}
+    imported = {name: sys.modules[name] for name in names if _modules.local_file(name)}
     return [*parts, _used({**imported, **function.__globals__}, names, set())]
 
 
@@ -148,7 +142,7 @@ def _used(space: dict[str, Any], names: list[str], entered: set[int]) -> list[ob
         if not isinstance(value, types.ModuleType):
             # Only the script's globals are pickled for the workers.
             used.append((name, value if space.get("__name__") == "__main__" else _or_type(value)))
-        elif _code.local_file(value.__name__) and id(value) not in entered:
+        elif _modules.local_file(value.__name__) and id(value) not in entered:
             used.append((name, _used(vars(value), names, entered | {id(value)})))
         else:
             used.append((name, value.__name__))
@@ -181,7 +175,7 @@ def _digest(value: object, seen: dict[int, tuple[object, str]]) -> str:
 def of_function(function: object, modules: tuple[str, ...]) -> str:
     """Covers the function's code, all own code and values that it names, and the files of `modules`."""
     contents = []
-    for name, path in sorted(_code.files_of(_code.find(modules)).items()):
+    for name, path in sorted(_layout.of_named(modules).items()):
         with open(path, "rb") as file:
             contents.append((name, hashlib.sha256(file.read()).digest()))
     return _digest((function, contents, sys.version_info[:2]), {})
@@ -194,8 +188,9 @@ class Items:
         self._hash = hashlib.blake2b(digest_size=16)
         self._classes: dict[int, tuple[object, str]] = {}
 
-    def add(self, item: object, parcel: bytes) -> None:
-        if parcel[:1] != pickle.PROTO or any(part in parcel for part in _UNSTABLE):
+    def add(self, item: object) -> None:
+        parcel = plain_parcel(item)
+        if parcel is None or any(part in parcel for part in _UNSTABLE):
             parcel = _digest(item, self._classes).encode()
             if len(self._classes) > 1000:
                 self._classes.clear()

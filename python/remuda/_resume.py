@@ -1,49 +1,66 @@
 """Named maps: finds the jobs of earlier starts, and submits only the missing tasks.
 
-The UUIDs of a map's jobs follow from the user, the name, the items and a counter. Two starts at the
-same moment therefore make one job. Each job's header has the digest of its function.
+The UUIDs of a map's jobs follow from a key and a counter. The key has the user, the name and the
+items. Two starts at the same moment therefore make one job. Each job's header has a mark that points
+to the digests of its code.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import itertools
+import json
 import pickle
 import uuid
-import warnings
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Callable, Literal, Union
 
+from . import _fingerprint, _released_digests
 from ._connection import Connection
-from ._errors import ClusterError, FunctionChanged, JobNotFound
+from ._errors import ClusterError, FunctionChanged, JobNotFound, say, warn
+from ._fingerprint import Record
+from ._options import Options
 from ._parts import Part, joined
-from ._submission import Calls
+from ._stored import Stored, read_pieces, store_bytes
+from ._submission import Arguments, Calls, name_of, prepare_map
+
+Resume = Union[bool, Literal["anyway", "auto"]]
+
+# `key` and `counter` give the job's UUID. `record` points to a `Record`. `origins` are the first jobs
+# of the maps whose results are arguments, and `after` are all their parts. Release 0.2.0 wrote only
+# `key`, `counter` and `function`; `has_released` says that it has used the name.
+Mark = dict[str, Any]
 
 _NAMESPACE = uuid.UUID("7c0f0b5e-52f4-4d0b-9a53-1f6f0d7c2e91")
 
 _FINAL = ("done", "failed", "cancelled")
 
+# A message names this many changes.
+_NAMED = 6
+
 
 @dataclasses.dataclass
 class History:
-    """The jobs since the last start from scratch, and the counter of the next job."""
+    """The jobs since the last start from scratch, their marks, and the counter of the next job."""
 
+    key: str
     parts: list[Part]
+    marks: list[Mark]
     counter: int
-    function: str | None
 
 
 def _job_id(key: str, counter: int) -> str:
     return str(uuid.uuid5(_NAMESPACE, f"{key} {counter}"))
 
 
-def _mark(program: bytes | None) -> dict[str, Any] | None:
-    mark: dict[str, Any] | None = pickle.loads(program)["resume"] if program else None
-    return mark
+def _mark(program: bytes | None) -> Mark:
+    return (pickle.loads(program)["resume"] if program else None) or {}
 
 
 def _history(connection: Connection, key: str, last: int | None = None) -> History:
     parts: list[Part] = []
-    function, since = None, 0
+    marks: list[Mark] = []
+    since = 0
     for counter in itertools.count() if last is None else range(last + 1):
         job = _job_id(key, counter)
         try:
@@ -53,59 +70,186 @@ def _history(connection: Connection, key: str, last: int | None = None) -> Histo
             if error.code != "forgotten" and last is None:
                 break
             # Its results are gone, and later jobs hold only the rest.
-            parts = []
+            parts, marks = [], []
             continue
         if items is None:
-            parts = [Part.of(job, [(0, count)])]
+            parts, marks = [Part.of(job, [(0, count)])], []
         elif parts and submitted >= since:
             parts = [*(part.without_items(items) for part in parts), Part.of(job, items)]
         else:
             continue
-        function, since = (_mark(program) or {}).get("function"), submitted
-    return History(parts, counter, function)
+        marks.append(_mark(program))
+        since = submitted
+    return History(key, parts, marks, counter)
 
 
-def parts_of(connection: Connection, job: str, program: bytes | None) -> list[Part]:
-    """Returns all parts of the resumed map that `job` continues; none if it continues none."""
+def parts_of(
+    connection: Connection, job: str, program: bytes | None
+) -> tuple[list[Part], str | None]:
+    """Returns the parts up to `job` of the named map that it belongs to, and the map's key."""
     mark = _mark(program)
-    if mark is None or _job_id(mark["key"], mark["counter"]) != job:
-        return []
-    return _history(connection, mark["key"], mark["counter"]).parts
+    if not mark or _job_id(mark["key"], mark["counter"]) != job:
+        return [], None
+    return _history(connection, mark["key"], mark["counter"]).parts, mark["key"]
 
 
-def submit(calls: Calls, name: str, items: str, function: str, resume: bool | str) -> list[Part]:
-    """Submits a named map, or its missing tasks. `items` and `function` are digests."""
-    connection = calls.connection
-    # A user keeps their work when they log in to another machine.
-    key = repr((calls.options.owner.partition("@")[0], name, items))
-    while True:
-        history = _history(connection, key)
-        parts = history.parts if resume else []
-        if resume and not parts:
-            _warn_of_namesake(connection, name)
-        if parts and history.function != function:
-            if resume != "anyway":
-                raise FunctionChanged(
-                    f"the function, or a value that it uses, has changed since the job {name!r} "
-                    'began. Give another name or resume=False to start anew, or resume="anyway" to '
-                    "keep the finished results and compute the rest with the new function"
-                )
-            for part in parts:
-                connection.jobs.cancel(part.job)
-        missing = joined([run for part in parts for run in _missing(connection, part).items()])
-        if parts and not missing:
-            return parts
-        job = _job_id(key, history.counter)
-        mark = {"key": key, "counter": history.counter, "function": function}
+class NamedMap:
+    """One start of a map with a name."""
+
+    def __init__(self, connection: Connection, name: str, resume: Resume) -> None:
+        self._connection, self._name, self._resume = connection, name, resume
+        # The newest job with this name, whatever its items are, and its mark.
+        self._namesake, self._latest = "", Mark()
         try:
-            calls.submit(job, name, resume=mark, retry=(parts[0].job, missing) if parts else None)
-        except ClusterError as error:
+            job, found, *_ = connection.jobs.status(name)
+            if found == name:
+                self._namesake, self._latest = job, _mark(connection.jobs.describe(job)[0])
+        except (JobNotFound, ValueError):
+            pass
+        # The parts that an earlier run has completed.
+        self.ended: list[str] = []
+        self._has_released = "function" in self._latest or "has_released" in self._latest
+
+    @property
+    def needs_values(self) -> bool:
+        """True if release 0.2.0 began the map. It knew a job among the iterables by its results."""
+        return bool(self._resume) and "function" in self._latest
+
+    def submit(
+        self,
+        options: Options,
+        function: Callable[..., Any],
+        arguments: Arguments,
+        upstream: Sequence[tuple[str, str]],
+    ) -> tuple[list[Part], str | None]:
+        """Submits the map, or its missing tasks. Returns its parts and its key.
+
+        `upstream` has the key and the first job of each source.
+        """
+        fingerprint, released = _fingerprint.Fingerprint(), _released_digests.Items()
+        looks_back = self._resume and self._has_released and not arguments.sources
+        digests = [fingerprint.add, released.add] if looks_back else [fingerprint.add]
+        if upstream:
+            positions = [it.position for it in arguments.sources]
+            fingerprint.add((arguments.form, positions, [key for key, _ in upstream]))
+        calls = prepare_map(self._connection, options, function, arguments, digests)
+        if not calls:
+            return [], None
+        record = fingerprint.record(function, options, calls.code)
+        mark: Mark = {"origins": [job for _, job in upstream], "after": list(calls.after)}
+        if self._has_released:
+            mark["has_released"] = True
+        # A user keeps their work when they log in to another machine.
+        user = options.owner.partition("@")[0]
+        history = _history(self._connection, repr((user, self._name, fingerprint.of_items())))
+        if looks_back and not history.parts:
+            older = _history(self._connection, repr((user, self._name, released.digest())))
+            if older.parts:
+                history = older
+                mark["function"] = _released_digests.of_function(function, options.modules)
+        while not (parts := self._go_on(calls, history, mark, record, name_of(function))):
             # Another process took this counter first.
-            if error.code not in ("job_differs", "forgotten"):
-                raise
-            continue
+            history = _history(self._connection, history.key)
+        return parts, history.key
+
+    def _go_on(
+        self, calls: Calls, history: History, mark: Mark, record: Record, function: str
+    ) -> list[Part]:
+        connection = self._connection
+        parts = self._kept(history, mark, record, function) if self._resume else []
+        missing = joined([run for part in parts for run in _missing(connection, part).items()])
+        if not parts or missing:
+            stored = Stored.by(connection, store_bytes(json.dumps(vars(record)).encode()))
+            calls.files.append(stored)
+            mark = {
+                **mark,
+                "key": history.key,
+                "counter": history.counter,
+                "record": stored.pointer,
+            }
+            job = _job_id(history.key, history.counter)
+            try:
+                retry = (parts[0].job, missing) if parts else None
+                calls.submit(job, self._name, resume=mark, retry=retry)
+            except ClusterError as error:
+                if error.code not in ("job_differs", "forgotten"):
+                    raise
+                return []
+            if not parts:
+                return [Part.of(job, [(0, len(calls))])]
+        summaries = [connection.jobs.status(part.job) for part in parts]
+        self.ended = [it[0] for it in summaries if it[2] in _FINAL]
+        done = sum(it[4] for it in summaries)
+        again = sum(end - start for start, end in missing)
+        counts = {"still to come": len(calls) - done - again, "submitted again": again}
+        rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
+        say(f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
         earlier = [part.without_items(missing) for part in parts]
-        return [*earlier, Part.of(job, missing or [(0, len(calls))])]
+        return [*earlier, Part.of(job, missing)] if missing else parts
+
+    def _kept(self, history: History, mark: Mark, record: Record, function: str) -> list[Part]:
+        """Returns the parts whose results still count. Cancels those that should not go on."""
+        if not history.parts:
+            if self._namesake:
+                (say if self._resume == "auto" else warn)(
+                    f"the job {self._name!r} ({self._namesake}) has other items, another owner or "
+                    "forgotten parts, so this map starts anew"
+                )
+            return []
+        last = history.marks[-1]
+        if last.get("origins", []) != mark["origins"]:
+            return self._start_anew(history, "the job whose results it takes has started anew")
+        if "record" in last:
+            changes = _listed(record.changes(self._record(last)), function)
+        else:
+            is_same = last.get("function") == mark.get("function")
+            changes = "" if is_same else f"the function {function}, or a value that it uses"
+        if changes and self._resume == "auto":
+            return self._start_anew(history, f"this has changed: {changes}")
+        if changes and self._resume != "anyway":
+            raise FunctionChanged(
+                f"this has changed since the job {self._name!r} began: {changes}. Give "
+                'resume="auto", resume=False or another name to start anew, or resume="anyway" to '
+                "keep the finished results and compute the rest with the new function"
+            )
+        # Waiting calls would miss the arguments that an earlier stage now computes again.
+        if changes or not set(mark["after"]) <= set(last.get("after", ())):
+            self._cancel(history)
+        if self._resume != "anyway":
+            self._warn_of_other_changes(history, record, function)
+        return history.parts
+
+    def _start_anew(self, history: History, reason: str) -> list[Part]:
+        say(f"{self._name!r} starts anew, because {reason}")
+        self._cancel(history)
+        return []
+
+    def _cancel(self, history: History) -> None:
+        for part in history.parts:
+            self._connection.jobs.cancel(part.job)
+
+    def _record(self, mark: Mark) -> Record:
+        return Record(**json.loads(b"".join(read_pieces(self._connection, mark["record"]))))
+
+    def _warn_of_other_changes(self, history: History, record: Record, function: str) -> None:
+        marks = (mark for part, mark in zip(history.parts, history.marks) if part.pieces)
+        changes: list[str] = []
+        for mark in {it["record"]: it for it in marks if "record" in it}.values():
+            before = self._record(mark)
+            changes += record.changes(before) + record.other_changes(before)
+        if changes:
+            warn(
+                f"the map {self._name!r} keeps results from before a change of: "
+                f"{_listed(changes, function)}. If that matters to them, start anew with resume=False"
+            )
+
+
+def _listed(changes: list[str], function: str) -> str:
+    names = [
+        f"{it} {function}" if it == _fingerprint.FUNCTION else it for it in dict.fromkeys(changes)
+    ]
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(names[:_NAMED]) + more
 
 
 def _missing(connection: Connection, part: Part) -> Part:
@@ -113,16 +257,3 @@ def _missing(connection: Connection, part: Part) -> Part:
     has_ended = connection.jobs.status(part.job)[2] in _FINAL
     unfinished = ("cancelled", "queued", "running") if has_ended else ()
     return part.in_states(connection, ("failed", *unfinished))
-
-
-def _warn_of_namesake(connection: Connection, name: str) -> None:
-    try:
-        job, found, *_ = connection.jobs.status(name)
-    except (JobNotFound, ValueError):
-        return
-    if found == name:
-        message = (
-            f"the job {name!r} ({job}) has other items, another owner or forgotten parts, "
-            "so this map starts anew"
-        )
-        warnings.warn(message, stacklevel=4)

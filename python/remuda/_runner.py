@@ -6,104 +6,42 @@ by any later version; see `_output.py`.
 
 from __future__ import annotations
 
-import mmap
-import os
+import gc
 import sys
 import types
-from pickle import PickleBuffer, dumps, loads
+from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable
 
-from . import _task
+from . import _draws, _notices, _parcels, _script, _task
+from ._errors import ClusterError, NotPicklable
+from ._folder import Folder
+from ._imports import imports
+from ._parcels import CALL, ERROR, PACKED_BYTES, PICKLE, RESULT, WARNINGS, unpack
+from ._script import Script
 
 if TYPE_CHECKING:
-    import pathlib
+    from ._pickler import ResultPickler
+    from ._upstream import Reader
 
-Pointer = tuple[str, int, bool]
+_ATOMS = frozenset({int, float, str, bytes, bool, type(None)})
 
-# The first byte of a parcel. It is a pickle; or STORED and a pickle of (the pickle or its pointer,
-# pointers of buffers); or, for `submit`, CALL and a pickle of the parcels of (function or None,
-# arguments, results of futures or None).
-PICKLE, STORED, CALL = b"\x80SC"
+# The calls of `submit` in one job may come from several states of the script.
+_KEPT_SCRIPTS = 8
 
-RESULT, ERROR = "result.pickle", "error.pickle"
-
-# A larger result, and a larger buffer in a result, is a file of its own.
-PACKED_BYTES = 64 << 10
-
-# Functions without state by their parcels, the oldest first.
-_functions: dict[bytes, Callable[..., Any]] = {}
-_KEPT_FUNCTIONS = 64
-
-# Counts the references to stored files that were handed to the user's code.
-_references = 0
-
-# The results of the futures among the arguments that are being unpickled.
-_future_results: list[Any] = []
+# A job's globals refer to each other, so only the garbage collector frees them. It takes tens of
+# milliseconds, and runs between two jobs if the interpreter has grown by this much.
+_GROWTH_BYTES = 32 << 20
+_collected_bytes = 0
 
 
-def _path(pointer: Pointer) -> str:
-    if _task.agent is None:
-        raise RuntimeError("a Ref or File can be unpickled only in a call")
-    return _task.agent.path(*pointer)
-
-
-def _map(pointer: Pointer) -> mmap.mmap:
-    """Maps a file. All calls on a machine share its pages until they write to them."""
-    global _references
-    _references += 1
-    with open(_path(pointer), "rb") as file:
-        try:
-            return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
-        except OSError:
-            # Linux refuses a private writable map that is larger than the machine's memory.
-            print("remuda: an array is larger than the memory, so it is read-only", file=sys.stderr)
-            return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-
-
-def unpack(parcel: bytes) -> Any:
-    """Returns the value in a parcel. A `Ref` is pickled as a call of this function."""
-    if parcel[0] == PICKLE:
-        return loads(parcel)
-    main, pointers = loads(parcel[1:])
-    buffers = [_map(pointer) for pointer in pointers]
-    if isinstance(main, bytes):
-        return loads(main, buffers=buffers)
-    with open(_path(main), "rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data:
-        return loads(data, buffers=buffers)
-
-
-def path_of(pointer: Pointer, inside: str) -> pathlib.Path:
-    """A `File` is pickled as a call of this function."""
-    import pathlib
-
-    global _references
-    _references += 1
-    return pathlib.Path(_path(pointer), inside)
-
-
-def future_result(position: int) -> Any:
-    """A `Future` is pickled as a call of this function."""
-    return _future_results[position]
-
-
-def _load_function(parcel: bytes) -> tuple[Callable[..., Any], bool]:
-    """Returns a function, and whether calls may share it."""
-    if parcel in _functions:
-        return _functions[parcel], True
-    references = _references
-    function = unpack(parcel)
-    if isinstance(function, types.FunctionType):
-        is_plain = function.__closure__ is None
-    elif isinstance(function, types.BuiltinFunctionType):
-        is_plain = isinstance(function.__self__, (types.ModuleType, type(None)))
-    else:
-        is_plain = isinstance(function, type)
-    # The worker shows a function's files only as long as its job is the current one.
-    if is_plain and references == _references:
-        _functions[parcel] = function
-        if len(_functions) > _KEPT_FUNCTIONS:
-            del _functions[next(iter(_functions))]
-    return function, is_plain
+def _forget_last_job() -> None:
+    global _collected_bytes
+    now = _script.resident_bytes()
+    if _collected_bytes and now > _collected_bytes + _GROWTH_BYTES:
+        _script.leave()
+        gc.collect()
+        now = _collected_bytes = _script.resident_bytes()
+    _collected_bytes = min(now, _collected_bytes or now)
 
 
 class Runner:
@@ -111,19 +49,31 @@ class Runner:
 
     def __init__(self, agent: _task.Agent, program: bytes) -> None:
         header = loads(program)
+        if not _task.code_folders:
+            _task.code_folders += sys.path[: len(header["code"])]
+            imports.install(_task.code_folders)
+            imports.after("multiprocessing.spawn", _script.pass_to_children)
         _task.agent, _task.header = agent, header
-        self._parcel: bytes = header["function"]
+        _notices.begin_job()
+        _forget_last_job()
+        self._agent, self._header = agent, header
         self._numbers: range | None = header["numbers"]
         self._items: list[bytes] | None = header["items"]
-        self._buffers: list[PickleBuffer] = []
+        self._folder = Folder(agent, header["in_place"], header["workdir"])
+        self._scripts: dict[bytes, Script] = {}
+        self._readers: list[Reader] | None = None
+        self._pickler: ResultPickler | None = None
+        # The function, if calls need nothing but to share it.
         self._function: Callable[..., Any] | None = None
         # Imports happen here, so that they do not count against the first call's time limit.
         try:
-            function, is_plain = _load_function(self._parcel)
+            script = self._script(header["setup"])
+            function, is_plain = script.function(header["function"])
         except BaseException:
             # Each call tries again and reports the error.
             return
-        self._function = function if is_plain else None
+        if is_plain and self._folder.is_empty and not (script.watch or header["sources"]):
+            self._function = function
 
     def call(self, index: int, item: bytes) -> bytes | tuple[bool, dict[str, Any]]:
         """Returns a small pickle, or whether the call failed and the files to write."""
@@ -131,109 +81,103 @@ class Runner:
             if self._items is not None:
                 item = self._items[index]
             function = self._function
-            if item and item[0] == CALL:
-                own, arguments, results = loads(item[1:])
-                _future_results[:] = unpack(results) if results else ()
-                if own is not None or function is None:
-                    function = _load_function(own or self._parcel)[0]
-                args, kwargs = unpack(arguments)
-                _future_results.clear()
-                value = function(*args, **kwargs)
+            if function is None or (item and item[0] == CALL):
+                value = self._call_carefully(index, item)
+            elif self._numbers is not None:
+                value = function(self._numbers[index])
             else:
-                if function is None:
-                    function = unpack(self._parcel)
-                if self._numbers is not None:
-                    value = function(self._numbers[index])
-                else:
-                    value = function(*(loads(item) if item[0] == PICKLE else unpack(item)))
+                args = loads(item) if item[0] == PICKLE else unpack(item)
+                value = _watched(function, args, {}) if _draws.loaded else function(*args)
+            if type(value) is types.CoroutineType:
+                value = _script.awaited(value)
             while _task.before_end:
                 _task.before_end.pop()()
+            if type(value) in _ATOMS:
+                data = dumps(value, 5)
+                return data if len(data) <= PACKED_BYTES else (False, {RESULT: data})
             return self._pickled(value)
         except BaseException as error:
-            self._buffers = []
-            return True, {ERROR: _report(error)}
+            from ._report import report
 
-    def _keep_in_band(self, buffer: PickleBuffer) -> bool:
-        if buffer.raw().nbytes <= PACKED_BYTES:
-            return True
-        self._buffers.append(buffer)
-        return False
+            return True, {ERROR: report(error)}
+
+    def last_files(self) -> dict[str, bytes]:
+        """Returns more files for a call that has any output but a small result."""
+        self._folder.warn_of_files_left()
+        warnings = _notices.take()
+        return {WARNINGS: warnings} if warnings else {}
+
+    def _script(self, setup: bytes) -> Script:
+        script = self._scripts.get(setup)
+        if script is None or not script.take_up():
+            if self._header["needs"] and not hasattr(self._agent, "results"):
+                needs = self._header["needs"]
+                raise ClusterError(
+                    f"this worker has release 0.2.0, which lacks {needs}: upgrade it"
+                )
+            if len(self._scripts) >= _KEPT_SCRIPTS:
+                self._scripts.clear()
+            self._scripts = {key: it for key, it in self._scripts.items() if it.can_return}
+            self._folder.enter_to_import()
+            script = self._scripts[setup] = Script(setup)
+        return script
+
+    def _call_carefully(self, index: int, item: bytes) -> Any:
+        header, kwargs = self._header, {}
+        is_submitted = bool(item) and item[0] == CALL
+        setup, own, arguments, results = (
+            loads(item[1:]) if is_submitted else (None, None, item, None)
+        )
+        script = self._script(setup or header["setup"])
+        function = script.function(own or header["function"])[0]
+        if is_submitted:
+            _parcels.future_results[:] = unpack(results) if results else ()
+            args, kwargs = unpack(arguments)
+            _parcels.future_results.clear()
+        elif header["sources"]:
+            args = self._with_results(index, [] if self._numbers else list(unpack(item)))
+        else:
+            args = (self._numbers[index],) if self._numbers else unpack(item)
+        self._folder.enter()
+        try:
+            return _watched(function, args, kwargs)
+        finally:
+            script.watch.check()
+
+    def _with_results(self, index: int, args: list[Any]) -> Any:
+        """Adds the results of earlier jobs to the arguments of a call."""
+        if self._readers is None:
+            from ._upstream import Reader
+
+            self._readers = [Reader(self._agent, it) for it in unpack(self._header["sources"])]
+        form = self._header["form"]
+        for reader in self._readers:
+            args.insert(reader.position, reader.all() if form == "reduce" else reader.result(index))
+        return args[0] if form == "starmap" else args
 
     def _pickled(self, value: Any) -> bytes | tuple[bool, dict[str, Any]]:
+        if self._pickler is None:
+            from ._pickler import ResultPickler
+
+            self._pickler = ResultPickler(PACKED_BYTES + 1)
         try:
-            data = dumps(value, 5, buffer_callback=self._keep_in_band)
-        except Exception:
-            data = self._pickled_by_value(value)
-        if len(data) <= PACKED_BYTES and not self._buffers:
-            return data
-        buffers, self._buffers = self._buffers, []
-        files = {f"{RESULT}.{number}": buffer.raw() for number, buffer in enumerate(buffers)}
-        return False, {RESULT: data, **files}
-
-    def _pickled_by_value(self, value: Any) -> bytes:
-        import cloudpickle
-
-        from ._errors import NotPicklable
-
-        self._buffers = []
-        try:
-            data: bytes = cloudpickle.dumps(value, 5, buffer_callback=self._keep_in_band)
+            data, buffers = self._pickler.dumps(value)
         except Exception as error:
             raise NotPicklable(
                 f"cannot pickle the result of the call ({type(value).__name__}): {error}. Return "
                 "plain data, such as a list in place of a generator"
             ) from error
-        return data
+        if len(data) <= PACKED_BYTES and not buffers:
+            return data
+        files = {f"{RESULT}.{number}": buffer.raw() for number, buffer in enumerate(buffers)}
+        return False, {RESULT: data, **files}
 
 
-def _report(error: BaseException) -> bytes:
-    """Prints the traceback, and returns the content of ERROR."""
-    import contextlib
-    import traceback
-
-    import cloudpickle
-
-    frames = error.__traceback__
-    while frames and frames.tb_frame.f_globals is globals():
-        frames = frames.tb_next
-    text = "".join(traceback.format_exception(type(error), error, frames))
-    hint = _hint(error)
-    with contextlib.suppress(OSError, ValueError):
-        print(text + hint, end="\n" if hint else "", file=sys.__stderr__, flush=True)
-    try:
-        pickled = cloudpickle.dumps(error)
-        loads(pickled)
-    except Exception:
-        pickled = None
-    try:
-        message = str(error)
-    except Exception:
-        message = ""
-    kind = type(error)
-    name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
-    return dumps(
-        {"type": name, "text": message, "traceback": text, "hint": hint, "pickle": pickled}
-    )
-
-
-def _hint(error: BaseException) -> str:
-    if isinstance(error, ModuleNotFoundError):
-        name = (error.name or "NAME").partition(".")[0]
-        return (
-            f"The worker's Python ({sys.executable}) has no module {error.name!r}. Send your "
-            'installed packages with options(packages="mine"), some of them with '
-            f'options(packages=["..."]), or a module of your own with options(modules=["{name}"]).'
-        )
-    built_for = _task.header["platform"]
-    if isinstance(error, ImportError) and built_for != platform():
-        return f"The job's packages come from {built_for}, and this worker has {platform()}."
-    return ""
-
-
-def platform() -> str:
-    """The processor and the C library, which compiled modules depend on."""
-    try:
-        library = os.confstr("CS_GNU_LIBC_VERSION")
-    except (OSError, ValueError):
-        library = None
-    return f"{os.uname().machine} with {library or 'another C library'}"
+def _watched(function: Callable[..., Any], args: Any, kwargs: dict[str, Any]) -> Any:
+    """Calls a function, and warns if it draws from a generator that came with this call."""
+    if not _draws.loaded:
+        return _script.awaited(function(*args, **kwargs))
+    watch = _draws.Watch().take()
+    value = _script.awaited(function(*args, **kwargs))
+    watch.check(sets_back=False)
+    return value

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import html
 from typing import Callable
+
+from . import _notebook
 
 
 @dataclasses.dataclass
@@ -19,6 +20,7 @@ class Status:
     failed: int
     running: int
     _explain: Callable[[], str] = dataclasses.field(repr=False, compare=False)
+    _obstacles: Callable[[], str] = dataclasses.field(default=str, repr=False, compare=False)
 
     @property
     def has_ended(self) -> bool:
@@ -32,11 +34,24 @@ class Status:
 
     def __str__(self) -> str:
         counts = f"{self.done} of {self.total} done, {self.failed} failed, {self.running} running"
-        return f"{self.name}: {self.state}, {counts}"
+        return f"{self.name}: {self.state}, {counts}{self._why}"
+
+    def __repr__(self) -> str:
+        fields = (
+            f"{it.name}={getattr(self, it.name)!r}" for it in dataclasses.fields(self) if it.repr
+        )
+        return f"Status({', '.join(fields)}){self._why}"
+
+    @functools.cached_property
+    def _why(self) -> str:
+        why = "" if self.has_ended or self.running else self._obstacles()
+        return why and f"; it cannot start: {why}"
 
     def _repr_html_(self) -> str:
         names = ("name", "state", "total", "done", "failed", "running")
-        head = "".join(f"<th>{name}</th>" for name in names)
-        row = "".join(f"<td>{html.escape(str(getattr(self, name)))}</td>" for name in names)
-        reasons = f"<pre>{html.escape(self.reasons)}</pre>" if self.reasons else ""
-        return f"<table><tr>{head}</tr><tr>{row}</tr></table>{reasons}"
+        table = _notebook.table({name: getattr(self, name) for name in names})
+        return (
+            table
+            + _notebook.bar(self.done + self.failed, self.total)
+            + _notebook.text(self.reasons)
+        )

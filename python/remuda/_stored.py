@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import pickle
 import posixpath
 import threading
-from collections.abc import Iterable, Iterator
+import weakref
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Callable, TypeVar
 
-import cloudpickle
-
-from . import _native, _runner
+from . import _native, _parcels
 from ._connection import Connection
 from ._errors import ClusterError, NotPicklable
-from ._runner import Pointer
+from ._parcels import STORED, Pointer
+from ._pickler import ArgumentsPickler, Needs, Pickler, ScatterPickler
 
 T = TypeVar("T")
 Store = Callable[[_native.Files], tuple[Pointer, int]]
@@ -24,6 +25,9 @@ LARGE_BYTES = 1 << 20
 
 _BLOCK_BYTES = 4 << 20
 _CACHED = 64
+
+# A pickle without these two instructions names no class and no function.
+_GLOBAL = pickle.STACK_GLOBAL + pickle.MEMOIZE
 
 
 class Stored:
@@ -109,29 +113,57 @@ def _refuse(buffer: pickle.PickleBuffer) -> bool:
     return True
 
 
+def plain_parcel(value: object) -> bytes | None:
+    """Returns the standard library's pickle of a value, if there is a small one."""
+    try:
+        # Without a packer a Ref fails here, and so does a large buffer.
+        data = pickle.dumps(value, 5, buffer_callback=_refuse)
+    except Exception:
+        return None
+    return data if len(data) < LARGE_BYTES else None
+
+
+@dataclasses.dataclass
+class StoredArray:
+    """A large buffer on the cluster. It holds the array, so no other object gets its identity."""
+
+    array: object
+    stored: Stored
+
+
+class KnownArrays(weakref.WeakValueDictionary[int, StoredArray]):
+    """The arrays that packers share, by their identities. Each stays as long as a packer that used it."""
+
+
 class Packer:
-    """Turns values into parcels (see `_runner.py`), and collects the files that these refer to.
+    """Turns values into parcels (see `_parcels.py`), and collects what these refer to.
 
     With `known`, each large buffer is stored once by the identity of its array. The caller must
     know that no array changes meanwhile.
     """
 
-    def __init__(self, connection: Connection, known: dict[int, Any] | None = None) -> None:
+    def __init__(self, connection: Connection, known: KnownArrays | None = None) -> None:
         self.connection = connection
         self.stored: dict[Pointer, Stored] = {}
         self.stored_bytes = 0
+        self.needs = Needs()
         # The positions of the futures among the arguments; None makes pickling wait for their results.
         self.futures: dict[Any, int] | None = None
         self._known = known
-        self._has_registry = bool(cloudpickle.list_registry_pickle_by_value())
-        self._buffers: list[pickle.PickleBuffer] = []
+        self._arrays: list[StoredArray] = []
 
     def refer(self, stored: Stored) -> Pointer:
         self.stored[stored.pointer] = stored
         return stored.pointer
 
     def pack(
-        self, value: object, role: str | int, *, inline: int = LARGE_BYTES, keep: bool = False
+        self,
+        value: object,
+        role: str | int,
+        pickler: Pickler,
+        *,
+        inline: int = LARGE_BYTES,
+        keep: bool = False,
     ) -> bytes:
         """Returns a parcel of about `inline` bytes at most. `role` names the value in errors;
         a number is the position of an item.
@@ -140,52 +172,38 @@ class Packer:
         """
         outer, _local.packer = getattr(_local, "packer", None), self
         try:
-            try:
-                data = pickle.dumps(value, 5, buffer_callback=self._keep_in_band)
-            except Exception:
-                data = b"__main__"
-            # Workers cannot import the script, so its functions and classes travel by value.
-            if b"__main__" in data or self._has_registry:
-                data = self._pickled_by_value(value, role)
-        finally:
-            _local.packer = outer
-        if len(data) < inline and not self._buffers:
-            return data
-        buffers, self._buffers = self._buffers, []
-        pointers = [self._store_buffer(buffer, keep) for buffer in buffers]
-        main = data if len(data) < inline else self._store_pickle(data, keep)
-        return bytes([_runner.STORED]) + pickle.dumps((main, pointers), 5)
-
-    def pack_items(self, items: Iterable[object]) -> Iterator[tuple[Any, bytes]]:
-        """Yields each item with its parcel. Plain items take a third of the time of `pack`."""
-        dumps = pickle.dumps
-        for index, item in enumerate(items):
-            try:
-                # Without a packer a Ref fails here, and so does a large buffer.
-                data = dumps(item, 5, buffer_callback=_refuse)
-            except Exception:
-                data = b"__main__"
-            if b"__main__" in data or len(data) >= LARGE_BYTES or self._has_registry:
-                data = self.pack(item, index)
-            yield item, data
-
-    def _pickled_by_value(self, value: object, role: str | int) -> bytes:
-        self._buffers = []
-        try:
-            data: bytes = cloudpickle.dumps(value, 5, buffer_callback=self._keep_in_band)
+            data, buffers = pickler.dumps(value)
         except (TypeError, ValueError, AttributeError, RuntimeError, pickle.PickleError) as error:
             role = f"item {role}" if isinstance(role, int) else role
             raise NotPicklable(
                 f"cannot pickle {role}: {error}. Create locks, connections and open files inside "
                 "the function, and pass lists in place of generators"
             ) from error
-        return data
+        finally:
+            _local.packer = outer
+        return self.wrap(data, inline, keep, [self._store_buffer(it, keep) for it in buffers])
 
-    def _keep_in_band(self, buffer: pickle.PickleBuffer) -> bool:
-        if buffer.raw().nbytes < LARGE_BYTES:
-            return True
-        self._buffers.append(buffer)
-        return False
+    def wrap(
+        self, data: bytes, inline: int, keep: bool = False, buffers: Sequence[Pointer] = ()
+    ) -> bytes:
+        """Returns the parcel of a pickle and its stored buffers."""
+        if len(data) < inline and not buffers:
+            return data
+        main = data if len(data) < inline else self._store_pickle(data, keep)
+        return bytes([STORED]) + pickle.dumps((main, buffers), 5)
+
+    def pack_items(self, items: Iterable[object]) -> Iterator[tuple[Any, bytes]]:
+        """Yields each item with its parcel. Plain items take a third of the time of `pack`."""
+        dumps, pickler = pickle.dumps, ArgumentsPickler(LARGE_BYTES, self.needs)
+        for index, item in enumerate(items):
+            try:
+                # As `plain_parcel`, without the time of a call.
+                data = dumps(item, 5, buffer_callback=_refuse)
+            except Exception:
+                data = _GLOBAL
+            if _GLOBAL in data or len(data) >= LARGE_BYTES:
+                data = self.pack(item, index, pickler)
+            yield item, data
 
     def _store(self, data: bytes | memoryview, keep: bool) -> Stored:
         self.stored_bytes += len(data)
@@ -197,11 +215,12 @@ class Packer:
     def _store_buffer(self, buffer: pickle.PickleBuffer, keep: bool) -> Pointer:
         if self._known is None:
             return self.refer(self._store(buffer.raw(), keep))
-        # The entry holds the array, so no other object gets its identity.
         array = memoryview(buffer).obj
-        if id(array) not in self._known:
-            self._known[id(array)] = (array, self._store(buffer.raw(), keep=True))
-        return self.refer(self._known[id(array)][1])
+        known = self._known.get(id(array))
+        if known is None:
+            known = self._known[id(array)] = StoredArray(array, self._store(buffer.raw(), True))
+        self._arrays.append(known)
+        return self.refer(known.stored)
 
     def _store_pickle(self, data: bytes, keep: bool) -> Pointer:
         if len(data) >= LARGE_BYTES:
@@ -214,15 +233,18 @@ class Ref:
 
     def __init__(self, connection: Connection, value: object) -> None:
         packer = Packer(connection)
-        self._parcel = packer.pack(value, "the value", inline=1 << 10, keep=True)
+        pickler = ScatterPickler(LARGE_BYTES, packer.needs)
+        self._parcel = packer.pack(value, "the value", pickler, inline=1 << 10, keep=True)
         self._stored = list(packer.stored.values())
+        self._classes = list(packer.needs.objects.values())
         self._value = value
 
     def __reduce__(self) -> tuple[Any, ...]:
         packer = current_packer(self)
         for stored in self._stored:
             packer.refer(stored)
-        return _runner.unpack, (self._parcel,)
+        # The classes come first, because the parcel names them only by their tokens.
+        return _parcels.unpack_after, (self._classes, self._parcel)
 
     def __deepcopy__(self, memo: object) -> Ref:
         return self
@@ -270,7 +292,7 @@ class File:
         return self._content
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _runner.path_of, (current_packer(self).refer(self._stored()), self._inside)
+        return _parcels.path_of, (current_packer(self).refer(self._stored()), self._inside)
 
     def __deepcopy__(self, memo: object) -> File:
         return self

@@ -6,11 +6,14 @@ import collections
 import contextlib
 import itertools
 import uuid
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar
 
+from . import _notebook
+from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound
 from ._job import Chunk, Job
+from ._submission import Arguments, name_of
 
 if TYPE_CHECKING:
     from ._client import Client
@@ -28,13 +31,14 @@ class Stream(Job[T]):
         self,
         client: Client,
         function: Callable[..., T],
-        iterables: Sequence[Iterable[Any]],
+        arguments: Arguments,
         name: str | None,
         buffersize: int,
     ) -> None:
         super().__init__(client, [], name, has_calls=True)
         self._function = function
-        self._items: Iterator[tuple[Any, ...]] = zip(*iterables)
+        self._items: Iterator[tuple[Any, ...]] = arguments.tuples()
+        self._shared_echo = Echo(name or name_of(function), client._options.echo)
         self._buffersize = buffersize
         self._jobs: collections.deque[Job[T]] = collections.deque()
         self._was_read = False
@@ -46,7 +50,9 @@ class Stream(Job[T]):
         while (room := min(size, self._buffersize - sum(map(len, self._jobs)))) and (
             items := list(itertools.islice(self._items, room))
         ):
-            self._jobs.append(self._client._map(self._function, list(zip(*items)), self.name))
+            job = self._client._map(self._function, Arguments("starmap", [items]), self.name)
+            job._echo, job._new_parts = self._shared_echo, {str(job.id)}
+            self._jobs.append(job)
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
         if self._was_read:
@@ -67,6 +73,14 @@ class Stream(Job[T]):
         self._items = iter(())
         for job in self._jobs:
             job.cancel()
+
+    def _obstacles(self) -> str:
+        return self._jobs[0]._obstacles() if self._jobs else ""
+
+    def _repr_html_(self) -> str:
+        return _notebook.titled(
+            f"Job {self.id}", lambda: _notebook.text("It takes its items as it is read.")
+        )
 
     def _on_interrupt(self) -> None:
         with contextlib.suppress(ClusterError, ClusterNotFound):

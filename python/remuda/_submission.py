@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 import array
+import contextlib
 import dataclasses
+import functools
 import itertools
 import operator
 import pickle
 import sys
 import time
-import warnings
-from collections.abc import Iterable, Sequence, Sized
-from typing import Any, Callable
+import types
+from collections.abc import Iterable, Iterator, Sequence, Sized
+from typing import Any, Callable, Literal
 
-from . import _code, _fingerprint, _native, _runner, _task
+from . import _code, _fingerprint, _native, _setup, _task
 from ._connection import Connection
-from ._errors import ClusterError
+from ._errors import ClusterError, warn
 from ._options import Options
-from ._runner import Pointer
-from ._stored import Packer, Stored
+from ._parcels import Pointer
+from ._pickler import CallPickler
+from ._stored import LARGE_BYTES, KnownArrays, Packer, Stored
+from ._upstream import Source
+
+Form = Literal["map", "starmap", "reduce"]
 
 # A function, and all items together, travel in the submission up to these sizes. It has 32 KiB.
 FUNCTION_BYTES = 4 << 10
@@ -55,6 +61,7 @@ class CallsJob:
     files: list[Pointer]
     items: tuple[Pointer, Pointer] | None
     retry: tuple[str, list[tuple[int, int]]] | None
+    after: Sequence[str]
     round: int
     interpreter: str
     fresh: bool
@@ -98,15 +105,20 @@ class Items:
 
 @dataclasses.dataclass
 class Calls:
-    """Calls whose function, items and code are on the cluster."""
+    """Calls whose function, items and code are on the cluster. The bytes are parcels."""
 
     connection: Connection
     options: Options
-    code: Sequence[Stored]
+    code: _code.Code
+    setup: bytes
     function: bytes
     items: Items
     files: list[Stored]
     numbers: range | None = None
+    # The jobs whose results are arguments: a list of `_upstream.Source`, and all their parts.
+    sources: bytes = b""
+    after: Sequence[str] = ()
+    form: Form = "map"
 
     def __len__(self) -> int:
         return self.items.count if self.numbers is None else len(self.numbers)
@@ -120,20 +132,27 @@ class Calls:
         retry: tuple[str, list[tuple[int, int]]] | None = None,
     ) -> None:
         """Submits them, or only those that `retry` names."""
-        connection, options = self.connection, self.options
+        connection, options, trees = self.connection, self.options, self.code.trees
+        needs = "max_calls" if options.max_calls else "maps over jobs" if self.sources else ""
         header = {
+            "setup": self.setup,
             "function": self.function,
             "numbers": self.numbers,
             "items": None if self.numbers is not None else self.items.inline,
-            "code": [it.pointer for it in self.code],
-            "platform": _runner.platform(),
+            "sources": self.sources,
+            "form": self.form,
+            "needs": needs,
+            "code": [it.pointer for it in trees],
+            "in_place": options.in_place,
+            "workdir": self.code.workdir and self.code.workdir.pointer,
+            "platform": _task.platform(),
             "owner": options.owner,
             "priority": options.priority,
             "resources": dict(options.resources),
             "resume": resume,
         }
         items = self.items.files
-        stored = [*self.code, *self.files, *(items or ())]
+        stored = [*trees, *self.files, *(items or ())]
         stale = [it for it in stored if it.address != connection.address]
         while True:
             for it in stale:
@@ -142,12 +161,13 @@ class Calls:
                 id=job,
                 name=name,
                 count=sum(end - start for start, end in retry[1]) if retry else len(self),
-                options=options,
+                options=_with_own_interpreters(options),
                 program=pickle.dumps(header, 4),
-                code=[it.pointer for it in self.code],
+                code=[it.pointer for it in trees],
                 files=self._named_files(),
                 items=items and (items[0].pointer, items[1].pointer),
                 retry=retry,
+                after=self.after,
                 round=min((it.round for it in stored if it.round is not None), default=0),
                 interpreter=options.python,
                 fresh=options.fresh,
@@ -184,11 +204,31 @@ def nested(options: Options) -> Options:
     return dataclasses.replace(options, owner=parent["owner"], priority=priority)
 
 
-def pack_function(packer: Packer, function: Callable[..., Any]) -> bytes:
+def _with_own_interpreters(options: Options) -> Options:
+    """Adds variables that keep other jobs out of the interpreters. The agent reads the first."""
+    own = {
+        "_REMUDA_MAX_CALLS": options.max_calls,
+        "_REMUDA_INITIALIZER": options.initializer and options.initializer.token,
+        # A module may read files when it is imported.
+        "_REMUDA_FOLDER": options.in_place or options.workdir,
+    }
+    variables = [(name, str(value)) for name, value in own.items() if value]
+    return dataclasses.replace(options, env=(*options.env, *variables)) if variables else options
+
+
+def name_of(function: Any) -> str:
+    while isinstance(function, functools.partial):
+        function = function.func
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
+def pack_function(packer: Packer, function: Callable[..., Any]) -> tuple[bytes, str]:
+    """Returns the parcel of a function, and what errors call it and the values that it uses."""
     if not callable(function):
         raise TypeError(f"the first argument must be a function, not a {type(function).__name__}")
-    role = f"the function {getattr(function, '__qualname__', type(function).__name__)}"
-    return packer.pack(function, role, inline=FUNCTION_BYTES)
+    role = f"the function {name_of(function)}"
+    pickler = CallPickler(LARGE_BYTES, packer.needs)
+    return packer.pack(function, role, pickler, inline=FUNCTION_BYTES), role
 
 
 def _is_endless(iterable: object) -> bool:
@@ -197,45 +237,104 @@ def _is_endless(iterable: object) -> bool:
     return isinstance(iterable, (itertools.count, itertools.cycle))
 
 
+@dataclasses.dataclass
+class Arguments:
+    """The arguments of the calls of a map."""
+
+    form: Form
+    # The iterables that this process reads.
+    iterables: Sequence[Iterable[Any]]
+    sources: Sequence[Source] = ()
+
+    def rows(self) -> Iterable[tuple[Any, ...]] | range:
+        """Returns each call's arguments, or a range if that says all."""
+        if self.form == "reduce":
+            return [tuple(map(list, self.iterables))]
+        count = min((sum(piece[1] for piece in it.pieces) for it in self.sources), default=None)
+        if count is not None:
+            return itertools.islice(zip(*self.iterables), count) if self.iterables else range(count)
+        if all(map(_is_endless, self.iterables)):
+            raise ValueError(f"the items are endless, and {_ENDLESS}")
+        first, *others = self.iterables
+        return (
+            first if type(first) is range and not others and self.form == "map" else self.tuples()
+        )
+
+    def tuples(self) -> Iterator[tuple[Any, ...]]:
+        """Yields the arguments that come from the iterables, for one call after the other."""
+        return map(tuple, self.iterables[0]) if self.form == "starmap" else zip(*self.iterables)
+
+
 def prepare_map(
     connection: Connection,
     options: Options,
     function: Callable[..., Any],
-    iterables: Sequence[Iterable[Any]],
-    digest: _fingerprint.Items | None = None,
+    arguments: Arguments,
+    digests: Sequence[Callable[[Any], None]] = (),
 ) -> Calls:
-    """Pickles and stores all that a map needs. `digest` gets each item."""
-    if all(map(_is_endless, iterables)):
-        raise ValueError(f"the items are endless, and {_ENDLESS}")
+    """Pickles and stores all that a map needs. Each of `digests` gets each item."""
+    iterables = arguments.iterables
     # No code of the user's runs between two items of these, so no array changes meanwhile.
     is_fixed = all(type(it) in (list, tuple, range, itertools.repeat) for it in iterables)
-    packer = Packer(connection, known={} if is_fixed else None)
-    parcel, items = pack_function(packer, function), Items(connection)
-    numbers = iterables[0] if len(iterables) == 1 and type(iterables[0]) is range else None
-    if numbers is None:
-        _pack_items(packer, iterables, items, digest)
-    elif numbers[MAX_ITEMS:]:
+    packer = Packer(connection, KnownArrays() if is_fixed else None)
+    (parcel, role), items = pack_function(packer, function), Items(connection)
+    if not isinstance(rows := arguments.rows(), range):
+        is_sized = bool(arguments.sources) or any(isinstance(it, Sized) for it in iterables)
+        with _unchanged(function, iterables):
+            _pack_items(packer, rows, is_sized, items, digests)
+    elif rows[MAX_ITEMS:]:
         raise ValueError(f"a map has at most {MAX_ITEMS:,} items; pass buffersize=N for more")
-    elif digest:
-        digest.add(numbers, pickle.dumps(numbers, 5))
+    else:
+        for add in digests:
+            add(rows)
     # Pickling and generators may have imported more modules.
-    code = _code.trees(connection, options, rescan=True)
-    return Calls(connection, options, code, parcel, items, list(packer.stored.values()), numbers)
+    setup, code = _setup.pack(packer, options, role, rescan=True)
+    sources = arguments.sources and packer.wrap(pickle.dumps(arguments.sources, 5), 1 << 10)
+    return Calls(
+        connection,
+        options,
+        code,
+        setup,
+        parcel,
+        items,
+        list(packer.stored.values()),
+        rows if isinstance(rows, range) else None,
+        sources or b"",
+        sorted({piece[2] for it in arguments.sources for piece in it.pieces}),
+        arguments.form,
+    )
+
+
+@contextlib.contextmanager
+def _unchanged(function: Callable[..., Any], iterables: Sequence[Any]) -> Iterator[None]:
+    """Warns if a generator function changes what the function uses. Calls see only one state of it."""
+    generators = (it for it in iterables if isinstance(it, types.GeneratorType))
+    if all(it.gi_code.co_name == "<genexpr>" for it in generators):
+        yield
+        return
+    before = _fingerprint.of_function(function)
+    yield
+    if changed := _fingerprint.differences(_fingerprint.of_function(function), before):
+        warn(
+            f"reading the items has changed {changed[0]}, which calls use. map() reads all items "
+            "before the first call: pass the changing value as an item"
+        )
 
 
 def _pack_items(
     packer: Packer,
-    iterables: Sequence[Iterable[Any]],
+    rows: Iterable[tuple[Any, ...]],
+    is_sized: bool,
     items: Items,
-    digest: _fingerprint.Items | None,
+    digests: Sequence[Callable[[Any], None]],
 ) -> None:
-    is_sized = any(isinstance(it, Sized) for it in iterables)
     warn_at = None if is_sized else time.monotonic() + _READING
     parcels: list[bytes] = []
     size = 0
-    for item, parcel in packer.pack_items(zip(*iterables)):
-        if digest:
-            digest.add(item, parcel)
+    for item, parcel in packer.pack_items(rows):
+        if digests:
+            for add in digests:
+                add(item)
         parcels.append(parcel)
         size += len(parcel)
         if size >= 1 << 20:
@@ -244,7 +343,7 @@ def _pack_items(
         if is_sized:
             continue
         if warn_at and time.monotonic() > warn_at:
-            warnings.warn(f"{items.count + len(parcels):,} items so far: {_ENDLESS}", stacklevel=5)
+            warn(f"{items.count + len(parcels):,} items so far: {_ENDLESS}")
             warn_at = None
         if items.count > MAX_UNSIZED_ITEMS or items.bytes + packer.stored_bytes > MAX_UNSIZED_BYTES:
             raise ValueError(

@@ -23,6 +23,7 @@ class Agent(Protocol):
     has_outputs: bool
 
     def path(self, file: str, length: int, is_tree: bool) -> str: ...
+    def results(self, job: str, start: int, end: int) -> list[dict[str, Any]]: ...
     def lend(self) -> int: ...
     def reclaim(self, token: int) -> None: ...
 
@@ -30,6 +31,9 @@ class Agent(Protocol):
 # The runner sets these in an interpreter of a worker. `header` is that of the current job.
 agent: Agent | None = None
 header: dict[str, Any] = {}
+
+# The folders with the code of the interpreter's jobs.
+code_folders: list[str] = []
 
 # The runner calls these before the current call ends.
 before_end: set[Callable[[], None]] = set()
@@ -83,6 +87,15 @@ def current_task() -> Task:
     if agent is None:
         raise RuntimeError("current_task() works only inside a call that runs on a worker")
     return Task(agent)
+
+
+def platform() -> str:
+    """The processor and the C library, which compiled modules depend on."""
+    try:
+        library = os.confstr("CS_GNU_LIBC_VERSION")
+    except (OSError, ValueError):
+        library = None
+    return f"{os.uname().machine} with {library or 'another C library'}"
 
 
 @contextlib.contextmanager

@@ -8,15 +8,20 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
+from collections.abc import Iterator
+from glob import has_magic
 from typing import Any, Union
 
 import fsspec
+from fsspec.callbacks import DEFAULT_CALLBACK
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.transaction import Transaction
 
 from . import _native
 from ._client import Client
-from ._runner import Pointer
+from ._errors import warn
+from ._parcels import Pointer
 from ._stored import read_pieces
 
 __all__ = ["RemudaFileSystem"]
@@ -29,6 +34,13 @@ def _error(code: int, path: str) -> OSError:
     return OSError(code, os.strerror(code), f"remuda://{path}")
 
 
+def _current_errors() -> list[BaseException]:
+    """Returns the exception that is being handled, and the one that has ended the script."""
+    errors = (sys.exc_info()[1], getattr(sys, "last_value", None))
+    # These end a loop or a generator in the usual way.
+    return [it for it in errors if it and not isinstance(it, (StopIteration, GeneratorExit))]
+
+
 class _Transaction(Transaction):
     """Moves each name once for all files."""
 
@@ -39,6 +51,7 @@ class _Transaction(Transaction):
         if commit:
             for file in files:
                 file.close()
+            files = [file for file in files if file.change]
             fs._apply([file.change for file in files], [it.path for it in files if it.is_exclusive])
 
 
@@ -90,6 +103,118 @@ class RemudaFileSystem(AbstractFileSystem):
 
     def info(self, path: str, **kwargs: Any) -> dict[str, Any]:
         return self._look(path)[0]
+
+    # fsspec's own versions of these four take an outage for a missing file.
+
+    def _kind(self, path: str) -> str | None:
+        try:
+            return str(self.info(path)["type"])
+        except FileNotFoundError:
+            return None
+
+    def exists(self, path: str, **kwargs: Any) -> bool:
+        return self._kind(path) is not None
+
+    def isdir(self, path: str) -> bool:
+        return self._kind(path) == "directory"
+
+    def isfile(self, path: str) -> bool:
+        return self._kind(path) == "file"
+
+    def walk(
+        self,
+        path: str,
+        maxdepth: int | None = None,
+        topdown: bool = True,
+        on_error: Any = "omit",
+        **kwargs: Any,
+    ) -> Iterator[Any]:
+        def omit_missing(error: OSError) -> None:
+            if not isinstance(error, FileNotFoundError):
+                raise error
+
+        handler = omit_missing if on_error == "omit" else on_error
+        walked: Iterator[Any] = super().walk(path, maxdepth, topdown, handler, **kwargs)
+        return walked
+
+    def _is_literal(self, path: Any) -> bool:
+        """True for a path that looks like a pattern, and exists."""
+        return (
+            isinstance(path, (str, os.PathLike)) and has_magic(str(path)) and self.exists(str(path))
+        )
+
+    def expand_path(
+        self,
+        path: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        assume_literal: bool = False,
+        **kwargs: Any,
+    ) -> list[str]:
+        """As fsspec's, but the name of a file that exists is never a pattern."""
+        paths = [path] if isinstance(path, (str, os.PathLike)) else list(path)
+        literal = [it for it in paths if self._is_literal(it)]
+        found = set(self._strip_protocol(literal))
+        for it in literal if recursive else ():
+            found.update(self.find(it, maxdepth=maxdepth, withdirs=True))
+        if others := [it for it in paths if it not in literal]:
+            try:
+                found.update(super().expand_path(others, recursive, maxdepth, **kwargs))
+            except FileNotFoundError:
+                if not found:
+                    raise
+        return sorted(found)
+
+    def _pairs(
+        self, source: Any, target: Any, is_folder: bool, recursive: bool, maxdepth: int | None
+    ) -> tuple[Any, Any]:
+        """Lists what a copy of a literal path copies. fsspec would place it as a pattern's matches."""
+        if not self._is_literal(source):
+            return source, target
+        root, place = self._strip_protocol(source), os.fspath(target)
+        paths = self.expand_path(source, recursive, maxdepth)
+        if (is_folder or place.endswith("/")) and not str(source).endswith("/"):
+            place = f"{place.rstrip('/')}/{root.rpartition('/')[2]}"
+        paths = [it for it in paths if recursive or not self.isdir(it)]
+        return paths, [place + it[len(root) :] for it in paths]
+
+    def copy(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **kwargs: Any,
+    ) -> None:
+        is_folder = isinstance(path2, str) and self._is_literal(path1) and self.isdir(path2)
+        pairs = self._pairs(path1, path2, is_folder, recursive, maxdepth)
+        super().copy(*pairs, recursive, maxdepth, on_error, **kwargs)
+
+    def get(
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **kwargs: Any,
+    ) -> None:
+        is_folder = not isinstance(lpath, list) and os.path.isdir(lpath)
+        pairs = self._pairs(rpath, lpath, is_folder, recursive, maxdepth)
+        super().get(*pairs, recursive, callback, maxdepth, **kwargs)
+
+    def mv(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        **kwargs: Any,
+    ) -> None:
+        # Otherwise a file that is moved to another spelling of its own path is deleted.
+        if self._strip_protocol(path1) != self._strip_protocol(path2):
+            super().mv(path1, path2, recursive, maxdepth, **kwargs)
 
     def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
         own, entries = self._look(path)
@@ -157,7 +282,9 @@ class RemudaFileSystem(AbstractFileSystem):
         self._apply([(path, False, None)])
 
     def rm_file(self, path: str) -> None:
-        self.rm(path)
+        if self.info(path)["type"] == "directory":
+            raise _error(errno.EISDIR, path)
+        self._apply([(path, False, None)])
 
     def rm(
         self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None
@@ -225,7 +352,9 @@ class _File(AbstractBufferedFile):
     ) -> None:
         self._pointer = pointer
         self.is_exclusive = mode == "xb"
+        self.change: _Change | None = None
         self._has_failed = False
+        self._earlier_errors = _current_errors()
         size = pointer and pointer[1]
         super().__init__(
             fs, path, mode, block_size, autocommit, cache_options=cache_options, size=size
@@ -240,9 +369,32 @@ class _File(AbstractBufferedFile):
         )
 
     def __exit__(self, kind: object, *_: object) -> None:
-        # A half-written file must not replace a whole one.
-        self._has_failed = kind is not None
+        self._has_failed |= kind is not None
+        self._earlier_errors = _current_errors()
         self.close()
+
+    def close(self) -> None:
+        """Stores what was written, unless the writer has failed: half a file must not replace a whole one.
+
+        Text wrappers, `fsspec.open` and pandas close the file in the same way after an error. The
+        only sign is the exception that Python is handling meanwhile.
+        """
+        new = [it for it in _current_errors() if not any(it is old for old in self._earlier_errors)]
+        self._earlier_errors = []
+        self._close(f"it was closed because of {type(new[0]).__name__}" if new else "")
+
+    def __del__(self) -> None:
+        if not self.closed:
+            # Nothing says whether the writer came to its end.
+            is_replacing = self.mode != "rb" and self.fs.exists(self.path)
+            self._close("it was never closed, and would replace another" if is_replacing else "")
+
+    def _close(self, objection: str) -> None:
+        is_dropped = objection and self.mode != "rb" and not (self.closed or self._has_failed)
+        self._has_failed |= bool(objection)
+        super().close()
+        if is_dropped:
+            warn(f"the file remuda://{self.path} is not stored: {objection}")
 
     def _initiate_upload(self) -> None:
         self._writer = self.fs._files.writer()
@@ -250,15 +402,19 @@ class _File(AbstractBufferedFile):
     def _upload_chunk(self, final: bool = False) -> bool:
         if self._has_failed:
             return True
+        # If the write raises, the file lacks a piece.
+        self._has_failed = True
         self._writer.write(self.buffer.getvalue())
+        self._has_failed = False
         if final:
-            self.change: _Change = (self.path, *self._writer.finish())
+            self.change = (self.path, *self._writer.finish())
             if self.autocommit:
                 self.commit()
         return True
 
     def commit(self) -> None:
-        self.fs._apply([self.change], [self.path] if self.is_exclusive else [])
+        if self.change:
+            self.fs._apply([self.change], [self.path] if self.is_exclusive else [])
 
 
 fsspec.register_implementation("remuda", RemudaFileSystem, clobber=True)

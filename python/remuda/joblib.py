@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any, Callable
 
 import joblib
@@ -13,8 +14,9 @@ from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
 from ._client import Client
 from ._dispatcher import Call, Dispatcher
-from ._future import Future
+from ._future import Future, interrupt
 from ._options import OptionArguments
+from ._stored import KnownArrays
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -42,8 +44,8 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
         super().__init__(nesting_level=nesting_level)
         self._client = (client or Client()).options(**options)
         self._futures: set[Future[Any]] = set()
-        # Each large array is stored once for a call of `Parallel`.
-        self._arrays: dict[int, Any] = {}
+        # The open calls of one `Parallel` share their large arrays.
+        self._arrays = KnownArrays()
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -51,10 +53,10 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
         if n_jobs is not None and n_jobs > 0:
             return n_jobs
         # With one job, joblib would run everything in this process.
-        return max(self._client._connection().jobs.slots() + 1 + (n_jobs or -1), 2)
+        return max(sum(self._client._connection().jobs.slots()) + 1 + (n_jobs or -1), 2)
 
     def stop_call(self) -> None:
-        self._arrays = {}
+        self._arrays = KnownArrays()
 
     def terminate(self) -> None:
         self.stop_call()
@@ -65,7 +67,9 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
     ) -> Future[Any]:
         connection = self._client._connection()
         try:
-            call = Call(connection, self._client._options, (_run, (func,), {}), self._arrays)
+            call = Call(
+                connection, self._client._options, (_run, (func,), {}), self._arrays, "joblib"
+            )
         except Exception as error:
             # joblib also submits from callbacks, where an exception would be lost.
             future: Future[Any] = Future()
@@ -86,6 +90,8 @@ class RemudaBackend(AutoBatchingMixin, ParallelBackendBase):
         return out.result()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
+        if isinstance(sys.exc_info()[1], KeyboardInterrupt):
+            interrupt(self._futures)
         for future in list(self._futures):
             future.cancel()
 

@@ -1,6 +1,7 @@
 """Functions for workers. They travel as a local module, and do not import pytest."""
 
 import os
+import sys
 import time
 
 
@@ -17,6 +18,13 @@ def note(folder, index):
     with open(os.path.join(folder, "ran"), "a") as file:
         file.write(f"{index}\n")
     return index
+
+
+def leak(megabytes):
+    """Keeps memory for good, as a faulty library does."""
+    vars(sys).setdefault("leak", []).append(b"x" * (megabytes << 20))
+    time.sleep(0.02)
+    return os.getpid()
 
 
 def noted(folder):

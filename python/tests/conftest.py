@@ -5,7 +5,6 @@ import textwrap
 import time
 
 import pytest
-
 import remuda
 
 
@@ -61,9 +60,11 @@ class Scripts:
         self.folder = folder
         self.env = {**os.environ, "REMUDA_CLUSTER": address}
         self.started = []
+        # The standard error of the last `run`.
+        self.stderr = ""
 
     def start(self, text):
-        head = "import os, sys, time\nimport remuda\nclient = remuda.Client()\n"
+        head = "import os, sys, time\nimport remuda\nclient = remuda.Client()\nHERE = os.getcwd()\n"
         (self.folder / "script.py").write_text(head + textwrap.dedent(text))
         process = subprocess.Popen(
             [sys.executable, "-B", "script.py"],
@@ -79,9 +80,15 @@ class Scripts:
     def run(self, text, returncode=0):
         """Returns the standard output, or the standard error of a script that is to fail."""
         process = self.start(text)
-        stdout, stderr = process.communicate(timeout=100)
-        assert process.returncode == returncode, stderr
-        return (stderr if returncode else stdout).strip()
+        stdout, self.stderr = process.communicate(timeout=100)
+        assert process.returncode == returncode, self.stderr
+        return (self.stderr if returncode else stdout).strip()
+
+    def write(self, files):
+        """Writes files beside the script. The keys are their paths."""
+        for name, text in files.items():
+            (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.folder / name).write_text(textwrap.dedent(text))
 
 
 @pytest.fixture

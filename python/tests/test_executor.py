@@ -18,7 +18,6 @@ import time
 import calls
 import cloudpickle
 import pytest
-
 import remuda
 
 MODULES = {

@@ -1,9 +1,12 @@
 import concurrent.futures
+import gc
 import itertools
 import os
 
 import fsspec
+import pandas as pd
 import pytest
+import remuda
 from fsspec.tests import abstract
 
 NUMBERS = itertools.count()
@@ -87,3 +90,87 @@ class TestOwn(Fixtures):
         with concurrent.futures.ThreadPoolExecutor(4) as threads:
             list(threads.map(lambda n: fs.pipe(f"{fs_path}/{n}", b"x"), range(16)))
         assert len(fs.ls(fs_path)) == 16
+
+    @pytest.mark.filterwarnings("ignore::remuda.RemudaWarning")
+    @pytest.mark.parametrize("size", [4, 6 << 20], ids=["small", "several blocks"])
+    def test_a_failed_write_leaves_the_old_file(self, fs, fs_path, size):
+        path, url = f"{fs_path}/a", f"remuda://{fs_path}/a"
+
+        class Unprintable:
+            def __str__(self):
+                raise KeyError
+
+        def in_block(opened, data):
+            with opened as file:
+                file.write(data * size)
+                raise KeyError
+
+        def with_finally():
+            file = fs.open(path, "w")
+            try:
+                file.write("x" * size)
+                raise KeyError
+            finally:
+                file.close()
+
+        def never_closed():
+            file = fs.open(path, "wb")
+            file.write(b"x" * size)
+            raise KeyError
+
+        frame = pd.DataFrame({"x": ["x" * size, Unprintable()]})
+        fs.pipe(path, b"whole")
+        for write in (
+            lambda: in_block(fs.open(path, "w"), "x"),
+            lambda: in_block(fsspec.open(url, "wb"), b"x"),
+            lambda: in_block(fsspec.open(url, "wt", compression="gzip"), "x"),
+            lambda: in_block(fs.open(path, "wb", compression="bz2"), b"x"),
+            lambda: frame.to_csv(url),
+            lambda: frame.to_csv(url, compression="zip"),
+            with_finally,
+            never_closed,
+        ):
+            with pytest.raises(KeyError):
+                write()
+            gc.collect()
+            assert fs.cat(path) == b"whole"
+
+    def test_a_write_in_an_exception_handler_is_stored_and_a_dropped_one_warns(self, fs, fs_path):
+        early = fs.open(f"{fs_path}/early", "w")
+        try:
+            raise KeyError
+        except KeyError:
+            with fsspec.open(f"remuda://{fs_path}/report", "w") as file:
+                file.write("failed")
+            with pytest.warns(remuda.RemudaWarning, match="early is not stored.*KeyError"):
+                early.close()
+        assert fs.cat(f"{fs_path}/*") == {f"{fs_path}/report": b"failed"}
+
+    @pytest.mark.parametrize("name", ["x[1].txt", "x?.txt", "x*.txt"])
+    def test_the_name_of_a_file_is_not_a_pattern(self, fs, fs_path, tmp_path, name):
+        odd, plain = f"{fs_path}/{name}", f"{fs_path}/x1.txt"
+        fs.pipe(
+            {odd: b"odd", plain: b"plain", f"{fs_path}/d[1]/{name}": b"1", f"{fs_path}/d1/a": b"2"}
+        )
+        assert fs.cat(odd) == b"odd"
+        fs.get(odd, str(tmp_path / "got"))
+        assert (tmp_path / "got").read_bytes() == b"odd"
+        fs.mv(odd, f"{fs_path}/moved")
+        fs.copy(f"{fs_path}/d[1]", f"{fs_path}/copy", recursive=True)
+        fs.rm(f"{fs_path}/d[1]", recursive=True)
+        with pytest.raises(FileNotFoundError):
+            fs.rm_file(odd)
+        fs.mv(f"remuda://{plain}", plain)
+        left = {"copy/" + name: b"1", "d1/a": b"2", "moved": b"odd", "x1.txt": b"plain"}
+        assert fs.cat(fs.find(fs_path)) == {f"{fs_path}/{k}": v for k, v in left.items()}
+
+
+def test_an_outage_raises(tmp_path):
+    dead = remuda.Client(f"ipc://{tmp_path}/none", connect_timeout=0.05)
+    fs = fsspec.filesystem("remuda", client=dead)
+    for ask in (fs.exists, fs.lexists, fs.isdir, fs.isfile, fs.find, fs.du, fs.glob):
+        for path in ("d/a.csv", "d/*.csv"):
+            with pytest.raises(remuda.ClusterNotFound):
+                ask(path)
+    with pytest.raises(remuda.ClusterNotFound):
+        list(fs.walk("d"))

@@ -5,7 +5,6 @@ import threading
 
 import calls
 import pytest
-
 import remuda
 from remuda import _dispatcher
 

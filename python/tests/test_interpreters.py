@@ -1,5 +1,6 @@
 """Warm interpreters: their output, limits, devices and code."""
 
+import collections
 import ctypes
 import os
 import subprocess
@@ -8,8 +9,8 @@ import time
 import zipfile
 
 import calls
+import cloudpickle
 import pytest
-
 import remuda
 
 
@@ -65,7 +66,8 @@ def test_a_call_finds_a_clean_place(client):
         return found
 
     job = client.map(litter, range(20))
-    assert list(job) == [("scratch", ["outputs"], [], "")] * 20
+    with pytest.warns(remuda.RemudaWarning, match="left.txt"):
+        assert list(job) == [("scratch", ["outputs"], [], "")] * 20
     assert {name: it.read_bytes() for name, it in job.output(7).files.items()} == {"kept.txt": b"7"}
 
 
@@ -173,14 +175,18 @@ def test_my_packages_travel(scripts, bare_python, tmp_path):
     assert printed == "7"
 
 
-def test_requirements_are_installed_at_the_client(client, tmp_path, monkeypatch):
-    with zipfile.ZipFile(tmp_path / "tiny-1-py3-none-any.whl", "w") as wheel:
+def make_wheel(folder):
+    with zipfile.ZipFile(folder / "tiny-1-py3-none-any.whl", "w") as wheel:
         wheel.writestr("tiny.py", "VALUE = 5\n")
         wheel.writestr(
             "tiny-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n"
         )
         wheel.writestr("tiny-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
         wheel.writestr("tiny-1.dist-info/RECORD", "")
+
+
+def test_requirements_are_installed_at_the_client(client, tmp_path, monkeypatch):
+    make_wheel(tmp_path)
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))
     (tmp_path / "requirements.txt").write_text("# saved on Windows\r\ntiny==1\r\n", "utf-16")
@@ -188,3 +194,50 @@ def test_requirements_are_installed_at_the_client(client, tmp_path, monkeypatch)
     assert with_tiny.submit(lambda: __import__("tiny").VALUE).result() == 5
     with pytest.raises(RuntimeError, match="pip cannot install.*absent"):
         client.options(packages=["absent"]).submit(abs, 1)
+
+
+def test_an_interpreter_that_has_grown_is_replaced_before_its_limit(client, tmp_path):
+    def work(n):
+        return calls.note(tmp_path, n), calls.leak(20)
+
+    results = list(client.options(mem="300M", cpus="all").map(work, range(30)))
+    assert 2 < len({process for _, process in results}) < 15
+    assert calls.noted(tmp_path) == list(range(30))
+
+
+def test_a_call_that_lacks_what_earlier_calls_keep_runs_in_a_new_interpreter(client):
+    limited = client.options(mem="310M", cpus="all")
+    first = limited.submit(calls.leak, 170).result()
+    assert limited.submit(lambda: (calls.leak(170), time.sleep(0.3))[0]).result() != first
+
+
+def test_max_calls_bounds_the_calls_of_each_interpreter(client):
+    counts = collections.Counter(client.options(max_calls=3).map(lambda _: os.getpid(), range(14)))
+    assert max(counts.values()) == 3
+    with remuda.Executor(client, max_workers=1, max_tasks_per_child=2) as executor:
+        assert len(set(executor.map(lambda _: os.getpid(), range(4)))) == 2
+
+
+@pytest.mark.parametrize("installer", ["uv", "pip"])
+def test_requirements_are_installed_without_pip_in_the_environment(
+    scripts, bare_python, tmp_path, installer
+):
+    make_wheel(tmp_path)
+    folders = [os.path.dirname(os.path.dirname(it.__file__)) for it in (remuda, cloudpickle)]
+    code = f"""import sys; sys.path += {folders}; import remuda._client; del sys.path[-2:]
+print(remuda.Client().options(packages=["./tiny-1-py3-none-any.whl"]).submit(eval, "__import__('tiny').VALUE").result())"""
+    (tmp_path / "bin").mkdir()
+    program = os.path.join(os.path.dirname(sys.executable), installer)
+    (tmp_path / "bin" / installer).symlink_to(program)
+    env = {**scripts.env, "PATH": f"{tmp_path}/bin:/usr/bin:/bin", "XDG_CACHE_HOME": str(tmp_path)}
+    env.update(UV_OFFLINE="1", PIP_NO_INDEX="1")
+    done = subprocess.run(
+        [bare_python, "-c", code],
+        env=env,
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=100,
+    )
+    assert done.stdout == "5\n", done.stderr
+    assert [it.read_text().strip() for it in tmp_path.rglob("INSTALLER")] == [installer]

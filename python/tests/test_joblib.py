@@ -1,10 +1,10 @@
 import os
 import threading
+import weakref
 
 import joblib
 import numpy as np
 import pytest
-
 import remuda
 import remuda.joblib
 
@@ -59,3 +59,18 @@ def test_a_grid_search_runs_unchanged(client):
     with joblib.parallel_config("sequential"):
         local = search()
     assert list(remote.cv_results_["mean_test_score"]) == list(local.cv_results_["mean_test_score"])
+
+
+def test_an_array_is_released_when_its_calls_end():
+    alive, counts = [], []
+
+    def arrays():
+        for n in range(24):
+            array = np.full(1 << 18, n, float)
+            alive.append(weakref.ref(array))
+            counts.append(sum(it() is not None for it in alive))
+            yield array
+
+    results = joblib.Parallel(n_jobs=2, batch_size=1)(joblib.delayed(np.max)(it) for it in arrays())
+    assert results == list(range(24))
+    assert max(counts) <= 12

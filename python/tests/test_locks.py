@@ -3,7 +3,6 @@ import signal
 import time
 
 import pytest
-
 import remuda
 
 

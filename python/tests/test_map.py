@@ -9,7 +9,6 @@ import time
 
 import calls
 import pytest
-
 import remuda
 
 

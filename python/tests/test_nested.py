@@ -1,7 +1,6 @@
 """Calls that submit calls and wait for them."""
 
 import pytest
-
 import remuda
 
 

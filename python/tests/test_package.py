@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 
 import pytest
-
 from remuda._connection import find_program
 
 PYTHON = Path(__file__).parents[1]
@@ -27,7 +26,9 @@ def test_the_import_loads_nothing_large(scripts):
     assert not {"numpy", "asyncio", "tqdm", "joblib", "fsspec"} & at_use
 
 
-def test_stubtest_accepts_the_types():
+def test_stubtest_accepts_the_types(tmp_path):
+    # stubtest misreads private functions under `lru_cache`, and an alias of a `Literal`.
+    (tmp_path / "allowed").write_text(r"remuda\._\w+\.(_\w+|uses|Form)")
     command = [
         sys.executable,
         "-I",  # imports the installed package, not the folder of the checkout
@@ -35,6 +36,7 @@ def test_stubtest_accepts_the_types():
         "mypy.stubtest",
         "--mypy-config-file",
         "pyproject.toml",
+        f"--allowlist={tmp_path / 'allowed'}",
         "remuda",
     ]
     done = subprocess.run(command, cwd=PYTHON, capture_output=True, text=True, timeout=110)
@@ -75,7 +77,7 @@ def test_the_code_blocks_of_a_page_run(page, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(("figure", "count"), [("python", 5), ("script", 5)])
+@pytest.mark.parametrize(("figure", "count"), [("python", 6), ("script", 5)])
 def test_the_benchmarks_print_their_figures(figure, count):
     command = [find_program(), "bench", figure, "--json", "--tasks", "20000"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=590)

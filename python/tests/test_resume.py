@@ -9,7 +9,6 @@ import textwrap
 
 import calls
 import pytest
-
 import remuda
 from remuda import _fingerprint
 from remuda._connection import find_program
@@ -120,7 +119,7 @@ def test_a_change_that_the_function_depends_on_changes_its_digest(old, new):
     def digest(source):
         space = {"__name__": "__main__"}
         exec(textwrap.dedent(source), space)
-        return _fingerprint.of_function(space["function"], ())
+        return _fingerprint.of_function(space["function"])
 
     source = """
         import functools, numpy

@@ -9,7 +9,6 @@ from pathlib import Path
 import calls
 import numpy as np
 import pytest
-
 import remuda
 from remuda._connection import find_program
 

@@ -1,0 +1,63 @@
+"""Reads from a function's code which names it uses, which modules it imports, and its texts."""
+
+from __future__ import annotations
+
+import dataclasses
+import dis
+import functools
+import types
+
+from . import _modules
+
+_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "LOAD_FROM_DICT_OR_GLOBALS")
+
+
+@dataclasses.dataclass
+class Uses:
+    """What a code object, and all code in it, uses."""
+
+    # Globals and free variables, each with the attributes that follow it: `a.b.c` is (a, b, c).
+    chains: set[tuple[str, ...]]
+    # All names of globals, attributes and modules.
+    names: set[str]
+    # The module, the level and the names of each import statement.
+    imports: set[tuple[str, int, tuple[str, ...]]]
+    texts: set[str]
+
+
+@functools.lru_cache(maxsize=4096)
+def uses(code: types.CodeType) -> Uses:
+    found = Uses(set(), set(), set(), set())
+    for inner in _modules.nested_code(code):
+        found.names.update(inner.co_names)
+        found.texts.update(it for it in inner.co_consts if isinstance(it, str))
+        steps = [it for it in dis.get_instructions(inner) if it.opname != "EXTENDED_ARG"]
+        chain: tuple[str, ...] = ()
+        for at, step in enumerate(steps):
+            if chain and step.opname in ("LOAD_ATTR", "LOAD_METHOD"):
+                chain += (step.argval,)
+                continue
+            if chain:
+                found.chains.add(chain)
+            is_free = step.opname != "LOAD_DEREF" or step.argval in code.co_freevars
+            chain = (step.argval,) if step.opname in _LOADS and is_free else ()
+            if step.opname == "IMPORT_NAME":
+                level, names = steps[at - 2].argval, steps[at - 1].argval
+                found.imports.add(
+                    (
+                        step.argval,
+                        level if isinstance(level, int) else 0,
+                        names if isinstance(names, tuple) else (),
+                    )
+                )
+    return found
+
+
+def imported(function: types.FunctionType) -> set[str]:
+    """Returns the names that the import statements in a function may mean as modules."""
+    package = function.__globals__.get("__package__")
+    found = set()
+    for name, level, names in uses(function.__code__).imports:
+        if module := _modules.absolute(name, level, package):
+            found |= {module, *(f"{module}.{it}" for it in names)}
+    return found

@@ -1,0 +1,124 @@
+"""Notices calls that draw random numbers from a copy of the script's generator.
+
+Each copy begins with the same numbers. A model may hold a generator and never use it, so the worker
+compares the generator before and after the call.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from typing import Any
+
+from . import _notices
+
+# The most generators that are compared after each call. One comparison takes about 20 µs.
+_WATCHED = 8
+
+_MODULES = ("random", "numpy.random")
+
+_RECIPE = (
+    "Give each call a seed of its own: map over numpy.random.SeedSequence(SEED).spawn(COUNT), and "
+    "begin the call with numpy.random.default_rng(seed)"
+)
+
+# The generators that were unpickled since the last `take`.
+loaded: list[Any] = []
+
+# The latest generators among arguments, by their identities.
+_sent: dict[int, Any] = {}
+
+
+def is_generator(kind: type) -> bool:
+    for owner in kind.__mro__:
+        if owner.__module__ == "random":
+            return owner.__name__ == "Random"
+        if owner.__module__.startswith("numpy.random."):
+            return owner.__name__ in ("Generator", "RandomState")
+    return False
+
+
+def _global_generators() -> dict[str, Any]:
+    functions = {name: getattr(sys.modules.get(name), "random", None) for name in _MODULES}
+    return {name: it.__self__ for name, it in functions.items() if hasattr(it, "__self__")}  # type: ignore[union-attr]
+
+
+def module_of_global(generator: object) -> str | None:
+    """Returns the module whose functions draw from this generator, if there is one."""
+    return next((name for name, it in _global_generators().items() if it is generator), None)
+
+
+def reseed_globals() -> None:
+    for generator in _global_generators().values():
+        generator.seed()
+
+
+def was_sent_before(generator: object) -> bool:
+    if id(generator) in _sent:
+        return True
+    if len(_sent) > 1000:
+        _sent.clear()
+    _sent[id(generator)] = generator
+    return False
+
+
+def watched(generator: Any) -> tuple[Any, ...]:
+    """Returns a reduction that adds the generator's copy to `loaded`."""
+    make, arguments, *state = generator.__reduce_ex__(5)
+    return make, arguments, state[:1], None, None, _load
+
+
+def _load(generator: Any, states: list[Any]) -> None:
+    if states and states[0] is not None:
+        generator.__setstate__(states[0])
+    loaded.append(generator)
+
+
+def _set_back(generator: Any, pickled: bytes) -> None:
+    before = pickle.loads(pickled)
+    if hasattr(generator, "bit_generator"):
+        generator.bit_generator.state = before.bit_generator.state
+    else:
+        generator.__setstate__(before.__reduce__()[2])
+
+
+class Watch:
+    """The generators of a job, or of one call."""
+
+    def __init__(self, is_seeded: bool = False) -> None:
+        self._pickles: list[tuple[Any, bytes]] = []
+        # The global generators, if the script seeds them and the calls do not.
+        self._globals = (
+            [(it, pickle.dumps(it)) for it in _global_generators().values()] if is_seeded else []
+        )
+
+    def __bool__(self) -> bool:
+        return bool(self._pickles or self._globals)
+
+    def take(self) -> Watch:
+        """Adds the generators that were loaded."""
+        for generator in loaded[: _WATCHED - len(self._pickles)]:
+            try:
+                self._pickles.append((generator, pickle.dumps(generator)))
+            except Exception:
+                # Its class is one that only `_pickler.py` can pickle.
+                continue
+        loaded.clear()
+        return self
+
+    def check(self, sets_back: bool = True) -> None:
+        """Warns if the call has drawn. Sets the copies back, so the order of calls has no effect."""
+        for generator, before in self._pickles:
+            if pickle.dumps(generator) != before:
+                if sets_back:
+                    _set_back(generator, before)
+                _notices.note_once(
+                    "each call gets its own copy of a random generator of the script, so all calls "
+                    f"draw the same random numbers. {_RECIPE}"
+                )
+        if any(pickle.dumps(generator) != before for generator, before in self._globals):
+            self._globals = []
+            _notices.note_once(
+                "the script seeds the global random generator, but calls draw from that of their "
+                f"worker, so each run gives other numbers. {_RECIPE}"
+            )

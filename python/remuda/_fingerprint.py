@@ -1,0 +1,339 @@
+"""Decides if a named map is the same as in an earlier run, and says what differs.
+
+The fingerprint has a digest for each function, class and global of the script and of local modules
+that the calls can reach. No fingerprint sees everything, so the surroundings have coarse digests of
+all files, options and packages.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import enum
+import functools
+import hashlib
+import os
+import sys
+import types
+from concurrent import futures
+from typing import Any
+
+from . import _bytecode, _layout, _local_state, _modules, _scope, _source
+from ._code import Code
+from ._digest import ATOMS, Digester, code_form, encoded
+from ._options import Options
+from ._stored import File, Ref
+
+FUNCTION = "the function"
+
+# Python's and libraries' own attributes of a class begin and end with an underscore. These count.
+_MEANINGFUL = ("__annotations__", "__pydantic_fields__", "__private_attributes__", "__slots__")
+
+_METHODS = (types.FunctionType, staticmethod, classmethod, property, functools.cached_property)
+
+_VERSION = "the version of "
+
+
+class _Walk(Digester):
+    """Follows own code. A global is known by its name, and gets a digest of its own."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.parts: dict[str, str] = {}
+        self._named: set[tuple[int, str]] = set()
+        self._waiting: collections.deque[tuple[str, object]] = collections.deque()
+        self._modules: set[str] = set()
+        # The modules that functions import, and the names that these functions use.
+        self._imported: dict[str, set[str]] = {}
+        self._classes: dict[type, object] = {}
+
+    def add_part(self, label: str, value: Any) -> None:
+        """Adds the content of a value, also if it has a name."""
+        self.is_ordered = True
+        is_code = isinstance(value, (type, types.FunctionType)) or hasattr(
+            type(value), "cache_info"
+        )
+        content = self._content(value) if is_code and _is_own(value) else self.whole_form(value)
+        self.parts[label] = self.hash((self.parts.get(label), content))
+
+    def finish(self) -> dict[str, str]:
+        while self._waiting or self._imported:
+            self._add_imported()
+            while self._waiting:
+                self.add_part(*self._waiting.popleft())
+        for module in self._modules:
+            if source := _local_state.edited_source(module):
+                label = f"the file of {module} (edited after its import)"
+                self.parts[label] = source.reached(None)[0]
+        return self.parts
+
+    def _name(self, namespace: dict[str, Any], name: str, value: object) -> str:
+        module = namespace.get("__name__")
+        label = name if module in _scope.SCRIPT else f"{module}.{name}"
+        if (id(namespace), name) not in self._named:
+            self._named.add((id(namespace), name))
+            self._modules.add(str(module))
+            self._waiting.append((label, value))
+        return label
+
+    def definition(self, value: Any) -> object:
+        if isinstance(value, types.ModuleType):
+            self._add_module(value)
+            return value.__name__
+        name, module = getattr(value, "__qualname__", ""), str(value.__module__)
+        if _scope.look_up(name, module) is value:
+            if _modules.is_own(module):
+                return self._name(vars(sys.modules[module]), name, value)
+            return module, name
+        if not isinstance(value, type):
+            return self._content(value)
+        if value not in self._classes:
+            self._classes[value] = self._content(value)
+        return self._classes[value]
+
+    def other(self, value: Any) -> object:
+        if isinstance(value, Ref):
+            return "ref", self.form(value._value)
+        if isinstance(value, File):
+            return "file", value._stored().pointer, value._inside
+        if isinstance(value, futures.Future):
+            return "future", self.form(value.result())
+        if type(value).__module__.startswith("remuda."):
+            # A client or a job.
+            return type(value).__name__, str(getattr(value, "id", ""))
+        return super().other(value)
+
+    def _content(self, value: Any) -> object:
+        if isinstance(value, type):
+            return self._class(value)
+        if not isinstance(value, types.FunctionType):
+            return "cached", self._content(value.__wrapped__) if _is_own(
+                value.__wrapped__
+            ) else self.form(value.__wrapped__)
+        cells = {}
+        for name, cell in zip(value.__code__.co_freevars, value.__closure__ or ()):
+            with contextlib.suppress(ValueError):
+                cells[name] = cell.cell_contents
+        if _modules.is_own(value.__globals__.get("__name__")):
+            return self._function(value, cells)
+        # A library's wrapper. Its other variables may be caches.
+        kept = [it for it in cells.values() if type(it) in (*ATOMS, tuple) or callable(it)]
+        wrapped = [vars(value).get(name) for name in ("__wrapped__", "registry")]
+        return value.__code__.co_name, self.form((kept, wrapped))
+
+    def _class(self, kind: Any) -> object:
+        if not _modules.is_own(kind.__module__) and not hasattr(kind, "_fields"):
+            return kind.__module__, kind.__qualname__
+        members = {
+            name: member
+            for name, member in sorted(vars(kind).items())
+            if (isinstance(member, _METHODS) and not name.startswith("__annotate"))
+            or not name[0] == name[-1] == "_"
+        }
+        for name in _MEANINGFUL:
+            with contextlib.suppress(Exception):
+                members[name] = getattr(kind, name)
+        if issubclass(kind, enum.Enum):
+            members["__members__"] = dict(kind.__members__)
+        return kind.__qualname__, self.form((kind.__bases__, type(kind), members))
+
+    def _function(self, function: types.FunctionType, cells: dict[str, Any]) -> object:
+        uses, namespace = _bytecode.uses(function.__code__), function.__globals__
+        self._modules.add(str(namespace.get("__name__")))
+        used: list[object] = []
+        for name, *attributes in sorted(uses.chains):
+            value = cells[name] if name in cells else namespace.get(name)
+            if isinstance(value, types.ModuleType):
+                used.append(self._attribute(value, attributes))
+            elif name not in cells and name in namespace and name != "__file__":
+                self._name(namespace, name, value)
+        if "globals" in uses.names:
+            self._add_module(sys.modules.get(namespace.get("__name__", "")))
+        for module in _bytecode.imported(function):
+            self._imported.setdefault(module, set()).update(uses.names, uses.texts)
+        values = [it for it in cells.values() if not isinstance(it, types.ModuleType)]
+        own = (function.__defaults__, function.__kwdefaults__, vars(function), values)
+        return code_form(function.__code__), used, self.form(own)
+
+    def _attribute(self, module: types.ModuleType, attributes: list[str]) -> str:
+        """Adds what `module.a.b` means: one global, or a whole module."""
+        for name in attributes:
+            own = _modules.attributes(module)
+            if not _is_local(module) or name == "__file__":
+                return module.__name__
+            if name not in own:
+                break
+            if not isinstance(own[name], types.ModuleType):
+                return self._name(own, name, own[name])
+            module = own[name]
+        self._add_module(module)
+        return module.__name__
+
+    def _add_module(self, module: types.ModuleType | None) -> None:
+        if module is None or not _is_local(module):
+            return
+        own = _modules.attributes(module)
+        for name, value in sorted(own.items()):
+            is_inner = _modules.attributes(value).get("__name__") == f"{module.__name__}.{name}"
+            if not name.startswith("__") and (is_inner or not isinstance(value, types.ModuleType)):
+                self._name(own, name, value)
+
+    def _add_imported(self) -> None:
+        """Adds modules by their source, because the script has imported them only in some runs."""
+        imported, self._imported = self._imported, {}
+        waiting, names = set(imported), set().union(*imported.values())
+        sources: dict[str, _source.Source] = {}
+        size = -1
+        while size < (size := len(sources) + len(names)) or waiting:
+            for module in waiting | {it.rpartition(".")[0] for it in waiting if "." in it}:
+                path = None if _modules.is_carried(module) else _modules.locate(module)[0]
+                if (
+                    path
+                    and not _modules.is_installed(path)
+                    and (source := _source.of(module, path))
+                ):
+                    sources[module] = source
+            waiting = set()
+            for module, source in sources.items():
+                self.parts[f"the module {module}"], used, imports = source.reached(names)
+                names |= used
+                waiting |= imports - imported.keys()
+            imported.update(dict.fromkeys(waiting, names))
+        for module in sorted(sources):
+            for name, value in _local_state.assigned(module).items():
+                if name.rpartition(".")[2] in names:
+                    self._name(vars(sys.modules[module]), name, value)
+
+
+def _is_own(value: Any) -> bool:
+    return (
+        isinstance(value, (type, types.FunctionType))
+        and _modules.is_own(value.__module__)
+        or (hasattr(type(value), "cache_info") and _is_own(value.__wrapped__))
+    )
+
+
+def _is_local(module: types.ModuleType) -> bool:
+    """True for a local module, and for a package without `__init__.py`."""
+    own = _modules.attributes(module)
+    return bool(_modules.local_file(module.__name__)) or (
+        "__path__" in own and not own.get("__file__")
+    )
+
+
+@dataclasses.dataclass
+class Record:
+    """Digests by what they stand for. A named job stores these two dicts."""
+
+    fingerprint: dict[str, str]
+    surroundings: dict[str, str]
+
+    def changes(self, before: Record) -> list[str]:
+        """Names the parts of the fingerprint that differ."""
+        return differences(self.fingerprint, before.fingerprint)
+
+    def other_changes(self, before: Record) -> list[str]:
+        # A script may import a package in one run and not in the next.
+        both = self.surroundings.keys() & before.surroundings.keys()
+        now, then = (
+            {k: v for k, v in it.surroundings.items() if k in both or not k.startswith(_VERSION)}
+            for it in (self, before)
+        )
+        return differences(now, then)
+
+
+def differences(now: dict[str, str], then: dict[str, str]) -> list[str]:
+    """Returns the keys with other values, then those that only one side has."""
+    changed = [key for key in now if key in then and now[key] != then[key]]
+    return changed + sorted(now.keys() ^ then.keys())
+
+
+def of_function(function: object) -> dict[str, str]:
+    """Returns the digests of a function and of all that it uses."""
+    walk = _Walk()
+    walk.add_part(FUNCTION, function)
+    return walk.finish()
+
+
+class Fingerprint:
+    """Takes the items of a map as they are read, and then its function."""
+
+    def __init__(self) -> None:
+        self._walk = _Walk()
+        self._walk.is_ordered = False
+        self._items = hashlib.blake2b(digest_size=16)
+        # The first items as a range, as long as they are single numbers at equal distances.
+        self._numbers = range(0)
+        self._is_range = True
+
+    def add(self, item: Any) -> None:
+        """Adds the arguments of one call, or a range of numbers for all calls."""
+        if self._is_range and self._extend_range(item):
+            return
+        self._is_range = False
+        self._items.update(encoded(self._walk.whole_form(item)))
+
+    def _extend_range(self, item: Any) -> bool:
+        if type(item) is range:
+            self._numbers = item
+            return True
+        if len(item) != 1 or type(number := item[0]) is not int:
+            return False
+        known = self._numbers
+        start = known.start if known else number
+        step = known.step if len(known) > 1 else number - start if known else 1
+        if step == 0 or number != start + step * len(known):
+            return False
+        self._numbers = range(start, number + step, step)
+        return True
+
+    def of_items(self) -> str:
+        numbers = self._numbers
+        return self._walk.hash((list(numbers[:2]), len(numbers), self._items.digest()))
+
+    def record(self, function: object, options: Options, code: Code) -> Record:
+        walk = self._walk
+        walk.add_part(FUNCTION, function)
+        walk.add_part("the version of Python", sys.version_info[:2])
+        if options.initializer:
+            walk.add_part("the initializer", options.initializer.function)
+            walk.add_part("initargs", options.initializer.arguments)
+        for name, value in options.env:
+            walk.add_part(f"the variable {name} of env", value)
+        for name, path in _layout.of_named(options.modules).items():
+            walk.parts[f"the file {name}"] = _file_digest(path)
+        around = {f"the file {name}": _file_digest(path) for name, path in code.files.items()}
+        if not _source.is_notebook():
+            around["the script"] = walk.digest(_source.script_text())
+        for name in ("cpu_milli", "resources", "python", "packages", "in_place"):
+            around[f"the option {name.replace('cpu_milli', 'cpus')}"] = repr(getattr(options, name))
+        around["the content of workdir"] = repr(code.workdir and code.workdir.pointer)
+        around.update({_VERSION + name: it for name, it in _versions().items()})
+        return Record(walk.finish(), around)
+
+
+def _file_digest(path: str) -> str:
+    state = os.stat(path)
+    return _hashed(path, (state.st_mtime_ns, state.st_ctime_ns, state.st_size))
+
+
+@functools.lru_cache(maxsize=1 << 16)
+def _hashed(path: str, version: object) -> str:
+    digest = hashlib.blake2b(digest_size=16)
+    with open(path, "rb") as file:
+        while block := file.read(1 << 20):
+            digest.update(block)
+    return digest.hexdigest()
+
+
+def _versions() -> dict[str, str]:
+    """Returns the version of each imported package that is installed."""
+    found = {}
+    for name in [it for it in list(sys.modules) if "." not in it and not _modules.is_carried(it)]:
+        own = _modules.attributes(sys.modules.get(name))
+        path = own.get("__file__")
+        if isinstance(path, str) and any(map(_modules.is_site, path.split(os.sep))):
+            root = os.path.dirname(os.path.dirname(path) if "__path__" in own else path)
+            found[name] = f"{_modules.distributions(root).get(name)} {own.get('__version__')}"
+    return found

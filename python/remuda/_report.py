@@ -1,0 +1,83 @@
+"""Describes the exception of a call on a worker. See `_output.py` for how the script rebuilds it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pickle
+import sys
+import traceback
+from typing import Any
+
+from . import _task
+from ._pickler import ErrorPickler, ResultPickler
+from ._script import FILES_HINT
+from ._upstream import ArgumentFailed
+
+# The most causes and contexts that travel with an exception.
+_LINKS = 16
+
+
+def report(error: BaseException) -> bytes:
+    """Prints the traceback, and returns the content of `error.pickle`."""
+    if isinstance(error, ArgumentFailed):
+        described = error.report
+    else:
+        frames, own = error.__traceback__, os.path.dirname(__file__)
+        while frames and os.path.dirname(frames.tb_frame.f_code.co_filename) == own:
+            frames = frames.tb_next
+        text = "".join(traceback.format_exception(type(error), error, frames))
+        described = {**_describe(error, [error]), "traceback": text, "hint": _hint(error)}
+    with contextlib.suppress(OSError, ValueError):
+        print(printed(described), end="", file=sys.__stderr__, flush=True)
+    return pickle.dumps(described)
+
+
+def printed(described: dict[str, Any]) -> str:
+    """Returns what a report adds to the call's standard error."""
+    return f"{described['traceback']}{described['hint']}{chr(10) if described['hint'] else ''}"
+
+
+def _describe(error: BaseException, seen: list[BaseException]) -> dict[str, Any]:
+    kind = type(error)
+    name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
+    described: dict[str, Any] = {"type": name, "text": "", "pickle": _pickled(error)}
+    with contextlib.suppress(Exception):
+        described["text"] = str(error)
+    for key, other in (("cause", error.__cause__), ("context", error.__context__)):
+        if other is not None and len(seen) <= _LINKS and not any(other is it for it in seen):
+            seen.append(other)
+            described[key] = _describe(other, seen)
+    return described
+
+
+def _pickled(error: BaseException) -> bytes | None:
+    for pickler in (ResultPickler, ErrorPickler):
+        with contextlib.suppress(Exception):
+            data = pickler().dumps(error)[0]
+            pickle.loads(data)
+            return data
+    return None
+
+
+def _hint(error: BaseException) -> str:
+    header = _task.header
+    if isinstance(error, ModuleNotFoundError):
+        name = (error.name or "NAME").partition(".")[0]
+        return (
+            f"The worker's Python ({sys.executable}) has no module {error.name!r}. Send your "
+            'installed packages with options(packages="mine"), some of them with '
+            f'options(packages=["..."]), or a module of your own with options(modules=["{name}"]).'
+        )
+    if isinstance(error, ImportError) and header["platform"] != _task.platform():
+        return f"The job's packages come from {header['platform']}, and this worker has {_task.platform()}."
+    # Libraries raise a plain OSError for a missing file or folder.
+    is_missing = isinstance(error, FileNotFoundError) or (
+        type(error) is OSError and not error.errno
+    )
+    if is_missing and any(os.path.dirname(it) in str(error) for it in _task.code_folders):
+        return (
+            "Only modules and the folders of packages travel to the workers. Put the file into the "
+            "module's package, or pass client.upload(PATH) as an argument."
+        )
+    return f"{FILES_HINT}." if is_missing and not (header["in_place"] or header["workdir"]) else ""

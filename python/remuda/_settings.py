@@ -1,0 +1,115 @@
+"""The settings of a Python process that change results or messages.
+
+Each job brings those of its script. A worker also takes back what the calls of earlier jobs have set.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import sys
+import warnings
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from . import _notices
+
+_NUMPY_ERRORS = {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
+
+_LOWEST_RECURSION = 1000
+
+# The environment, the search path and the filters of warnings, without the changes of any call.
+_variables: dict[bytes, bytes] = dict(os.environb)
+_path = list(sys.path)
+_filters = list(warnings.filters)
+
+# The loggers whose levels the last job has set, with the levels before.
+_levels: dict[str, int] = {}
+
+
+def of_script() -> dict[str, Any]:
+    """Returns this process's settings as plain data."""
+    found: dict[str, Any] = {"recursion": sys.getrecursionlimit()}
+    # The script decides whether a warning is an error, when it raises the warning again.
+    found["warnings"] = [
+        (action == "ignore", _pattern(text), kind, _pattern(module), line)
+        for action, text, kind, module, line in warnings.filters
+        if kind.__module__ == "builtins"
+    ]
+    if decimal := sys.modules.get("decimal"):
+        context = decimal.getcontext().copy()
+        context.clear_flags()
+        if repr(context) != repr(decimal.Context()):
+            found["decimal"] = context
+    if hasattr(numpy := sys.modules.get("numpy"), "geterr"):
+        errors = {k: v for k, v in numpy.geterr().items() if v not in ("call", "log")}  # type: ignore[union-attr]
+        if errors != _NUMPY_ERRORS:
+            found["numpy"] = errors
+    if (logging := sys.modules.get("logging")) and logging.root.handlers:
+        loggers = [("", logging.root), *list(logging.root.manager.loggerDict.items())]
+        found["logging"] = {name: it.level for name, it in loggers if getattr(it, "level", 0)}
+    return found
+
+
+def _pattern(pattern: Any) -> str:
+    return "" if pattern is None else getattr(pattern, "pattern", pattern)
+
+
+def restore() -> None:
+    """Takes back the changes of calls."""
+    if os.environb._data != _variables:  # type: ignore[attr-defined]
+        os.environb.clear()
+        os.environb.update(_variables)
+    sys.path[:] = _path
+    warnings.resetwarnings()
+    warnings.filters.extend(_filters)  # type: ignore[attr-defined]
+
+
+@contextlib.contextmanager
+def kept() -> Iterator[None]:
+    """Exempts the changes in the block from `restore`. An import or an initializer runs only once."""
+    variables, path, filters = dict(os.environb._data), list(sys.path), list(warnings.filters)  # type: ignore[attr-defined]
+    try:
+        yield
+    finally:
+        _variables.update(os.environb._data.items() - variables.items())  # type: ignore[attr-defined]
+        _path[:] = [it for it in sys.path if it in _path or it not in path]
+        _filters[:0] = [it for it in warnings.filters if it not in filters and it not in _filters]
+
+
+def apply(settings: dict[str, Any]) -> None:
+    """Gives this process the settings of a script."""
+    sys.setrecursionlimit(max(settings["recursion"], _LOWEST_RECURSION))
+    for is_ignored, text, kind, module, line in reversed(settings["warnings"]):
+        warnings.filterwarnings("ignore" if is_ignored else "default", text, kind, module, line)
+    if decimal := _module("decimal", settings):
+        decimal.setcontext(settings.get("decimal", decimal.Context()).copy())
+    if numpy := _module("numpy", settings):
+        numpy.seterr(**settings.get("numpy", _NUMPY_ERRORS))
+    if logging := _module("logging", settings):
+        wanted = settings.get("logging", {})
+        before = {name: _levels.get(name, logging.getLogger(name).level) for name in wanted}
+        for name, level in {**_levels, **wanted}.items():
+            logging.getLogger(name).setLevel(level)
+        _levels.clear()
+        _levels.update(before)
+        # This handler prints to standard error if there is no other.
+        logging.lastResort.setLevel(logging.NOTSET if wanted else logging.WARNING)
+
+
+def _module(name: str, settings: dict[str, Any]) -> Any:
+    """Returns a module if calls have used it, or if the script has changed its settings."""
+    if name in settings:
+        with contextlib.suppress(ImportError):
+            importlib.import_module(name)
+    return sys.modules.get(name)
+
+
+def check_variables(names: Iterable[str]) -> None:
+    """Warns of the script's environment variables that calls read and do not have."""
+    if missing := [name for name in names if name not in os.environ]:
+        _notices.note_once(
+            f"the script has the environment variable {', '.join(missing)}, and calls do not. Send "
+            f"it with options(env={missing!r})"
+        )

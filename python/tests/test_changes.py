@@ -1,0 +1,210 @@
+"""A resumed map notices edits, and takes up equal items."""
+
+import collections
+import os
+
+import numpy as np
+import pandas as pd
+import pytest
+
+TAIL = """
+client = client.options(**globals().get("OPTIONS", {}))
+try:
+    print(*client.map(f, globals().get("ITEMS", [10]), name=HERE, resume=True))
+except remuda.FunctionChanged as error:
+    print(error)
+"""
+
+TIMES = "def g(x): return x * K\ndef other(): return U"
+
+# The module lib/model.py, the script, and what the error names. The edit replaces K.
+EDITS = {
+    "function as item": (
+        TIMES,
+        "from lib.model import g\nITEMS = [g]\ndef f(g): return g(10)",
+        "lib.model.g",
+    ),
+    "object as item": (
+        "class M:\n    def fit(self): return 10 * K",
+        "from lib.model import M\nITEMS = [{'m': M()}]\ndef f(it): return it['m'].fit()",
+        "lib.model.M",
+    ),
+    "import in the function": (
+        TIMES,
+        "def f(x):\n    from lib.model import g\n    return g(x)",
+        "module lib.model",
+    ),
+    "import in a module's function": (
+        "def g(x): return x * K",
+        "import lib\ndef f(x): return lib.through(x)",
+        "module lib.model",
+    ),
+    "getattr": (
+        "def g(x): return x * K",
+        "import lib.model\ndef f(x): return getattr(lib.model, 'g')(x)",
+        "lib.model.g",
+    ),
+    "object with a lock": (
+        "import threading\nclass M:\n    def __init__(s, k): s.k, s.lock = k, threading.Lock()\nm = M(K)",
+        "from lib import model\ndef f(x): return x * model.m.k",
+        "lib.model.m",
+    ),
+    "assigned in a module": (
+        "N = 1",
+        "import lib.model\nlib.model.N = K\ndef f(x):\n    from lib.model import N\n    return x * N",
+        "lib.model.N",
+    ),
+    "env": (
+        "",
+        "OPTIONS = {'env': {'N': 'K'}}\ndef f(x): return x * int(os.environ['N'])",
+        "variable N",
+    ),
+    "initargs": (
+        "",
+        "def start(n):\n    global N\n    N = n\nOPTIONS = dict(initializer=start, initargs=[K])\ndef f(x): return x * N",
+        "initargs",
+    ),
+    "enum value": (
+        "",
+        "import enum\nclass E(enum.Enum):\n    A = K\ndef f(x): return x * E.A.value",
+        ": E.",
+    ),
+    "pydantic default": (
+        "",
+        "import pydantic\nclass C(pydantic.BaseModel):\n    k: int = K\ndef f(x): return x * C().k",
+        ": C.",
+    ),
+    "singledispatch": (
+        "",
+        "import functools\n@functools.singledispatch\ndef f(x): pass\nf.register(int, lambda x: x * K)",
+        "function f",
+    ),
+    "decorator's argument": (
+        "import functools\ndef times(k):\n    return lambda f: functools.wraps(f)(lambda x: k * f(x))",
+        "from lib.model import times\n@times(K)\ndef f(x): return x",
+        "function f",
+    ),
+}
+
+
+@pytest.mark.parametrize("edit", EDITS)
+def test_an_edit_is_named_and_other_edits_only_warn(scripts, edit):
+    module, script, named = EDITS[edit]
+
+    def run(k, unused):
+        through = "def through(x):\n    from .model import g\n    return g(x)"
+        text = f"# {unused}\n" + module.replace("K", k).replace("U", unused)
+        scripts.write({"lib/__init__.py": through, "lib/model.py": text})
+        return scripts.run(script.replace("K", k) + TAIL)
+
+    assert run("2", "0") == "20"
+    assert named in run("3", "0")
+    assert run("2", "1") == "20"
+    assert scripts.stderr.count("RemudaWarning") == bool(module)
+    assert ("the file lib/model.py" in scripts.stderr) == bool(module)
+
+
+def test_the_coarse_check_names_data_the_script_options_and_packages(scripts):
+    scripts.write(
+        {"kit/__init__.py": "", "kit/table.txt": "1", "site-packages/tool.py": "__version__ = '1'"}
+    )
+    text = """
+        sys.path.append(HERE + "/site-packages")
+        import kit, tool
+        print(*client.options(cpus=1).map(abs, [-1], name=HERE, resume=True))
+    """
+    scripts.run(text)
+    assert (scripts.run(text), scripts.stderr.count("\n")) == ("1", 1)
+    scripts.write({"kit/table.txt": "2", "site-packages/tool.py": "__version__ = '2'"})
+    assert scripts.run(text.replace("cpus=1", "cpus=2")) == "1"
+    assert scripts.stderr.count("RemudaWarning") == 1
+    assert (
+        "the file kit/table.txt, the script, the option cpus, the version of tool" in scripts.stderr
+    )
+
+
+def test_results_are_stored_under_the_code_that_ran(scripts):
+    text = "import model\n{}\nprint(*client.map(model.g, [10], name=HERE, resume='auto'))"
+    scripts.write({"model.py": "def g(x): return x * 2"})
+    assert scripts.run(text.format("open('model.py', 'w').write('def g(x): return x * 3')")) == "30"
+    assert "edited after the script imported it" in scripts.stderr
+    scripts.write({"model.py": "def g(x): return x * 2"})
+    assert scripts.run(text.format("")) == "20"
+
+
+def test_auto_takes_up_or_starts_anew_and_says_which(client, capsys):
+    def run(factor, items=(1, 2)):
+        job = client.map(lambda n: n * factor, items, name="auto", resume="auto")
+        return list(job), job.id, capsys.readouterr().err
+
+    results, first, said = run(2)
+    assert (results, said) == ([2, 4], "")
+    assert run(2) == ([2, 4], first, "remuda: took up 'auto': 2 of 2 results are there\n")
+    assert run(3)[::2] == (
+        [3, 6],
+        "remuda: 'auto' starts anew, because this has changed: the function <lambda>\n",
+    )
+    results, _, said = run(3, [5])
+    assert results == [15] and "has other items" in said
+
+
+def rows():
+    return list(pd.DataFrame({"a": [1, 2], "b": ["x", "y"]}).itertuples())
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (rows(), rows()),
+        ([{"a": 1, "b": [{2: 0, 1: 0}]}], [{"b": [{1: 0, 2: 0}], "a": 1}]),
+        ([["relu"] * 2], [["relu", "".join("relu")]]),
+        ([{1, 9, 17}], [{17, 9, 1}]),
+        ([collections.Counter("ab")], [collections.Counter("ba")]),
+        ([np.arange(6).reshape(2, 3).T], [np.arange(6).reshape(2, 3).T.copy()]),
+        (range(9, 0, -3), [9, 6, 3]),
+        (
+            [pd.DataFrame({"a": [1], "b": [2]})],
+            [pd.DataFrame({"a": [1, 1]}).drop_duplicates(ignore_index=True).assign(b=2)],
+        ),
+    ],
+    ids=[
+        "itertuples",
+        "dicts",
+        "strings",
+        "sets",
+        "counters",
+        "arrays",
+        "range and list",
+        "tables",
+    ],
+)
+def test_equal_items_are_taken_up(client, first, second):
+    name = os.urandom(8).hex()
+    assert (
+        client.map(repr, first, name=name).id == client.map(repr, second, name=name, resume=True).id
+    )
+
+
+@pytest.mark.filterwarnings("ignore::remuda.RemudaWarning")
+def test_items_that_calls_can_tell_apart_start_anew(client):
+    ordered = collections.OrderedDict
+    values = [
+        1,
+        1.0,
+        True,
+        "1",
+        b"1",
+        (1,),
+        [1],
+        {1},
+        frozenset({1}),
+        np.int64(1),
+        np.array([1]),
+        np.array([1.0]),
+    ]
+    values += [np.array([[1]]), {"dict": []}, {}, ordered(a=1, b=2), ordered(b=2, a=1), 0.0, -0.0]
+    values += [pd.DataFrame({"a": [1]}), pd.DataFrame({"a": [2]}), pd.DataFrame({"b": [1]})]
+    jobs = [client.map(id, [it], name="unequal", resume=True) for it in values]
+    lists = ([1, 2], [2, 1], [1, 1], [1, 2, 4], [1, 2, 3], [1, 2, 3, 3], [1, 3], [2])
+    jobs += [client.map(id, it, name="unequal", resume=True) for it in lists]
+    assert len({job.id for job in jobs}) == len(jobs)

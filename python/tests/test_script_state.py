@@ -1,0 +1,334 @@
+"""Calls see the state of their script, and results belong to that script."""
+
+import os
+
+import pytest
+import remuda
+
+# `same` compares the cluster with the built-in `map`, on warm interpreters. Warnings are errors.
+SAME = """
+    import warnings
+    warnings.simplefilter("error", remuda.RemudaWarning)
+    def same(function, items=range(8)):
+        got = list(client.map(function, items))
+        submitted = remuda.gather([client.submit(function, it) for it in items])
+        wanted = list(map(function, items))
+        assert got == submitted == wanted, (got, submitted, wanted)
+        assert [type(it) for it in got] == [type(it) for it in wanted]
+"""
+
+
+def test_a_job_starts_from_what_its_script_sent(scripts):
+    text = """
+    class Settings:
+        factor = 1
+    SEEN = []
+    def scale(x):
+        return x * Settings.factor + getattr(Settings, "offset", 0)
+    for Settings.factor in (1, 2, 1, 3, 2):
+        same(scale)
+    Settings.offset = 5
+    same(scale)
+    del Settings.offset
+    same(scale)
+    futures = [client.submit(scale, 10) for Settings.factor in (1, 2, 1, 3, 2) * 20]
+    assert remuda.gather(futures) == [10, 20, 10, 30, 20] * 20
+
+    def litter(_, default=[]):
+        import decimal, logging
+        found = len(SEEN), len(default), hasattr(Settings, "mark"), os.getenv("MARK")
+        found += decimal.getcontext().prec, "mark" in sys.path
+        SEEN.append(1), default.append(1), sys.path.append("mark")
+        Settings.mark = os.environ["MARK"] = "left"
+        decimal.getcontext().prec = 3
+        return found
+    for _ in range(6):
+        assert client.map(litter, [0])[0] == (0, 0, False, None, 28, False)
+    """
+    scripts.run(SAME + text)
+
+
+def test_the_settings_of_the_process_travel(scripts):
+    text = """
+    import decimal, numpy
+    def deep(n):
+        return n and deep(n - 1) + 1
+    def divide(_):
+        try:
+            return numpy.float64(1) / 0
+        except FloatingPointError:
+            return "raised"
+    sys.setrecursionlimit(3000)
+    same(deep, [2000])
+    for decimal.getcontext().prec, how in ((50, "raise"), (28, "ignore")):
+        numpy.seterr(divide=how)
+        same(lambda n: decimal.Decimal(n) / 7)
+        same(divide, [0])
+    """
+    scripts.run(SAME + text)
+
+
+CLASSES = """
+    import collections, dataclasses, enum, typing
+    class Verdict(enum.Enum):
+        GOOD = 1
+        FINE = 1
+        BAD = 2
+    class Planet(enum.Enum):
+        EARTH = (5.9, 6.3)
+        def __init__(self, mass, radius):
+            self.mass = mass
+    class Access(enum.Flag):
+        READ, WRITE = 1, 2
+    Pair = collections.namedtuple("Pair", "a b")
+    class Typed(typing.NamedTuple):
+        n: int = 0
+    class Slim:
+        __slots__ = ("n",)
+        def __init__(self, n): self.n = n
+        def __eq__(self, other): return self.n == other.n
+    class Odd(Exception):
+        def __init__(self, n): super().__init__(f"odd {n}")
+    @dataclasses.dataclass(frozen=True)
+    class Row:
+        verdict: Verdict
+        more: list = dataclasses.field(default_factory=list)
+        class Inner:
+            def __eq__(self, other): return type(self) is type(other)
+        def limit(self): return LIMIT
+    def local_class():
+        @dataclasses.dataclass
+        class Local:
+            n: int
+        return Local
+    Made, LIMIT, NOTHING = local_class(), 1, object()
+    def judge(n):
+        assert dataclasses.fields(Row)[0].default is dataclasses.MISSING
+        inner = [Row.Inner(), Pair(n, 1), Typed(n), Slim(n), Made(n), NOTHING, Row, Verdict.FINE]
+        inner += [Planet.EARTH, Planet.EARTH.mass, Access.READ | Access.WRITE, judge]
+        return Row(Verdict.BAD if n % 2 else Verdict.GOOD, inner)
+"""
+
+
+def test_results_are_instances_of_the_scripts_classes_in_every_run(scripts, client, tmp_path):
+    text = """
+    same(judge)
+    same(lambda it: it, [judge(0), NOTHING])
+    job = client.map(judge, range(4), name=HERE, resume=True)
+    failed = client.map(lambda n: (_ for _ in ()).throw(Odd(n)), [1], name=HERE + "!", resume=True)
+    before, LIMIT = dict(vars(Row)), 2
+    assert list(job) == list(client.job(HERE)) == list(map(judge, range(4)))
+    assert [(type(it), str(it)) for it in failed.results(errors="return")] == [(Odd, "odd 1")]
+    assert job[0].limit() == 2 and dict(vars(Row)) == before
+    """
+    scripts.run(SAME + CLASSES + text)
+    scripts.run(SAME + CLASSES + text)
+    assert "4 of 4 results are there" in scripts.stderr
+    # This process has none of the classes.
+    first, second = client.job(str(tmp_path))[:2]
+    assert (type(first), first.verdict.name, first.limit()) == (type(second), "GOOD", 1)
+
+
+def test_a_class_with_other_fields_or_values_does_not_change_a_result(scripts):
+    text = """
+    import collections, enum
+    Point = collections.namedtuple("Point", "x y")
+    Side = enum.Enum("Side", "LEFT RIGHT")
+    point, side = client.map(lambda n: (Point(x=1, y=2), Side.LEFT), [0], name=HERE, resume="anyway")[0]
+    print(point.x, side is Side.LEFT)
+    """
+    assert scripts.run(text) == "1 True"
+    assert scripts.run(text.replace("x y", "y x").replace("LEFT RIGHT", "RIGHT LEFT")) == "1 True"
+    assert "class Point from an earlier run" in scripts.stderr
+
+
+CONFIG = """
+    import logging, os, pathlib, re, threading, time
+    from collections import OrderedDict
+    LOCK, LOG, WORD = threading.Lock(), logging.getLogger(__name__), re.compile("a+")
+    BEGAN, FOLDER, NAMES = time.time(), pathlib.Path(__file__).parent, {"a", "b", "c"}
+    CUTOFF = 1
+    SEED = int(time.time())
+    PARAMETERS = {"rate": 1, "layers": [1]}
+    REGISTRY = {}
+    _model = None
+    class Model:
+        size = 1
+        def __init__(self): self.depth = 1
+    def register(function):
+        REGISTRY[function.__name__] = function
+        return function
+    @register
+    def base(): return 1
+    shared = Model()
+    def set_up(cutoff):
+        global CUTOFF
+        CUTOFF = cutoff
+    def model():
+        global _model
+        _model = _model or os.urandom(8)
+        return os.getpid(), _model
+    def state(_):
+        return CUTOFF, PARAMETERS, Model.size, base(), sorted(REGISTRY), globals().get("EXTRA")
+"""
+
+
+def test_calls_get_what_the_script_has_assigned_in_a_module(scripts):
+    scripts.write(
+        {
+            "config.py": CONFIG,
+            "early.py": "from config import CUTOFF\ndef get(_): return CUTOFF",
+            "plugin.py": "import config\n@config.register\ndef more(): pass",
+        }
+    )
+    text = """
+    import config, early, plugin
+    def late(_):
+        import config
+        return config.CUTOFF
+    config.CUTOFF = 7
+    same(late), same(early.get)
+    for config.CUTOFF in (5, 1, 1.0, 5):
+        same(lambda _: repr(config.state(0)))
+    config.set_up(9)
+    config.PARAMETERS["layers"].append(2)
+    config.Model.size = config.EXTRA = config.SEED = 3
+    same(config.state), same(lambda _: config.SEED)
+    config.base = lambda: 4
+    del config.EXTRA
+    same(config.state)
+    futures = [client.submit(late, 0) for config.CUTOFF in range(40)]
+    assert remuda.gather(futures) == list(range(40))
+    models = [it for _ in range(4) for it in client.map(lambda _: config.model(), range(4))]
+    assert len(set(models)) == len(dict(models)) < len(models)
+    """
+    scripts.run(SAME + text)
+    # The next script finds the module as its file has it.
+    scripts.run(
+        SAME + "\n    import config, early, plugin\n    same(lambda _: config.state(0)[:4])"
+    )
+
+
+@pytest.mark.parametrize(
+    ("change", "named"),
+    [
+        ("config.shared.depth = 2", "config.shared"),
+        ("config.PARAMETERS['lock'] = config.LOCK", "config.PARAMETERS"),
+        ("open('config.py', 'a').write('def base(): return 2')", "module config.*new base"),
+    ],
+    ids=["object", "not picklable", "edited"],
+)
+def test_another_difference_in_a_module_is_named(scripts, change, named):
+    scripts.write({"config.py": CONFIG})
+    scripts.run(f"""
+        import config, re, warnings
+        {change}
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            list(client.map(config.state, range(20)))
+        assert len(caught) == 1 and re.search({named!r}, str(caught[0].message)), [it.message for it in caught]
+    """)
+
+
+def test_a_generator_that_changes_what_calls_use_is_named(scripts):
+    scripts.run("""
+        STATE = {}
+        def items():
+            for STATE["n"] in range(3):
+                yield 0
+        def functions():
+            global N
+            for N in range(3):
+                yield lambda: N
+        assert list(client.map(lambda it: it(), functions())) == [0, 1, 2]
+        list(client.map(lambda _: STATE["n"], items()))
+    """)
+    assert "reading the items has changed STATE" in scripts.stderr
+
+
+DRAWS = """
+    import functools, random, warnings
+    import numpy as np
+    def warned(function, items=range(40)):
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            results = list(client.map(function, items))
+        assert all("SeedSequence" in str(it.message) for it in caught)
+        return len(caught), len(set(results)), results
+"""
+
+
+def test_the_global_generators_are_not_copied_and_own_seeds_give_no_warning(scripts):
+    text = """
+    from random import random as draw
+    from numpy.random import rand
+    import scipy.stats
+    normal, unused = scipy.stats.norm(), np.random.RandomState(0)
+    for function in (lambda _: draw(), lambda _: rand(), lambda _: normal.rvs() + 0 * id(unused)):
+        assert warned(function)[:2] == (0, 40)
+    seeds = np.random.SeedSequence(7).spawn(40)
+    def simulate(seed):
+        return np.random.default_rng(seed).random()
+    assert warned(simulate, seeds) == (0, 40, list(map(simulate, seeds)))
+    assert warned(lambda it: it.random(), map(random.Random, range(40)))[:2] == (0, 40)
+    """
+    scripts.run(DRAWS + text)
+
+
+def test_a_captured_generator_gives_one_warning_and_the_same_answer_in_each_run(scripts):
+    scripts.write(
+        {"noise.py": "import random\nOWN = random.Random(1)\ndef draw(_): return OWN.random()"}
+    )
+    text = """
+    import noise
+    for generator in (random.Random(0), np.random.default_rng(0), np.random.RandomState(0)):
+        first = warned(lambda _: generator.random())
+        assert first[:2] == (1, 1) and first == warned(lambda _: generator.random())
+        assert warned(functools.partial(lambda it, _: it.random(), generator))[0] == 1
+        assert warned(lambda it: it.random(), [generator] * 40)[0] == 1
+    assert warned(noise.draw)[0] == 1
+    """
+    scripts.run(DRAWS + text)
+
+
+def test_a_seed_of_the_script_that_calls_do_not_have_gives_a_warning(scripts):
+    text = """
+    np.random.seed(0)
+    def own(n):
+        np.random.seed(n)
+        return np.random.rand()
+    assert warned(lambda _: np.random.rand())[0] == 1
+    assert warned(own) == (0, 40, list(map(own, range(40))))
+    assert warned(abs)[0] == 0
+    """
+    scripts.run(DRAWS + text)
+
+
+def test_a_local_cluster_inherits_the_environment_and_keeps_it_out_of_jobs(monkeypatch, tmp_path):
+    def read():
+        return os.environ.get("TRIAL_MODE")
+
+    secret = os.urandom(16).hex()
+    monkeypatch.setenv("TRIAL_MODE", secret)
+    with remuda.LocalCluster(1, folder=tmp_path / "cluster") as cluster:
+        assert cluster.client.map(lambda _: read() == secret[::-1][::-1], [0])[0]
+        monkeypatch.setenv("TRIAL_MODE", "later")
+        with pytest.warns(remuda.RemudaWarning, match="TRIAL_MODE has changed"):
+            assert cluster.client.submit(read).result() == secret
+        assert cluster.client.options(env=["TRIAL_MODE"]).submit(read).result() == "later"
+    monkeypatch.setenv("TRIAL_MODE", hidden := os.urandom(16).hex())
+    with remuda.LocalCluster(1, folder=tmp_path / "cluster") as cluster:
+        assert cluster.client.map(lambda _: len(read()), [0], name="named")[0] == 32
+    files = (it for it in (tmp_path / "cluster").rglob("*") if it.is_file())
+    assert not any(hidden.encode() in it.read_bytes() for it in files)
+
+
+def test_a_variable_that_calls_lack_is_named(scripts):
+    scripts.env["TRIAL_MODE"] = "full"
+    printed = scripts.run("""
+        def read():
+            return os.getenv("TRIAL_MODE", "default")
+        print(client.submit(read).result(), client.options(env={"TRIAL_MODE": None}).submit(read).result())
+    """)
+    assert printed == "default full"
+    assert scripts.stderr.count("options(env=['TRIAL_MODE'])") == 1
