@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-install test-source test-snakemake test-slurm sim years fuzz chaos bench compare images test-containers
+.PHONY: help setup setup-tests build install uninstall dist check wheel released demo test test-rust test-closed test-python test-pythons test-install test-source test-snakemake test-slurm sim years fuzz chaos bench compare images test-containers
 
 # Add rustup's folder, for shells that do not have cargo on PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
@@ -79,6 +79,10 @@ test-closed: setup-tests ## run the tests of real processes with keys in every l
 test-python: setup-tests ## run only the tests of the Python package; TESTS="-k resume" selects some
 	@timeout $(BUILD_TIMEOUT) $(build_tests)
 	@timeout $(TEST_TIMEOUT) scripts/test-python $(TESTS)
+
+test-pythons: setup-tests ## run the Python tests and 400 composed scripts with each of PYTHONS="python3.9 python3.14"
+	@timeout $(BUILD_TIMEOUT) $(build_tests)
+	@timeout 7200 scripts/test-pythons $(or $(PYTHONS),python3)
 
 test-install: setup-tests wheel ## install the wheel and the git repository with pip, and run the slow Python tests
 	@timeout 5400 scripts/test-install

@@ -13,8 +13,9 @@ import os
 import sys
 from pathlib import Path
 
-import remuda
 from PIL import Image, ImageOps
+
+import remuda
 
 SIDE = 48
 

@@ -11,11 +11,12 @@ import itertools
 import os
 import sys
 
-import remuda
 from matplotlib.figure import Figure
 from sklearn.datasets import load_digits
 from sklearn.model_selection import cross_val_score
 from sklearn.svm import SVC
+
+import remuda
 
 if len(sys.argv) != 2:
     sys.exit(__doc__)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import dataclasses
 import dis
 import functools
+import re
 import types
+from typing import Any
 
 from . import _modules
 
@@ -23,11 +25,26 @@ class Uses:
     # The module, the level and the names of each import statement.
     imports: set[tuple[str, int, tuple[str, ...]]]
     texts: set[str]
+    written: set[str]
+
+    @functools.cached_property
+    def globals(self) -> list[str]:
+        """The names that it reads or writes as globals, in a fixed order."""
+        return sorted({it[0] for it in self.chains} | self.written)
+
+    @functools.cached_property
+    def hides_globals(self) -> bool:
+        """True if the code may use globals that it does not name."""
+        return not self.names.isdisjoint(("eval", "globals", "query", "__subclasses__"))
+
+    @functools.cached_property
+    def reads_argv(self) -> bool:
+        return not self.names.isdisjoint(("argv", "parse_args", "parse_known_args"))
 
 
 @functools.lru_cache(maxsize=4096)
 def uses(code: types.CodeType) -> Uses:
-    found = Uses(set(), set(), set(), set())
+    found = Uses(set(), set(), set(), set(), set())
     for inner in _modules.nested_code(code):
         found.names.update(inner.co_names)
         found.texts.update(it for it in inner.co_consts if isinstance(it, str))
@@ -41,6 +58,8 @@ def uses(code: types.CodeType) -> Uses:
                 found.chains.add(chain)
             is_free = step.opname != "LOAD_DEREF" or step.argval in code.co_freevars
             chain = (step.argval,) if step.opname in _LOADS and is_free else ()
+            if step.opname in ("STORE_GLOBAL", "DELETE_GLOBAL"):
+                found.written.add(step.argval)
             if step.opname == "IMPORT_NAME":
                 level, names = steps[at - 2].argval, steps[at - 1].argval
                 found.imports.add(
@@ -61,3 +80,24 @@ def imported(function: types.FunctionType) -> set[str]:
         if module := _modules.absolute(name, level, package):
             found |= {module, *(f"{module}.{it}" for it in names)}
     return found
+
+
+def hidden_globals(function: types.FunctionType) -> dict[str, Any]:
+    """Returns the globals that a function reaches without naming them in its code."""
+    found, namespace = uses(function.__code__), function.__globals__
+    if not found.hides_globals:
+        return {}
+    words: set[str] = set()
+    for pattern, is_used in (
+        (r"\w+", ("eval",) in found.chains or ("globals",) in found.chains),
+        # pandas looks up "@name" in the caller's frame.
+        (r"(?<=@)\w+", not found.names.isdisjoint(("query", "eval"))),
+    ):
+        words.update(it for text in found.texts if is_used for it in re.findall(pattern, text))
+    if "__subclasses__" in found.names:
+        kinds = ((name, it) for name, it in list(namespace.items()) if isinstance(it, type))
+        own = namespace.get("__name__")
+        words.update(
+            name for name, it in kinds if any(base.__module__ == own for base in it.__bases__)
+        )
+    return {name: it for name, it in list(namespace.items()) if name in words}

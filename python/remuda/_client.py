@@ -12,8 +12,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar
 
 from . import _commands, _notebook, _resume, _task
+from ._call import Call
 from ._connection import Connection, Connector
-from ._dispatcher import Call, Dispatcher
+from ._dispatcher import Dispatcher
 from ._errors import ClusterError, ClusterNotFound
 from ._future import Future, gather
 from ._job import Job, interrupt_jobs
@@ -51,8 +52,9 @@ class Client:
     """A client of one cluster. It connects at its first request.
 
     `cluster` is a `LocalCluster`, or a name, a file or addresses, as `remuda --cluster` takes them.
-    Without it, the client uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster that `remuda` finds.
-    A request raises `ClusterNotFound` after `connect_timeout` seconds without a master.
+    Without it, the client uses $REMUDA_CLUSTER, this process's newest `LocalCluster`, or the cluster
+    that `remuda` finds. A request raises `ClusterNotFound` after `connect_timeout` seconds without
+    a master.
 
     Threads may share a client, a forked child may go on using it, and a call may capture it.
     """

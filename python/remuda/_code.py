@@ -9,7 +9,7 @@ import pickle
 import sys
 import time
 
-from . import _layout, _local_state, _modules, _packages, _source, _task
+from . import _constant, _layout, _local_state, _modules, _packages, _source, _task
 from ._connection import Connection
 from ._errors import warn
 from ._options import Options
@@ -128,7 +128,7 @@ class Finder:
         began = time.monotonic()
         modules = [sys.modules[name] for name in code.sources if name in sys.modules]
         bindings = [it for module in modules for it in _local_state.bindings(module)]
-        if began < self._survey_due and _local_state.are_same(bindings, self._bindings):
+        if began < self._survey_due and _constant.are_same(bindings, self._bindings):
             return code
         packer, sent = Packer(connection), set(code.files.values())
 

@@ -21,6 +21,7 @@ from . import _draws, _reducers, _scope
 
 ATOMS = frozenset({int, float, complex, str, bytes, bool, type(None)})
 
+_CONTAINERS = (tuple, list, dict)
 _DEFINITIONS = (type, types.FunctionType, _reducers.CACHED, types.ModuleType)
 
 
@@ -83,16 +84,20 @@ class Digester:
             return {"circle": kind.__name__}
         self._open.add(key)
         try:
-            if kind in (tuple, list):
-                return kind(map(self.form, value))
-            if kind is dict:
-                return {"dict": self._pairs(value.items(), self.is_ordered)}
-            is_definition = issubclass(kind, _DEFINITIONS)
-            form = {"": self.hash(self.definition(value) if is_definition else self.other(value))}
+            # A hash keeps the form small, however often a part is shared.
+            form = {kind.__name__ if kind in _CONTAINERS else "": self.hash(self._parts(value))}
         finally:
             self._open.discard(key)
         self._known[key] = (value, form)
         return form
+
+    def _parts(self, value: Any) -> object:
+        kind = type(value)
+        if kind is dict:
+            return self._pairs(value.items(), self.is_ordered)
+        if kind in _CONTAINERS:
+            return list(map(self.form, value))
+        return self.definition(value) if issubclass(kind, _DEFINITIONS) else self.other(value)
 
     def _pairs(self, items: Any, is_ordered: bool) -> list[tuple[object, object]]:
         pairs = [(self.form(key), self.form(value)) for key, value in items]

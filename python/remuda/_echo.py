@@ -143,7 +143,7 @@ class Echo:
             repeats, self._repeats = self._repeats, collections.Counter()
         if repeats:
             quoted = ", ".join(
-                f"{line[:60]!r} {n} times" for line, n in repeats.most_common(_QUOTED)
+                f"{line[:60]!r} ({n} more)" for line, n in repeats.most_common(_QUOTED)
             )
             others = f", and {len(repeats) - _QUOTED} other lines" if len(repeats) > _QUOTED else ""
             say(f"the calls of {self._label} repeated {quoted}{others}")

@@ -12,8 +12,9 @@ from collections.abc import Iterable, Iterator
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
+from ._call import Call
 from ._client import Client
-from ._dispatcher import Call, Dispatcher
+from ._dispatcher import Dispatcher
 from ._errors import ClusterError, ClusterNotFound
 from ._future import Future, interrupt
 from ._job import Job, was_interrupted

@@ -23,6 +23,7 @@ from . import _bytecode, _layout, _local_state, _modules, _scope, _source
 from ._code import Code
 from ._digest import ATOMS, Digester, code_form, encoded
 from ._options import Options
+from ._reducers import CACHED
 from ._stored import File, Ref
 
 FUNCTION = "the function"
@@ -45,23 +46,22 @@ class _Walk(Digester):
         self._waiting: collections.deque[tuple[str, object]] = collections.deque()
         self._modules: set[str] = set()
         # The modules that functions import, and the names that these functions use.
-        self._imported: dict[str, set[str]] = {}
+        self._imported: set[str] = set()
+        self._used: set[str] = set()
         self._classes: dict[type, object] = {}
 
     def add_part(self, label: str, value: Any) -> None:
         """Adds the content of a value, also if it has a name."""
         self.is_ordered = True
-        is_code = isinstance(value, (type, types.FunctionType)) or hasattr(
-            type(value), "cache_info"
-        )
-        content = self._content(value) if is_code and _is_own(value) else self.whole_form(value)
+        content = self._content(value) if _is_own_code(value) else self.whole_form(value)
         self.parts[label] = self.hash((self.parts.get(label), content))
 
     def finish(self) -> dict[str, str]:
-        while self._waiting or self._imported:
-            self._add_imported()
+        size = -1
+        while size < (size := len(self._named) + len(self._imported) + len(self._used)):
             while self._waiting:
                 self.add_part(*self._waiting.popleft())
+            self._add_imported()
         for module in self._modules:
             if source := _local_state.edited_source(module):
                 label = f"the file of {module} (edited after its import)"
@@ -107,10 +107,8 @@ class _Walk(Digester):
     def _content(self, value: Any) -> object:
         if isinstance(value, type):
             return self._class(value)
-        if not isinstance(value, types.FunctionType):
-            return "cached", self._content(value.__wrapped__) if _is_own(
-                value.__wrapped__
-            ) else self.form(value.__wrapped__)
+        if isinstance(value, CACHED):
+            return "cached", self.form(value.__wrapped__)
         cells = {}
         for name, cell in zip(value.__code__.co_freevars, value.__closure__ or ()):
             with contextlib.suppress(ValueError):
@@ -148,10 +146,15 @@ class _Walk(Digester):
                 used.append(self._attribute(value, attributes))
             elif name not in cells and name in namespace and name != "__file__":
                 self._name(namespace, name, value)
+        for name, value in _bytecode.hidden_globals(function).items():
+            self._name(namespace, name, value)
+        if uses.reads_argv and namespace.get("__name__") in _scope.SCRIPT:
+            self._name(vars(sys), "argv", sys.argv[1:])
         if "globals" in uses.names:
             self._add_module(sys.modules.get(namespace.get("__name__", "")))
-        for module in _bytecode.imported(function):
-            self._imported.setdefault(module, set()).update(uses.names, uses.texts)
+        if imported := _bytecode.imported(function):
+            self._imported |= imported
+            self._used |= uses.names | uses.texts
         values = [it for it in cells.values() if not isinstance(it, types.ModuleType)]
         own = (function.__defaults__, function.__kwdefaults__, vars(function), values)
         return code_form(function.__code__), used, self.form(own)
@@ -181,37 +184,22 @@ class _Walk(Digester):
 
     def _add_imported(self) -> None:
         """Adds modules by their source, because the script has imported them only in some runs."""
-        imported, self._imported = self._imported, {}
-        waiting, names = set(imported), set().union(*imported.values())
-        sources: dict[str, _source.Source] = {}
-        size = -1
-        while size < (size := len(sources) + len(names)) or waiting:
-            for module in waiting | {it.rpartition(".")[0] for it in waiting if "." in it}:
-                path = None if _modules.is_carried(module) else _modules.locate(module)[0]
-                if (
-                    path
-                    and not _modules.is_installed(path)
-                    and (source := _source.of(module, path))
-                ):
-                    sources[module] = source
-            waiting = set()
-            for module, source in sources.items():
-                self.parts[f"the module {module}"], used, imports = source.reached(names)
-                names |= used
-                waiting |= imports - imported.keys()
-            imported.update(dict.fromkeys(waiting, names))
-        for module in sorted(sources):
+        for module in sorted(
+            self._imported | {it.rpartition(".")[0] for it in self._imported if "." in it}
+        ):
+            path = None if _modules.is_carried(module) else _modules.locate(module)[0]
+            if not path or _modules.is_installed(path) or not (source := _source.of(module, path)):
+                continue
+            self.parts[f"the module {module}"], self._used, imports = source.reached(self._used)
+            self._imported |= imports
             for name, value in _local_state.assigned(module).items():
-                if name.rpartition(".")[2] in names:
+                if name.rpartition(".")[2] in self._used:
                     self._name(vars(sys.modules[module]), name, value)
 
 
-def _is_own(value: Any) -> bool:
-    return (
-        isinstance(value, (type, types.FunctionType))
-        and _modules.is_own(value.__module__)
-        or (hasattr(type(value), "cache_info") and _is_own(value.__wrapped__))
-    )
+def _is_own_code(value: Any) -> bool:
+    is_code = issubclass(type(value), (type, types.FunctionType, CACHED))
+    return is_code and _modules.is_own(value.__module__)
 
 
 def _is_local(module: types.ModuleType) -> bool:

@@ -18,7 +18,7 @@ class Folder:
 
     def __init__(self, agent: _task.Agent, in_place: str | None, workdir: Pointer | None) -> None:
         self._agent, self._in_place, self._workdir = agent, in_place, workdir
-        self._own = os.path.dirname(agent.outputs)
+        self._own = agent.outputs.rpartition(os.sep)[0]
         self.is_empty = not (in_place or workdir)
 
     def enter_to_import(self) -> None:

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class OpenCall(Protocol):
-    """The call behind a future. See `_dispatcher.py`."""
+    """The call behind a future. See `_call.py`."""
 
     def interrupt(self) -> None: ...
     def obstacles(self) -> str: ...

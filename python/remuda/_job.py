@@ -112,7 +112,7 @@ class Job(Generic[T]):
         `ended` are the parts that an earlier run has completed.
         """
         self._is_own = True
-        if self._known_calls:
+        if self._known_calls and self._parts:
             self._echo = Echo(self.name or function or "call", self._client._options.echo)
             self._new_parts = {part.job for part in self._parts}.difference(ended)
         _submitted.append((os.getpid(), self))
@@ -259,8 +259,17 @@ class Job(Generic[T]):
         return decoder, task, entries[0]
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
-        yield from self._read(self._parts, in_order)
+        left = len(self)
+        for chunk in self._read(self._parts, in_order):
+            left -= len(chunk[3]) if chunk else 0
+            if not left:
+                # A reader that knows the length does not ask beyond the last result.
+                self._end_listening()
+            yield chunk
+
+    def _end_listening(self) -> None:
         self._was_heard = True
+        self._echo.sum_up()
 
     def _listen(self) -> Iterator[None]:
         """Reads the tasks only for their output and warnings. Yields once for each tick."""
@@ -274,7 +283,7 @@ class Job(Generic[T]):
             if chunk is None or time.monotonic() > due:
                 yield None
                 due = time.monotonic() + _TICK
-        self._was_heard = True
+        self._end_listening()
 
     def _read(self, parts: list[Part], in_order: bool) -> Generator[Chunk | None, None, None]:
         """Yields each item once, and None after each tick without one."""
@@ -322,7 +331,6 @@ class Job(Generic[T]):
                                     connection, job, task + offset, entry, job in self._new_parts
                                 )
                         yield item + task - first, decoder, task, entries
-        echo.sum_up()
 
     def _on_interrupt(self) -> None:
         if not self._is_own:

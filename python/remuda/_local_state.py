@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import functools
 import glob
-import operator
 import os
 import re
 import sys
@@ -188,7 +187,3 @@ def bindings(module: types.ModuleType) -> Iterator[object]:
         inner = value if type(value) in (dict, list, set) else _modules.attributes(value)
         if len(inner) <= 100 and not isinstance(value, type):
             yield from list(inner.values() if isinstance(inner, dict) else inner)
-
-
-def are_same(now: list[object], before: list[object]) -> bool:
-    return len(now) == len(before) and all(map(operator.is_, now, before))

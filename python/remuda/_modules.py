@@ -35,6 +35,7 @@ def is_site(name: str) -> bool:
     return name in ("site-packages", "dist-packages")
 
 
+@functools.lru_cache(maxsize=1 << 14)
 def is_installed(path: str) -> bool:
     return path.startswith(_STANDARD) or any(map(is_site, path.split(os.sep)))
 

@@ -22,7 +22,7 @@ from typing import Any
 
 import cloudpickle
 
-from . import _draws, _modules, _rebuild, _reducers, _scope
+from . import _bytecode, _draws, _modules, _rebuild, _reducers, _scope
 from ._reducers import Reduction
 
 _TABLE = cloudpickle.Pickler.dispatch_table.maps[0]
@@ -79,7 +79,7 @@ class Pickler(pickle.Pickler):
         if kind is object:
             return self._marker(value)
         if issubclass(kind, BaseException):
-            return _reducers.exception(value, self._attribute)
+            return self._exception(value)
         if issubclass(kind, enum.Enum):
             return _reducers.enum_member(value)
         if _draws.is_generator(kind):
@@ -118,12 +118,10 @@ class Pickler(pickle.Pickler):
             return _reducers.dispatcher(value)
         self._cloud = self._cloud or cloudpickle.Pickler(types.SimpleNamespace(write=None))
         make, (code, basics, *rest), state, *end = self._cloud._dynamic_function_reduce(value)
-        return (
-            make,
-            (code, self._globals(value, basics, state[1]["__globals__"]), *rest),
-            state,
-            *end,
-        )
+        used = state[1]["__globals__"]
+        if value.__module__ in _scope.SCRIPT:
+            used.update(_bytecode.hidden_globals(value))
+        return make, (code, self._globals(value, basics, used), *rest), state, *end
 
     def _globals(self, function: Any, basics: dict[str, Any], used: dict[str, Any]) -> object:
         """Returns the namespace for the copy of a function, which then adds `used` to it."""
@@ -152,8 +150,9 @@ class Pickler(pickle.Pickler):
     def _generator(self, generator: Any) -> Any:
         return NotImplemented
 
-    def _attribute(self, value: object) -> object:
-        return value
+    def _exception(self, error: BaseException) -> Any:
+        has_own = isinstance(type(error).__reduce__, types.FunctionType)
+        return NotImplemented if has_own else _reducers.exception(error, lambda it: it)
 
 
 def _code_arguments(code: types.CodeType) -> tuple[Any, ...]:
@@ -220,7 +219,10 @@ class ResultPickler(Pickler):
 
 
 class ErrorPickler(ResultPickler):
-    """Replaces the attributes of exceptions that cannot be pickled."""
+    """Keeps all attributes of an exception, and replaces those that cannot be pickled."""
+
+    def _exception(self, error: BaseException) -> Any:
+        return _reducers.exception(error, self._attribute)
 
     def _attribute(self, value: object) -> object:
         try:
@@ -301,6 +303,20 @@ class CallPickler(ScatterPickler):
         return (
             (_scope.look_up, (name,)) if self._need(_scope.MAIN, {name: marker}) else NotImplemented
         )
+
+
+def named_function(function: object, needs: Needs) -> bytes | None:
+    """Returns what a `CallPickler` gives for a function at the top of the script, in less time."""
+    name = _scope.name_in_script(function) if type(function) is types.FunctionType else None
+    if not name or "." in name:
+        return None
+    needs.globals.setdefault(_scope.MAIN, {})[name] = function
+    return _pickled_name(name)
+
+
+@functools.lru_cache(maxsize=256)
+def _pickled_name(name: str) -> bytes:
+    return pickle.dumps(_Call(_scope.look_up, name), 5)
 
 
 class ArgumentsPickler(CallPickler):

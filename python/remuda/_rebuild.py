@@ -62,9 +62,9 @@ def _own_class(key: ClassKey) -> type | None:
     if name is None:
         # A function of the script made the class, in an earlier run.
         candidates = [it for it in _scope.namesakes(token, qualified_name) if it not in copies]
-        if len(candidates) == 1 and fields_of(candidates[0]) == fields:
-            _scope.current.objects[token] = candidates[0]
-            return candidates[0]
+        if len(alike := [it for it in candidates if fields_of(it) == fields]) == 1:
+            _scope.current.objects[token] = alike[0]
+            return alike[0]
     if candidates:
         warn(
             f"a result has a class {qualified_name} from an earlier run. The script has "

@@ -78,6 +78,7 @@ def _script_type(value: Any, *arguments: Any) -> Any:
 
 BY_TYPE: dict[Any, Callable[[Any], Any]] = {
     functools.singledispatchmethod: _dispatch_method,
+    functools.partialmethod: lambda it: (type(it), (it.func,), vars(it)),
     functools.cached_property: lambda it: (type(it), (it.func,), {"attrname": it.attrname}),
     type(dataclasses.MISSING): lambda _: (getattr, (dataclasses, "MISSING")),
     typing.NewType: lambda it: _script_type(it, it.__name__, it.__supertype__),

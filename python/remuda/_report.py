@@ -52,7 +52,7 @@ def _describe(error: BaseException, seen: list[BaseException]) -> dict[str, Any]
 
 
 def _pickled(error: BaseException) -> bytes | None:
-    for pickler in (ResultPickler, ErrorPickler):
+    for pickler in (ErrorPickler, ResultPickler):
         with contextlib.suppress(Exception):
             data = pickler().dumps(error)[0]
             pickle.loads(data)

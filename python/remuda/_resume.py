@@ -183,7 +183,9 @@ class NamedMap:
         again = sum(end - start for start, end in missing)
         counts = {"still to come": len(calls) - done - again, "submitted again": again}
         rest = "".join(f", {count} {what}" for what, count in counts.items() if count > 0)
-        say(f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
+        # A script of release 0.2.0 does not expect the line.
+        if self._resume == "auto" or "function" not in mark:
+            say(f"took up {self._name!r}: {done} of {len(calls)} results are there{rest}")
         earlier = [part.without_items(missing) for part in parts]
         return [*earlier, Part.of(job, missing)] if missing else parts
 

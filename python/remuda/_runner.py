@@ -12,7 +12,7 @@ import types
 from pickle import dumps, loads
 from typing import TYPE_CHECKING, Any, Callable
 
-from . import _draws, _notices, _parcels, _script, _task
+from . import _draws, _notices, _parcels, _script, _tally, _task
 from ._errors import ClusterError, NotPicklable
 from ._folder import Folder
 from ._imports import imports
@@ -32,6 +32,9 @@ _KEPT_SCRIPTS = 8
 # milliseconds, and runs between two jobs if the interpreter has grown by this much.
 _GROWTH_BYTES = 32 << 20
 _collected_bytes = 0
+
+# The setup of the last job, and its script.
+_last: dict[bytes, Script] = {}
 
 
 def _forget_last_job() -> None:
@@ -55,7 +58,6 @@ class Runner:
             imports.after("multiprocessing.spawn", _script.pass_to_children)
         _task.agent, _task.header = agent, header
         _notices.begin_job()
-        _forget_last_job()
         self._agent, self._header = agent, header
         self._numbers: range | None = header["numbers"]
         self._items: list[bytes] | None = header["items"]
@@ -63,17 +65,26 @@ class Runner:
         self._scripts: dict[bytes, Script] = {}
         self._readers: list[Reader] | None = None
         self._pickler: ResultPickler | None = None
-        # The function, if calls need nothing but to share it.
+        # The function, if calls need nothing but to share it. The first call is a careful one.
         self._function: Callable[..., Any] | None = None
+        self._shared: Callable[..., Any] | None = None
+        self._is_first = True
         # Imports happen here, so that they do not count against the first call's time limit.
         try:
-            script = self._script(header["setup"])
+            last = _last.pop(setup := header["setup"], None)
+            _last.clear()
+            if last and last.begin_again():
+                self._scripts[setup] = last
+            else:
+                last = None
+                _forget_last_job()
+            script = _last[setup] = self._script(setup)
             function, is_plain = script.function(header["function"])
         except BaseException:
             # Each call tries again and reports the error.
             return
         if is_plain and self._folder.is_empty and not (script.watch or header["sources"]):
-            self._function = function
+            self._shared = function
 
     def call(self, index: int, item: bytes) -> bytes | tuple[bool, dict[str, Any]]:
         """Returns a small pickle, or whether the call failed and the files to write."""
@@ -110,11 +121,6 @@ class Runner:
     def _script(self, setup: bytes) -> Script:
         script = self._scripts.get(setup)
         if script is None or not script.take_up():
-            if self._header["needs"] and not hasattr(self._agent, "results"):
-                needs = self._header["needs"]
-                raise ClusterError(
-                    f"this worker has release 0.2.0, which lacks {needs}: upgrade it"
-                )
             if len(self._scripts) >= _KEPT_SCRIPTS:
                 self._scripts.clear()
             self._scripts = {key: it for key, it in self._scripts.items() if it.can_return}
@@ -124,6 +130,10 @@ class Runner:
 
     def _call_carefully(self, index: int, item: bytes) -> Any:
         header, kwargs = self._header, {}
+        if header["needs"] and not hasattr(self._agent, "results"):
+            raise ClusterError(
+                f"this worker has release 0.2.0, which lacks {header['needs']}: upgrade it"
+            )
         is_submitted = bool(item) and item[0] == CALL
         setup, own, arguments, results = (
             loads(item[1:]) if is_submitted else (None, None, item, None)
@@ -139,10 +149,14 @@ class Runner:
         else:
             args = (self._numbers[index],) if self._numbers else unpack(item)
         self._folder.enter()
+        before = _tally.of(script.variables(), function) if self._is_first else None
         try:
             return _watched(function, args, kwargs)
         finally:
             script.watch.check()
+            if before:
+                _tally.compare(before, _tally.of(script.variables(), function))
+            self._is_first, self._function = False, self._shared
 
     def _with_results(self, index: int, args: list[Any]) -> Any:
         """Adds the results of earlier jobs to the arguments of a call."""

@@ -11,7 +11,7 @@ import sys
 import types
 from typing import Any, Callable, NamedTuple
 
-from . import _draws, _notices, _parcels, _scope, _settings
+from . import _constant, _draws, _notices, _parcels, _scope, _settings
 from ._imports import imports
 from ._parcels import Pointer, unpack
 
@@ -23,6 +23,8 @@ class Setup(NamedTuple):
 
     # Shared objects by their tokens, and globals by the keys of their namespaces.
     definitions: bytes
+    # True if these have no state; see `_constant.py`.
+    is_constant: bool
     # The definitions of the initializer, and the initializer with its arguments.
     initializer: tuple[bytes, bytes] | None
     modules: bytes
@@ -53,6 +55,7 @@ class _Initialized:
             function, arguments = unpack(parcels[1])
         _draws.loaded.clear()
         awaited(function(*arguments))
+        self.names = set(vars(scope.main))
         self._objects = dict(scope.objects)
         self._namespaces = {key: dict(it) for key, it in scope.namespaces.items()}
 
@@ -79,6 +82,7 @@ class Script:
     def __init__(self, setup: bytes) -> None:
         global _initialized
         self._setup = own = Setup(*pickle.loads(setup))
+        self._settings, self._modules = unpack(own.settings), unpack(own.modules)
         self._paths: dict[Pointer, str] = {}
         self._functions: dict[bytes, Callable[..., Any]] = {}
         # With an initializer, the next script changes this one's scope.
@@ -98,15 +102,34 @@ class Script:
                 else:
                     _define(self._scope, own.definitions)
         self._paths.update(base.paths if base else {})
-        self.watch = _draws.Watch(own.is_seeded).take()
-        _settings.check_variables(own.variables)
-        _check_paths(own.paths)
+        self._loaded = self._values() if own.is_constant and not base else None
+        self._begin_checks()
+
+    def _values(self) -> list[object]:
+        spaces = (self._scope.objects, *self._scope.namespaces.values())
+        return [it for space in spaces for pair in space.items() for it in pair]
+
+    def _begin_checks(self) -> None:
+        self.watch = _draws.Watch(self._setup.is_seeded).take()
+        _settings.check_variables(self._setup.variables)
+        _check_paths(self._setup.paths)
+
+    def begin_again(self) -> bool:
+        """Makes this the script of another job with the same setup, if no call has left a trace."""
+        values = self._values()
+        is_same = self._loaded is not None and _constant.are_same(values, self._loaded)
+        if not is_same or self._paths or any(map(_constant.has_attributes, values)):
+            return False
+        self._functions.clear()
+        _draws.reseed_globals()
+        self._enter()
+        self._begin_checks()
+        return True
 
     def _enter(self) -> None:
         _scope.enter(self._scope)
-        _settings.restore()
-        _settings.apply(unpack(self._setup.settings))
-        imports.begin(unpack(self._setup.modules), unpack)
+        _settings.apply(self._settings)
+        imports.begin(self._modules, unpack)
 
     def take_up(self) -> bool:
         """Makes this the current script again. Returns false if it must be loaded anew."""
@@ -115,6 +138,11 @@ class Script:
         if _scope.current is not self._scope:
             self._enter()
         return True
+
+    def variables(self) -> dict[str, Any]:
+        """Returns the script's globals, except those that an initializer keeps."""
+        kept = _initialized.names if _initialized and not self.can_return else ()
+        return {name: it for name, it in vars(self._scope.main).items() if name not in kept}
 
     def function(self, parcel: bytes) -> tuple[Callable[..., Any], bool]:
         """Returns a function, and whether calls may share it."""
@@ -185,11 +213,15 @@ def pass_to_children(spawn: Any) -> None:
     if prepare.__module__ == __name__:
         return
 
+    import tempfile
+
     def get_preparation_data(name: str) -> dict[str, Any]:
         data: dict[str, Any] = prepare(name)
         data.pop("init_main_from_path", None)
         data["init_main_from_name"] = "remuda._spawned"
-        data["sys_argv"] = [*sys.argv, _pickled_main()]
+        with tempfile.NamedTemporaryFile(delete=False) as file:
+            file.write(_pickled_main())
+        data["sys_argv"] = [*sys.argv, file.name]
         return data
 
     spawn.get_preparation_data = get_preparation_data

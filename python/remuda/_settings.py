@@ -6,8 +6,10 @@ Each job brings those of its script. A worker also takes back what the calls of 
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import os
+import re
 import sys
 import warnings
 from collections.abc import Iterable, Iterator
@@ -28,15 +30,16 @@ _filters = list(warnings.filters)
 _levels: dict[str, int] = {}
 
 
-def of_script() -> dict[str, Any]:
+def of_script(with_argv: bool) -> dict[str, Any]:
     """Returns this process's settings as plain data."""
     found: dict[str, Any] = {"recursion": sys.getrecursionlimit()}
+    found["argv"] = sys.argv if with_argv else sys.argv[:1]
     # The script decides whether a warning is an error, when it raises the warning again.
-    found["warnings"] = [
+    found["warnings"] = tuple(
         (action == "ignore", _pattern(text), kind, _pattern(module), line)
         for action, text, kind, module, line in warnings.filters
         if kind.__module__ == "builtins"
-    ]
+    )
     if decimal := sys.modules.get("decimal"):
         context = decimal.getcontext().copy()
         context.clear_flags()
@@ -56,19 +59,9 @@ def _pattern(pattern: Any) -> str:
     return "" if pattern is None else getattr(pattern, "pattern", pattern)
 
 
-def restore() -> None:
-    """Takes back the changes of calls."""
-    if os.environb._data != _variables:  # type: ignore[attr-defined]
-        os.environb.clear()
-        os.environb.update(_variables)
-    sys.path[:] = _path
-    warnings.resetwarnings()
-    warnings.filters.extend(_filters)  # type: ignore[attr-defined]
-
-
 @contextlib.contextmanager
 def kept() -> Iterator[None]:
-    """Exempts the changes in the block from `restore`. An import or an initializer runs only once."""
+    """Keeps the changes in the block for later jobs. An import or an initializer runs only once."""
     variables, path, filters = dict(os.environb._data), list(sys.path), list(warnings.filters)  # type: ignore[attr-defined]
     try:
         yield
@@ -78,16 +71,34 @@ def kept() -> Iterator[None]:
         _filters[:0] = [it for it in warnings.filters if it not in filters and it not in _filters]
 
 
+@functools.lru_cache(maxsize=16)
+def _filter_list(filters: tuple[tuple[Any, ...], ...]) -> list[Any]:
+    return [
+        (
+            "ignore" if is_ignored else "default",
+            re.compile(text, re.IGNORECASE) if text else None,
+            kind,
+            re.compile(module) if module else None,
+            line,
+        )
+        for is_ignored, text, kind, module, line in filters
+    ]
+
+
 def apply(settings: dict[str, Any]) -> None:
-    """Gives this process the settings of a script."""
+    """Takes back the changes of calls, and gives this process the settings of a script."""
+    if os.environb._data != _variables:  # type: ignore[attr-defined]
+        os.environb.clear()
+        os.environb.update(_variables)
+    sys.path[:], sys.argv[:] = _path, settings["argv"]
     sys.setrecursionlimit(max(settings["recursion"], _LOWEST_RECURSION))
-    for is_ignored, text, kind, module, line in reversed(settings["warnings"]):
-        warnings.filterwarnings("ignore" if is_ignored else "default", text, kind, module, line)
+    warnings.resetwarnings()
+    warnings.filters.extend(_filter_list(settings["warnings"]) + _filters)  # type: ignore[attr-defined]
     if decimal := _module("decimal", settings):
         decimal.setcontext(settings.get("decimal", decimal.Context()).copy())
     if numpy := _module("numpy", settings):
         numpy.seterr(**settings.get("numpy", _NUMPY_ERRORS))
-    if logging := _module("logging", settings):
+    if (_levels or "logging" in settings) and (logging := _module("logging", settings)):
         wanted = settings.get("logging", {})
         before = {name: _levels.get(name, logging.getLogger(name).level) for name in wanted}
         for name, level in {**_levels, **wanted}.items():

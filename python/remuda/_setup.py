@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import glob
 import os
 import pickle
 import re
 import types
-from collections.abc import Iterable
 
-from . import _bytecode, _code, _modules, _settings, _source, _task
+import cloudpickle
+
+from . import _bytecode, _code, _constant, _modules, _settings, _source, _task
+from ._bytecode import Uses
 from ._connection import local_clusters
 from ._errors import warn
 from ._options import Initializer, Options
 from ._pickler import CallPickler, DefinitionsPickler, Needs
 from ._script import Setup
-from ._stored import LARGE_BYTES, Packer, Ref, cached
+from ._stored import LARGE_BYTES, Packer, Ref, Stored, cached
 
 # Parcels travel in the submission up to these sizes. It has 32 KiB.
 _DEFINITIONS_BYTES = 8 << 10
@@ -31,64 +34,94 @@ _PATH = re.compile(r"[^\n\0]{0,200}[./*][^\n\0]{0,200}")
 _SEEDING = re.compile(r"^[^#\n]*(?:random\.|\n\s*)seed\(", re.MULTILINE)
 
 
+@dataclasses.dataclass
+class _Definitions:
+    """A parcel of definitions, and the functions in it that the user has written."""
+
+    parcel: bytes
+    stored: list[Stored]
+    functions: list[types.FunctionType]
+    is_constant: bool
+
+
 def pack(packer: Packer, options: Options, role: str, *, rescan: bool) -> tuple[bytes, _code.Code]:
     """Returns the setup for all that the packer has packed, and the code that goes with it."""
     definitions = _definitions(packer, packer.needs, role, _DEFINITIONS_BYTES)
-    functions = packer.needs.functions
-    initializer = (
-        _initializer(packer, options.initializer, functions) if options.initializer else None
-    )
-    own = [it for it in functions.values() if not _modules.is_installed(it.__code__.co_filename)]
-    wanted = {name for function in own for name in _bytecode.imported(function)}
+    own, initializer = definitions.functions, None
+    if options.initializer:
+        inner, call = _initializer(packer, options.initializer)
+        own, initializer = own + inner.functions, (inner.parcel, call)
+    uses = [_bytecode.uses(it.__code__) for it in own]
+    wanted = {
+        name for it, used in zip(own, uses) if used.imports for name in _bytecode.imported(it)
+    }
     code = _code.find(packer.connection, options, wanted, rescan=rescan)
     for stored in (*code.stored, *filter(None, [code.workdir])):
         packer.refer(stored)
+    # The command line may hold a secret, so it travels only if calls read it.
+    settings = _settings.of_script(any(it.reads_argv for it in uses))
     setup = Setup(
-        definitions,
+        definitions.parcel,
+        definitions.is_constant,
         initializer,
         code.state,
-        packer.wrap(pickle.dumps(_settings.of_script(), 5), 2 * _SMALL_BYTES),
-        _variables(own, code, options, packer.connection.address),
+        packer.wrap(pickle.dumps(settings, 5), 2 * _SMALL_BYTES),
+        _variables(uses, code, options, packer.connection.address),
         _paths(own),
-        _is_seeded(own, code),
+        _is_seeded(uses, code),
     )
     return pickle.dumps(tuple(setup), 5), code
 
 
-def _definitions(packer: Packer, needs: Needs, role: str, inline: int) -> bytes:
-    pickler = DefinitionsPickler(LARGE_BYTES, needs)
-    return packer.pack((needs.objects, needs.globals), role, pickler, inline=inline)
+def _definitions(packer: Packer, needs: Needs, role: str, inline: int) -> _Definitions:
+    parts = [it for key, names in needs.globals.items() for it in (key, *names.items())]
+    key = _constant.key_of([*parts, *needs.objects.values()])
+    if cloudpickle.list_registry_pickle_by_value():
+        key = None
+    # These travel as arguments, and are new for each call.
+    passed = list(needs.functions.values())
+
+    def make() -> _Definitions:
+        own, needs.functions = Packer(packer.connection), {}
+        value, pickler = (needs.objects, needs.globals), DefinitionsPickler(LARGE_BYTES, needs)
+        parcel = own.pack(value, role, pickler, inline=inline, keep=key is not None)
+        return _Definitions(
+            parcel, [*own.stored.values()], [*needs.functions.values()], key is not None
+        )
+
+    made = make() if key is None else cached(packer.connection, (inline, key), make)
+    for stored in made.stored:
+        packer.refer(stored)
+    own = [
+        it for it in passed + made.functions if not _modules.is_installed(it.__code__.co_filename)
+    ]
+    return _Definitions(made.parcel, made.stored, own, made.is_constant)
 
 
-def _initializer(
-    packer: Packer, initializer: Initializer, functions: dict[int, types.FunctionType]
-) -> tuple[bytes, bytes]:
+def _initializer(packer: Packer, initializer: Initializer) -> tuple[_Definitions, bytes]:
     connection, needs, role = packer.connection, Needs(), "the initializer"
     # As in a pool, the arguments are pickled once.
     arguments = cached(connection, initializer, lambda: Ref(connection, initializer.arguments))
     pickler = CallPickler(LARGE_BYTES, needs)
     call = packer.pack((initializer.function, arguments), role, pickler, inline=2 * _SMALL_BYTES)
-    definitions = _definitions(packer, needs, role, 2 * _SMALL_BYTES)
-    functions.update(needs.functions)
-    return definitions, call
+    return _definitions(packer, needs, role, 2 * _SMALL_BYTES), call
 
 
-def _variables(
-    functions: list[types.FunctionType], code: _code.Code, options: Options, address: str
-) -> list[str]:
+def _variables(uses: list[Uses], code: _code.Code, options: Options, address: str) -> list[str]:
     """Returns the script's environment variables that its functions read.
 
     Warns of those that have changed since the workers of a `LocalCluster` inherited them.
     """
-    all_uses = (_bytecode.uses(it.__code__) for it in functions)
-    names = {text for it in all_uses if it.names & {"environ", "getenv"} for text in it.texts}
-    names = {it for it in names if it.isidentifier() and it.isascii()}
+    readers = (it for it in uses if "environ" in it.names or "getenv" in it.names)
+    names = {text for it in readers for text in it.texts if text.isidentifier() and text.isascii()}
     inherited = local_clusters.get(address)
     if inherited is None:
         return sorted(it for it in names if it in os.environ)[:32]
-    names = names.union(*(it.variables for it in code.sources.values())) - dict(options.env).keys()
-    changed = sorted(it for it in names if os.environ.get(it) != inherited.get(it))
-    if changed := [it for it in changed if not it.startswith(("REMUDA_", "PYTEST_"))]:
+    names.update(*(it.variables for it in code.sources.values()))
+    changed = [it for it in names if os.environ.get(it) != inherited.get(it)]
+    if changed := sorted(
+        it for it in changed if not (it.startswith("REMUDA_") or it in dict(options.env))
+    ):
         warn(
             f"the environment variable {', '.join(changed)} has changed since the LocalCluster began, "
             f"and calls do not see that. Send it with options(env={changed!r})"
@@ -101,7 +134,7 @@ def _paths(functions: list[types.FunctionType]) -> list[str]:
     found: set[str] = set()
     for function in functions:
         uses = _bytecode.uses(function.__code__)
-        if not uses.names & _PROBES:
+        if _PROBES.isdisjoint(uses.names):
             continue
         found.update(filter(_PATH.fullmatch, uses.texts))
         for value in (function.__globals__.get(it[0]) for it in uses.chains):
@@ -117,9 +150,9 @@ def _script_seeds(text: str) -> bool:
     return bool(_SEEDING.search(text))
 
 
-def _is_seeded(functions: Iterable[types.FunctionType], code: _code.Code) -> bool:
+def _is_seeded(uses: list[Uses], code: _code.Code) -> bool:
     seeds = [it.seeds for it in code.sources.values()]
     if _task.header or not (_script_seeds(_source.script_text()) or any(it[0] for it in seeds)):
         return False
-    names = (name for it in functions for name in _bytecode.uses(it.__code__).names)
+    names = (name for it in uses for name in it.names)
     return not (any("seed" in name for name in names) or any(it[1] for it in seeds))

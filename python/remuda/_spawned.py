@@ -1,12 +1,13 @@
 """The `__main__` of a child that `multiprocessing` spawns in a call. See `_script.pass_to_children`."""
 
+import os
 import pickle
 import sys
-from typing import Any
 
 if __name__ == "__mp_main__":
     from remuda import _scope
 
     _scope.current.namespaces[_scope.MAIN] = globals()
-    _pickled: Any = sys.argv.pop()
-    globals().update(pickle.loads(_pickled))
+    with open(sys.argv.pop(), "rb") as _file:
+        os.unlink(_file.name)
+        globals().update(pickle.load(_file))

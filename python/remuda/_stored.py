@@ -192,6 +192,13 @@ class Packer:
         main = data if len(data) < inline else self._store_pickle(data, keep)
         return bytes([STORED]) + pickle.dumps((main, buffers), 5)
 
+    def pack_arguments(self, value: object) -> bytes:
+        """Returns the parcel for the arguments of one call."""
+        data = plain_parcel(value)
+        if data is None or _GLOBAL in data:
+            return self.pack(value, "an argument", ArgumentsPickler(LARGE_BYTES, self.needs))
+        return data
+
     def pack_items(self, items: Iterable[object]) -> Iterator[tuple[Any, bytes]]:
         """Yields each item with its parcel. Plain items take a third of the time of `pack`."""
         dumps, pickler = pickle.dumps, ArgumentsPickler(LARGE_BYTES, self.needs)

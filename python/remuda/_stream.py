@@ -38,7 +38,7 @@ class Stream(Job[T]):
         super().__init__(client, [], name, has_calls=True)
         self._function = function
         self._items: Iterator[tuple[Any, ...]] = arguments.tuples()
-        self._shared_echo = Echo(name or name_of(function), client._options.echo)
+        self._echo = Echo(name or name_of(function), client._options.echo)
         self._buffersize = buffersize
         self._jobs: collections.deque[Job[T]] = collections.deque()
         self._was_read = False
@@ -51,7 +51,7 @@ class Stream(Job[T]):
             items := list(itertools.islice(self._items, room))
         ):
             job = self._client._map(self._function, Arguments("starmap", [items]), self.name)
-            job._echo, job._new_parts = self._shared_echo, {str(job.id)}
+            job._echo, job._new_parts = self._echo, {str(job.id)}
             self._jobs.append(job)
 
     def _chunks(self, in_order: bool) -> Iterator[Chunk | None]:
@@ -61,13 +61,14 @@ class Stream(Job[T]):
         offset = 0
         try:
             while self._jobs:
-                for chunk in self._jobs[0]._chunks(in_order):
+                for chunk in self._jobs[0]._read(self._jobs[0]._parts, in_order):
                     yield chunk and (offset + chunk[0], *chunk[1:])
                 offset += len(self._jobs.popleft())
                 self._fill()
         finally:
             # Nothing can read the rest, whether it has a name or not.
             self._on_interrupt()
+            self._echo.sum_up()
 
     def cancel(self) -> None:
         self._items = iter(())

@@ -20,7 +20,7 @@ from ._connection import Connection
 from ._errors import ClusterError, warn
 from ._options import Options
 from ._parcels import Pointer
-from ._pickler import CallPickler
+from ._pickler import CallPickler, named_function
 from ._stored import LARGE_BYTES, KnownArrays, Packer, Stored
 from ._upstream import Source
 
@@ -227,6 +227,8 @@ def pack_function(packer: Packer, function: Callable[..., Any]) -> tuple[bytes, 
     if not callable(function):
         raise TypeError(f"the first argument must be a function, not a {type(function).__name__}")
     role = f"the function {name_of(function)}"
+    if parcel := named_function(function, packer.needs):
+        return parcel, role
     pickler = CallPickler(LARGE_BYTES, packer.needs)
     return packer.pack(function, role, pickler, inline=FUNCTION_BYTES), role
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Callable, Protocol
@@ -89,6 +90,7 @@ def current_task() -> Task:
     return Task(agent)
 
 
+@functools.cache
 def platform() -> str:
     """The processor and the C library, which compiled modules depend on."""
     try:

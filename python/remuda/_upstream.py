@@ -14,6 +14,9 @@ from ._rebuild import load_result
 # The most results that one request to the worker asks for.
 _WINDOW = 4096
 
+# Each mapped array keeps a file descriptor, so a `reduce` over more results than this copies them.
+_MAPPED = 256
+
 
 class Source(NamedTuple):
     """A job among the iterables of a map."""
@@ -40,9 +43,10 @@ class Reader:
         self._window: list[dict[str, Any]] = []
 
     def all(self) -> list[Any]:
-        return [self.result(item) for item in range(sum(it[1] for it in self._pieces))]
+        count = sum(it[1] for it in self._pieces)
+        return [self.result(item, maps=count <= _MAPPED) for item in range(count)]
 
-    def result(self, item: int) -> Any:
+    def result(self, item: int, maps: bool = True) -> Any:
         if not 0 <= item - self._first < len(self._window):
             job, task, end = self._place(item)
             self._window = self._agent.results(job, task, min(end, task + _WINDOW))
@@ -54,9 +58,11 @@ class Reader:
             return load_result(files[RESULT])
         buffers: list[Any] = []
         while (content := files.get(f"{RESULT}.{len(buffers)}")) is not None:
-            buffers.append(
-                bytearray(content) if type(content) is bytes else _parcels.map_file(content)
-            )
+            if maps and type(content) is not bytes:
+                buffers.append(_parcels.map_file(content))
+            else:
+                with _parcels.opened(content) as data:
+                    buffers.append(bytearray(data))
         with _parcels.opened(files[RESULT]) as data:
             return load_result(data, buffers)
 

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Callable
 import joblib
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
+from ._call import Call
 from ._client import Client
-from ._dispatcher import Call, Dispatcher
+from ._dispatcher import Dispatcher
 from ._future import Future, interrupt
 from ._options import OptionArguments
 from ._stored import KnownArrays

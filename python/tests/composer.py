@@ -56,9 +56,9 @@ PARTS = {
     ),
     "registry in a module": (
         "import m@\nclass C@(m@.Base):\n    k = K",
-        "[(it.__name__, it.k) for it in m@.KNOWN]",
+        "[(it.__name__, it.k) for it in m@.ALL]",
         "C@.k += 1",
-        "KNOWN = []\nclass Base:\n    def __init_subclass__(cls): KNOWN.append(cls)",
+        "ALL = []\nclass Base:\n    def __init_subclass__(cls): ALL.append(cls)",
     ),
     "metaclass that registers": (
         "G@ = [K]\nclass M@(type):\n    def __new__(meta, name, bases, body):\n        G@.append(name)\n"
@@ -74,13 +74,15 @@ PARTS = {
         "",
     ),
     "generic": (
-        "T@ = typing.TypeVar('T@')\n@@dataclasses.dataclass\nclass C@(typing.Generic[T@]):\n    it: T@\nG@ = K",
+        "T@ = typing.TypeVar('T@')\n@@dataclasses.dataclass\n"
+        "class C@(typing.Generic[T@]):\n    it: T@\nG@ = K",
         "C@(G@)",
         "G@ += 1",
         "",
     ),
     "instance": (
-        "class C@:\n    def __init__(self): self.k = K\n    @@property\n    def p(self): return self.k\nO@ = C@()",
+        "class C@:\n    def __init__(self): self.k = K\n    @@property\n    def p(self): return self.k\n"
+        "O@ = C@()",
         "O@.p",
         "O@.k += 1",
         "",
@@ -149,7 +151,8 @@ PARTS = {
         "from m@ import C as C@",
         "C@(x).get()",
         "C@.k += 1",
-        "class C:\n    k = K\n    def __init__(self, x): self.x = x\n    def get(self): return self.x * self.k",
+        "class C:\n    k = K\n    def __init__(self, x): self.x = x\n"
+        "    def get(self): return self.x * self.k",
     ),
     "module's function": (
         "import m@",

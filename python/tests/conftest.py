@@ -5,6 +5,7 @@ import textwrap
 import time
 
 import pytest
+
 import remuda
 
 

@@ -11,6 +11,7 @@ import time
 
 import calls
 import pytest
+
 import remuda
 from remuda import _submission
 

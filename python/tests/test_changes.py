@@ -61,7 +61,8 @@ EDITS = {
     ),
     "initargs": (
         "",
-        "def start(n):\n    global N\n    N = n\nOPTIONS = dict(initializer=start, initargs=[K])\ndef f(x): return x * N",
+        "def start(n):\n    global N\n    N = n\nOPTIONS = dict(initializer=start, initargs=[K])\n"
+        "def f(x): return x * N",
         "initargs",
     ),
     "enum value": (
@@ -146,6 +147,13 @@ def test_auto_takes_up_or_starts_anew_and_says_which(client, capsys):
     )
     results, _, said = run(3, [5])
     assert results == [15] and "has other items" in said
+
+
+def test_a_graph_of_dicts_is_an_item(client):
+    nodes = [{"number": n} for n in range(40)]
+    for node in nodes:
+        node["near"] = nodes[:]
+    assert len({client.map(len, nodes[:1], name="graph", resume=True).id for _ in range(2)}) == 1
 
 
 def rows():

@@ -18,6 +18,7 @@ import time
 import calls
 import cloudpickle
 import pytest
+
 import remuda
 
 MODULES = {

@@ -9,6 +9,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+
 import remuda
 
 
@@ -150,10 +151,12 @@ def test_every_layout_of_code_travels(scripts, tmp_path):
         def values():
             import lazy
             deep, second, legacy, inner = (
-                importlib.import_module(it).V for it in ("plain.inner.deep", "split.b", "old.b", "zipped.inner")
+                importlib.import_module(it).V
+                for it in ("plain.inner.deep", "split.b", "old.b", "zipped.inner")
             )
             table = open(os.path.join(list(plain.__path__)[0], "table.txt")).read()
-            return deep, table, split.a.V, second, legacy, lazy.get(), compiled.V, inner, by_path.V, edited.V, egg.V
+            first = deep, table, split.a.V, second, legacy, lazy.get(), compiled.V
+            return *first, inner, by_path.V, edited.V, egg.V
 
         print(*client.submit(values).result())
     """)
@@ -161,7 +164,8 @@ def test_every_layout_of_code_travels(scripts, tmp_path):
 
 
 def test_a_script_in_a_package_uses_relative_imports(scripts, tmp_path):
-    main = "import remuda\ndef get():\n    from . import part\n    return part.V\nprint(remuda.Client().submit(get).result())"
+    main = "import remuda\ndef get():\n    from . import part\n    return part.V\n"
+    main += "print(remuda.Client().submit(get).result())"
     scripts.write({"tool/__init__.py": "", "tool/part.py": "V = 3", "tool/__main__.py": main})
     command = [sys.executable, "-m", "tool"]
     done = subprocess.run(

@@ -6,8 +6,9 @@ import os
 import fsspec
 import pandas as pd
 import pytest
-import remuda
 from fsspec.tests import abstract
+
+import remuda
 
 NUMBERS = itertools.count()
 

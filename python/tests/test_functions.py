@@ -5,6 +5,7 @@ import os
 import subprocess
 
 import pytest
+
 import remuda
 from remuda._connection import find_program
 
@@ -49,7 +50,8 @@ def test_the_decorators_of_the_standard_library_work(scripts):
         def use(n):
             it = Shape(Count(n))
             with opened(n) as more:
-                return more, it >= Shape(1), it.area, it.scale(2), it.scale(""), it.plus(2), it.unit(), repr(it)
+                scaled = it.scale(2), it.scale("")
+                return more, it >= Shape(1), it.area, scaled, it.plus(2), it.unit(), repr(it)
         for function, items in ((fibonacci, [80]), (show, [1, "", Shape(1)]), (use, [3]), (Shape, [1])):
             assert list(client.map(function, items)) == list(map(function, items))
     """)
@@ -99,7 +101,8 @@ def test_pools_in_calls_and_calls_from_pools(scripts, method):
             return remuda.Client().submit(square, n).result()
         FACTOR = 2
         if __name__ == "__main__":
-            print(client.submit(in_pool, square, 3).result() == in_pool(in_call, 3) == list(map(square, range(3))))
+            there = client.submit(in_pool, square, 3).result()
+            print(there == in_pool(in_call, 3) == list(map(square, range(3))))
     """)
     assert printed == "True"
     assert "task 0" not in scripts.stderr

@@ -5,6 +5,7 @@ import threading
 
 import calls
 import pytest
+
 import remuda
 from remuda import _dispatcher
 

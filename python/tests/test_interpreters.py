@@ -11,6 +11,7 @@ import zipfile
 import calls
 import cloudpickle
 import pytest
+
 import remuda
 
 
@@ -225,7 +226,8 @@ def test_requirements_are_installed_without_pip_in_the_environment(
     make_wheel(tmp_path)
     folders = [os.path.dirname(os.path.dirname(it.__file__)) for it in (remuda, cloudpickle)]
     code = f"""import sys; sys.path += {folders}; import remuda._client; del sys.path[-2:]
-print(remuda.Client().options(packages=["./tiny-1-py3-none-any.whl"]).submit(eval, "__import__('tiny').VALUE").result())"""
+client = remuda.Client().options(packages=["./tiny-1-py3-none-any.whl"])
+print(client.submit(eval, "__import__('tiny').VALUE").result())"""
     (tmp_path / "bin").mkdir()
     program = os.path.join(os.path.dirname(sys.executable), installer)
     (tmp_path / "bin" / installer).symlink_to(program)

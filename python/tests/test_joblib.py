@@ -5,6 +5,7 @@ import weakref
 import joblib
 import numpy as np
 import pytest
+
 import remuda
 import remuda.joblib
 

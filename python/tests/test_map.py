@@ -9,6 +9,7 @@ import time
 
 import calls
 import pytest
+
 import remuda
 
 
@@ -132,7 +133,8 @@ def test_calls_do_not_share_the_state_of_a_function(client):
 
     closed = []
     assert set(client.map(functools.partial(append, []), range(50))) == {1}
-    assert set(client.map(lambda item: append(closed, item), range(50))) == {1}
+    with pytest.warns(remuda.RemudaWarning, match="a call has changed closed"):
+        assert set(client.map(lambda item: append(closed, item), range(50))) == {1}
     assert [client.map(lambda _, n=n: n, [0])[0] for n in (1, 2)] == [1, 2]
 
 

@@ -13,6 +13,7 @@ import warnings
 
 import calls
 import pytest
+
 import remuda
 
 TALK = """
@@ -171,9 +172,7 @@ def test_exceptions_arrive_as_they_were_raised(client):
 def test_an_attribute_that_cannot_travel_costs_only_itself(client):
     def fail(n):
         if n:
-            raise urllib.error.HTTPError(
-                "http://a", 404, "gone", {}, open(__import__("os").devnull, "wb")
-            )
+            raise urllib.error.HTTPError("http://a", 404, "gone", {}, sys.stdin.buffer)
         raise OSError(threading.Lock())
 
     lock, http = client.map(fail, range(2)).results(errors="return")

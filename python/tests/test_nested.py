@@ -1,6 +1,7 @@
 """Calls that submit calls and wait for them."""
 
 import pytest
+
 import remuda
 
 

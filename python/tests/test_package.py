@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from remuda._connection import find_program
 
 PYTHON = Path(__file__).parents[1]
@@ -28,7 +29,7 @@ def test_the_import_loads_nothing_large(scripts):
 
 def test_stubtest_accepts_the_types(tmp_path):
     # stubtest misreads private functions under `lru_cache`, and an alias of a `Literal`.
-    (tmp_path / "allowed").write_text(r"remuda\._\w+\.(_\w+|uses|Form)")
+    (tmp_path / "allowed").write_text(r"remuda\._\w+\.(_\w+|uses|is_installed|platform|Form)")
     command = [
         sys.executable,
         "-I",  # imports the installed package, not the folder of the checkout

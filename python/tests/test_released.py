@@ -76,7 +76,8 @@ def broken_calls(old, new):
         sum(default is None and not kind.startswith("VAR_") for _, kind, default in parameters)
         for parameters in (old, new)
     ]
-    if required[1] > required[0]:
+    # The release took `wait` and `as_completed` from the standard library, and recorded no parameters.
+    if old and required[1] > required[0]:
         yield "a new parameter has no default"
 
 

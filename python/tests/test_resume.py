@@ -9,6 +9,7 @@ import textwrap
 
 import calls
 import pytest
+
 import remuda
 from remuda import _fingerprint
 from remuda._connection import find_program

@@ -3,6 +3,7 @@
 import os
 
 import pytest
+
 import remuda
 
 # `same` compares the cluster with the built-in `map`, on warm interpreters. Warnings are errors.
@@ -42,6 +43,7 @@ def test_a_job_starts_from_what_its_script_sent(scripts):
         Settings.mark = os.environ["MARK"] = "left"
         decimal.getcontext().prec = 3
         return found
+    warnings.filterwarnings("ignore", "a call has changed SEEN")
     for _ in range(6):
         assert client.map(litter, [0])[0] == (0, 0, False, None, 28, False)
     """
@@ -226,8 +228,39 @@ def test_another_difference_in_a_module_is_named(scripts, change, named):
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
             list(client.map(config.state, range(20)))
-        assert len(caught) == 1 and re.search({named!r}, str(caught[0].message)), [it.message for it in caught]
+        assert len(caught) == 1 and re.search({named!r}, str(caught[0].message))
     """)
+
+
+def test_globals_that_the_code_does_not_name_travel(scripts):
+    text = """
+    import pandas
+    class Base: pass
+    class Child(Base): pass
+    LIMIT, sys.argv[1:] = 3, ["--flag"]
+    same(lambda x: eval("LIMIT * x"))
+    same(lambda x: globals().get("LIMIT", 0))
+    same(lambda x: len(pandas.DataFrame({"a": [1, 5]}).query("a > @LIMIT")), [0])
+    same(lambda x: (Base.__subclasses__(), sys.argv))
+    """
+    scripts.run(SAME + text)
+
+
+def test_a_call_that_counts_or_collects_in_a_variable_of_the_script_is_named(scripts):
+    scripts.run("""
+        COUNT, CACHE, model = 0, {}, None
+        def count(n):
+            global COUNT, model
+            COUNT += 1
+            model = CACHE[n] = n
+        def collector(found):
+            return lambda n: found.append(n)
+        list(client.map(count, range(9))), list(client.map(collector([]), range(9)))
+    """)
+    assert [it.partition("has changed ")[2][:6] for it in scripts.stderr.splitlines()[::2]] == [
+        "COUNT.",
+        "found.",
+    ]
 
 
 def test_a_generator_that_changes_what_calls_use_is_named(scripts):

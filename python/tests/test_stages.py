@@ -6,6 +6,7 @@ import os
 import calls
 import numpy as np
 import pytest
+
 import remuda
 
 
@@ -28,7 +29,7 @@ def test_a_map_over_a_job_is_submitted_before_that_job_ends(client, tmp_path):
 def test_large_results_and_classes_pass_from_stage_to_stage(client):
     class Box:
         def __init__(self, n):
-            self.array, self.text = np.full(30_000 * n, n), "x" * 50_000 * n
+            self.array, self.text = np.full(150_000 * n, n), "x" * 50_000 * n
 
     def spoil(box):
         box.array[:1] = -1
@@ -37,7 +38,7 @@ def test_large_results_and_classes_pass_from_stage_to_stage(client):
     boxes = client.map(Box, range(6))
     assert list(client.map(spoil, boxes)) == [spoil(Box(n)) for n in range(6)]
     assert client.reduce(lambda all: [int(it.array.sum()) for it in all], boxes).result() == [
-        30_000 * n * n for n in range(6)
+        150_000 * n * n for n in range(6)
     ]
 
 

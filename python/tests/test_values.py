@@ -7,6 +7,7 @@ import subprocess
 import calls
 import numpy as np
 import pytest
+
 import remuda
 from remuda._connection import find_program
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import calls
 import numpy as np
 import pytest
+
 import remuda
 from remuda._connection import find_program
 

@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
-use client::Results;
+use client::{Client, ClientError, Results, output_length};
+use proto::description::RESULT_OUTPUT;
 use proto::ids::JobId;
+use proto::segment::{Output, OutputContent};
 use proto::time::Duration;
 
 use super::wire;
@@ -17,6 +19,10 @@ use crate::runtime::context::RuntimeContext;
 const REPLY_BYTES: usize = 1 << 20;
 const REPLY_TIME: Duration = Duration::from_millis(20);
 
+/// A larger result reaches the call as a file. Providing one file takes milliseconds, and longer if
+/// a call has thousands.
+const FETCHED_BYTES: u64 = 4 << 20;
+
 /// Returns the encoded outputs of the first of `tasks` and of some that follow it. Waits for the
 /// first task if it has not ended.
 pub(super) fn fetch(
@@ -25,6 +31,7 @@ pub(super) fn fetch(
     tasks: Range<u64>,
     cancel: &Cancel,
 ) -> Result<Vec<u8>, InputError> {
+    let failed = |error: &ClientError| missing(&format!("the results of job {job}"), error);
     let (reader, until) = (Results::default(), context.clock.now() + REPLY_TIME);
     reader.add(job, std::slice::from_ref(&tasks), true);
     let (mut reply, mut next) = (Vec::new(), tasks.start);
@@ -35,16 +42,34 @@ pub(super) fn fetch(
         } else if left == Duration::ZERO && !reply.is_empty() {
             break;
         }
-        let arrival = reader
-            .next(&context.client, if reply.is_empty() { SAMPLE } else { left })
-            .map_err(|(_, error)| missing(&format!("the results of job {job}"), &error))?;
-        let Some(arrival) = arrival else { continue };
+        let arrival = reader.next(&context.client, if reply.is_empty() { SAMPLE } else { left });
+        let Some(arrival) = arrival.map_err(|(_, error)| failed(&error))? else { continue };
         next = arrival.tasks.end;
         let mut written = arrival.outputs.into_iter().peekable();
         for task in arrival.tasks {
             let outputs = written.next_if(|it| it.task_index == task).map(|it| it.outputs);
-            wire::add_outputs(&mut reply, &outputs.unwrap_or_default());
+            let mut outputs = outputs.unwrap_or_default();
+            let has_fetched = pack(&context.client, &mut outputs).map_err(|it| failed(&it))?;
+            wire::add_outputs(&mut reply, &outputs);
+            if has_fetched && reply.len() >= REPLY_BYTES {
+                return Ok(reply);
+            }
         }
     }
     Ok(reply)
+}
+
+/// Fetches the stored parts of one result, if it is small. Returns true if there were any.
+fn pack(client: &Client, outputs: &mut [Output]) -> Result<bool, ClientError> {
+    let is_stored = |it: &&mut Output| {
+        it.name.starts_with(RESULT_OUTPUT) && matches!(it.content, OutputContent::File { .. })
+    };
+    let mut stored: Vec<&mut Output> = outputs.iter_mut().filter(is_stored).collect();
+    if stored.iter().map(|it| output_length(it)).fold(0, u64::saturating_add) > FETCHED_BYTES {
+        return Ok(false);
+    }
+    for output in &mut stored {
+        output.content = OutputContent::Packed(client.read_output(output)?);
+    }
+    Ok(!stored.is_empty())
 }
