@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import itertools
 import os
 import pickle
 import sys
 import time
+from collections.abc import Iterable
 
 from . import _constant, _layout, _local_state, _modules, _packages, _source, _task
 from ._connection import Connection
@@ -19,7 +21,8 @@ from ._stored import LARGE_BYTES, Packer, Stored, cached
 # A loop of `submit` looks at the files of local modules this often, in seconds.
 _RESCAN = 1.0
 
-# It looks at their globals each time, unless that takes longer than this, in seconds.
+# It surveys their globals each time. If that takes longer than this, in seconds, it surveys only after
+# an assignment, and otherwise a tenth of the time.
 _QUICK_SURVEY = 0.002
 
 _MODULES_BYTES = 2 << 10
@@ -57,6 +60,7 @@ class Finder:
         self._wanted: frozenset[str] = frozenset()
         self._imported: object = None
         self._scanned = self._survey_due = 0.0
+        self._views: list[Iterable[object]] = []
         self._bindings: list[object] = []
         self._has_warned = False
 
@@ -124,11 +128,12 @@ class Finder:
                 f"options(exclude=[{folder!r}])"
             )
 
+    def _viewed(self) -> list[object]:
+        return list(itertools.chain.from_iterable(self._views))
+
     def _survey(self, connection: Connection, code: Code) -> Code:
         began = time.monotonic()
-        modules = [sys.modules[name] for name in code.sources if name in sys.modules]
-        bindings = [it for module in modules for it in _local_state.bindings(module)]
-        if began < self._survey_due and _constant.are_same(bindings, self._bindings):
+        if began < self._survey_due and _constant.are_same(self._viewed(), self._bindings):
             return code
         packer, sent = Packer(connection), set(code.files.values())
 
@@ -140,7 +145,9 @@ class Finder:
         state = packer.wrap(states, _MODULES_BYTES, keep=True)
         took = time.monotonic() - began
         self._survey_due = time.monotonic() + 10 * took if took > _QUICK_SURVEY else 0.0
-        self._bindings = bindings
+        modules = (sys.modules[name] for name in code.sources if name in sys.modules)
+        self._views = [it for module in modules for it in _local_state.views(module)]
+        self._bindings = self._viewed()
         return dataclasses.replace(code, state=state, stored=tuple(packer.stored.values()))
 
 

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from ._dispatcher import Dispatcher
 
 # The environment that each open LocalCluster has inherited, by its address; the newest last.
-local_clusters: dict[str, dict[str, str]] = {}
+# It is None if another process began the cluster.
+local_clusters: dict[str, dict[str, str] | None] = {}
 
 
 class Connection:

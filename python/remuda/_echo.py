@@ -5,7 +5,6 @@ from __future__ import annotations
 import collections
 import pickle
 import re
-import sys
 import threading
 import warnings
 from typing import Any
@@ -126,7 +125,7 @@ class Echo:
                 self._repeats[line] += 1
             elif len(self._shown) < _LINES:
                 self._shown.add(line)
-                print(f"[{self._label}, task {task}] {line}", file=sys.stderr, flush=True)
+                say(line, f"[{self._label}, task {task}]")
             else:
                 self._count = _COUNTED
             if self._count >= _COUNTED:

@@ -93,9 +93,11 @@ def warn(text: str) -> None:
         warnings.warn(text, RemudaWarning, stacklevel=level)
 
 
-def say(text: str) -> None:
-    """Prints a line of Remuda's own."""
-    print(f"remuda: {text}", file=sys.stderr, flush=True)
+def say(text: str, mark: str = "remuda:") -> None:
+    """Prints a line to standard error. A closed or missing one must not cost a result."""
+    with contextlib.suppress(AttributeError, OSError, ValueError):
+        sys.stderr.write(f"{mark} {text}\n")
+        sys.stderr.flush()
 
 
 def add_note(error: BaseException, note: str) -> None:

@@ -117,16 +117,16 @@ def _outcome(
     if isinstance(future, Job):
         with _Waiting(waited, None):
             return gather(future, "return" if returns else "raise", timeout)
-    if not isinstance(future, futures.Future):
-        raise TypeError(f"gather takes futures and jobs, not a {type(future).__name__}")
+    # Ctrl-C concerns all futures at once, so this bypasses the handling in each.
+    plain: Any = super(Future, future) if isinstance(future, Future) else future
     try:
         with _Waiting(waited, timeout):
-            error = futures.Future.exception(future, timeout)
+            error = plain.exception(timeout)
     except futures.CancelledError as cancelled:
         if not returns:
             raise
         return cancelled
-    return error if returns and error is not None else futures.Future.result(future)
+    return error if returns and error is not None else plain.result()
 
 
 def wait(

@@ -84,7 +84,7 @@ class LocalCluster:
         self._connectors: weakref.WeakSet[Connector] = weakref.WeakSet()
         self._is_open = True
         self.client = Client(self)
-        local_clusters[self.address] = dict(os.environ)
+        local_clusters[self.address] = dict(os.environ) if self._process else None
         _by_folder[os.path.realpath(self.folder)] = self
         atexit.register(self._close_at_exit)
 

@@ -14,16 +14,22 @@ import re
 import sys
 import time
 import types
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Callable
 
 from . import _modules, _source
-from ._digest import Digester, code_form, encoded
+from ._digest import ATOMS, Digester, code_form, encoded
 from ._imports import ModuleState, digest_of, entries
 from ._scope import MAIN, look_up
 
 # A larger value is probably a loaded model, which workers load by themselves.
 _SENT_BYTES = 16 << 20
+
+# Between two surveys, a loop of `submit` sees changes among this many parts of each global.
+_VIEWED = 200
+
+# Linux's number. Some builds of Python lack the name.
+_CLOCK_BOOTTIME = 7
 
 _ASSIGNMENT = re.compile(r"(\w+)\.(\w+)\s*[-+*/|]?=(?!=)")
 
@@ -32,7 +38,7 @@ def _started() -> float:
     """Returns the time at which this process began, rounded down."""
     with open("/proc/self/stat", "rb") as file:
         ticks = int(file.read().rpartition(b")")[2].split()[19])
-    age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+    age = time.clock_gettime(_CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
     return time.time() - age - 1
 
 
@@ -168,7 +174,8 @@ def survey(name: str, sent: set[str], pack: Callable[[object], bytes]) -> Module
             f"the file of the module {name} was edited after the script imported it. Calls run the "
             f"new {', '.join(edited[:5])}, and the script runs the old: use importlib.reload({name})"
         )
-    if missing := _left_behind(str(module.__file__), source, sent):
+    # A call's own calls get all its files.
+    if sent and (missing := _left_behind(str(module.__file__), source, sent)):
         state.remarks.append(
             f"the module {name} looks for {missing[0]} beside its own file, and calls do not find "
             "it there. Put the module and its data into one package, or pass client.upload(PATH)"
@@ -180,10 +187,18 @@ def _is_starred(key: str, source: _source.Source) -> bool:
     return "*" in source.bindings and key.partition(".")[0] not in source.bindings
 
 
-def bindings(module: types.ModuleType) -> Iterator[object]:
-    """Yields what an assignment to a module, or to a small dict or list or object in it, replaces."""
+def views(module: types.ModuleType) -> list[Iterable[object]]:
+    """Returns live views of a module's globals, and of the small containers and objects in them."""
+    found: list[Iterable[object]] = [vars(module).values()]
     for value in entries(module).values():
-        yield value
-        inner = value if type(value) in (dict, list, set) else _modules.attributes(value)
-        if len(inner) <= 100 and not isinstance(value, type):
-            yield from list(inner.values() if isinstance(inner, dict) else inner)
+        waiting, room = [value], _VIEWED
+        while waiting and room > 0:
+            part = waiting.pop()
+            inner = part if type(part) in (dict, list, set, tuple) else _modules.attributes(part)
+            if inner is not part and type(part) in (types.ModuleType, types.FunctionType, *ATOMS):
+                continue
+            room -= len(inner) + 1
+            if room > 0:
+                found.append(inner.values() if isinstance(inner, Mapping) else inner)
+                waiting += () if isinstance(part, type) else found[-1]
+    return found

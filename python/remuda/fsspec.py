@@ -34,11 +34,10 @@ def _error(code: int, path: str) -> OSError:
     return OSError(code, os.strerror(code), f"remuda://{path}")
 
 
-def _current_errors() -> list[BaseException]:
-    """Returns the exception that is being handled, and the one that has ended the script."""
-    errors = (sys.exc_info()[1], getattr(sys, "last_value", None))
-    # These end a loop or a generator in the usual way.
-    return [it for it in errors if it and not isinstance(it, (StopIteration, GeneratorExit))]
+def _current_error() -> BaseException | None:
+    """Returns the exception that is being handled, unless it is the usual end of a loop or generator."""
+    error = sys.exc_info()[1]
+    return None if isinstance(error, (StopIteration, GeneratorExit)) else error
 
 
 class _Transaction(Transaction):
@@ -354,7 +353,7 @@ class _File(AbstractBufferedFile):
         self.is_exclusive = mode == "xb"
         self.change: _Change | None = None
         self._has_failed = False
-        self._earlier_errors = _current_errors()
+        self._earlier_error = _current_error()
         size = pointer and pointer[1]
         super().__init__(
             fs, path, mode, block_size, autocommit, cache_options=cache_options, size=size
@@ -370,7 +369,7 @@ class _File(AbstractBufferedFile):
 
     def __exit__(self, kind: object, *_: object) -> None:
         self._has_failed |= kind is not None
-        self._earlier_errors = _current_errors()
+        self._earlier_error = _current_error()
         self.close()
 
     def close(self) -> None:
@@ -379,15 +378,20 @@ class _File(AbstractBufferedFile):
         Text wrappers, `fsspec.open` and pandas close the file in the same way after an error. The
         only sign is the exception that Python is handling meanwhile.
         """
-        new = [it for it in _current_errors() if not any(it is old for old in self._earlier_errors)]
-        self._earlier_errors = []
-        self._close(f"it was closed because of {type(new[0]).__name__}" if new else "")
+        error, earlier, self._earlier_error = _current_error(), self._earlier_error, None
+        is_new = error is not None and error is not earlier
+        self._close(f"it was closed because of {type(error).__name__}" if is_new else "")
 
     def __del__(self) -> None:
         if not self.closed:
             # Nothing says whether the writer came to its end.
             is_replacing = self.mode != "rb" and self.fs.exists(self.path)
             self._close("it was never closed, and would replace another" if is_replacing else "")
+
+    def _dealloc_warn(self, wrapper: object) -> None:
+        """A text wrapper that was never closed calls this before it closes the file."""
+        if self.mode != "rb" and self.fs.exists(self.path):
+            self.__del__()
 
     def _close(self, objection: str) -> None:
         is_dropped = objection and self.mode != "rb" and not (self.closed or self._has_failed)

@@ -11,7 +11,7 @@ SCRIPT = """
 import remuda
 client = remuda.Client()
 with client.lock("a"):
-    print(list(client.map(abs, [-1, -2])))
+    print(client.reduce(list, client.map(abs, [-1, -2])).result())
 """
 
 

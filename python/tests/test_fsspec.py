@@ -114,9 +114,9 @@ class TestOwn(Fixtures):
             finally:
                 file.close()
 
-        def never_closed():
-            file = fs.open(path, "wb")
-            file.write(b"x" * size)
+        def never_closed(mode, data):
+            file = fs.open(path, mode)
+            file.write(data * size)
             raise KeyError
 
         frame = pd.DataFrame({"x": ["x" * size, Unprintable()]})
@@ -129,7 +129,8 @@ class TestOwn(Fixtures):
             lambda: frame.to_csv(url),
             lambda: frame.to_csv(url, compression="zip"),
             with_finally,
-            never_closed,
+            lambda: never_closed("wb", b"x"),
+            lambda: never_closed("w", "x"),
         ):
             with pytest.raises(KeyError):
                 write()

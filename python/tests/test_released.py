@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+import remuda
 from remuda._connection import find_program
 
 ROOT = Path(__file__).parents[2]
@@ -196,3 +197,19 @@ def test_the_new_package_resumes_a_map_that_the_old_one_began(
     assert sorted((tmp_path / "calls").read_text().split()) == ["3", "4", "8", "9"]
     assert run_script(sys.executable, changed, "finish") == "changed"
     assert good_count == "5", "old and new results belong to the script's classes"
+
+
+def test_the_new_package_works_with_an_old_cluster_and_says_what_it_lacks(old_package, tmp_path):
+    (program,) = old_package.glob("*.data/scripts/remuda")
+    program.chmod(0o755)
+    sizes = ["--masters=1", "--storage=1", "--workers=1", "--balancers=1"]
+    run([program, "dev", "--detach", "--dir", tmp_path / "old", *sizes])
+    try:
+        client = remuda.Client(tmp_path / "old")
+        job = client.map(abs, [-1])
+        assert list(job) == [1]
+        for lacking in (client.map(abs, job), client.options(max_calls=2).map(abs, [1])):
+            with pytest.raises(remuda.ClusterError, match="release 0.2.0, which lacks"):
+                lacking[0]
+    finally:
+        run([program, "dev", "stop", "--dir", tmp_path / "old"])

@@ -198,6 +198,7 @@ def test_a_map_survives_the_loss_of_a_worker_a_storage_node_and_the_leader(tmp_p
         job = cluster.client.map(square, list(range(4000)))
         until(lambda: job.status().running == 2)
         future = cluster.client.submit(square, 5000)
+        total = cluster.client.reduce(sum, cluster.client.map(abs, job))
         command = [find_program(), "dev", "status", "--json", "--dir", cluster.folder]
         status = json.loads(subprocess.run(command, capture_output=True, timeout=60).stdout)
         processes = {it["tier"]: it for it in sorted(status, key=lambda it: bool(it["leads"]))}
@@ -206,3 +207,4 @@ def test_a_map_survives_the_loss_of_a_worker_a_storage_node_and_the_leader(tmp_p
         (tmp_path / "go").touch()
         assert list(job) == [n * n for n in range(4000)]
         assert future.result() == 25_000_000
+        assert total.result() == sum(n * n for n in range(4000))

@@ -152,7 +152,7 @@ CONFIG = """
     CUTOFF = 1
     SEED = int(time.time())
     PARAMETERS = {"rate": 1, "layers": [1]}
-    REGISTRY = {}
+    REGISTRY, TABLE = {}, []
     _model = None
     class Model:
         size = 1
@@ -201,6 +201,11 @@ def test_calls_get_what_the_script_has_assigned_in_a_module(scripts):
     same(config.state)
     futures = [client.submit(late, 0) for config.CUTOFF in range(40)]
     assert remuda.gather(futures) == list(range(40))
+    config.PARAMETERS["layers"] = [{"width": 0}]
+    config.TABLE.extend(range(20_000))
+    get = lambda: config.PARAMETERS["layers"][0]["width"]
+    futures = [client.submit(get) for config.PARAMETERS["layers"][0]["width"] in range(20)]
+    assert remuda.gather(futures) == list(range(20))
     models = [it for _ in range(4) for it in client.map(lambda _: config.model(), range(4))]
     assert len(set(models)) == len(dict(models)) < len(models)
     """
