@@ -15,6 +15,9 @@ from . import _notices
 # The most generators that are compared after each call. One comparison takes about 20 µs.
 _WATCHED = 8
 
+# The calls of a job and interpreter after which the global generators count as unused.
+_GLOBAL_CHECKS = 100
+
 _MODULES = ("random", "numpy.random")
 
 _RECIPE = (
@@ -87,6 +90,7 @@ class Watch:
 
     def __init__(self, is_seeded: bool = False) -> None:
         self._pickles: list[tuple[Any, bytes]] = []
+        self._checks = 0
         # The global generators, if the script seeds them and the calls do not.
         self._globals = (
             [(it, pickle.dumps(it)) for it in _global_generators().values()] if is_seeded else []
@@ -122,3 +126,6 @@ class Watch:
                 "the script seeds the global random generator, but calls draw from that of their "
                 f"worker, so each run gives other numbers. {_RECIPE}"
             )
+        self._checks += 1
+        if self._checks == _GLOBAL_CHECKS:
+            self._globals = []

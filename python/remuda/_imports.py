@@ -57,7 +57,7 @@ def digest_of(value: Any, digester: Digester | None = None) -> str:
     try:
         return (digester or Digester()).digest(value)
     except Exception:
-        # Any object may raise when it is looked at.
+        # An object's own methods may raise anything.
         return ""
 
 
@@ -126,12 +126,36 @@ class Imports:
                 self._swap()
                 self._adjust_all()
 
-    def begin(self, states: dict[str, ModuleState], unpack: Callable[[bytes], Any]) -> None:
+    def begin(
+        self, states: dict[str, ModuleState], unpack: Callable[[bytes], Any], keeps_caches: bool
+    ) -> None:
         """Takes back the last script's changes, and makes those of this one."""
         self._swap()
+        if not keeps_caches and self._assigned(states) != self._assigned(self._states):
+            self._empty_caches()
         self._replaced, self._adjusted = [], set()
         self._states, self._unpack = states, unpack
         self._adjust_all()
+
+    def _assigned(self, states: dict[str, ModuleState]) -> set[tuple[str, str, str]]:
+        return {
+            (name, key, state.digests[key])
+            for name, state in states.items()
+            for key in state.values
+            if name in self._fresh and state.digests[key] != self._fresh[name].get(key)
+        }
+
+    def _empty_caches(self) -> None:
+        """Their content may come from the values that another job has assigned."""
+        for name, fresh in self._fresh.items():
+            own = _modules.attributes(sys.modules.get(name))
+            for key, value in list(own.items()):
+                if hasattr(type(value), "cache_clear"):
+                    value.cache_clear()
+                elif fresh.get(key) == digest_of(None):
+                    own[key] = None
+                elif type(value) is dict and fresh.get(key) == digest_of({}):
+                    value.clear()
 
     def _swap(self) -> None:
         self._replaced = [

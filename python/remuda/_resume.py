@@ -98,7 +98,7 @@ class NamedMap:
 
     def __init__(self, connection: Connection, name: str, resume: Resume) -> None:
         self._connection, self._name, self._resume = connection, name, resume
-        # The newest job with this name, whatever its items are, and its mark.
+        # The newest job with this name, with any items, and its mark.
         self._namesake, self._latest = "", Mark()
         try:
             job, found, *_ = connection.jobs.status(name)

@@ -36,6 +36,24 @@ _collected_bytes = 0
 # The setup of the last job, and its script.
 _last: dict[bytes, Script] = {}
 
+# The latest jobs. One that has come back takes turns with others, so its scripts are kept for it.
+_recent: dict[str, dict[bytes, Script]] = {}
+_RECENT_JOBS = 4
+
+
+def _scripts_of(job: str, setup: bytes) -> dict[bytes, Script]:
+    """Returns the scripts that a job need not load again, by their setups."""
+    kept, last = _recent.pop(job, None), _last.pop(setup, None)
+    _recent[job] = {key: it for key, it in (kept or {}).items() if it.can_return}
+    for old in list(_recent)[:-_RECENT_JOBS]:
+        del _recent[old]
+    _last.clear()
+    if kept is None and last and last.begin_again():
+        return {setup: last}
+    del last
+    _forget_last_job()
+    return {} if kept is None else _recent[job]
+
 
 def _forget_last_job() -> None:
     global _collected_bytes
@@ -62,7 +80,7 @@ class Runner:
         self._numbers: range | None = header["numbers"]
         self._items: list[bytes] | None = header["items"]
         self._folder = Folder(agent, header["in_place"], header["workdir"])
-        self._scripts: dict[bytes, Script] = {}
+        self._scripts = _scripts_of(agent.job, setup := header["setup"])
         self._readers: list[Reader] | None = None
         self._pickler: ResultPickler | None = None
         # The function, if calls need nothing but to share it. The first call is a careful one.
@@ -71,19 +89,14 @@ class Runner:
         self._is_first = True
         # Imports happen here, so that they do not count against the first call's time limit.
         try:
-            last = _last.pop(setup := header["setup"], None)
-            _last.clear()
-            if last and last.begin_again():
-                self._scripts[setup] = last
-            else:
-                last = None
-                _forget_last_job()
-            script = _last[setup] = self._script(setup)
+            script = self._script(setup)
+            if self._scripts is not _recent[agent.job]:
+                _last[setup] = script
             function, is_plain = script.function(header["function"])
         except BaseException:
             # Each call tries again and reports the error.
             return
-        if is_plain and self._folder.is_empty and not (script.watch or header["sources"]):
+        if is_plain and self._folder.is_empty and not header["sources"]:
             self._shared = function
 
     def call(self, index: int, item: bytes) -> bytes | tuple[bool, dict[str, Any]]:
@@ -121,9 +134,10 @@ class Runner:
     def _script(self, setup: bytes) -> Script:
         script = self._scripts.get(setup)
         if script is None or not script.take_up():
-            if len(self._scripts) >= _KEPT_SCRIPTS:
+            if len(self._scripts) >= _KEPT_SCRIPTS or not all(
+                it.can_return for it in self._scripts.values()
+            ):
                 self._scripts.clear()
-            self._scripts = {key: it for key, it in self._scripts.items() if it.can_return}
             self._folder.enter_to_import()
             script = self._scripts[setup] = Script(setup)
         return script
@@ -156,7 +170,7 @@ class Runner:
             script.watch.check()
             if before:
                 _tally.compare(before, _tally.of(script.variables(), function))
-            self._is_first, self._function = False, self._shared
+            self._is_first, self._function = False, None if script.watch else self._shared
 
     def _with_results(self, index: int, args: list[Any]) -> Any:
         """Adds the results of earlier jobs to the arguments of a call."""

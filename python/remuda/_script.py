@@ -129,7 +129,7 @@ class Script:
     def _enter(self) -> None:
         _scope.enter(self._scope)
         _settings.apply(self._settings)
-        imports.begin(self._modules, unpack)
+        imports.begin(self._modules, unpack, keeps_caches=not self.can_return)
 
     def take_up(self) -> bool:
         """Makes this the current script again. Returns false if it must be loaded anew."""

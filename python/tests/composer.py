@@ -145,6 +145,13 @@ PARTS = {
     "marker": ("M@ = object()\nG@ = [M@, K]", "(G@[0] is M@, G@)", "G@.reverse()", ""),
     "decimal": ("G@ = decimal.Decimal(K)", "G@ / 7", "decimal.getcontext().prec += 1", ""),
     "module's global": ("import m@", "m@.get(x)", "m@.G += 1", "G = K\ndef get(x): return x + G"),
+    "module's cache": (
+        "import m@",
+        "m@.get()",
+        "m@.G += 1; m@.load.cache_clear(); m@.SEEN.clear()",
+        "import functools\nG, SEEN = K, {}\n@@functools.cache\ndef load(): return G\n"
+        "def get(): return load(), SEEN.setdefault(0, G)",
+    ),
     "module's dict": ("import m@", "m@.D", "m@.D[len(m@.D)] = 0", "D = {'k': K}"),
     "module's computed global": ("import m@", "m@.G", "m@.G += 1", "G = max(K, 0)"),
     "module's class": (

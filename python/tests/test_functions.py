@@ -74,6 +74,21 @@ def test_a_cached_loader_runs_once_for_each_interpreter_and_job(scripts):
     """)
 
 
+def test_jobs_that_take_turns_keep_what_they_have_loaded(scripts):
+    scripts.run("""
+        import functools
+        @functools.lru_cache
+        def load():
+            return os.getpid(), os.urandom(8)
+        def work(_):
+            time.sleep(0.02)
+            return load()
+        jobs = [client.options(cpus="all").map(work, range(20)) for _ in range(2)]
+        first, second = map(set, jobs)
+        assert not first & second and all(len(it) <= 2 * len(dict(it)) for it in (first, second))
+    """)
+
+
 def test_async_functions_are_awaited(client):
     async def fetch(n):
         asyncio.ensure_future(asyncio.sleep(100))
