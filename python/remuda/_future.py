@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Generator, Iterable, Iterator
 from concurrent import futures
 from typing import Any, Callable, Literal, Protocol, TypeVar
@@ -12,6 +13,9 @@ from ._output import TaskOutput
 from ._stored import current_packer
 
 T = TypeVar("T")
+
+# In seconds.
+_SIGNAL_CHECK = 0.5
 
 
 class OpenCall(Protocol):
@@ -48,7 +52,14 @@ class Future(futures.Future[T]):
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         with _Waiting([self], timeout):
-            return super().exception(timeout)
+            return self._wait(Deadline(timeout))
+
+    def _wait(self, deadline: Deadline) -> BaseException | None:
+        # Python does not wake the main thread for a signal that another thread has received.
+        while deadline.left() > _SIGNAL_CHECK:
+            with contextlib.suppress(futures.TimeoutError):
+                return super().exception(_SIGNAL_CHECK)
+        return super().exception(deadline.timeout())
 
     def output(self) -> TaskOutput:
         """Waits for the call, and returns its streams and files."""
@@ -117,16 +128,17 @@ def _outcome(
     if isinstance(future, Job):
         with _Waiting(waited, None):
             return gather(future, "return" if returns else "raise", timeout)
-    # Ctrl-C concerns all futures at once, so this bypasses the handling in each.
-    plain: Any = super(Future, future) if isinstance(future, Future) else future
     try:
         with _Waiting(waited, timeout):
-            error = plain.exception(timeout)
+            # Ctrl-C concerns all futures at once, so this bypasses the handling in each.
+            error = (
+                future._wait(deadline) if isinstance(future, Future) else future.exception(timeout)
+            )
     except futures.CancelledError as cancelled:
         if not returns:
             raise
         return cancelled
-    return error if returns and error is not None else plain.result()
+    return error if returns and error is not None else future.result()
 
 
 def wait(

@@ -256,7 +256,7 @@ def test_ctrl_c_ends_the_work_of_the_script(client, scripts, wait):
         signal.signal(signal.SIGINT, signal.default_int_handler)
         executor = remuda.Executor(client, max_workers=2)
         futures = [client.submit(time.sleep, 100) for _ in range(8)]
-        threading.Timer(1, os.kill, (os.getpid(), signal.SIGINT)).start()
+        threading.Timer(1, signal.pthread_kill, (threading.get_ident(), signal.SIGINT)).start()
         {wait}
     """)
     assert "KeyboardInterrupt" in process.communicate(timeout=60)[1]
@@ -291,3 +291,13 @@ def test_ctrl_c_spares_the_calls_that_the_script_did_not_wait_for(client, tmp_pa
     (tmp_path / "go").touch()
     results = remuda.gather(futures, errors="return")
     assert isinstance(results.pop(2), concurrent.futures.CancelledError) and results == [0, 1, 3]
+
+
+def test_ctrl_c_that_reaches_another_thread_ends_the_wait(scripts):
+    text = """
+        import signal, threading
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        threading.Timer(0.5, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGINT)).start()
+        client.submit(time.sleep, 1000).result()
+    """
+    assert "KeyboardInterrupt" in scripts.run(text, returncode=-signal.SIGINT)
