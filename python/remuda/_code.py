@@ -144,7 +144,9 @@ class Finder:
         states = pickle.dumps({name: it for name, it in found.items() if it}, 5)
         state = packer.wrap(states, _MODULES_BYTES, keep=True)
         took = time.monotonic() - began
-        self._survey_due = time.monotonic() + 10 * took if took > _QUICK_SURVEY else 0.0
+        # A function or class of the script brings globals along that no view shows.
+        may_rest = took > _QUICK_SURVEY and b"cloudpickle" not in states
+        self._survey_due = time.monotonic() + 10 * took if may_rest else 0.0
         modules = (sys.modules[name] for name in code.sources if name in sys.modules)
         self._views = [it for module in modules for it in _local_state.views(module)]
         self._bindings = self._viewed()

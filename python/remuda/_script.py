@@ -102,7 +102,9 @@ class Script:
                 else:
                     _define(self._scope, own.definitions)
         self._paths.update(base.paths if base else {})
-        self._loaded = self._values() if own.is_constant and not base else None
+        # A value that the script has assigned in a module may have brought a class.
+        has_state = base or any(isinstance(it, type) for it in self._scope.objects.values())
+        self._loaded = self._values() if own.is_constant and not has_state else None
         self._begin_checks()
 
     def _values(self) -> list[object]:

@@ -206,6 +206,11 @@ def test_calls_get_what_the_script_has_assigned_in_a_module(scripts):
     get = lambda: config.PARAMETERS["layers"][0]["width"]
     futures = [client.submit(get) for config.PARAMETERS["layers"][0]["width"] in range(20)]
     assert remuda.gather(futures) == list(range(20))
+    config.base = lambda: STEP
+    futures = []
+    for STEP in range(20):
+        futures.append(client.submit(lambda: config.base()))
+    assert remuda.gather(futures) == list(range(20))
     models = [it for _ in range(4) for it in client.map(lambda _: config.model(), range(4))]
     assert len(set(models)) == len(dict(models)) < len(models)
     """
