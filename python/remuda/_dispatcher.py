@@ -12,8 +12,10 @@ import collections
 import contextlib
 import dataclasses
 import functools
+import math
 import os
 import threading
+import time
 import uuid
 import weakref
 from collections.abc import Iterable, Iterator
@@ -73,6 +75,7 @@ class _Sent:
     block: _Block
     decoder: Decoder
     loan: contextlib.ExitStack
+    since: float = dataclasses.field(default_factory=time.monotonic)
 
 
 class Dispatcher:
@@ -288,7 +291,8 @@ class Dispatcher:
                     self._threads, self._has_unwanted = None, False
                     self._changed.notify_all()
                     return
-                if self._sent and lookout.is_due():
+                oldest = next((it.since for it in self._sent.values()), math.inf)
+                if oldest + _lookout.FIRST_LOOK <= time.monotonic() and lookout.is_due():
                     calls = {job: next(iter(it.calls.values())) for job, it in self._sent.items()}
                     lookout.look({job: self._echo(call) for job, call in calls.items()})
                     del calls

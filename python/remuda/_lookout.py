@@ -15,7 +15,7 @@ from ._echo import Echo
 from ._errors import RemudaError, say
 
 # The seconds before the first look at running calls, and before the first question to the masters.
-_FIRST_LOOK = 1.0
+FIRST_LOOK = 1.0
 _FIRST_QUESTION = 3.0
 _LONGEST_PAUSE = 60.0
 
@@ -50,7 +50,7 @@ class Lookout:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._due = time.monotonic() + _FIRST_LOOK
+        self._due = time.monotonic() + FIRST_LOOK
         # For each job: when it was first seen, and when to ask about it next.
         self._questions: dict[str, tuple[float, float]] = {}
         self._said: set[str] = set()
@@ -81,10 +81,10 @@ class Lookout:
             ):
                 shown[stream[0]].running(stream, data)
         now = time.monotonic()
-        self._due = now + min(max((now - began) / _SHARE, _FIRST_LOOK), _LONGEST_PAUSE)
+        self._due = now + min(max((now - began) / _SHARE, FIRST_LOOK), _LONGEST_PAUSE)
 
     def _ask(self, jobs: Mapping[str, Echo], now: float) -> None:
-        first = (now - _FIRST_LOOK, now - _FIRST_LOOK + _FIRST_QUESTION)
+        first = (now - FIRST_LOOK, now - FIRST_LOOK + _FIRST_QUESTION)
         self._questions = {job: self._questions.get(job, first) for job in jobs}
         due = [job for job, (_, at) in self._questions.items() if at <= now]
         for job in due[:_QUESTIONS]:
