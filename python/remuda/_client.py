@@ -121,7 +121,7 @@ class Client:
     def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
         if isinstance(error, KeyboardInterrupt) and not self._connector.closed:
             self._connector.interrupt()
-            interrupt_jobs(self._connector)
+            interrupt_jobs(lambda it: it is self._connector)
         self.close()
 
     def options(self, **options: Unpack[OptionArguments]) -> Client:

@@ -28,7 +28,7 @@ from ._connection import Connection
 from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound
 from ._future import interrupt
-from ._job import was_interrupted
+from ._job import interrupt_jobs, was_interrupted
 from ._options import Options
 from ._output import Decoder, Entry, Failure
 from ._parts import joined
@@ -374,10 +374,18 @@ class Dispatcher:
                 )
 
 
+def interrupt_all(address: str | None = None) -> None:
+    """Handles a Ctrl-C outside of this package, for one cluster or for all."""
+    interrupt_jobs(lambda connector: address in (None, connector.cluster))
+    for dispatcher in list(_dispatchers):
+        if address in (None, dispatcher._connection.address):
+            dispatcher.interrupt()
+
+
 @atexit.register
 def _flush_all() -> None:
+    if was_interrupted():
+        interrupt_all()
     for dispatcher in list(_dispatchers):
-        if was_interrupted():
-            dispatcher.interrupt()
         dispatcher.flush()
         dispatcher.sum_up()

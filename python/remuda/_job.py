@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import bisect
 import collections
 import contextlib
@@ -15,10 +14,10 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Generator, Iterator, Sequence
 from concurrent import futures
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Callable, Generic, Literal, TypeVar, overload
 
 from . import _lookout, _native, _notebook, _progress, _task
-from ._connection import Connection
+from ._connection import Connection, Connector
 from ._echo import Echo
 from ._errors import ClusterError, ClusterNotFound, say
 from ._output import Decoder, Entry, Failure, TaskOutput, unwrap
@@ -424,14 +423,8 @@ def was_interrupted() -> bool:
     )
 
 
-def interrupt_jobs(connector: object = None) -> None:
-    """Handles a Ctrl-C outside of this package, as in the body of a loop: for one client or for all."""
+def interrupt_jobs(is_meant: Callable[[Connector], bool]) -> None:
+    """Handles a Ctrl-C outside of this package, as in the body of a loop, for the jobs of some clients."""
     for process, job in list(_submitted):
-        if process == os.getpid() and connector in (None, job._client._connector):
+        if process == os.getpid() and is_meant(job._client._connector):
             job._on_interrupt()
-
-
-@atexit.register
-def _interrupt_at_exit() -> None:
-    if was_interrupted():
-        interrupt_jobs()

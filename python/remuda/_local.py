@@ -18,6 +18,7 @@ from concurrent import futures
 from . import _notebook
 from ._client import Client
 from ._connection import Connector, find_program, local_clusters
+from ._dispatcher import interrupt_all
 from ._errors import ClusterError, warn
 from ._executor import wait_at_exit
 from ._job import was_interrupted
@@ -160,7 +161,9 @@ class LocalCluster:
 
     def _close_at_exit(self) -> None:
         try:
-            if not was_interrupted():
+            if was_interrupted():
+                self._interrupt()
+            else:
                 wait_at_exit()
         finally:
             self.close()
@@ -168,8 +171,17 @@ class LocalCluster:
     def __enter__(self) -> LocalCluster:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        try:
+            if isinstance(error, KeyboardInterrupt):
+                self._interrupt()
+        finally:
+            self.close()
+
+    def _interrupt(self) -> None:
+        """Cancels the unnamed work, which would go on at the next start in this folder."""
+        if self._is_open and not self._is_temporary:
+            interrupt_all(self.address)
 
     def __repr__(self) -> str:
         return f"<remuda.LocalCluster in {self.folder}>"

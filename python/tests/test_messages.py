@@ -301,3 +301,17 @@ def test_ctrl_c_that_reaches_another_thread_ends_the_wait(scripts):
         client.submit(time.sleep, 1000).result()
     """
     assert "KeyboardInterrupt" in scripts.run(text, returncode=-signal.SIGINT)
+
+
+@pytest.mark.parametrize("block", ["with cluster:", "if True:"])
+def test_ctrl_c_leaves_no_unnamed_work_in_the_folder_of_a_local_cluster(scripts, tmp_path, block):
+    text = f"""
+        cluster = remuda.LocalCluster(1, folder="cluster")
+        {block}
+            cluster.client.map(time.sleep, [100]), cluster.client.submit(time.sleep, 100)
+            cluster.client.map(time.sleep, [100], name="named")
+            raise KeyboardInterrupt
+    """
+    scripts.run(text, returncode=-signal.SIGINT)
+    with remuda.LocalCluster(1, folder=tmp_path / "cluster") as cluster:
+        assert [it.name for it in cluster.client.jobs() if not it.status().has_ended] == ["named"]
