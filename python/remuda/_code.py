@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
 import itertools
 import os
@@ -13,7 +14,7 @@ from collections.abc import Iterable
 
 from . import _constant, _layout, _local_state, _modules, _packages, _source, _task
 from ._connection import Connection
-from ._errors import warn
+from ._errors import NotPicklable, warn
 from ._options import Options
 from ._pickler import ResultPickler
 from ._stored import LARGE_BYTES, Packer, Stored, cached
@@ -62,6 +63,7 @@ class Finder:
         self._scanned = self._survey_due = 0.0
         self._views: list[Iterable[object]] = []
         self._bindings: list[object] = []
+        self._with_code: list[tuple[object, bytes]] = []
         self._has_warned = False
 
     def find(self, connection: Connection, wanted: set[str], rescan: bool) -> Code:
@@ -133,20 +135,27 @@ class Finder:
 
     def _survey(self, connection: Connection, code: Code) -> Code:
         began = time.monotonic()
-        if began < self._survey_due and _constant.are_same(self._viewed(), self._bindings):
-            return code
         packer, sent = Packer(connection), set(code.files.values())
+        with_code: list[tuple[object, bytes]] = []
 
         def pack(value: object) -> bytes:
-            return packer.pack(value, "a global", ResultPickler(LARGE_BYTES), keep=True)
+            parcel = packer.pack(value, "a global", ResultPickler(LARGE_BYTES), keep=True)
+            # A function or class of the script brings globals along that no view shows.
+            if b"cloudpickle" in parcel:
+                with_code.append((value, parcel))
+            return parcel
 
+        if began < self._survey_due and _constant.are_same(self._viewed(), self._bindings):
+            with contextlib.suppress(NotPicklable):
+                if all(pack(value) == parcel for value, parcel in self._with_code):
+                    return code
+            with_code.clear()
         found = {name: _local_state.survey(name, sent, pack) for name in code.sources}
         states = pickle.dumps({name: it for name, it in found.items() if it}, 5)
         state = packer.wrap(states, _MODULES_BYTES, keep=True)
         took = time.monotonic() - began
-        # A function or class of the script brings globals along that no view shows.
-        may_rest = took > _QUICK_SURVEY and b"cloudpickle" not in states
-        self._survey_due = time.monotonic() + 10 * took if may_rest else 0.0
+        self._survey_due = time.monotonic() + 10 * took if took > _QUICK_SURVEY else 0.0
+        self._with_code = with_code
         modules = (sys.modules[name] for name in code.sources if name in sys.modules)
         self._views = [it for module in modules for it in _local_state.views(module)]
         self._bindings = self._viewed()

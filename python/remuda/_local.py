@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -171,9 +172,9 @@ class LocalCluster:
     def __enter__(self) -> LocalCluster:
         return self
 
-    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+    def __exit__(self, *_: object) -> None:
         try:
-            if isinstance(error, KeyboardInterrupt):
+            if isinstance(sys.exc_info()[1], KeyboardInterrupt):
                 self._interrupt()
         finally:
             self.close()

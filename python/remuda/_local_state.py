@@ -78,7 +78,9 @@ def assigned(name: str) -> dict[str, Any]:
             is_assigned = key in by_script or (other is not None and key in other.literals)
         else:
             # Libraries add attributes to classes, and `import *` binds any name.
-            is_assigned = key in by_script or not ("." in key or "*" in source.bindings)
+            # A module may also make classes of its own through `globals()`.
+            is_own = issubclass(type(value), type) and value.__module__ == name
+            is_assigned = key in by_script or not ("." in key or "*" in source.bindings or is_own)
         if is_assigned:
             found[key] = value
     return found
