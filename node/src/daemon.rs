@@ -11,22 +11,26 @@ use fastrand::Rng;
 use proto::access::key_of;
 use proto::ids::ClusterId;
 use proto::messages::access::{KeyOffer, KeyRequest};
+use proto::messages::session::NodeCheck;
 use proto::record::{Message, Record, encode, set_request_id};
 use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
 
 use crate::access_file::AccessFile;
+use crate::checks::Checks;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::data_folder::{DataFolder, DataFolderError};
 use crate::disk_watch::DiskWatch;
+use crate::exposure::surprise;
 use crate::keys::{self, Credentials, KeyFile};
-use crate::logic::network::{Identity, NetworkEffect, NetworkEvent};
+use crate::logic::network::{Identity, Introduction, NetworkEffect, NetworkEvent};
 use crate::logic::refusal::Refusal;
 use crate::logic::updates::{AlertLevel, Publications};
 use crate::network::{Network, NetworkError};
 use crate::pubsub::{PubSubError, Publisher};
 use crate::stop::Stop;
+use crate::{kept_port, machine};
 
 /// An error that prevents a daemon from running.
 #[derive(Debug, thiserror::Error)]
@@ -125,8 +129,15 @@ pub struct Daemon {
     pub network: Network,
     /// The node's key and masters at its start, or `None` if it is open.
     pub credentials: Option<Credentials>,
+    /// The introduction that the node gives in each `hello`.
+    pub introduction: Introduction,
+    /// The checks that `remuda doctor` asks for.
+    pub checks: Checks,
+    /// The faults in the last published status.
+    faults: Vec<String>,
     access_file: AccessFile,
     disk: DiskWatch,
+    stop: Stop,
 }
 
 impl Daemon {
@@ -146,12 +157,14 @@ impl Daemon {
         let publications = Publications::new(folder.node(), tier, folder.incarnation());
         let credentials = credentials(settings)?;
         let (access_file, list) = AccessFile::open(folder.path());
-        let (network, publisher) = if let Some(credentials) = credentials.clone() {
+        let (mut network, publisher) = if let Some(credentials) = credentials.clone() {
             // Other users of this machine are strangers too.
             std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o700))
                 .map_err(system("close the data folder to other users"))?;
-            let network =
-                Network::bind_closed(identity, &settings.listen, (credentials, list), clock);
+            let network = kept_port::bind(folder.path(), &settings.listen, |address| {
+                let keys = (credentials.clone(), list.clone());
+                Network::bind_closed(identity.clone(), address, keys, clock)
+            });
             (network.map_err(DaemonError::Network)?, Publisher::without_socket(publications))
         } else {
             let network = Network::bind(identity, &settings.listen, exposure, clock);
@@ -160,18 +173,37 @@ impl Daemon {
                 Publisher::bind(network.context(), &settings.telemetry, exposure, publications);
             (network, publisher.map_err(DaemonError::Telemetry)?)
         };
+        let introduction = introduction(settings, &folder).map_err(system("draw randomness"))?;
+        network.introduce(introduction.clone());
+        if let Some(warning) = network.bound_address().and_then(|it| surprise(&settings.listen, it))
+        {
+            tracing::warn!("{warning}");
+        }
         let waker = network.waker();
         stop.on_request(move || waker.wake());
         tracing::info!(
             %tier,
             node = %folder.node(),
+            name = introduction.name,
             incarnation = %folder.incarnation(),
             address = network.bound_address().unwrap_or_default(),
             key = credentials.as_ref().map(|it| format!("{:?}", it.key.public())),
             "the node listens"
         );
         let disk = DiskWatch::open(folder.path());
-        Ok(Daemon { folder, clock, publisher, network, credentials, access_file, disk })
+        Ok(Daemon {
+            checks: Checks::new(folder.path()),
+            folder,
+            clock,
+            publisher,
+            network,
+            credentials,
+            introduction,
+            faults: Vec::new(),
+            access_file,
+            disk,
+            stop: stop.clone(),
+        })
     }
 
     /// Returns the address at which other nodes reach this node.
@@ -187,7 +219,7 @@ impl Daemon {
         deadline: Option<Instant>,
         deliver: &mut dyn FnMut(Instant, NetworkEvent<'_>),
     ) -> usize {
-        let Daemon { folder, clock, publisher, network, .. } = self;
+        let Daemon { folder, clock, publisher, network, checks, .. } = self;
         let mut answers = Vec::new();
         let count = network.poll(deadline, &mut |event| match (publisher.answer(&event), &event) {
             (Some(answer), _) => answers.push(answer),
@@ -202,27 +234,50 @@ impl Daemon {
                 set_request_id(&mut reply, record.request_id());
                 answers.push(NetworkEffect::Send { to: sender.peer, record: reply });
             }
+            (_, NetworkEvent::Record { sender, record })
+                if record.message_type() == NodeCheck::TYPE =>
+            {
+                answers
+                    .push(NetworkEffect::Send { to: sender.peer, record: checks.answer(record) });
+            }
             _ => deliver(clock.now(), event),
         });
+        if let Some(dismissal) = network.take_dismissal() {
+            self.stop.dismiss(dismissal);
+        }
         answers.into_iter().for_each(|answer| network.perform(answer));
         count
     }
 
     /// Publishes the node's status, a JSON object with at least one field. Also watches the disk
     /// and stores the access list, so call it every second.
-    pub fn publish(&mut self, status: &str) {
+    ///
+    /// `faults` are the ways in which the node harms work, one sentence each. `remuda health` shows
+    /// them, and each new one is an alert.
+    pub fn publish(&mut self, status: &str, mut faults: Vec<String>) {
         if let Some(warning) = self.disk.check(self.clock.now()) {
             tracing::warn!(folder = %self.folder.path().display(), "{warning}");
             self.publisher.alert(AlertLevel::Act, &warning);
         }
         self.network.access().iter().for_each(|list| self.access_file.store(list));
-        match self.disk.warning.as_ref().zip(status.strip_suffix('}')) {
-            Some((warning, fields)) => {
-                self.publisher
-                    .status(format!(r#"{fields},"disk_warning":"{warning}"}}"#).as_bytes());
-            }
-            None => self.publisher.status(status.as_bytes()),
+        let path = self.folder.path().display();
+        faults.extend(self.folder.write_error().map(|error| {
+            format!("it cannot write to {path}, so it takes no work: {error}; repair the disk")
+        }));
+        for fault in faults.iter().filter(|it| !self.faults.contains(it)) {
+            tracing::warn!("{fault}");
+            self.publisher.alert(AlertLevel::Act, fault);
         }
+        let mut status = status.strip_suffix('}').unwrap_or(status).to_owned();
+        if let Some(warning) = &self.disk.warning {
+            status += &format!(r#","disk_warning":{}"#, json_string(warning));
+        }
+        if !faults.is_empty() {
+            let listed: Vec<String> = faults.iter().map(|it| json_string(it)).collect();
+            status += &format!(r#","faults":[{}]"#, listed.join(","));
+        }
+        self.faults = faults;
+        self.publisher.status((status + "}").as_bytes());
     }
 
     /// Binds the data folder to the cluster that accepted the node.
@@ -246,6 +301,25 @@ impl Drop for Daemon {
         self.network.access().iter().for_each(|list| self.access_file.store(list));
         self.access_file.finish();
     }
+}
+
+/// Quotes text for JSON. With `serde_json` in this package, its `PartialEq` implementations would
+/// break type inference in programs that use package `client`.
+#[must_use]
+pub fn json_string(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace(char::is_control, " "))
+}
+
+fn introduction(settings: &NodeConfig, folder: &DataFolder) -> io::Result<Introduction> {
+    let host = machine::host_name();
+    let path = std::path::absolute(folder.path())?;
+    Ok(Introduction {
+        start: crate::random::bits()?.max(1),
+        copy: folder.copy(),
+        place: machine::id(&format!("{host} {}", path.display())).0,
+        name: if settings.name.is_empty() { host } else { settings.name.clone() },
+        is_temporary: false,
+    })
 }
 
 /// Answers a `key_request` of `remuda cluster secure`.

@@ -9,23 +9,28 @@ mod identity;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use proto::ids::{ClusterId, Incarnation, NodeId, StoreId};
 use proto::status::Role;
 use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
 pub use self::error::DataFolderError;
 use self::error::LOCK;
 use self::identity::Identity;
 use crate::files::{Files, RealFiles};
 
+/// The number of starts that [`DataFolder::leap`] skips. If that is too few, the node leaps again.
+const LEAP: u64 = 1_000;
+
 /// An open data folder. Its lock is released on drop, or when the process ends for any reason.
 #[derive(Debug)]
 pub struct DataFolder {
     path: PathBuf,
     identity: Identity,
-    _lock: Lock,
+    lock: Lock,
 }
 
 impl DataFolder {
@@ -46,7 +51,7 @@ impl DataFolder {
         make(path).map_err(failed)?;
         let lock = lock(path)?;
         let identity = identity::start(&RealFiles, path, tier, cluster, &mut crate::random::bits)?;
-        Ok(DataFolder { path: path.to_owned(), identity, _lock: lock })
+        Ok(DataFolder { path: path.to_owned(), identity, lock })
     }
 
     /// Durably binds the folder to `cluster`. Does nothing if it already belongs to that cluster.
@@ -55,6 +60,48 @@ impl DataFolder {
     /// [`DataFolderError::OtherCluster`], or an error in writing the identity.
     pub fn join(&mut self, cluster: ClusterId) -> Result<(), DataFolderError> {
         identity::join(&RealFiles, &self.path, &mut self.identity, cluster)
+    }
+
+    /// Durably gives the folder a new node UUID, so that it starts as another node.
+    ///
+    /// # Errors
+    /// An error in writing the identity.
+    pub fn renew(self) -> io::Result<()> {
+        let node = NodeId::from_random(crate::random::bits()?);
+        let renewed = Identity { node, incarnation: Incarnation(0), ..self.identity.clone() };
+        identity::store(&RealFiles, &self.path, &renewed)
+    }
+
+    /// Durably raises the incarnation past the starts that a rolled-back folder has missed, and
+    /// draws a new store ID, because the cluster must not count on what the folder had.
+    ///
+    /// # Errors
+    /// An error in writing the identity.
+    pub fn leap(self) -> io::Result<()> {
+        let store = StoreId::from_random(crate::random::bits()?);
+        let incarnation = Incarnation(self.identity.incarnation.0 + LEAP);
+        let leapt = Identity { store, incarnation, ..self.identity.clone() };
+        identity::store(&RealFiles, &self.path, &leapt)
+    }
+
+    /// Returns the ID of this copy of the folder in this boot of the machine.
+    #[must_use]
+    pub fn copy(&self) -> u128 {
+        let file = self.lock.0.metadata().map(|it| (it.dev(), it.ino(), it.created().ok()));
+        crate::machine::id(&format!("{} {:?}", crate::machine::id(""), file.ok())).0
+    }
+
+    /// Returns the reason why the folder cannot be written, if there is one. This writes nothing,
+    /// so it does not wait for a busy disk.
+    #[must_use]
+    pub fn write_error(&self) -> Option<io::Error> {
+        let opened = OpenOptions::new().write(true).open(self.path.join(LOCK)).map(drop);
+        let allowed = || Ok(rustix::fs::access(&self.path, rustix::fs::Access::WRITE_OK)?);
+        let is_of_disk = |error: &io::Error| {
+            let codes = [Errno::ROFS, Errno::IO, Errno::ACCESS, Errno::PERM, Errno::STALE];
+            Errno::from_io_error(error).is_some_and(|code| codes.contains(&code))
+        };
+        opened.and_then(|()| allowed()).err().filter(is_of_disk)
     }
 
     /// Returns the folder's path.
@@ -118,8 +165,7 @@ impl Drop for Lock {
 /// Converts a lock failure to an error, with advice if the file system lacks locks. Network file
 /// systems support locks only if configured to.
 #[must_use]
-pub fn lock_error(error: rustix::io::Errno) -> io::Error {
-    use rustix::io::Errno;
+pub fn lock_error(error: Errno) -> io::Error {
     if ![Errno::NOLCK, Errno::NOSYS, Errno::OPNOTSUPP].contains(&error) {
         return error.into();
     }
@@ -136,7 +182,7 @@ fn lock(path: &Path) -> Result<Lock, DataFolderError> {
     let mut file = options.open(path.join(LOCK)).map_err(failed)?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
-        Err(rustix::io::Errno::WOULDBLOCK) => {
+        Err(Errno::WOULDBLOCK) => {
             let mut text = String::new();
             // There is no PID if the other process is still writing it or wrote something else.
             let read = file.take(32).read_to_string(&mut text);

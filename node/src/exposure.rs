@@ -29,6 +29,18 @@ pub fn check(exposure: Exposure, address: &str) -> Result<(), Exposed> {
     Err(Exposed { address: address.to_owned() })
 }
 
+/// Returns a warning if the host name in `listen` stands for the loopback address `bound`, as
+/// Debian's `/etc/hosts` has it.
+#[must_use]
+pub fn surprise(listen: &str, bound: &str) -> Option<String> {
+    (is_loopback(bound) && !is_loopback(listen) && !listen.starts_with("tcp://lo:")).then(|| {
+        format!(
+            "{listen} means {bound} on this machine, so no other machine reaches the node: correct \
+             /etc/hosts, or set `listen` to an IP address and `reachable` to the name"
+        )
+    })
+}
+
 /// Returns true for a valid Unix socket address, `ipc:///PATH`. The path must have no commas, which
 /// separate addresses in lists, and must fit Linux's limit of 107 bytes.
 #[must_use]
@@ -37,7 +49,9 @@ pub fn is_socket_path(address: &str) -> bool {
     path.starts_with('/') && (2..=107).contains(&path.len()) && !path.contains([',', '\0'])
 }
 
-fn is_loopback(address: &str) -> bool {
+/// Returns true if only this machine can reach the address, which has no key.
+#[must_use]
+pub fn is_loopback(address: &str) -> bool {
     // Every local user can connect to an abstract socket, `ipc://@name`. A path has permissions.
     if address.starts_with("inproc://") || is_socket_path(address) {
         return true;

@@ -9,6 +9,7 @@
 
 mod access_file;
 pub mod bare;
+pub mod checks;
 pub mod clock;
 pub mod config;
 pub mod daemon;
@@ -18,6 +19,7 @@ mod disk_watch;
 pub mod exposure;
 pub mod files;
 mod keepalive;
+mod kept_port;
 pub mod keys;
 pub mod log;
 pub mod logic;
@@ -25,6 +27,7 @@ pub mod machine;
 pub mod network;
 mod polled;
 pub mod pool;
+pub mod process;
 pub mod pubsub;
 pub mod random;
 pub mod stop;

@@ -5,18 +5,25 @@
 
 mod rotation;
 
+use std::fmt::Debug;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use tracing::Subscriber;
-use tracing_subscriber::EnvFilter;
+use tracing::field::Field;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::{EnvFilter, Layer};
 
 use self::rotation::RotatingFile;
 
 /// The default size at which a log file rotates.
 const ROTATE_BYTES: u64 = 64 << 20;
+
+/// The target of events that a command shows to its user as notes.
+pub const NOTES: &str = "note";
 
 /// The environment variable that overrides the configured log filter.
 pub const VARIABLE: &str = "REMUDA_LOG";
@@ -78,6 +85,21 @@ pub fn start(
         }
     };
     started.map_err(|source| LogError::Started { source })
+}
+
+/// Passes the message of each event with the target [`NOTES`] to `show`, unless logging has started.
+pub fn show_notes(show: fn(&str)) {
+    struct Notes(fn(&str));
+
+    impl<S: Subscriber> Layer<S> for Notes {
+        fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+            event.record(&mut |_: &Field, message: &dyn Debug| self.0(&format!("{message:?}")));
+        }
+    }
+
+    let notes = Notes(show).with_filter(filter_fn(|event| event.target() == NOTES));
+    // This fails if the process has a log, which then gets the notes.
+    let _ = tracing::subscriber::set_global_default(tracing_subscriber::registry().with(notes));
 }
 
 /// Formats an error and all its sources as one line.

@@ -7,6 +7,12 @@ use proto::status::BlockKind;
 /// The file with Linux's ID for this boot of this machine. All its containers see the same ID.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
+/// Returns the host name.
+#[must_use]
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// Returns the machine ID for `name`, or the kernel's boot ID if `name` is empty. Returns nil if
 /// the boot ID is unavailable.
 #[must_use]

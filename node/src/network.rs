@@ -6,13 +6,14 @@
 
 mod handshakes;
 mod probe;
+mod resolver;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixStream;
 
-use proto::access::{Permit, key_of, with_key, without_key};
-use proto::ids::{ClusterId, Generation, LogIndex};
+use proto::access::{Permit, PublicKey, key_of, with_key, without_key};
+use proto::ids::{ClusterId, Generation, LogIndex, NodeId};
 use proto::limits;
 use proto::status::ErrorCode;
 use proto::time::{Duration, Instant};
@@ -20,6 +21,8 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 
 use self::handshakes::{Gate, Handshake, Watched, key_of_frame};
 use self::probe::Probe;
+use self::resolver::Resolver;
+pub use self::resolver::{connect_once, resolve};
 use crate::clock::Clock;
 use crate::exposure;
 use crate::exposure::{Exposed, Exposure};
@@ -27,7 +30,8 @@ use crate::keys::Credentials;
 use crate::logic::access::AccessList;
 use crate::logic::counters::Counters;
 use crate::logic::network::{
-    Greeting, Identity, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId,
+    Dismissal, Greeting, Identity, Introduction, Link, NetworkEffect, NetworkEvent, NetworkLimits,
+    Peer, RoutingId,
 };
 use crate::logic::sessions::{Route, Sessions, SocketChange, Source};
 use crate::polled::Polled;
@@ -119,6 +123,7 @@ pub struct Network {
     /// Inbound peers whose libzmq queue is full, with the next retry time and the current delay.
     full_inbound: BTreeMap<Peer, (Instant, Duration)>,
     incoming: Incoming,
+    resolver: Resolver,
     wakeups: u64,
     /// `None` in an open cluster.
     credentials: Option<Credentials>,
@@ -136,6 +141,8 @@ struct OpenSocket {
     socket: Watched,
     generation: Generation,
     address: String,
+    /// The address that the socket connects to, without a host name; `None` until that is known.
+    target: Option<String>,
     /// The index of the socket's context.
     context: usize,
 }
@@ -230,10 +237,12 @@ impl Network {
     /// # Errors
     /// [`NetworkError::Waker`].
     pub fn client(identity: Identity, clock: Clock) -> Result<Network, NetworkError> {
+        let waker = Waker::new().map_err(NetworkError::Waker)?;
         Ok(Network {
             sessions: Sessions::new(identity, NetworkLimits::NODE),
             clock,
-            waker: Waker::new().map_err(NetworkError::Waker)?,
+            resolver: Resolver::new(waker.clone()),
+            waker,
             bound: None,
             links: BTreeMap::new(),
             full_links: BTreeMap::new(),
@@ -279,9 +288,11 @@ impl Network {
                 self.contexts.push(self.new_context());
                 counts.len()
             });
-        match self.dealer(context, &address) {
+        let target = self.resolver.target(self.clock.now(), without_key(&address));
+        match self.dealer(context, key_of(&address), target.as_deref()) {
             Ok(socket) => {
-                self.links.insert(link, OpenSocket { socket, generation, address, context });
+                self.links
+                    .insert(link, OpenSocket { socket, generation, address, target, context });
             }
             Err(error) => {
                 let text = format!("cannot connect to {address:?}: {error}");
@@ -290,25 +301,30 @@ impl Network {
         }
     }
 
-    fn dealer(&self, context: usize, address: &str) -> zmq::Result<Watched> {
-        let (context, server, address) =
-            (&self.contexts[context], key_of(address), without_key(address));
+    /// Creates the socket of a link. Without a target it stays unconnected, and accepts no frame.
+    fn dealer(
+        &self,
+        context: usize,
+        server: Option<PublicKey>,
+        target: Option<&str>,
+    ) -> zmq::Result<Watched> {
+        let context = &self.contexts[context];
         let mut socket = context.socket(zmq::DEALER)?;
-        set_common_options(&mut socket, address)?;
-        let mut node = self.sessions.identity().node;
+        set_common_options(&mut socket, target.unwrap_or_default())?;
+        let mut id = self.sessions.routing_id();
         if let Some(credentials) = &self.credentials {
             credentials.key.secure(&socket, server)?;
             // The newest connection with a routing ID gets its replies, so the ID must be secret.
-            node.0 = crate::random::bits().map_err(|_| zmq::Error::EAGAIN)?;
+            id = RoutingId::of(NodeId(crate::random::bits().map_err(|_| zmq::Error::EAGAIN)?));
         }
-        socket.set_identity(RoutingId::of(node).as_bytes())?;
+        socket.set_identity(id.as_bytes())?;
         // Keep frames for an unconnected peer in the sessions' queues, which are bounded in bytes.
         socket.set_immediate(true)?;
         socket.set_reconnect_ivl(RECONNECT_MS)?;
         socket.set_reconnect_ivl_max(RECONNECT_LONGEST_MS)?;
         let watched = self.links.values().filter(|it| it.socket.monitor.is_some()).count();
         let socket = Watched::new(socket, (watched < WATCHED_LINKS).then_some(context))?;
-        socket.get().connect(address)?;
+        target.map(|target| socket.get().connect(target)).transpose()?;
         Ok(socket)
     }
 
@@ -356,6 +372,16 @@ impl Network {
     /// Sets the values for future `hello` replies.
     pub fn set_greeting(&mut self, greeting: Greeting) {
         self.sessions.set_greeting(greeting);
+    }
+
+    /// See [`Sessions::introduce`].
+    pub fn introduce(&mut self, introduction: Introduction) {
+        self.sessions.introduce(introduction);
+    }
+
+    /// See [`Sessions::take_dismissal`].
+    pub fn take_dismissal(&mut self) -> Option<Dismissal> {
+        self.sessions.take_dismissal()
     }
 
     /// Sets the cluster of a node that did not know it at startup.
@@ -481,6 +507,7 @@ impl Network {
         });
         self.retry_full(now);
         self.replace_stalled(now);
+        self.follow_names(now);
         self.flush();
         // Do not sleep while the caller has delivered events to act on.
         let deadline = if delivered > 0 { Some(now) } else { deadline };
@@ -524,7 +551,8 @@ impl Network {
         let has_key = self.credentials.is_some();
         for (link, open) in &mut self.links {
             let (context, address) = (&self.contexts[open.context], without_key(&open.address));
-            let handshake = open.socket.handshake(|| Probe::start(context, address, has_key));
+            let target = open.target.as_deref().unwrap_or(address);
+            let handshake = open.socket.handshake(|| Probe::start(context, target, has_key));
             if let Some((code, text)) = handshake.and_then(|it| it.refusal(has_key)) {
                 self.sessions.not_opened(*link, code, format!("{address}: {text}"));
             }
@@ -551,6 +579,18 @@ impl Network {
                 self.open(link, open.generation, open.address.clone());
             }
             self.sessions.unblock(Peer::Link(link));
+        }
+    }
+
+    /// Resolves the host names of links that accept no frame, and moves these links if a name has
+    /// a new address.
+    fn follow_names(&mut self, now: Instant) {
+        for link in self.full_links.keys().copied().collect::<Vec<_>>() {
+            let Some(open) = self.links.get(&link) else { continue };
+            if self.resolver.target(now, without_key(&open.address)) != open.target {
+                self.open(link, open.generation, open.address.clone());
+                self.sessions.unblock(Peer::Link(link));
+            }
         }
     }
 

@@ -11,6 +11,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::logic::network::Dismissal;
+
 type OnStop = Box<dyn FnOnce() + Send>;
 
 /// A shared shutdown token. A request cannot be withdrawn.
@@ -29,6 +31,7 @@ struct Shared {
 struct State {
     requested: bool,
     signal: Option<i32>,
+    dismissal: Option<Dismissal>,
     on_stop: Vec<OnStop>,
 }
 
@@ -59,6 +62,18 @@ impl Stop {
         for run in on_stop {
             run();
         }
+    }
+
+    /// Requests shutdown because the cluster has dismissed the node.
+    pub fn dismiss(&self, dismissal: Dismissal) {
+        self.state().dismissal.get_or_insert(dismissal);
+        self.request();
+    }
+
+    /// Returns the dismissal that requested shutdown, if any.
+    #[must_use]
+    pub fn dismissal(&self) -> Option<Dismissal> {
+        self.state().dismissal.clone()
     }
 
     /// Returns true once shutdown has been requested.

@@ -338,6 +338,7 @@ struct worker_request_extended {
     uint64_t group;
     uint8_t program_kind;
     uint64_t description_length;
+    uint8_t may_hand_back;
 };
 
 /* As given. Reports the outcome of a run of tasks. Reports are sent in numbered *status frames*.
@@ -417,6 +418,14 @@ struct hello {
     uint64_t incarnation;
     uint64_t binary_version_length;
     uint64_t address_length;
+    uint64_t start_uuid_upper;
+    uint64_t start_uuid_lower;
+    uint64_t copy_uuid_upper;
+    uint64_t copy_uuid_lower;
+    uint64_t place_uuid_upper;
+    uint64_t place_uuid_lower;
+    uint8_t is_temporary;
+    uint64_t name_length;
 };
 
 /* Accepts a connection. */
@@ -844,6 +853,7 @@ struct node_register {
     uint64_t address_length;
     uint64_t telemetry_address_length;
     uint64_t zone_length;
+    uint64_t write_count;
 };
 
 /* Confirms that the node is in the roster. When a worker's group changes, every master that has
@@ -858,6 +868,7 @@ struct node_registered {
     uint8_t is_primary;
     uint64_t ring_version;
     uint64_t balancers_length;
+    uint8_t is_drained;
 };
 
 /* Lists the roster. Answered by `node_entry` records under the same request id, then `list_end`. */
@@ -884,6 +895,10 @@ struct node_entry {
     uint64_t address_length;
     uint64_t telemetry_address_length;
     uint64_t zone_length;
+    uint8_t is_drained;
+    uint8_t is_temporary;
+    uint64_t name_length;
+    uint64_t drain_reason_length;
 };
 
 /* Requests the ring and the addresses of its storage nodes. */
@@ -1078,6 +1093,7 @@ struct task_free {
     uint64_t worker_incarnation;
     uint64_t busy_us;
     uint64_t run_count;
+    uint8_t cannot_start;
 };
 
 /* Reports that the masters have acknowledged the outcomes of these tasks. */
@@ -1202,6 +1218,8 @@ struct storage_report {
     uint64_t store_uuid_upper;
     uint64_t store_uuid_lower;
     uint64_t progress_count;
+    uint64_t write_count;
+    uint8_t cannot_write;
 };
 
 /* Answers `storage_report`. */
@@ -1214,6 +1232,8 @@ struct storage_told {
     uint64_t scrub_round;
     uint64_t sweep_round;
     uint64_t mark_count;
+    uint64_t fewer_after_ms;
+    uint64_t hindrance_length;
 };
 
 /* Asks the masters to activate a ring version for register shards. Answered by
@@ -1366,6 +1386,7 @@ struct block_put {
     uint64_t content_length;
     uint8_t replica_count;
     uint64_t stamp;
+    uint8_t is_short;
 };
 
 /* Confirms that the block is durable on this node. */
@@ -1389,6 +1410,8 @@ struct block_get {
     uint64_t offset;
     uint64_t length;
     uint8_t is_beside;
+    uint8_t sends_receipt;
+    uint8_t is_spare;
 };
 
 /* A block's bytes. */
@@ -1420,6 +1443,7 @@ struct block_presence {
     uint64_t ring_version;
     uint64_t present_count;
     uint64_t stamp;
+    uint64_t fewer_after_ms;
 };
 
 /* Asks a storage node for its counters and space. Answered by `storage_space`. */
@@ -1482,6 +1506,12 @@ struct lacking_list {
     struct envelope envelope;
     uint64_t block_total;
     uint64_t replica_count;
+};
+
+/* Confirms that the `block_content` with this request id has arrived. There is no reply. */
+struct block_receipt {
+    struct generic_message header;
+    struct envelope envelope;
 };
 
 /* Reads a register from one replica. Answered by `register_value`. Refused with `stale_ring` if
@@ -1872,6 +1902,52 @@ struct member_remove {
     uint64_t member;
 };
 
+/* Drains a worker, or lets it take tasks again. Answered by `done`. */
+struct node_drain {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t entry_uuid_upper;
+    uint64_t entry_uuid_lower;
+    uint8_t is_drained;
+    uint64_t session_index;
+    uint64_t reason_length;
+};
+
+/* Asks a balancer which of these workers it hears from. Answered by `heard_list`. */
+struct heard_query {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t worker_count;
+};
+
+/* Answers `heard_query`. */
+struct heard_list {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t worker_count;
+};
+
+/* Asks a node to check its machine, for `remuda doctor`. Answered at once by `node_checked`. The
+ * sender repeats the request until the reply has a report. */
+struct node_check {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t check_uuid_upper;
+    uint64_t check_uuid_lower;
+    uint64_t input_uuid_upper;
+    uint64_t input_uuid_lower;
+    uint64_t input_length;
+    uint64_t addresses_length;
+};
+
+/* Answers `node_check`. */
+struct node_checked {
+    struct generic_message header;
+    struct envelope envelope;
+    uint64_t time_us;
+    uint64_t report_length;
+};
+
 #pragma pack(pop)
 
 /* What byte 0 of a record says. */
@@ -1976,6 +2052,7 @@ enum remuda_message_type {
     REMUDA_BLOCK_PLACE = 0x6a,
     REMUDA_LACKING_QUERY = 0x6b,
     REMUDA_LACKING_LIST = 0x6c,
+    REMUDA_BLOCK_RECEIPT = 0x6d,
     REMUDA_REGISTER_READ = 0x70,
     REMUDA_REGISTER_VALUE = 0x71,
     REMUDA_REGISTER_WRITE = 0x72,
@@ -2014,6 +2091,11 @@ enum remuda_message_type {
     REMUDA_MEMBER_QUERY = 0xba,
     REMUDA_MEMBER_ENTRY = 0xbb,
     REMUDA_MEMBER_REMOVE = 0xbc,
+    REMUDA_NODE_DRAIN = 0xc0,
+    REMUDA_HEARD_QUERY = 0xc1,
+    REMUDA_HEARD_LIST = 0xc2,
+    REMUDA_NODE_CHECK = 0xc3,
+    REMUDA_NODE_CHECKED = 0xc4,
 };
 
 enum remuda_role {
@@ -2102,6 +2184,10 @@ enum remuda_error_code {
     /* A file that the request refers to may have been deleted since it was stored; store it
      * again. */
     REMUDA_ERROR_CODE_LAPSED = 113,
+    /* Another process with the sender's node UUID still answers. */
+    REMUDA_ERROR_CODE_NAMESAKE = 114,
+    /* The sender's data folder is older than the masters remember it. */
+    REMUDA_ERROR_CODE_OUTDATED = 115,
 };
 
 enum remuda_task_state {
@@ -2284,6 +2370,8 @@ enum remuda_reason {
     REMUDA_REASON_NO_TIME = 23,
     /* No worker sees the folder of `--in-place`; the number counts the workers that tried. */
     REMUDA_REASON_NO_FOLDER = 24,
+    /* The worker gets none of the job's tasks; the text says why. */
+    REMUDA_REASON_AVOIDED = 25,
 };
 
 enum remuda_block_kind {
@@ -2402,14 +2490,14 @@ static_assert(sizeof(struct task_outcome) == 26, "packed");
 static_assert(sizeof(struct task_run) == 41, "packed");
 static_assert(sizeof(struct watched_job) == 40, "packed");
 static_assert(sizeof(struct worker_request) == 57, "packed");
-static_assert(sizeof(struct worker_request_extended) == 170, "packed");
+static_assert(sizeof(struct worker_request_extended) == 171, "packed");
 static_assert(sizeof(struct worker_status) == 42, "packed");
 static_assert(sizeof(struct worker_status_extended) == 151, "packed");
 static_assert(sizeof(struct file_request) == 41, "packed");
 static_assert(sizeof(struct file_request_extended) == 81, "packed");
 static_assert(sizeof(struct file_response) == 49, "packed");
 static_assert(sizeof(struct file_response_extended) == 89, "packed");
-static_assert(sizeof(struct hello) == 102, "packed");
+static_assert(sizeof(struct hello) == 159, "packed");
 static_assert(sizeof(struct hello_reply) == 114, "packed");
 static_assert(sizeof(struct error_reply) == 80, "packed");
 static_assert(sizeof(struct ping) == 57, "packed");
@@ -2446,10 +2534,10 @@ static_assert(sizeof(struct root_query) == 97, "packed");
 static_assert(sizeof(struct root_list) == 81, "packed");
 static_assert(sizeof(struct sweep_mark) == 105, "packed");
 static_assert(sizeof(struct sweep_marked) == 65, "packed");
-static_assert(sizeof(struct node_register) == 146, "packed");
-static_assert(sizeof(struct node_registered) == 98, "packed");
+static_assert(sizeof(struct node_register) == 154, "packed");
+static_assert(sizeof(struct node_registered) == 99, "packed");
 static_assert(sizeof(struct node_list) == 65, "packed");
-static_assert(sizeof(struct node_entry) == 143, "packed");
+static_assert(sizeof(struct node_entry) == 161, "packed");
 static_assert(sizeof(struct ring_query) == 65, "packed");
 static_assert(sizeof(struct ring_reply) == 125, "packed");
 static_assert(sizeof(struct workers_silent) == 81, "packed");
@@ -2464,7 +2552,7 @@ static_assert(sizeof(struct deal_mark_reply) == 89, "packed");
 static_assert(sizeof(struct worker_status_reply) == 89, "packed");
 static_assert(sizeof(struct worker_heartbeat) == 190, "packed");
 static_assert(sizeof(struct worker_heartbeat_reply) == 89, "packed");
-static_assert(sizeof(struct task_free) == 81, "packed");
+static_assert(sizeof(struct task_free) == 82, "packed");
 static_assert(sizeof(struct task_settled) == 73, "packed");
 static_assert(sizeof(struct task_recall) == 73, "packed");
 static_assert(sizeof(struct task_returned) == 73, "packed");
@@ -2476,8 +2564,8 @@ static_assert(sizeof(struct output_chunk) == 106, "packed");
 static_assert(sizeof(struct locality_query) == 105, "packed");
 static_assert(sizeof(struct locality_reply) == 97, "packed");
 static_assert(sizeof(struct worker_resources) == 65, "packed");
-static_assert(sizeof(struct storage_report) == 89, "packed");
-static_assert(sizeof(struct storage_told) == 105, "packed");
+static_assert(sizeof(struct storage_report) == 98, "packed");
+static_assert(sizeof(struct storage_told) == 121, "packed");
 static_assert(sizeof(struct register_activate) == 65, "packed");
 static_assert(sizeof(struct register_activated) == 65, "packed");
 static_assert(sizeof(struct done) == 65, "packed");
@@ -2492,12 +2580,12 @@ static_assert(sizeof(struct lock_take) == 90, "packed");
 static_assert(sizeof(struct lock_release) == 89, "packed");
 static_assert(sizeof(struct lock_renew) == 81, "packed");
 static_assert(sizeof(struct lock_state) == 74, "packed");
-static_assert(sizeof(struct block_put) == 115, "packed");
+static_assert(sizeof(struct block_put) == 116, "packed");
 static_assert(sizeof(struct block_stored) == 90, "packed");
-static_assert(sizeof(struct block_get) == 98, "packed");
+static_assert(sizeof(struct block_get) == 100, "packed");
 static_assert(sizeof(struct block_content) == 98, "packed");
 static_assert(sizeof(struct block_query) == 82, "packed");
-static_assert(sizeof(struct block_presence) == 81, "packed");
+static_assert(sizeof(struct block_presence) == 89, "packed");
 static_assert(sizeof(struct storage_query) == 57, "packed");
 static_assert(sizeof(struct storage_space) == 81, "packed");
 static_assert(sizeof(struct block_offer) == 81, "packed");
@@ -2505,6 +2593,7 @@ static_assert(sizeof(struct block_offered) == 73, "packed");
 static_assert(sizeof(struct block_place) == 89, "packed");
 static_assert(sizeof(struct lacking_query) == 57, "packed");
 static_assert(sizeof(struct lacking_list) == 73, "packed");
+static_assert(sizeof(struct block_receipt) == 57, "packed");
 static_assert(sizeof(struct register_read) == 75, "packed");
 static_assert(sizeof(struct register_value) == 113, "packed");
 static_assert(sizeof(struct register_write) == 113, "packed");
@@ -2543,5 +2632,10 @@ static_assert(sizeof(struct backup_piece) == 105, "packed");
 static_assert(sizeof(struct member_query) == 65, "packed");
 static_assert(sizeof(struct member_entry) == 91, "packed");
 static_assert(sizeof(struct member_remove) == 73, "packed");
+static_assert(sizeof(struct node_drain) == 90, "packed");
+static_assert(sizeof(struct heard_query) == 65, "packed");
+static_assert(sizeof(struct heard_list) == 65, "packed");
+static_assert(sizeof(struct node_check) == 105, "packed");
+static_assert(sizeof(struct node_checked) == 73, "packed");
 
 #endif

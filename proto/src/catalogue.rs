@@ -11,8 +11,8 @@ use crate::messages::access::{
 };
 use crate::messages::file::{
     BlockContent, BlockGet, BlockOffer, BlockOffered, BlockPlace, BlockPresence, BlockPut,
-    BlockQuery, BlockStored, FileRequest, FileResponse, LackingList, LackingQuery, StorageQuery,
-    StorageSpace,
+    BlockQuery, BlockReceipt, BlockStored, FileRequest, FileResponse, LackingList, LackingQuery,
+    StorageQuery, StorageSpace,
 };
 use crate::messages::job::{
     AttemptList, AttemptQuery, AwaitedList, AwaitedQuery, ExplainQuery, ExplainReply, JobAccepted,
@@ -23,10 +23,10 @@ use crate::messages::job::{
 use crate::messages::keyspace::{KeyEntry, KeyRange, KeyResult, KeyTransaction};
 use crate::messages::lock::{LockRelease, LockRenew, LockState, LockTake};
 use crate::messages::node::{
-    DealMark, DealMarkReply, FeedBatch, FeedPull, LeaseRenew, LeaseReply, NodeEntry, NodeForget,
-    NodeForgotten, NodeList, NodeRegister, NodeRegistered, RegisterActivate, RegisterActivated,
-    RingChange, RingChanged, RingQuery, RingReply, RingStatus, RingStatusQuery, RunsLost,
-    RunsUnfinished, StorageReport, StorageTold, WorkersSilent,
+    DealMark, DealMarkReply, FeedBatch, FeedPull, HeardList, HeardQuery, LeaseRenew, LeaseReply,
+    NodeDrain, NodeEntry, NodeForget, NodeForgotten, NodeList, NodeRegister, NodeRegistered,
+    RegisterActivate, RegisterActivated, RingChange, RingChanged, RingQuery, RingReply, RingStatus,
+    RingStatusQuery, RunsLost, RunsUnfinished, StorageReport, StorageTold, WorkersSilent,
 };
 use crate::messages::owner::{JobRank, OwnerBytes, OwnerEntry, OwnerQuery, OwnerSet, OwnerShares};
 use crate::messages::raft::{MemberJoin, MemberJoined, RaftMessage, RunningCounts};
@@ -35,7 +35,9 @@ use crate::messages::register::{
     RegisterCopied, RegisterCopy, RegisterRead, RegisterSeal, RegisterSealed, RegisterValue,
     RegisterWrite, RegisterWritten,
 };
-use crate::messages::session::{Done, ErrorReply, Hello, HelloReply, Ping, Pong};
+use crate::messages::session::{
+    Done, ErrorReply, Hello, HelloReply, NodeCheck, NodeChecked, Ping, Pong,
+};
 use crate::messages::sweep::{RootList, RootQuery, SweepMark, SweepMarked};
 use crate::messages::task::{
     ActivityList, ActivityQuery, LocalityQuery, LocalityReply, OutputChunk, OutputPull, TaskFree,
@@ -197,6 +199,7 @@ catalogue! {
     0x6a block_place                BlockPlace               storage  -> any;
     0x6b lacking_query              LackingQuery             any      -> storage;
     0x6c lacking_list               LackingList              storage  -> any;
+    0x6d block_receipt              BlockReceipt             any      -> storage;
     // Registers.
     0x70 register_read              RegisterRead             any      -> storage;
     0x71 register_value             RegisterValue            storage  -> any;
@@ -241,6 +244,12 @@ catalogue! {
     0xba member_query               MemberQuery              client   -> master: List => MemberEntry;
     0xbb member_entry               MemberEntry              master   -> client;
     0xbc member_remove              MemberRemove             admin    -> master: Again => Done;
+    // Machines.
+    0xc0 node_drain                 NodeDrain                admin    -> master: Again => Done;
+    0xc1 heard_query                HeardQuery               client   -> balancer;
+    0xc2 heard_list                 HeardList                balancer -> client;
+    0xc3 node_check                 NodeCheck                admin    -> any;
+    0xc4 node_checked               NodeChecked              any      -> client;
 }
 
 /// The position of each message number in [`MESSAGES`], for constant-time lookup.

@@ -7,6 +7,9 @@ pub const BLOCK_BYTES: usize = 4 << 20;
 /// [`WHOLE_FILE_BYTES`] plus the record's fixed part.
 pub const FRAME_BYTES: usize = 64 << 20;
 
+/// The length from which a reader confirms a block's arrival with `block_receipt`.
+pub const RECEIPTED_BYTES: u64 = 256 << 10;
+
 /// The largest file that a `file_request` can fetch.
 pub const WHOLE_FILE_BYTES: usize = 32 << 20;
 

@@ -254,13 +254,13 @@ impl<'a> Record<'a> {
         Ok(message)
     }
 
-    /// Returns the `N` variable parts in catalogue order. Parts that a newer sender appended are
+    /// Returns the first `N` variable parts in catalogue order. Parts that a newer sender appended are
     /// ignored, and parts that an older sender did not know are empty.
     ///
     /// # Errors
     /// [`RecordError::Part`] if a part extends past the end of the record.
     pub fn parts<const N: usize>(&self) -> Result<[&'a [u8]; N], RecordError> {
-        debug_assert_eq!(N, self.layout.parts.len(), "{} parts", self.layout.name);
+        debug_assert!(N <= self.layout.parts.len(), "{} parts", self.layout.name);
         let mut parts = [&[][..]; N];
         let mut rest = self.body;
         for (slot, part) in parts.iter_mut().zip(self.layout.parts) {
@@ -420,7 +420,11 @@ fn encode_fixed<T: Message>(
     fixed_length: usize,
     lengths: impl ExactSizeIterator<Item = usize> + Clone,
 ) -> Vec<u8> {
-    assert_eq!(lengths.len(), T::PARTS.len(), "{} has {} parts", T::NAME, T::PARTS.len());
+    // A program that was written before a `later` part was added does not pass it.
+    let omitted = T::PARTS.get(lengths.len()..);
+    let is_later = |part: &Part| part.length_offset >= T::FIRST_LENGTH;
+    let is_complete = omitted.is_some_and(|parts| parts.iter().all(is_later));
+    assert!(is_complete, "{} has {} parts", T::NAME, T::PARTS.len());
     let body_length: usize = lengths.clone().sum();
     let mut bytes = Vec::with_capacity(fixed_length + body_length);
     bytes.extend_from_slice(&bytemuck::bytes_of(message)[..fixed_length]);

@@ -151,6 +151,10 @@ wire_enum! {
         /// A file that the request refers to may have been deleted since it was stored; store it
         /// again.
         Lapsed = 113 "lapsed",
+        /// Another process with the sender's node UUID still answers.
+        Namesake = 114 "namesake",
+        /// The sender's data folder is older than the masters remember it.
+        Outdated = 115 "outdated",
     }
 }
 
@@ -384,6 +388,8 @@ wire_enum! {
         NoTime = 23 "no_time",
         /// No worker sees the folder of `--in-place`; the number counts the workers that tried.
         NoFolder = 24 "no_folder",
+        /// The worker gets none of the job's tasks; the text says why.
+        Avoided = 25 "avoided",
     }
 }
 

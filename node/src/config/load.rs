@@ -90,7 +90,14 @@ fn table_and_key(variable: &str, settings: &Table) -> Option<(String, String)> {
     let rest = variable.strip_prefix(PREFIX)?;
     let (table, key) = rest.split_once('_')?;
     let table = table.to_ascii_lowercase();
-    settings.contains_key(&table).then(|| (table, key.to_ascii_lowercase()))
+    let is_setting = settings.contains_key(&table) && !names_service(variable);
+    is_setting.then(|| (table, key.to_ascii_lowercase()))
+}
+
+/// Returns true for the variables with which Kubernetes announces a service such as `remuda-master`
+/// to every container. No setting has the word `port`.
+fn names_service(variable: &str) -> bool {
+    variable.ends_with("_SERVICE_HOST") || variable.split('_').any(|word| word == "PORT")
 }
 
 impl<T> Loaded<T> {

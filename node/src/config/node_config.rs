@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use proto::ids::ClusterId;
+use proto::limits::NAME_BYTES;
 use serde::de::{Error as _, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -29,7 +30,7 @@ pub struct NodeConfig {
     /// The addresses of masters. One reachable master is enough, because it knows the others.
     #[serde(default, deserialize_with = "addresses")]
     pub masters: Vec<String>,
-    /// An invitation to a closed cluster. A node that has joined one ignores it.
+    /// An invitation to a closed cluster. A node that has joined that cluster ignores it.
     #[serde(default, deserialize_with = "invitation", serialize_with = "hidden")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub join: Option<Credentials>,
@@ -37,6 +38,9 @@ pub struct NodeConfig {
     #[serde(default, deserialize_with = "cluster_or_none", serialize_with = "id_text")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
+    /// The name under which people see this node. If it is empty, the host name is used.
+    #[serde(default, deserialize_with = "name")]
+    pub name: String,
     /// The name of this node's machine, used to place tasks near their inputs. If it is empty,
     /// nodes that share a running kernel count as one machine.
     #[serde(default)]
@@ -67,6 +71,7 @@ impl NodeConfig {
             masters: Vec::new(),
             join: None,
             cluster: None,
+            name: String::new(),
             machine: String::new(),
             insecure: false,
             log: info(),
@@ -135,6 +140,15 @@ fn address_or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 
 fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     Vec::<String>::deserialize(deserializer)?.into_iter().map(checked).collect()
+}
+
+fn name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    if name.len() > NAME_BYTES || name.contains(|it: char| it.is_control() || it.is_whitespace()) {
+        let expected = "a name without blanks, of at most 255 bytes";
+        return Err(D::Error::invalid_value(Unexpected::Str(&name), &expected));
+    }
+    Ok(name)
 }
 
 fn invitation<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Credentials>, D::Error> {

@@ -158,6 +158,7 @@ listen = "tcp://127.0.0.1:0"  # default
 log = "info"  # default
 machine = ""  # default
 masters = []  # default
+name = ""  # default
 telemetry = "tcp://127.0.0.1:0"  # default
 
 [worker]

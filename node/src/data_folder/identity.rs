@@ -88,8 +88,13 @@ pub(super) fn start(
         return Err(DataFolderError::Identity { path, text });
     }
     identity.incarnation = identity.incarnation.next();
-    files::replace(files, &path, &encode(&identity).map_err(failed)?).map_err(failed)?;
+    store(files, folder, &identity).map_err(failed)?;
     Ok(identity)
+}
+
+/// Durably replaces the identity file.
+pub(super) fn store(files: &dyn Files, folder: &Path, identity: &Identity) -> io::Result<()> {
+    files::replace(files, &folder.join(NAME), &encode(identity)?)
 }
 
 /// Durably binds an identity that has no cluster yet to `cluster`.
@@ -103,8 +108,7 @@ pub(super) fn join(
     let mut joined = identity.clone();
     bind(folder, &mut joined, cluster)?;
     if joined != *identity {
-        let bytes = encode(&joined).map_err(failed)?;
-        files::replace(files, &folder.join(NAME), &bytes).map_err(failed)?;
+        store(files, folder, &joined).map_err(failed)?;
         *identity = joined;
     }
     Ok(())
@@ -123,11 +127,11 @@ fn bind(folder: &Path, identity: &mut Identity, wanted: ClusterId) -> Result<(),
 }
 
 /// Returns true for files allowed in a folder that has no identity yet: the lock, a first identity
-/// left unfinished by a crash, and configuration or log files.
+/// left unfinished by a crash, configuration or log files, and what a new file system has.
 fn is_allowed_without_identity(name: &Path) -> bool {
     let unfinished = PathBuf::from(NAME).with_extension("new");
     let by_others = name.extension().is_some_and(|kind| kind == "toml" || kind == "log");
-    name == Path::new(LOCK) || name == unfinished || by_others
+    [LOCK, "lost+found"].map(Path::new).contains(&name) || name == unfinished || by_others
 }
 
 fn encode(identity: &Identity) -> io::Result<Vec<u8>> {

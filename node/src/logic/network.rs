@@ -117,6 +117,8 @@ pub enum NetworkEvent<'a> {
         address: String,
         /// The peer's program version, for display.
         version: String,
+        /// The peer's introduction. It is empty for a client and for a node of release 0.2.0.
+        introduction: Introduction,
     },
     /// A peer's session ended because it reconnected (a `Joined` follows) or was evicted by too
     /// many other peers.
@@ -157,6 +159,31 @@ pub struct Identity {
     pub version: String,
     /// The node's address, or empty for a client.
     pub address: String,
+}
+
+/// The part of a node's `hello` that tells its process from others with the same identity.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Introduction {
+    /// The name that people see.
+    pub name: String,
+    /// A random ID of this process, or 0 if the sender has no introduction.
+    pub start: u128,
+    /// The ID of this copy of the data folder. It changes when the machine reboots. Two processes
+    /// never have it at the same time, because the folder is locked.
+    pub copy: u128,
+    /// A digest of the host name and the folder's path. An unmounted disk leaves it unchanged.
+    pub place: u128,
+    /// True if the data folder is removed when the node stops.
+    pub is_temporary: bool,
+}
+
+/// The cluster's order to a node to stop using its data folder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Dismissal {
+    /// Another process with the node's identity still answers. Holds the explanation.
+    Namesake(String),
+    /// The folder is older than the cluster remembers it. Holds the explanation.
+    Outdated(String),
 }
 
 /// The values that a tier sends in reply to each `hello`.

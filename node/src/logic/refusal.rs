@@ -66,7 +66,8 @@ impl Refusal {
 }
 
 /// Decodes text from a peer, truncating it and replacing invalid UTF-8.
-pub(super) fn read_text(bytes: &[u8]) -> String {
+#[must_use]
+pub fn read_text(bytes: &[u8]) -> String {
     let bytes = bytes.get(..limits::ERROR_TEXT_BYTES).unwrap_or(bytes);
     String::from_utf8_lossy(bytes).into_owned()
 }

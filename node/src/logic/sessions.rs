@@ -11,6 +11,7 @@
 mod guard;
 mod inbound;
 mod links;
+mod namesakes;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -30,8 +31,8 @@ use self::state::{InboundState, LinkState};
 use self::trust::Guard;
 use super::counters::Counters;
 use super::network::{
-    Greeting, Identity, Inbound, Link, NetworkEffect, NetworkEvent, NetworkLimits, Peer, RoutingId,
-    Sender,
+    Dismissal, Greeting, Identity, Inbound, Introduction, Link, NetworkEffect, NetworkEvent,
+    NetworkLimits, Peer, RoutingId, Sender,
 };
 use super::outgoing::{Outgoing, Queued};
 
@@ -113,6 +114,9 @@ type Deliver<'a> = dyn FnMut(NetworkEvent<'_>) + 'a;
 #[derive(Debug)]
 pub struct Sessions {
     identity: Identity,
+    introduction: Introduction,
+    /// The order to stop that a peer gave, until the driver takes it.
+    dismissal: Option<Dismissal>,
     greeting: Greeting,
     limits: NetworkLimits,
     /// The number of generations assigned so far, to links and inbound sessions.
@@ -126,9 +130,11 @@ pub struct Sessions {
     /// The newest session of each node that uses generations. The key is included, so that no key
     /// can end the session of another by naming its node.
     nodes: BTreeMap<(Option<PublicKey>, NodeId), Inbound>,
-    /// The eviction order: clients before tier nodes, then the longest idle first.
+    /// The clients and then the tier nodes, each with the longest idle first.
     idle: BTreeSet<(bool, u64, Inbound)>,
     frames_heard: u64,
+    /// The time of the last frame.
+    now: Instant,
     /// Peers with frames to send, in round-robin order.
     ready: VecDeque<Peer>,
     overflowing: Vec<Peer>,
@@ -145,6 +151,9 @@ impl Sessions {
     pub fn new(identity: Identity, limits: NetworkLimits) -> Sessions {
         Sessions {
             identity,
+            introduction: Introduction::default(),
+            dismissal: None,
+            now: Instant(0),
             greeting: Greeting::default(),
             limits,
             opened: 0,
@@ -168,6 +177,23 @@ impl Sessions {
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// Sets the introduction for future `hello`s.
+    pub fn introduce(&mut self, introduction: Introduction) {
+        self.introduction = introduction;
+    }
+
+    /// Returns the routing ID for this node's links in an open cluster. Each process has its own,
+    /// because the newest connection with an ID takes the replies from the others.
+    #[must_use]
+    pub fn routing_id(&self) -> RoutingId {
+        RoutingId::of(NodeId(self.identity.node.0 ^ self.introduction.start))
+    }
+
+    /// Takes the order to stop, if a peer gave one.
+    pub fn take_dismissal(&mut self) -> Option<Dismissal> {
+        self.dismissal.take()
     }
 
     /// Returns the totals since the start.
@@ -253,6 +279,7 @@ impl Sessions {
         deliver: &mut Deliver<'_>,
     ) {
         self.counters.frames_received += 1;
+        self.now = now;
         match source {
             Source::Link(link, generation) => {
                 self.receive_on_link(now, link, generation, frame, deliver);

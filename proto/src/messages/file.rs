@@ -55,6 +55,11 @@ message! {
         /// block sends the block's stamp. Other senders send the newest round that they know, and
         /// the receiver uses its own round if that is higher.
         stamp: u64,
+        later {
+            /// 1 if the sender goes on with fewer replicas than the block needs. The receiver then
+            /// offers the block to the other owners until they have it.
+            is_short: u8,
+        }
     }
     parts {
         /// The block's bytes.
@@ -92,7 +97,18 @@ message! {
         length: u64,
         /// 1 if the sender is on the node's machine and prefers `block_place` to the bytes.
         is_beside: u8,
+        later {
+            /// 1 if the sender answers a reply of 256 KiB or more with `block_receipt`.
+            sends_receipt: u8,
+            /// 1 if another node is probably sending this block. A congested node answers `busy`.
+            is_spare: u8,
+        }
     }
+}
+
+message! {
+    /// Confirms that the `block_content` with this request id has arrived. There is no reply.
+    BlockReceipt {}
 }
 
 message! {
@@ -161,6 +177,11 @@ message! {
         present_count: u64,
         /// A lower bound of the durable stamps of the blocks that are present.
         stamp: u64,
+        later {
+            /// Milliseconds of failure after which a write may go on with fewer than the default
+            /// number of replicas: 1 for at once, 0 for never.
+            fewer_after_ms: u64,
+        }
     }
     parts {
         /// For each queried block, in order: 1 if it is durable on this node, otherwise 0.

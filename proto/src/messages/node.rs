@@ -30,6 +30,10 @@ message! {
         telemetry_address_length: u64,
         /// Bytes of `zone`.
         zone_length: u64,
+        later {
+            /// A storage node's `write_count`; see `storage_report`.
+            write_count: u64,
+        }
     }
     parts {
         /// The address at which other nodes reach the node (`tcp://HOST:PORT`).
@@ -58,6 +62,10 @@ message! {
         ring_version: u64,
         /// Bytes of `balancers`.
         balancers_length: u64,
+        later {
+            /// 1 if the worker is drained: it must start no task.
+            is_drained: u8,
+        }
     }
     parts {
         /// Addresses of the group's primary and auxiliary, separated by a comma.
@@ -343,6 +351,16 @@ message! {
         telemetry_address_length: u64,
         /// Bytes of `zone`.
         zone_length: u64,
+        later {
+            /// 1 for a worker that is drained.
+            is_drained: u8,
+            /// 1 for a worker whose data folder is removed when it stops.
+            is_temporary: u8,
+            /// Bytes of `name`.
+            name_length: u64,
+            /// Bytes of `drain_reason`.
+            drain_reason_length: u64,
+        }
     }
     parts {
         /// The address at which other nodes reach the node.
@@ -351,6 +369,52 @@ message! {
         telemetry_address: [u8; "UTF-8"] by telemetry_address_length,
         /// The node's failure zone.
         zone: [u8; "UTF-8"] by zone_length,
+        /// The node's name; empty if its program is too old to have one.
+        name: [u8; "UTF-8"] by name_length,
+        /// The reason that the admin gave for the drain.
+        drain_reason: [u8; "UTF-8"] by drain_reason_length,
+    }
+}
+
+message! {
+    /// Drains a worker, or lets it take tasks again. Answered by `done`.
+    NodeDrain {
+        /// The worker.
+        entry_uuid: WireUuid,
+        /// 1 to drain, 0 to resume.
+        is_drained: u8,
+        /// `applied_index` of the session's `hello_reply`.
+        session_index: u64,
+        /// Bytes of `reason`.
+        reason_length: u64,
+    }
+    parts {
+        /// The reason for the drain, at most 255 bytes.
+        reason: [u8; "UTF-8"] by reason_length,
+    }
+}
+
+message! {
+    /// Asks a balancer which of these workers it hears from. Answered by `heard_list`.
+    HeardQuery {
+        /// Number of `workers`.
+        worker_count: u64,
+    }
+    parts {
+        /// The workers.
+        workers: [WireUuid; "uuid"] by worker_count,
+    }
+}
+
+message! {
+    /// Answers `heard_query`.
+    HeardList {
+        /// Number of `workers`.
+        worker_count: u64,
+    }
+    parts {
+        /// The workers of the query that sent a message within the last 1.5 s.
+        workers: [WireUuid; "uuid"] by worker_count,
     }
 }
 
@@ -558,6 +622,13 @@ message! {
         store_uuid: WireUuid,
         /// Number of `progress`: 1.
         progress_count: u64,
+        later {
+            /// A durable counter that rises in every second in which the node stores something. A
+            /// node that registers with a lower one was rolled back.
+            write_count: u64,
+            /// 1 if the node cannot write to its data folder.
+            cannot_write: u8,
+        }
     }
     parts {
         /// The node's progress.
@@ -583,11 +654,20 @@ message! {
         /// Number of `mark`; 0 while the round has no live set, and for a node that has completed
         /// the round.
         mark_count: u64,
+        later {
+            /// The value for `fewer_after_ms` of `block_presence`.
+            fewer_after_ms: u64,
+            /// Bytes of `hindrance`.
+            hindrance_length: u64,
+        }
     }
     parts {
         /// The pages of the round's live set, each a file of one block. The node must delete a
         /// block that is not in the live set and was last stamped two or more rounds ago.
         mark: [WireUuid; "uuid"] by mark_count,
+        /// The reason why the node gets no blocks, and what to do; empty if there is none. The node
+        /// then registers again every second.
+        hindrance: [u8; "UTF-8"] by hindrance_length,
     }
 }
 

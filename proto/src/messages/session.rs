@@ -19,12 +19,26 @@ message! {
         binary_version_length: u64,
         /// Bytes of `address`.
         address_length: u64,
+        later {
+            /// A random ID of the sender's process; zero for a client.
+            start_uuid: WireUuid,
+            /// The ID of this copy of the data folder, until its machine reboots; zero if unknown.
+            copy_uuid: WireUuid,
+            /// A digest of the host name and the data folder's path; zero if unknown.
+            place_uuid: WireUuid,
+            /// 1 if the sender's data folder is removed when it stops.
+            is_temporary: u8,
+            /// Bytes of `name`.
+            name_length: u64,
+        }
     }
     parts {
         /// Version of the sender's program, for display.
         binary_version: [u8; "UTF-8"] by binary_version_length,
         /// The address at which the sender can be reached (`tcp://HOST:PORT`); empty for a client.
         address: [u8; "UTF-8"] by address_length,
+        /// The node's name, for display; empty for a client.
+        name: [u8; "UTF-8"] by name_length,
     }
 }
 
@@ -94,5 +108,38 @@ message! {
     Done {
         /// Log index of the change's entry.
         index: u64,
+    }
+}
+
+message! {
+    /// Asks a node to check its machine, for `remuda doctor`. Answered at once by `node_checked`.
+    /// The sender repeats the request until the reply has a report.
+    NodeCheck {
+        /// The ID of this check. A new ID starts a new check.
+        check_uuid: WireUuid,
+        /// A stored file that a worker's trial task reads; zero for no trial task.
+        input_uuid: WireUuid,
+        /// Bytes of that file.
+        input_length: u64,
+        /// Bytes of `addresses`.
+        addresses_length: u64,
+    }
+    parts {
+        /// Comma-separated addresses that the node must reach. It tries the first 128.
+        addresses: [u8; "UTF-8"] by addresses_length,
+    }
+}
+
+message! {
+    /// Answers `node_check`.
+    NodeChecked {
+        /// The node's time of day, in microseconds since 1970.
+        time_us: u64,
+        /// Bytes of `report`.
+        report_length: u64,
+    }
+    parts {
+        /// The findings; empty while the check runs.
+        report: [u8; "UTF-8 TOML"] by report_length,
     }
 }

@@ -55,6 +55,10 @@ message! {
         program_kind: u8,
         /// Bytes of `description`.
         description_length: u64,
+        later {
+            /// 1 if another worker may take the tasks that this one cannot start. With 0 they fail.
+            may_hand_back: u8,
+        }
     }
     parts {
         /// A script that begins with `#!`, or an executable; empty if `program_kind` indicates that
@@ -183,8 +187,8 @@ message! {
         /// Bytes of memory that tasks may use.
         memory_bytes: u64,
         /// 0: the worker accepts tasks. 1: its unacknowledged results have reached their limit. 2:
-        /// it is shutting down. 3: it belongs to another group and accepts no more tasks from this
-        /// group's balancers.
+        /// it is shutting down or drained. 3: it belongs to another group and accepts no more tasks
+        /// from this group's balancers.
         refusing: u8,
         /// Number of `runs`.
         run_count: u64,
@@ -275,6 +279,11 @@ message! {
         busy_us: u64,
         /// Number of `runs`.
         run_count: u64,
+        later {
+            /// 1 if the worker cannot start the job's program. Returned runs without this flag mean
+            /// that it does not see the folder of `--in-place`.
+            cannot_start: u8,
+        }
     }
     parts {
         /// The runs; `state` is from the list of task states.

@@ -7,9 +7,10 @@ use proto::messages::access::AccessPull;
 use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
-use proto::time::Instant;
+use proto::time::{Duration, Instant};
 
 use super::guard::hello_fault;
+use super::namesakes::{Claim, introduction_of};
 use super::state::{Admission, InboundState, LastReceived, Session};
 use super::{
     ANSWERED_ERRORS_PER_FRAME, Deliver, Inbound, NetworkEvent, Outgoing, Peer, RoutingId, Sender,
@@ -27,8 +28,11 @@ const PRE_HELLO_QUEUE_BYTES: usize = 1 << 20;
 /// Clients are numerous, so one that never reads must not use much memory.
 const CLIENT_BYTES: usize = 16 << 20;
 
+/// The silence after which a node is evicted before any client. Living nodes send much more often.
+const DEPARTED: Duration = Duration::from_secs(30);
+
 /// The routing ID of a connection, and its key in a closed cluster.
-type Origin<'a> = (&'a [u8], Option<PublicKey>);
+pub(super) type Origin<'a> = (&'a [u8], Option<PublicKey>);
 
 impl Sessions {
     pub(super) fn receive_inbound(
@@ -133,6 +137,9 @@ impl Sessions {
                 }
             }
         }
+        if self.is_challenge_reply(&sender, record) {
+            return Ok(());
+        }
         if record.message_type() == AccessPull::TYPE {
             return self.on_pull(&sender, record);
         }
@@ -222,14 +229,17 @@ impl Sessions {
         record: &Record<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), RecordError> {
-        let (hello, [version, address]) = record.open::<Hello, 2>()?;
+        let (hello, [version, address, name]) = record.open::<Hello, 3>()?;
         let wrong = RecordError::Value { message_type: Hello::TYPE, field: "role" };
         let role = Role::from_wire(hello.role).ok_or(wrong)?;
-        if self.is_of_earlier_connection(origin, record) {
+        let (node, address) = (record.node(), read_text(address));
+        let introduction = introduction_of(&hello, name);
+        let claim = Claim { node, incarnation: Incarnation(hello.incarnation), by: &introduction };
+        let holder = self.other_holder(origin, &claim);
+        if holder.is_none() && self.is_of_earlier_connection(origin, record) {
             self.counters.old_generation += 1;
             return Ok(());
         }
-        let (node, address) = (record.node(), read_text(address));
         if let Some(fault) = permit.and_then(|it| hello_fault(&it, (role, node), &address)) {
             self.refuse_key(now, origin, record, fault, deliver);
             return Ok(());
@@ -241,6 +251,12 @@ impl Sessions {
             let refusal = Refusal::new(code, Hello::TYPE, text);
             self.refuse(origin, record.request_id(), &refusal, deliver);
             return Ok(());
+        }
+        if let Some(holder) = holder {
+            let peer = self.inbound_at(origin, deliver);
+            if !self.has_given_way(now, holder, (introduction.start, peer)) {
+                return Ok(());
+            }
         }
         let heard = LastReceived::from(record.envelope());
         let existing = self.routes.get(origin.0).copied();
@@ -270,9 +286,11 @@ impl Sessions {
         let inbound = self.inbound_at(origin, deliver);
         let incarnation = Incarnation(hello.incarnation);
         let sender = Sender { peer: Peer::Inbound(inbound), node, role, incarnation, permit };
-        self.begin_session(inbound, Session { sender, heard });
+        let (start, copy) = (introduction.start, introduction.copy);
+        self.begin_session(inbound, Session { sender, heard, start, copy });
         self.answer_hello(inbound, record.request_id());
-        deliver(NetworkEvent::Joined { sender, address, version: read_text(version) });
+        let version = read_text(version);
+        deliver(NetworkEvent::Joined { sender, address, version, introduction });
         Ok(())
     }
 
@@ -319,7 +337,7 @@ impl Sessions {
             return *inbound;
         }
         while self.inbound.len() >= self.limits.peers.max(1)
-            && let Some(&(_, _, longest_silent)) = self.idle.first()
+            && let Some(longest_silent) = self.next_to_evict()
         {
             self.counters.forgotten += 1;
             self.forget_inbound(longest_silent, deliver);
@@ -334,6 +352,8 @@ impl Sessions {
             outgoing: Outgoing::new(node, nothing, Packing::Single, PRE_HELLO_QUEUE_BYTES),
             session: None,
             heard_at: self.frames_heard,
+            heard_time: self.now,
+            challenge: None,
         };
         self.idle.insert(state.idle_key(inbound));
         self.routes.insert(route, inbound);
@@ -341,11 +361,20 @@ impl Sessions {
         inbound
     }
 
+    /// Returns a node that has departed, or else the longest-idle client, or else any idle node.
+    fn next_to_evict(&self) -> Option<Inbound> {
+        let has_departed = |inbound: &Inbound| {
+            self.inbound.get(inbound).is_some_and(|it| self.now.since(it.heard_time) >= DEPARTED)
+        };
+        let node = self.idle.range((true, 0, Inbound(0))..).next().map(|it| it.2);
+        node.filter(has_departed).or(self.idle.first().map(|it| it.2))
+    }
+
     fn touch(&mut self, origin: Origin<'_>) {
         let Some(inbound) = self.routes.get(origin.0).copied() else { return };
         let Some(state) = self.inbound.get_mut(&inbound) else { return };
         self.idle.remove(&state.idle_key(inbound));
-        state.heard_at = self.frames_heard;
+        (state.heard_at, state.heard_time) = (self.frames_heard, self.now);
         self.idle.insert(state.idle_key(inbound));
     }
 

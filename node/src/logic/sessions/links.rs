@@ -9,6 +9,7 @@ use proto::messages::session::{Hello, HelloReply};
 use proto::record::{Envelope, Message, Record, RecordError, Records, encode};
 use proto::status::{ErrorCode, Role};
 use proto::time::Instant;
+use proto::wire::WireUuid;
 
 use super::state::{Admission, LastReceived, LinkState, State};
 use super::{
@@ -60,7 +61,7 @@ impl Sessions {
     }
 
     fn say_hello(&mut self, now: Instant, link: Link) {
-        let identity = &self.identity;
+        let (identity, introduction) = (&self.identity, &self.introduction);
         let hello = Hello {
             // Any ID works, because the link accepts the reply to any of its hellos.
             envelope: Envelope { request_id: 1, ..Default::default() },
@@ -68,10 +69,14 @@ impl Sessions {
             role: identity.role.to_wire(),
             cluster_uuid: identity.cluster.to_wire(),
             incarnation: identity.incarnation.0,
+            start_uuid: WireUuid::new(introduction.start),
+            copy_uuid: WireUuid::new(introduction.copy),
+            place_uuid: WireUuid::new(introduction.place),
+            is_temporary: introduction.is_temporary.into(),
             ..Default::default()
         };
-        let parts = [identity.version.as_bytes(), identity.address.as_bytes()];
-        let record = encode(&hello, &parts);
+        let parts = [&identity.version, &identity.address, &introduction.name];
+        let record = encode(&hello, &parts.map(|part| part.as_bytes()));
         self.send(Peer::Link(link), record);
         self.set_state(link, State::Greeting { again: now + HELLO_RETRY });
     }
@@ -136,6 +141,7 @@ impl Sessions {
                 self.hello_first(now, link, state);
                 return Ok(());
             }
+            self.note_dismissal(link, &refusal);
             if refusal.refused_type == Hello::TYPE {
                 self.refused(link, refusal.code, refusal.text, deliver);
                 return Ok(());

@@ -64,12 +64,29 @@ pub(super) struct InboundState {
     pub(super) session: Option<Session>,
     /// The value of `frames_heard` at this peer's last frame.
     pub(super) heard_at: u64,
+    /// The time of this peer's last frame.
+    pub(super) heard_time: Instant,
+    /// The open question whether this peer still answers.
+    pub(super) challenge: Option<Challenge>,
+}
+
+/// A `ping` to a node whose identity another process claims.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Challenge {
+    pub(super) since: Instant,
+    /// The start ID of the other process.
+    pub(super) claimant: u128,
+    /// The newest connection of the other process.
+    pub(super) peer: Inbound,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Session {
     pub(super) sender: Sender,
     pub(super) heard: LastReceived,
+    /// The IDs of the peer's process and of its copy of the data folder; 0 if it sent none.
+    pub(super) start: u128,
+    pub(super) copy: u128,
 }
 
 impl InboundState {
