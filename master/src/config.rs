@@ -29,12 +29,21 @@ pub struct MasterConfig {
     /// from the ring and its blocks are copied from the other replicas. At least 2. Use the same
     /// value on all masters, because only the leader's value counts.
     pub repair_grace_s: u64,
+    /// The number of seconds after which writes go on with the replicas that can be had, or 0 for
+    /// never. Use the same value on all masters.
+    pub fewer_replicas_after_s: u32,
 }
 
 /// The lower limit of `repair_grace_s`.
 const REPAIR_GRACE_MIN_S: u64 = 2;
 
 impl MasterConfig {
+    /// Returns how long writes wait for a missing replica, or `None` if they must have all.
+    #[must_use]
+    pub fn fewer_replicas_after(&self) -> Option<Duration> {
+        Some(self.fewer_replicas_after_s.into()).filter(|it| *it > 0).map(Duration::from_secs)
+    }
+
     /// Returns how long a storage node may be unresponsive before it is removed from the ring.
     #[must_use]
     pub fn repair_grace(&self) -> Duration {
@@ -44,6 +53,11 @@ impl MasterConfig {
 
 impl Default for MasterConfig {
     fn default() -> MasterConfig {
-        MasterConfig { zone: String::new(), snapshot_bytes: 64 << 20, repair_grace_s: 300 }
+        MasterConfig {
+            zone: String::new(),
+            snapshot_bytes: 64 << 20,
+            repair_grace_s: 300,
+            fewer_replicas_after_s: 10,
+        }
     }
 }

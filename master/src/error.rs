@@ -18,6 +18,13 @@ pub enum MasterError {
          masters of one to join under `masters`", .0.display()
     )]
     NoCluster(PathBuf),
+    /// The data folder has the identity of a master but no log, and there is no other master.
+    #[error(
+        "{} has the identity of a master but no log, and no other master is named: mount its disk, \
+         name another master under `masters`, or empty it and run `remuda cluster restore BACKUP`",
+        .0.display()
+    )]
+    NoLog(PathBuf),
     /// The master has no fixed port. The log records its address, so the address must be stable.
     #[error("give `listen` (or `reachable`) a fixed port: the masters' addresses go into the log")]
     NoFixedPort,

@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use consensus::{Disk, DiskError, DiskThread, Done, LogSpace, Member};
+use consensus::{Disk, DiskError, DiskThread, Done, HaltReason, LogSpace, Member};
 use node::daemon::{self, Daemon, system};
 use node::files::{Files, RealFiles};
+use node::logic::network::Dismissal;
 use node::logic::updates::AlertLevel;
 use node::stop::Stop;
 use proto::status::Role;
@@ -54,6 +55,8 @@ pub fn run(config: Config, stop: Stop) -> Result<(), MasterError> {
         address: daemon.address().to_owned(),
         telemetry_address: daemon.publisher.address().to_owned(),
         repair_grace: master.repair_grace(),
+        fewer_replicas_after: master.fewer_replicas_after(),
+        introduction: daemon.introduction.clone(),
         zone: master.zone,
         join: daemon::masters(&settings)?.into_iter().filter(|it| !is_own(it)).collect(),
     };
@@ -129,6 +132,9 @@ impl Service {
                 Effect::Disk(job) => self.disk.give(*job),
                 Effect::Greet(greeting) => self.daemon.network.set_greeting(greeting),
                 Effect::Access(index, permits) => self.daemon.network.set_access(index, &permits),
+                Effect::Halt(reason @ HaltReason::RolledBack) => {
+                    self.stop.dismiss(Dismissal::Outdated(reason.to_string()));
+                }
                 Effect::Halt(reason) => return Err(MasterError::Halted(reason)),
             }
         }
@@ -137,26 +143,26 @@ impl Service {
 
     fn publish(&mut self) {
         let member = self.logic.member();
+        let sick = self.logic.unreachable_storage().into_iter();
+        let sick: Vec<String> = sick
+            .map(|(node, text)| format!(r#""{node}":{}"#, daemon::json_string(&text)))
+            .collect();
         let status = format!(
-            r#"{{"leads":{},"term":{},"applied_index":{},"jobs":{},"has_room":{},"deletion_paused":{}}}"#,
+            r#"{{"leads":{},"term":{},"applied_index":{},"jobs":{},"has_room":{},"deletion_paused":{},"sick_nodes":{{{}}}}}"#,
             self.logic.leads(),
             member.term(),
             member.applied_index(),
             self.logic.cluster().jobs.len(),
             member.room() == LogSpace::Enough,
             self.logic.cluster().is_deletion_paused(),
+            sick.join(","),
         );
         let room = member.room();
-        self.daemon.publish(&status);
-        let was = std::mem::replace(&mut self.room, room);
-        if was != room {
-            let (level, text) = match room {
-                LogSpace::Enough => (AlertLevel::Change, "the disk has room for the log again"),
-                LogSpace::Short | LogSpace::Gone => {
-                    (AlertLevel::Act, "the disk of this master is full: free space on it")
-                }
-            };
-            self.daemon.publisher.alert(level, text);
+        let is_full = room != LogSpace::Enough;
+        let fault = is_full.then(|| "the disk of this master is full: free space on it".to_owned());
+        self.daemon.publish(&status, fault.into_iter().collect());
+        if std::mem::replace(&mut self.room, room) != room && !is_full {
+            self.daemon.publisher.alert(AlertLevel::Change, "the disk has room for the log again");
         }
     }
 }

@@ -192,13 +192,17 @@ pub(crate) fn become_member(
     files: &Arc<dyn Files>,
     limit: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
-    if daemon::masters(settings)?.is_empty() {
-        return Err(MasterError::NoCluster(settings.data.clone()));
+    let (own, mut others) = (fixed_address(settings), daemon::masters(settings)?);
+    others.retain(|it| own.as_deref() != Some(proto::access::without_key(it)));
+    if others.is_empty() {
+        let had_log = folder.cluster().is_some() && settings.cluster.is_none();
+        let error = if had_log { MasterError::NoLog } else { MasterError::NoCluster };
+        return Err(error(settings.data.clone()));
     }
-    if fixed_address(settings).is_none() {
+    if own.is_none() {
         return Err(MasterError::NoFixedPort);
     }
-    let cluster = discover(settings, folder, limit)?;
+    let cluster = discover(settings, &others, folder, limit)?;
     folder.join(cluster).map_err(DaemonError::DataFolder)?;
     let member = MemberIdentity::new(cluster, MemberId::from_random(bits()?), bits()?);
     Disk::join(files, &consensus_folder(folder.path()), &member).map_err(MasterError::Disk)?;
@@ -208,6 +212,7 @@ pub(crate) fn become_member(
 /// Returns the cluster UUID of the first configured master that responds.
 fn discover(
     settings: &NodeConfig,
+    masters: &[String],
     folder: &DataFolder,
     limit: SearchLimit<'_>,
 ) -> Result<ClusterId, MasterError> {
@@ -215,7 +220,6 @@ fn discover(
     let identity = daemon::identity(folder, Role::Master, String::new());
     let network = Network::client(identity, clock).map_err(DaemonError::Network)?;
     let mut network = network.with_credentials(daemon::credentials(settings)?);
-    let masters = daemon::masters(settings)?;
     let is_stopped = || matches!(limit, SearchLimit::UntilStopped(stop) if stop.is_requested());
     if let SearchLimit::UntilStopped(stop) = limit {
         let waker = network.waker();
@@ -223,7 +227,7 @@ fn discover(
     }
     let mut refusal = None;
     loop {
-        for address in &masters {
+        for address in masters {
             network.perform(NetworkEffect::Open { link: Link(0), address: address.clone() });
             let until = clock.now() + DISCOVERY;
             let mut cluster = None;
@@ -242,7 +246,10 @@ fn discover(
             }
         }
         match limit {
-            SearchLimit::UntilStopped(stop) if !stop.is_requested() => {}
+            SearchLimit::UntilStopped(stop) if !stop.is_requested() => tracing::warn!(
+                "this master has no log, and waits for another master to give it one; if none is \
+                 left, empty the data folder and run `remuda cluster restore BACKUP`"
+            ),
             SearchLimit::UntilStopped(_) => return Err(MasterError::Stopped),
             SearchLimit::OneRound => {
                 let asked = || MasterError::NoAnswer(masters.join(", "));

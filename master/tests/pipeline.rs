@@ -93,6 +93,8 @@ impl TestMaster {
             zone: String::new(),
             join: Vec::new(),
             repair_grace: Duration::from_secs(300),
+            fewer_replicas_after: None,
+            introduction: Default::default(),
         };
         let master = Master::new(setting, CLUSTER, member, random);
         TestMaster {
@@ -522,7 +524,12 @@ fn a_lost_group_is_taken_over_and_its_nodes_are_notified() {
         permit: None,
     };
     let (address, version) = (String::new(), String::new());
-    driven.handle(Event::Network(NetworkEvent::Joined { sender, address, version }));
+    driven.handle(Event::Network(NetworkEvent::Joined {
+        sender,
+        address,
+        version,
+        introduction: Default::default(),
+    }));
     let [before] = driven.register([WORKER]);
     assert_eq!({ before.group }, 1);
     driven.say(CLIENT, submission(JobId(77), 100));

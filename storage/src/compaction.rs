@@ -78,7 +78,6 @@ impl Disk {
                 tracing::error!(volume, "a volume cannot be compacted");
                 self.space.give_up(volume);
                 self.compaction = None;
-                self.is_stalled = true;
             }
             Err(Stop::Done | Stop::Disk) => self.is_stalled = true,
         }

@@ -30,5 +30,6 @@ mod service;
 mod space;
 mod table;
 mod volume;
+mod write_count;
 
 pub use service::{StorageError, run};

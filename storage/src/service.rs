@@ -23,9 +23,10 @@ use crate::config::Config;
 use crate::disk::{Disk, DiskError, DiskLimits, Reader};
 use crate::disk_thread::DiskThread;
 use crate::edge::{Done, EffectRoute, Finished, Performer, ReadBuffers, Work, disk_event};
-use crate::logic::{Effect, Event, Registration, Storage, StorageLimits};
+use crate::logic::{Effect, Event, FolderState, Registration, Storage, StorageLimits};
 use crate::registers::store::{Store, StoreError, StoreLimits};
 use crate::registers::thread::RegisterThread;
+use crate::write_count::WriteCount;
 
 /// The capacity of the pool's queue. Further work waits in the loop. Admission control in the logic
 /// bounds both.
@@ -100,6 +101,7 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
     let limits = StorageLimits { upkeep: storage.upkeep(), ..StorageLimits::default() };
     let mut logic = Storage::new(registration, limits, daemon::generator()?);
     logic.recover_registers(recovered);
+    let write_count = WriteCount::open(&path).map_err(system("start a thread"))?;
     if disk.recovery().damaged_count > 0 {
         logic.distrust_stamps();
     }
@@ -133,6 +135,8 @@ pub fn run(config: Config, stop: Stop) -> Result<(), StorageError> {
         performer,
         kept: ReadBuffers::default(),
         waiting: VecDeque::new(),
+        write_count,
+        has_written: false,
     };
     service.run()
 }
@@ -149,6 +153,9 @@ struct Service {
     kept: ReadBuffers,
     /// Work that did not fit into the pool's queue.
     waiting: VecDeque<Work>,
+    write_count: WriteCount,
+    /// True if the node has stored a block or a register since its last status.
+    has_written: bool,
     // Dropped last, so that the folder stays locked until the threads that write to it have ended.
     daemon: Daemon,
 }
@@ -181,6 +188,13 @@ impl Service {
             return;
         }
         self.status_due = now + STATUS_INTERVAL;
+        if std::mem::take(&mut self.has_written) {
+            self.write_count.raise();
+        }
+        self.logic.set_folder(FolderState {
+            write_count: self.write_count.durable(),
+            is_read_only: self.daemon.folder.write_error().is_some(),
+        });
         if let Some(text) = self.logic.take_alert() {
             tracing::warn!("{text}");
             self.daemon.publisher.alert(AlertLevel::Unexpected, &text);
@@ -203,7 +217,7 @@ impl Service {
             get_bytes,
             { counters.damaged_count },
         );
-        self.daemon.publish(&status);
+        self.daemon.publish(&status, self.logic.hindrance().into_iter().collect());
     }
 
     /// Passes the results of the threads to the logic.
@@ -227,7 +241,9 @@ impl Service {
 
     fn perform(&mut self, effects: &mut Vec<Effect>) -> Result<(), StorageError> {
         for effect in effects.drain(..) {
-            match self.kept.begin(effect) {
+            let route = self.kept.begin(effect);
+            self.has_written |= matches!(route, EffectRoute::Disk(_) | EffectRoute::Registers(_));
+            match route {
                 EffectRoute::Network(effect) => self.daemon.network.perform(effect),
                 EffectRoute::Disk(job) => self.disk.submit(job),
                 EffectRoute::Registers(job) => self.registers.change(job),

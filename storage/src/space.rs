@@ -40,6 +40,8 @@ pub(crate) struct VolumeUsage {
     /// moving and truncating. Their volumes are compacted first, since a delete of the newer record
     /// would not cancel them.
     superseded: BTreeSet<(u32, BlockId)>,
+    /// The volumes that could not be read for compaction.
+    given_up: BTreeSet<u32>,
 }
 
 impl VolumeUsage {
@@ -143,23 +145,26 @@ impl VolumeUsage {
 
     /// Returns true if there is a volume to compact.
     pub(crate) fn has_victim(&self) -> bool {
-        !self.superseded.is_empty() || !self.worth_it.is_empty()
+        self.superseded_victim().is_some() || !self.worth_it.is_empty()
+    }
+
+    /// Returns the first volume with superseded records that was not given up.
+    fn superseded_victim(&self) -> Option<u32> {
+        self.superseded.iter().map(|&(volume, _)| volume).find(|it| !self.given_up.contains(it))
     }
 
     /// Returns the next volume to compact: one with superseded records, or else the one with the
     /// fewest live bytes among those that are less than half live.
     pub(crate) fn victim(&self) -> Option<u32> {
-        if let Some(&(volume, _)) = self.superseded.first() {
-            return Some(volume);
-        }
-        self.worth_it.iter().copied().min_by_key(|&volume| self.live_bytes(volume))
+        let emptiest = || self.worth_it.iter().copied().min_by_key(|&it| self.live_bytes(it));
+        self.superseded_victim().or_else(emptiest)
     }
 
     /// Returns the volume to compact on a full disk: the sealed volume with the most dead bytes,
     /// among those that are at least 1/`part` dead.
     pub(crate) fn most_dead_volume(&self, part: u64) -> Option<u32> {
-        if !self.superseded.is_empty() {
-            return self.victim();
+        if let Some(volume) = self.superseded_victim() {
+            return Some(volume);
         }
         let dead = |it: &Volume| it.bytes.saturating_sub(it.live);
         let sealed = self.volumes.iter().filter(|(_, it)| {
@@ -170,9 +175,30 @@ impl VolumeUsage {
 
     /// Stops considering an unreadable volume as worth compacting.
     pub(crate) fn give_up(&mut self, volume: u32) {
+        self.given_up.insert(volume);
         self.worth_it.remove(&volume);
         if let Some(it) = self.volumes.get_mut(&volume) {
             it.is_sealed = false;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_volume_does_not_keep_the_others_from_being_compacted() {
+        let mut space = VolumeUsage::default();
+        for volume in [1, 2] {
+            space.begin(volume);
+            space.seal(volume, 1_000);
+        }
+        space.superseded(1, BlockId(7));
+        assert_eq!(space.victim(), Some(1));
+        space.give_up(1);
+        assert_eq!((space.victim(), space.most_dead_volume(8)), (Some(2), Some(2)));
+        space.give_up(2);
+        assert!(!space.has_victim());
     }
 }

@@ -260,6 +260,8 @@ pub enum HaltReason {
     },
     /// The state machine cannot restore a snapshot that the leader sent.
     Snapshot(RestoreError),
+    /// The log lacks entries that this member has acknowledged.
+    RolledBack,
 }
 
 impl fmt::Display for HaltReason {
@@ -270,6 +272,7 @@ impl fmt::Display for HaltReason {
                 write!(f, "the state after entry {index} differs from the majority's")
             }
             HaltReason::Snapshot(error) => write!(f, "the leader's snapshot: {error}"),
+            HaltReason::RolledBack => write!(f, "its log lacks entries that it has acknowledged"),
         }
     }
 }

@@ -347,7 +347,7 @@ impl<S: StateMachine> Member<S> {
 
     fn on_message(&mut self, from: MemberId, message: Message<'_>, effects: &mut Vec<EffectOf<S>>) {
         match message {
-            Message::Raft(bytes) => self.on_raft(from, bytes),
+            Message::Raft(bytes) => self.on_raft(from, bytes, effects),
             Message::Forward(head, command) => {
                 let answer = self.on_forward(from, head, command).err().map(Answer::No);
                 self.answer(from, head, answer, effects);
@@ -377,7 +377,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     /// Handles a Raft message. Drops malformed messages that could make Raft panic.
-    fn on_raft(&mut self, from: MemberId, bytes: &[u8]) {
+    fn on_raft(&mut self, from: MemberId, bytes: &[u8], effects: &mut Vec<EffectOf<S>>) {
         let Ok(message) = RaftMessage::parse_from_bytes(bytes) else {
             tracing::warn!(%from, "a message of Raft's cannot be decoded");
             return;
@@ -395,6 +395,13 @@ impl<S: StateMachine> Member<S> {
             let kind = message.get_msg_type();
             tracing::warn!(%from, ?kind, "an unexpected message of Raft's");
             return;
+        }
+        // A heartbeat's commit index is at most what this member has acknowledged.
+        if message.get_msg_type() == MessageType::MsgHeartbeat
+            && message.term >= self.node.raft.term
+            && message.commit > self.last_index().0
+        {
+            return self.halt(HaltReason::RolledBack, effects);
         }
         let is_asked_to_lead = message.get_msg_type() == MessageType::MsgTimeoutNow;
         if is_asked_to_lead && self.is_installing() {

@@ -1,5 +1,5 @@
-//! Notifies workers that were moved to another group, and keeps each group's count of running
-//! tasks.
+//! Notifies workers that were moved to another group or drained, and keeps each group's count of
+//! running tasks.
 //!
 //! Both are soft state. A worker that misses the notification asks the masters when its balancers
 //! become unresponsive. The counts of a group expire when the group stops reporting them.
@@ -13,6 +13,7 @@ use proto::status::Role;
 use proto::time::{Duration, Instant};
 
 use super::nodes::Nodes;
+use super::profiles::Profiles;
 
 /// The workers that have a session with this master.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +21,8 @@ pub(super) struct Assignments {
     workers: BTreeMap<NodeId, Peer>,
     /// The log index up to which workers have been notified of moves.
     told: LogIndex,
+    /// The same for drains.
+    told_drains: LogIndex,
 }
 
 impl Assignments {
@@ -47,6 +50,16 @@ impl Assignments {
             |worker: &NodeId| nodes.nodes.get(worker).is_some_and(|node| node.index > told);
         let workers = self.workers.iter().filter(|(worker, _)| is_new(worker));
         workers.map(|(&worker, &peer)| (peer, worker)).collect()
+    }
+
+    /// Returns the connected workers that were drained or resumed since the last call.
+    pub(super) fn drain_news(&mut self, profiles: &Profiles) -> Vec<(Peer, NodeId)> {
+        if profiles.last_drain <= self.told_drains {
+            return Vec::new();
+        }
+        let told = std::mem::replace(&mut self.told_drains, profiles.last_drain);
+        let changed = profiles.drained_or_resumed_after(told);
+        changed.filter_map(|worker| Some((*self.workers.get(&worker)?, worker))).collect()
     }
 }
 

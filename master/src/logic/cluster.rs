@@ -38,6 +38,7 @@ use super::merges::SegmentMerges;
 use super::nodes::Nodes;
 use super::open_jobs::OpenJobs;
 use super::output::{AnsweredRun, Output};
+use super::profiles::Profiles;
 use super::read_jobs::ReadJobs;
 use super::registration::Registration;
 use super::retention::{ENTRY_JOBS, REMEMBERED_JOBS, Retention};
@@ -50,8 +51,8 @@ use super::sweeps::Sweeps;
 const LISTED_JOBS: usize = 200_000;
 
 /// The newest data format that this version reads. Formats 1 and 2 are released, in 0.1.0 and
-/// 0.2.0, and never change. The next new command, setting or state raises this to 3.
-pub const FORMAT: u32 = 2;
+/// 0.2.0, and never change. Format 3 is open until the next release.
+pub const FORMAT: u32 = 3;
 
 /// The replicated state of the masters.
 ///
@@ -125,6 +126,9 @@ pub struct Cluster {
     /// The number of unfinished jobs of each owner; derived from `jobs`.
     #[serde(skip)]
     pub(super) open_jobs: OpenJobs,
+    /// The introductions of the nodes, and the drains.
+    #[serde(skip)]
+    pub(super) profiles: Profiles,
 }
 
 /// A decoded request, ready to be applied.
@@ -168,6 +172,9 @@ impl Cluster {
                 Output::Noted
             }
             Command::Register(registration) => self.register(registration, index),
+            Command::Introduce(registration, introduction) => {
+                self.introduce(registration, introduction, index)
+            }
             Command::Complete { worker, incarnation, frame, runs, segments } => {
                 if let Some(node) = self.nodes.nodes.get(&worker)
                     && node.registration.incarnation == incarnation
@@ -263,7 +270,7 @@ impl Cluster {
         }
     }
 
-    fn register(&mut self, registration: Registration, index: LogIndex) -> Output {
+    pub(super) fn register(&mut self, registration: Registration, index: LogIndex) -> Output {
         let before = self.nodes.ready_groups();
         let known = self.nodes.nodes.get(&registration.node).map(|node| node.registration.clone());
         let storage = Some(registration.clone()).filter(|it| it.role == Role::Storage);
@@ -333,6 +340,7 @@ impl Cluster {
                     let output = self.nodes.forget(node, incarnation, removal_blocker, index);
                     if matches!(output, Output::NodeForgotten { .. }) {
                         self.rings.forget(node);
+                        self.profiles.forget(node);
                     }
                     self.grant_more_of_all(index);
                     output
@@ -365,7 +373,11 @@ impl Cluster {
                 }
             },
         };
-        self.sessions.remember(&requester, reply.clone(), index, log_time_us);
+        // The same request may succeed later. Before format 3, masters remember such a reply too.
+        let is_passing = matches!(reply, Output::Refused { code, .. } if code.is_retryable());
+        if !is_passing || self.format < 3 {
+            self.sessions.remember(&requester, reply.clone(), index, log_time_us);
+        }
         reply
     }
 

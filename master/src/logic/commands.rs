@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use node::logic::network::Sender;
+use node::logic::network::{Introduction, Sender};
 use proto::access::PublicKey;
 use proto::ids::{
     Epoch, FileId, Incarnation, JobId, LogIndex, NodeId, RequestId, RingVersion, StoreId,
@@ -311,6 +311,8 @@ pub enum Command {
     /// An encoded command that a node of a closed cluster caused, with that node's key. The master
     /// that proposed it may not have known yet that the key is revoked. It cannot be nested.
     FromNode(PublicKey, Vec<u8>),
+    /// Registers a node, and keeps its introduction. Format 3.
+    Introduce(Registration, Introduction),
 }
 
 /// A segment that a worker reports after the outcomes of its tasks.

@@ -1,7 +1,7 @@
 //! The inputs and outputs of a master's state machine.
 
 use consensus::{HaltReason, Job as DiskJob, MemberId};
-use node::logic::network::{Greeting, NetworkEffect, NetworkEvent, Peer};
+use node::logic::network::{Greeting, Introduction, NetworkEffect, NetworkEvent, Peer};
 use proto::access::Permit;
 use proto::ids::{Incarnation, LogIndex, NodeId, RequestId};
 use proto::record::set_request_id;
@@ -28,6 +28,10 @@ pub struct MasterParams {
     pub join: Vec<String>,
     /// How long a storage node may be unresponsive before it is removed from the ring.
     pub repair_grace: Duration,
+    /// How long writes wait for a missing replica before they go on without it; `None` for ever.
+    pub fewer_replicas_after: Option<Duration>,
+    /// The introduction that this master gives in each `hello`.
+    pub introduction: Introduction,
 }
 
 /// An input to the master's logic.

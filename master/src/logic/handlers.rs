@@ -8,14 +8,15 @@ use proto::ids::JobId;
 use proto::messages::access::{AccessInvite, AccessJoin, AccessRevoke, ClusterSecure};
 use proto::messages::job::JobsRead;
 use proto::messages::lock::{LockRelease, LockTake};
+use proto::messages::node::NodeDrain;
 use proto::messages::owner::{JobRank, OwnerBytes, OwnerSet};
 use proto::record::{Message, Record, RecordError};
 
-use super::access_changes;
 use super::cluster::{Change, Cluster};
 use super::entry::Entry;
 use super::locks::Claim;
 use super::output::Output;
+use super::{access_changes, arrivals};
 
 /// Decodes a request. Returns the data format that introduced it, and its change.
 pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
@@ -30,6 +31,7 @@ pub(super) fn read(record: &Record<'_>) -> Result<(u32, Change), RecordError> {
         OwnerSet::TYPE => (2, access_changes::owner_set(record)?),
         OwnerBytes::TYPE => (2, access_changes::owner_bytes(record)?),
         JobRank::TYPE => (2, access_changes::job_rank(record)?),
+        NodeDrain::TYPE => (3, arrivals::drain(record)?),
         message_type => return Err(RecordError::UnknownType { message_type }),
     })
 }

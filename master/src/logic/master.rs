@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{LogTime, Member, MemberChange, MemberId, Ticket};
-use node::logic::network::{Greeting, Link, NetworkEvent, Peer};
+use node::logic::network::{Greeting, Introduction, Link, NetworkEvent, Peer};
 use proto::ids::{ClusterId, JobId, LogIndex, MachineId, NodeId, RequestId, StoreId};
 use proto::limits;
 use proto::status::Role;
@@ -20,6 +20,7 @@ use super::lock_watch::LockWatch;
 use super::members::Members;
 use super::merges::backpressure::MergeBackpressure;
 use super::open_queries::OpenQueries;
+use super::probes::Probes;
 use super::registration::Registration;
 use super::reply_target::ReplyTarget;
 use super::roots::Roots;
@@ -75,6 +76,10 @@ pub struct Master {
     /// The workers that were recently logged as unresponsive. Used only by the leader.
     pub(super) silences: UnresponsiveWorkers,
     pub(super) roster_watch: RosterWatch,
+    /// The introductions of the connected nodes.
+    pub(super) introductions: BTreeMap<Peer, Introduction>,
+    /// The probes of the addresses that nodes announce.
+    pub(super) probes: Probes,
     pub(super) backup: Option<Backup>,
     /// The index of the access list that the sessions have.
     access_index: LogIndex,
@@ -138,6 +143,8 @@ impl Master {
             assignments: Assignments::default(),
             silences: UnresponsiveWorkers::default(),
             roster_watch: RosterWatch::default(),
+            introductions: BTreeMap::new(),
+            probes: Probes::default(),
             backup: None,
             access_index: LogIndex(0),
             is_registered: false,
@@ -336,6 +343,9 @@ impl Master {
     }
 
     fn on_network(&mut self, now: Instant, event: NetworkEvent<'_>, effects: &mut Vec<Effect>) {
+        if self.probes.handle(now, &event, effects) {
+            return;
+        }
         match event {
             NetworkEvent::Connected { link, masters, again, .. } => {
                 self.members.connected(now, link, &masters, effects);
@@ -353,11 +363,17 @@ impl Master {
                     self.refuse(&sender, &record, &error.into(), effects);
                 }
             }
-            NetworkEvent::Joined { sender, address, .. } if sender.role == Role::Master => {
-                self.members.arrived(sender.peer, address);
+            NetworkEvent::Joined { sender, address, introduction, .. } => {
+                if !self.welcome(&sender, introduction, effects) {
+                    return;
+                }
+                if sender.role == Role::Master {
+                    self.members.arrived(sender.peer, address);
+                }
+                self.assignments.joined(&sender);
             }
-            NetworkEvent::Joined { sender, .. } => self.assignments.joined(&sender),
             NetworkEvent::Gone { sender } => {
+                self.introductions.remove(&sender.peer);
                 self.members.left(sender.peer);
                 self.assignments.left(&sender);
                 self.feeds.forget(sender.peer);
@@ -467,6 +483,9 @@ impl Master {
         // survive the loss of another master.
         let members = self.member.members();
         let votes = members.get(&self.setting.member).is_some_and(|info| info.voter);
+        let (own, introduction) = (self.setting.node, &self.setting.introduction);
+        // A registration from before format 3 lacks the name.
+        self.is_registered &= !self.cluster().awaits_introduction(own, introduction);
         if !self.is_registered && now >= self.register_due && votes {
             self.register_due = now + Duration::from_secs(6);
             let registration = Registration {
@@ -484,7 +503,7 @@ impl Master {
                 store: StoreId(0),
                 weight: 0,
             };
-            let command = Command::Register(registration);
+            let command = self.cluster().registering(registration, Some(introduction));
             self.invoke(now, &command, ReplyTarget::OwnRegistration, effects);
         } else if !self.is_registered && now >= self.register_due {
             self.register_due = now + Duration::from_millis(200);
@@ -495,6 +514,7 @@ impl Master {
         self.sweep(now, effects);
         self.expire_locks(now, effects);
         self.tidy_roster(now, effects);
+        self.probes.tidy(now, effects);
         self.backup.take_if(|backup| now >= backup.until);
         self.members.tick(now, &self.setting, self.cluster_uuid, effects);
         self.members.search(now, self.member.leader(), effects);
@@ -518,9 +538,11 @@ impl Master {
 }
 
 impl Master {
-    /// Pushes the new group to each worker that was moved.
+    /// Pushes its registration to each worker that was moved, drained or resumed.
     pub(super) fn notify_moved_workers(&mut self, effects: &mut Vec<Effect>) {
-        for (peer, worker) in self.assignments.news(&self.member.state().nodes) {
+        let Cluster { nodes, profiles, .. } = self.member.state();
+        let news = [self.assignments.news(nodes), self.assignments.drain_news(profiles)];
+        for (peer, worker) in news.concat() {
             self.reply_registered(peer, RequestId(0), worker, effects);
         }
     }

@@ -8,6 +8,7 @@
 
 pub mod access;
 mod access_changes;
+mod arrivals;
 mod assignments;
 mod attempt_logs;
 mod backups;
@@ -43,6 +44,8 @@ mod open_jobs;
 mod open_queries;
 pub mod output;
 mod owners;
+mod probes;
+mod profiles;
 pub mod queries;
 mod questions;
 mod read_jobs;
@@ -67,6 +70,7 @@ pub mod tasks;
 #[cfg(test)]
 mod test_cluster;
 mod unresponsive;
+mod vetting;
 mod windows;
 
 pub use self::effects::{Effect, Event, MasterParams};

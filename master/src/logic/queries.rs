@@ -279,6 +279,8 @@ fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
             }
             _ => false,
         };
+        let drain = cluster.profiles.drain(*id);
+        let name = cluster.profiles.introduction(*id).map_or("", |it| &it.name);
         let entry = NodeEntry {
             entry_uuid: id.to_wire(),
             role: known.role.to_wire(),
@@ -288,12 +290,14 @@ fn nodes(cluster: &Cluster, around: &QueryContext<'_>) -> Vec<Vec<u8>> {
             slot_count: known.slot_count,
             index: node.index.0,
             machine_uuid: known.machine.to_wire(),
+            is_drained: drain.is_some().into(),
+            is_temporary: cluster.profiles.is_temporary(*id).into(),
             ..NodeEntry::default()
         };
         // A user may have changed a storage node's zone since it registered.
         let zone = cluster.rings.standing(*id).map_or(&known.zone, |it| &it.place.zone);
-        let parts = [&known.address, &known.telemetry_address, zone];
-        records.push(encode(&entry, &parts.map(|part| part.as_bytes())));
+        let parts = [&known.address, &known.telemetry_address, zone, name, drain.unwrap_or("")];
+        records.push(encode(&entry, &parts.map(str::as_bytes)));
     }
     listing(cluster, records)
 }

@@ -1,6 +1,6 @@
 //! Tracks who waits for each command or read, and sends the replies and refusals.
 
-use consensus::Failure;
+use consensus::{Failure, HaltReason};
 use node::logic::network::{Peer, Sender};
 use proto::ids::{Epoch, LogIndex, NodeId, RequestId};
 use proto::limits;
@@ -50,6 +50,9 @@ impl Master {
         let WaitingPeer { peer, request, wanted } = match who {
             ReplyTarget::Peer(waiter) => waiter,
             ReplyTarget::OwnRegistration => {
+                if matches!(output, Output::Refused { code: ErrorCode::Outdated, .. }) {
+                    effects.push(Effect::Halt(HaltReason::RolledBack));
+                }
                 self.is_registered = true;
                 return;
             }
@@ -326,6 +329,7 @@ impl Master {
             epoch: group.epoch.0,
             is_primary: u8::from(group.primary == Some(node)),
             ring_version: self.cluster().rings.newest().0,
+            is_drained: self.cluster().profiles.drain(node).is_some().into(),
             ..NodeRegistered::default()
         };
         let balancers = nodes.balancer_addresses(known.group);

@@ -98,8 +98,12 @@ impl ReplyTarget {
 }
 
 /// A storage report that waits for its reply.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PendingStorageReport {
+    /// True if the node can write, and others reach it.
+    pub(super) is_of_use: bool,
+    /// The reason why the node gets no blocks, or empty.
+    pub(super) hindrance: String,
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) store: StoreId,

@@ -325,13 +325,15 @@ impl Master {
             self.refuse(sender, record, &refusal, effects);
             return Ok(());
         }
-        if role == Role::Balancer && !self.leads() {
-            // Only the leader tracks whether a balancer is alive. A balancer that reaches only
+        let introduction = self.introductions.get(&sender.peer).cloned();
+        let is_judged = role == Role::Balancer || role == Role::Storage && introduction.is_some();
+        if is_judged && !self.leads() {
+            // Only the leader tracks whether these nodes are alive. A balancer that reaches only
             // followers would join a group and be removed again, endlessly.
             self.refuse_follower(sender.peer, record.request_id(), NodeRegister::TYPE, effects);
             return Ok(());
         }
-        let registration = Registration {
+        let mut registration = Registration {
             node: sender.node,
             role,
             incarnation: sender.incarnation,
@@ -346,6 +348,13 @@ impl Master {
             weight: register.weight,
             member: 0,
         };
+        if let Some(introduction) = &introduction
+            && let Err(refusal) =
+                self.vet(&mut registration, introduction, register.write_count, effects)
+        {
+            self.refuse(sender, record, &refusal, effects);
+            return Ok(());
+        }
         let (node, incarnation) = (sender.node, sender.incarnation);
         let who =
             ReplyTarget::peer(sender, record, ExpectedReply::Registration { node, incarnation });
@@ -355,14 +364,16 @@ impl Master {
             let is_there = !known.has_lost_group() && !known.is_silent && !is_away;
             known.registration == registration && is_there
         };
-        if known.is_some_and(is_same) {
+        let is_new = |it| self.cluster().awaits_introduction(node, it);
+        if known.is_some_and(is_same) && !introduction.as_ref().is_some_and(is_new) {
             // A repeated registration, for example after a reconnect, needs no log entry. It still
             // needs a read, because this master may lag and the node must learn its current group
             // and balancers.
             self.read(now, who, effects);
             return Ok(());
         }
-        self.invoke(now, &Command::Register(registration).caused_by(sender), who, effects);
+        let command = self.cluster().registering(registration, introduction.as_ref());
+        self.invoke(now, &command.caused_by(sender), who, effects);
         Ok(())
     }
 

@@ -41,6 +41,8 @@ impl Cluster {
             node.index = index;
             if node.registration.role != Role::Master {
                 roster.nodes.insert(id, node);
+            } else {
+                self.profiles.forget(id);
             }
         }
         self.rings.leap(leap);

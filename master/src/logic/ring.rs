@@ -96,7 +96,7 @@ impl NodeRingState {
     }
 
     /// Returns true if the node is a member or is draining.
-    fn is_member(&self) -> bool {
+    pub(super) fn is_member(&self) -> bool {
         matches!(self.membership, Membership::Member | Membership::Draining)
     }
 }

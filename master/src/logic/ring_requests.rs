@@ -24,6 +24,7 @@ use super::master::Master;
 use super::output::Output;
 use super::reply_target::{ExpectedReply, PendingStorageReport, ReplyTarget};
 use super::ring::ShardMove;
+use super::vetting::Hindrance;
 
 impl Master {
     /// Handles a storage node's progress report.
@@ -50,12 +51,21 @@ impl Master {
             return Ok(());
         }
         let store = report.store_uuid.into();
-        self.storage.reported(now, (sender.node, store), *progress, &self.member.state().rings);
+        let hindrance = self.hindrance_of_report(sender, effects);
+        // A node that cannot take blocks counts as unresponsive, so that others take its place.
+        let is_of_use = !matches!(hindrance, Some(Hindrance::Untried | Hindrance::Unreachable(_)))
+            && report.cannot_write == 0;
+        self.storage.note_writes(sender.node, store, report.write_count);
+        if is_of_use {
+            self.storage.reported(now, (sender.node, store), *progress, &self.member.state().rings);
+        }
         let wanted = PendingStorageReport {
             node: sender.node,
             incarnation: sender.incarnation,
             store,
             term: self.member.term(),
+            is_of_use,
+            hindrance: hindrance.map(Hindrance::into_text).unwrap_or_default(),
         };
         self.read_at_next_heartbeat(
             now,
@@ -91,7 +101,11 @@ impl Master {
         let lease = self.storage.lease_of(wanted.node, wanted.store, &cluster.rings);
         let told = StorageTold {
             ring_version: cluster.rings.newest().0,
-            lease_ms: lease.as_millis(),
+            lease_ms: if wanted.is_of_use { lease.as_millis() } else { 0 },
+            fewer_after_ms: self.setting.fewer_replicas_after.map_or(0, |after| {
+                let has_waited = self.storage.longest_silence() >= after;
+                if has_waited { 1 } else { after.as_millis() }
+            }),
             pass_round,
             scrub_round,
             sweep_round: cluster.sweeps.round(),
@@ -100,7 +114,12 @@ impl Master {
         let has_swept = self.storage.has_swept(wanted.node, wanted.store, cluster.sweeps.round());
         let mark = if has_swept { &[] } else { cluster.sweeps.mark() };
         let mark: Vec<WireUuid> = mark.iter().map(|page| page.to_wire()).collect();
-        send(peer, request, encode(&told, &[bytes_of(&mark)]), effects);
+        send(
+            peer,
+            request,
+            encode(&told, &[bytes_of(&mark), wanted.hindrance.as_bytes()]),
+            effects,
+        );
     }
 
     /// Handles a user's change to the ring.

@@ -15,6 +15,9 @@ use super::reply_target::ReplyTarget;
 /// How long a worker may be unresponsive. If it returns later, it registers again.
 const SILENCE: Duration = Duration::from_secs(7 * 86_400);
 
+/// The same for a worker whose data folder is temporary. It cannot be started again.
+const TEMPORARY_SILENCE: Duration = Duration::from_secs(240);
+
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Master {
@@ -26,7 +29,9 @@ impl Master {
         let since = |node| self.roster_watch.silent.get(&node).copied().unwrap_or(now);
         let silent = || roster.workers().filter(|it| it.is_silent).map(|it| &it.registration);
         let watched = silent().map(|it| (it.node, since(it.node))).collect();
-        let workers = silent().filter(|it| now.since(since(it.node)) >= SILENCE);
+        let is_temporary = |node| self.cluster().profiles.is_temporary(node);
+        let limit = |node| if is_temporary(node) { TEMPORARY_SILENCE } else { SILENCE };
+        let workers = silent().filter(|it| now.since(since(it.node)) >= limit(it.node));
         // A master that lost only its log joins again as a new member, with its old key.
         let is_back = |address: &str| {
             key_of(address)
@@ -59,6 +64,7 @@ impl Cluster {
             if node.registration.incarnation == incarnation && (is_master || node.is_silent) {
                 let void = key_of(&node.registration.address).filter(|_| is_master);
                 self.nodes.nodes.remove(&id);
+                self.profiles.forget(id);
                 self.access.revoke(|key, _| Some(key) == void, (index, now_us));
             }
         }

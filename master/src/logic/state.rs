@@ -66,6 +66,7 @@ impl StateMachine for Cluster {
         write_piece(&snapshot.attempt_logs, &mut bytes, &mut end);
         write_piece(&snapshot.locks, &mut bytes, &mut end);
         write_piece(&snapshot.access, &mut bytes, &mut end);
+        write_piece(&snapshot.profiles, &mut bytes, &mut end);
         bytes.truncate(end);
         bytes
     }
@@ -82,6 +83,7 @@ impl StateMachine for Cluster {
         }
         cluster.locks = read_piece(&mut bytes)?;
         cluster.access = read_piece(&mut bytes)?;
+        cluster.profiles = read_piece(&mut bytes)?;
         if cluster.format > FORMAT || !bytes.is_empty() {
             return Err(RestoreError(format!(
                 "the data has format {}, and this program reads format {FORMAT}: install the \

@@ -64,6 +64,10 @@ pub(super) struct StorageWatch {
     look_due: Option<Instant>,
     /// The last report of each node. Contains only nodes in the roster.
     heard: BTreeMap<NodeId, LastReport>,
+    /// The longest silence of a member at the last check.
+    longest_silence: Duration,
+    /// The highest `write_count` of each node's store. It outlasts the term.
+    writes: BTreeMap<NodeId, (StoreId, u64)>,
     passes: BTreeMap<NodeId, (StoreId, RingVersion)>,
     returns: BTreeMap<NodeId, StoreId>,
     under_way: BTreeSet<StorageProposal>,
@@ -83,6 +87,8 @@ impl StorageWatch {
             looked_at: zero,
             look_due: None,
             heard: BTreeMap::new(),
+            longest_silence: Duration::ZERO,
+            writes: BTreeMap::new(),
             passes: BTreeMap::new(),
             returns: BTreeMap::new(),
             under_way: BTreeSet::new(),
@@ -124,6 +130,21 @@ impl StorageWatch {
         }
     }
 
+    /// Records the `write_count` of a report.
+    pub(super) fn note_writes(&mut self, node: NodeId, store: StoreId, write_count: u64) {
+        self.writes.insert(node, (store, write_count.max(self.write_count(node, store))));
+    }
+
+    /// Returns the highest `write_count` that this store has reported to this master.
+    pub(super) fn write_count(&self, node: NodeId, store: StoreId) -> u64 {
+        self.writes.get(&node).filter(|(of, _)| *of == store).map_or(0, |(_, count)| *count)
+    }
+
+    /// Returns the longest time for which a member has not reported.
+    pub(super) fn longest_silence(&self) -> Duration {
+        self.longest_silence
+    }
+
     /// Updates the state for the current leader term, and returns the commands to propose.
     pub(super) fn tick(
         &mut self,
@@ -133,7 +154,8 @@ impl StorageWatch {
     ) -> Vec<(StorageProposal, Command)> {
         self.now = now;
         if term != self.term {
-            *self = StorageWatch { term, began: now, now, looked_at: now, ..Self::new(self.grace) };
+            let (writes, fresh) = (std::mem::take(&mut self.writes), Self::new(self.grace));
+            *self = StorageWatch { term, began: now, now, looked_at: now, writes, ..fresh };
             self.look_due = term.map(|_| now);
         }
         if term.is_none() {
@@ -164,6 +186,8 @@ impl StorageWatch {
         }
         self.looked_at = now;
         self.heard.retain(|node, _| rings.standing(*node).is_some());
+        self.writes.retain(|node, _| rings.standing(*node).is_some());
+        self.longest_silence = Duration::ZERO;
         let (mut count, mut silent_count) = (0, 0);
         let mut nodes = Vec::new();
         // Include the nodes that wait for a version, because draining an older version may depend
@@ -172,6 +196,7 @@ impl StorageWatch {
             let fresh = LastReport { at: now, report: None };
             let silence = now.since(self.heard.entry(place.node).or_insert(fresh).at);
             count += 1;
+            self.longest_silence = self.longest_silence.max(silence);
             silent_count += usize::from(silence >= self.lease());
             if silence >= self.grace && rings.may_remove(place.node, place.store) {
                 nodes.push((place.node, place.store));

@@ -11,12 +11,18 @@ use proto::status::{BlockKind, ErrorCode};
 use proto::time::Instant;
 use proto::wire::{WireUuid, bytes_of, items_of};
 
+use super::backlog::ReadTerms;
+use super::pending_effects::OtherReplicas;
 use super::pending_effects::Pending;
 use super::requester::{Requester, envelope};
 use super::storage::Storage;
 use super::writes::{Put, PutDone, PutError, Touch};
 use super::{BlockInfo, DiskUsage, Effect, Form, Ticket};
 use crate::disk::{BlockMetadata, ReadError, Verifier};
+use proto::time::Duration;
+
+/// The range of the delay before a reader asks a congested node again. Each request costs a read.
+const CONGESTION_DELAY_MS: std::ops::Range<u64> = 100..400;
 
 impl Storage {
     pub(super) fn block_put(
@@ -51,15 +57,18 @@ impl Storage {
         };
         let BlockMetadata { block, stamp, replica_count, .. } = held;
         self.raised(now, Touch { block, stamp, replica_count }, effects);
-        let ticket = self.works.begin(Pending::Put { requester, held, bytes });
+        let others = if put.is_short == 1 { OtherReplicas::Missing } else { OtherReplicas::Stored };
+        let ticket = self.works.begin(Pending::Put { requester, held, bytes, others });
         let content = content.to_vec();
         effects.push(Effect::Put(Put { ticket, block, kind, stamp, replica_count, content }));
     }
 
     pub(super) fn put_done(&mut self, now: Instant, done: PutDone, effects: &mut Vec<Effect>) {
         self.reconcile.put_done(done.ticket);
-        let (requester, held, bytes) = match self.works.end(done.ticket) {
-            Some(Pending::Put { requester, held, bytes }) => (requester, held, bytes),
+        let (requester, held, bytes, others) = match self.works.end(done.ticket) {
+            Some(Pending::Put { requester, held, bytes, others }) => {
+                (requester, held, bytes, others)
+            }
             Some(Pending::RepairPut { block, rest }) => {
                 return self.replacement_stored(now, block, rest, done.result, effects);
             }
@@ -69,7 +78,7 @@ impl Storage {
         self.expectations.settle(held.block);
         let code = match done.result {
             Ok(stored) => {
-                self.with_reconcile(now, effects, |it, context| it.stored(context, held));
+                self.with_reconcile(now, effects, |it, context| it.stored(context, held, others));
                 let stored = BlockStored {
                     envelope: envelope(requester),
                     block_uuid: held.block.to_wire(),
@@ -128,7 +137,9 @@ impl Storage {
             );
         }
         let block = BlockId::from(get.block_uuid);
-        let ticket = self.works.begin(Pending::Get { requester, version, block });
+        let terms =
+            ReadTerms { sends_receipt: get.sends_receipt == 1, is_spare: get.is_spare == 1 };
+        let ticket = self.works.begin(Pending::Get { requester, version, block, terms });
         // A storage node assembles several blocks before any digest check, so verify here.
         let proof = if requester.is_storage { Verifier::Here } else { Verifier::Receiver };
         let form = match get.is_beside == 1 && (get.offset, get.length) == (0, 0) {
@@ -145,7 +156,7 @@ impl Storage {
         result: Result<BlockInfo, ReadError>,
         effects: &mut Vec<Effect>,
     ) {
-        let (requester, version, block) = match self.works.get(ticket) {
+        let (requester, version, block, terms) = match self.works.get(ticket) {
             Some(&Pending::Piece { assembly }) => {
                 return self.piece_done(now, ticket, assembly, result, effects);
             }
@@ -155,7 +166,9 @@ impl Storage {
             Some(&Pending::MarkPage { block }) => {
                 return self.page_read(now, (ticket, block), result.is_ok(), effects);
             }
-            Some(&Pending::Get { requester, version, block }) => (requester, version, block),
+            Some(&Pending::Get { requester, version, block, terms }) => {
+                (requester, version, block, terms)
+            }
             _ => panic!("the disk read a block under a ticket that no read has"),
         };
         self.works.end(ticket);
@@ -163,7 +176,15 @@ impl Storage {
             self.not_read(now, block, error);
         }
         self.reads.release(requester.peer, 0);
+        let request = (requester.peer, requester.request_id);
         match result {
+            Ok(found) if !self.backlog.admit(now, request, found.answer_length, terms) => {
+                effects.push(Effect::Discard { ticket });
+                let text = "as many blocks as the network carries at once are in flight";
+                let mut refusal = Refusal::new(ErrorCode::Busy, requester.message_type, text);
+                refusal.retry_after = Duration::from_millis(self.rng.u64(CONGESTION_DELAY_MS));
+                self.refuse(requester, refusal, effects);
+            }
             Ok(found) if requester.wants_answer() => {
                 self.get_count += 1;
                 self.get_bytes += found.answer_length;
@@ -257,6 +278,7 @@ impl Storage {
             envelope: envelope(requester),
             ring_version: version.0,
             stamp,
+            fewer_after_ms: self.membership.fewer_after_ms,
             ..BlockPresence::default()
         };
         let present: Vec<u8> = present.iter().map(|&is_here| u8::from(is_here)).collect();

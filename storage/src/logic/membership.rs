@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use node::logic::masters::{Advice, Masters};
 use node::logic::network::Link;
-use node::logic::refusal::Refusal;
+use node::logic::refusal::{Refusal, read_text};
 use proto::ids::{
     BlockId, ClusterId, Incarnation, MachineId, NodeId, RequestId, RingVersion, StoreId,
 };
@@ -80,6 +80,15 @@ pub struct Registration {
     pub masters: Vec<String>,
 }
 
+/// The facts about the data folder that only the edge can know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FolderState {
+    /// A durable counter that rises while the node stores data.
+    pub write_count: u64,
+    /// True if the folder cannot be written.
+    pub is_read_only: bool,
+}
+
 /// The kinds of request to a master. At most one of each kind is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MasterRequest {
@@ -113,12 +122,21 @@ pub(super) struct Membership {
     registration: Registration,
     masters: Masters,
     is_registered: bool,
+    /// True if the node has a weight and no lease. The leader admits it to the ring at one of its
+    /// registrations.
+    registers_again: bool,
     rings: Option<Rings>,
     rounds: Rounds,
     /// The pages of the current round's live set, as last received.
     mark: Vec<BlockId>,
     /// The end of the lease. The node accepts blocks only before this time.
     lease_until: Instant,
+    /// The state of the data folder, for the leader.
+    pub(super) folder: FolderState,
+    /// The value for `fewer_after_ms`, as last received.
+    pub(super) fewer_after_ms: u64,
+    /// The leader's reason why this node gets no blocks, or empty.
+    pub(super) hindrance: String,
     next_request: u64,
     asked: BTreeMap<RequestId, PendingRequest>,
     register_due: Instant,
@@ -139,6 +157,10 @@ impl Membership {
             rounds: Rounds::default(),
             mark: Vec::new(),
             lease_until: Instant(0),
+            folder: FolderState::default(),
+            fewer_after_ms: 0,
+            hindrance: String::new(),
+            registers_again: false,
             next_request: 0,
             asked: BTreeMap::new(),
             register_due: Instant(0),
@@ -258,9 +280,11 @@ impl Membership {
         self.masters.answered(now);
         match (asked.question, record.message_type()) {
             (MasterRequest::Register, NodeRegistered::TYPE) => {
-                self.is_registered = true;
-                self.report_due = now;
-                self.query_due = now;
+                if !self.is_registered {
+                    self.query_due = now;
+                }
+                (self.is_registered, self.registers_again) = (true, false);
+                (self.report_due, self.register_due) = (now, now + REPORT_PERIOD);
             }
             (MasterRequest::Report, StorageTold::TYPE) => self.told(now, asked.sent, record),
             (MasterRequest::Ring, RingReply::TYPE) => self.learn(now, record),
@@ -271,7 +295,10 @@ impl Membership {
     }
 
     fn told(&mut self, now: Instant, sent: Instant, record: &Record<'_>) {
-        let Ok((told, [mark])) = record.open::<StorageTold, 1>() else { return };
+        let Ok((told, [mark, hindrance])) = record.open::<StorageTold, 2>() else { return };
+        (self.fewer_after_ms, self.hindrance) = (told.fewer_after_ms, read_text(hindrance));
+        self.registers_again =
+            told.lease_ms == 0 && self.registration.weight > 0 && !self.folder.is_read_only;
         // End the lease 10% early, because clocks may run at different speeds.
         let lease_ms = told.lease_ms.min(LONGEST_LEASE_MS);
         let lease = Duration::from_millis(lease_ms - lease_ms / 10);
@@ -317,6 +344,12 @@ impl Membership {
             return;
         }
         let Some(asked) = self.asked.remove(&request_id) else { return };
+        if (asked.question, refusal.code) == (MasterRequest::Register, ErrorCode::Unavailable) {
+            self.hindrance.clone_from(&refusal.text);
+            self.masters.answered(now);
+            self.register_due = now + REPORT_PERIOD;
+            return;
+        }
         if !refusal.code.is_retryable() {
             tracing::warn!(code = %refusal.code, text = refusal.text, "a master refuses this node");
         }
@@ -348,11 +381,10 @@ impl Membership {
         if !self.masters.is_connected() {
             return;
         }
-        if !self.is_registered {
-            if self.register_due <= now && !self.is_asked(MasterRequest::Register) {
-                self.ask(now, MasterRequest::Register, self.register(), effects);
-            }
-        } else if self.query_due <= now && !self.is_asked(MasterRequest::Ring) {
+        if self.must_register() && self.register_due <= now {
+            self.ask(now, MasterRequest::Register, self.register(), effects);
+        }
+        if self.is_registered && self.query_due <= now && !self.is_asked(MasterRequest::Ring) {
             let query = RingQuery { ring_version: self.version().0, ..RingQuery::default() };
             self.last_query = now;
             self.ask(now, MasterRequest::Ring, record::encode(&query, &[]), effects);
@@ -362,6 +394,10 @@ impl Membership {
     /// Returns true if a report to the leader is due.
     pub(super) fn is_report_due(&self, now: Instant) -> bool {
         self.can_report() && self.report_due <= now
+    }
+
+    fn must_register(&self) -> bool {
+        (!self.is_registered || self.registers_again) && !self.is_asked(MasterRequest::Register)
     }
 
     fn can_report(&self) -> bool {
@@ -378,6 +414,8 @@ impl Membership {
         let report = StorageReport {
             incarnation: self.registration.incarnation.0,
             store_uuid: self.registration.store.to_wire(),
+            write_count: self.folder.write_count,
+            cannot_write: self.folder.is_read_only.into(),
             ..StorageReport::default()
         };
         self.last_report = now;
@@ -421,6 +459,7 @@ impl Membership {
             store_uuid: own.store.to_wire(),
             weight: own.weight,
             machine_uuid: own.machine.to_wire(),
+            write_count: self.folder.write_count,
             ..NodeRegister::default()
         };
         let texts = [&own.address, &own.telemetry_address, &own.zone];
@@ -435,9 +474,8 @@ impl Membership {
         due.extend(self.asked.values().map(|asked| Some(asked.until)));
         if self.masters.is_connected() {
             due.push(self.can_report().then_some(self.report_due));
-            if !self.is_registered {
-                due.push((!self.is_asked(MasterRequest::Register)).then_some(self.register_due));
-            } else if !self.is_asked(MasterRequest::Ring) {
+            due.push(self.must_register().then_some(self.register_due));
+            if self.is_registered && !self.is_asked(MasterRequest::Ring) {
                 due.push(Some(self.query_due));
             }
         }

@@ -11,6 +11,7 @@
 
 mod admission;
 mod assembly;
+mod backlog;
 mod blocks;
 mod effects;
 mod fetches;
@@ -35,6 +36,6 @@ pub use self::admission::{Bounds, MaintenanceRates, StorageLimits};
 pub use self::effects::{
     BlockInfo, ContentType, DiskUsage, Effect, Event, FileAnswer, Form, UnusedBlocks,
 };
-pub use self::membership::Registration;
+pub use self::membership::{FolderState, Registration};
 pub use self::storage::Storage;
 pub use self::ticket::Ticket;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::ids::{BlockId, NodeId, RingVersion};
 
 use super::Ticket;
+use super::backlog::ReadTerms;
 use super::fetches::Sources;
 use super::requester::Requester;
 use crate::disk::BlockMetadata;
@@ -13,9 +14,9 @@ use crate::disk::BlockMetadata;
 #[derive(Debug)]
 pub(super) enum Pending {
     /// Storing a block for a `block_put`.
-    Put { requester: Requester, held: BlockMetadata, bytes: usize },
+    Put { requester: Requester, held: BlockMetadata, bytes: usize, others: OtherReplicas },
     /// Reading a block for a `block_get`.
-    Get { requester: Requester, version: RingVersion, block: BlockId },
+    Get { requester: Requester, version: RingVersion, block: BlockId, terms: ReadTerms },
     /// Touching blocks for a `block_query`.
     Query { requester: Requester, version: RingVersion, stamp: u64 },
     /// Touching blocks that another node offers.
@@ -109,4 +110,13 @@ impl PendingEffects {
             )
         })
     }
+}
+
+/// The state of a block's other replicas, as the sender of a put knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OtherReplicas {
+    /// The sender stores them too.
+    Stored,
+    /// The sender goes on without them.
+    Missing,
 }

@@ -24,6 +24,7 @@ use proto::time::{Duration, Instant};
 pub(super) use self::context::ReconcileContext;
 use self::recipients::{LONGEST_PAUSE, Offer, Recipients};
 use self::throttle::Throttle;
+use super::pending_effects::OtherReplicas;
 use super::pending_effects::Pending;
 use super::writes::PutError;
 use super::{Effect, MaintenanceRates, Ticket};
@@ -200,10 +201,16 @@ impl Reconcile {
         self.barrier.remove(&ticket);
     }
 
-    /// Handles a stored block. If it is misplaced, schedules offers to its owners.
-    pub(super) fn stored(&mut self, context: &mut ReconcileContext<'_>, held: BlockMetadata) {
+    /// Handles a stored block. If it is misplaced or lacks replicas, schedules offers to its owners.
+    pub(super) fn stored(
+        &mut self,
+        context: &mut ReconcileContext<'_>,
+        held: BlockMetadata,
+        others: OtherReplicas,
+    ) {
         let owners = context.rings.owners(held.block, held.replica_count);
-        if owners.contains(&context.own) || owners.is_empty() {
+        let is_complete = others == OtherReplicas::Stored && owners.contains(&context.own);
+        if is_complete || owners.iter().all(|node| *node == context.own) {
             return;
         }
         if self.items.contains_key(&held.block) {
@@ -215,10 +222,10 @@ impl Reconcile {
             return;
         }
         self.misplaced_count += 1;
-        for &node in &owners {
+        let mut item = Item::new(held, &owners, context.own, context.now + MISPLACED_DELAY);
+        for &node in &item.missing {
             self.peers.offer_later(node, held.block, context.now + MISPLACED_DELAY);
         }
-        let mut item = Item::new(held, &owners, context.own, context.now + MISPLACED_DELAY);
         item.is_lacking = true;
         self.items.insert(held.block, item);
     }

@@ -27,9 +27,10 @@ use proto::time::Instant;
 
 use super::admission::{Admission, StorageLimits};
 use super::assembly::Assembly;
+use super::backlog::Backlog;
 use super::effects::{BlockInfo, DiskUsage, Effect, Event};
 use super::fetches::Fetches;
-use super::membership::{Membership, Registration};
+use super::membership::{FolderState, Membership, Registration};
 use super::offers::Expectations;
 use super::pending_effects::{Pending, PendingEffects};
 use super::reconcile::{Reconcile, ReconcileContext};
@@ -40,6 +41,7 @@ use super::scrub::Scrub;
 use super::sweep::Sweep;
 use super::ticket::Ticket;
 use crate::disk::ReadError;
+use proto::messages::file::BlockReceipt;
 
 /// The state machine of a storage node.
 #[derive(Debug)]
@@ -48,6 +50,7 @@ pub struct Storage {
     pub(super) puts: Admission,
     pub(super) reads: Admission,
     pub(super) files: Admission,
+    pub(super) backlog: Backlog,
     pub(super) works: PendingEffects,
     pub(super) assemblies: BTreeMap<u64, Assembly>,
     pub(super) next_assembly: u64,
@@ -90,6 +93,7 @@ impl Storage {
             registers: Registers::new(node, store, rng.fork()),
             peers: Peers::default(),
             space: None,
+            backlog: Backlog::default(),
             get_count: 0,
             get_bytes: 0,
             rng,
@@ -267,6 +271,17 @@ impl Storage {
         }
     }
 
+    /// Sets the state of the data folder, which the next requests to the masters carry.
+    pub fn set_folder(&mut self, folder: FolderState) {
+        self.membership.folder = folder;
+    }
+
+    /// Returns the leader's reason why this node gets no blocks, if it has one.
+    #[must_use]
+    pub fn hindrance(&self) -> Option<String> {
+        Some(self.membership.hindrance.clone()).filter(|text| !text.is_empty())
+    }
+
     /// Returns the known addresses of the masters.
     #[must_use]
     pub fn masters(&self) -> &[String] {
@@ -345,6 +360,7 @@ impl Storage {
         match (record.message_type(), sender.peer) {
             (BlockPut::TYPE, _) => self.block_put(now, requester, record, effects),
             (BlockGet::TYPE, _) => self.block_get(now, requester, record, effects),
+            (BlockReceipt::TYPE, peer) => self.backlog.arrived(peer, requester.request_id),
             (BlockQuery::TYPE, _) => self.block_query(now, requester, record, effects),
             (BlockOffer::TYPE, _) => self.block_offer(now, requester, record, effects),
             (FileRequest::TYPE, _) => self.file_request(requester, record, effects),

@@ -81,11 +81,7 @@ impl Log {
     ) -> Result<(), AppendError> {
         let end = self.end + bytes.len() as u64;
         if let Err(error) = self.file.write_all_at(bytes, self.end) {
-            // The remains of this write must not precede the next write.
-            let cut = self.file.set_len(self.end).and_then(|()| self.file.sync_data());
-            cut.map_err(AppendError::Sync)?;
-            self.prepared = self.end;
-            return Err(AppendError::Write(error));
+            return Err(self.undo(error));
         }
         if end > self.prepared {
             self.prepared = end;
@@ -96,9 +92,20 @@ impl Log {
                 self.prepared = end + prepared_bytes as u64;
             }
         }
-        self.file.sync_data().map_err(AppendError::Sync)?;
-        self.end = end;
+        match self.file.sync_data() {
+            Ok(()) => self.end = end,
+            // Some file systems allocate space only during the sync.
+            Err(error) if node::files::is_full(&error) => return Err(self.undo(error)),
+            Err(error) => return Err(AppendError::Sync(error)),
+        }
         Ok(())
+    }
+
+    /// Cuts off the remains of a failed write, which must not precede the next write.
+    fn undo(&mut self, error: io::Error) -> AppendError {
+        self.prepared = self.end;
+        let cut = self.file.set_len(self.end).and_then(|()| self.file.sync_data());
+        cut.map_or_else(AppendError::Sync, |()| AppendError::Write(error))
     }
 }
 

@@ -371,3 +371,15 @@ fn a_value_whose_sync_failed_is_durable_once_recovery_finds_it() {
     files.lose_power(&mut Rng::with_seed(1));
     assert_eq!(open(&files).1.registers.len(), 2);
 }
+
+#[test]
+fn writes_resume_after_a_sync_that_found_the_disk_full() {
+    let files = new_files();
+    let (mut disk, _) = open(&files);
+    files.refuse_room_late(Fails::All);
+    assert_eq!(store(&mut disk, &[keep(1, 1)]), [Err(ChangeError::DiskFull)]);
+    files.refuse_room_late(Fails::None);
+    assert_eq!(store(&mut disk, &[keep(2, 1)]), [Ok(())]);
+    files.lose_power(&mut Rng::with_seed(1));
+    assert_eq!(open(&files).1.registers, [register(2, tag(1))]);
+}

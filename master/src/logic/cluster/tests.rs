@@ -390,3 +390,22 @@ fn worker(incarnation: u64) -> Registration {
         ..Registration::bare(NodeId(77), Role::Worker)
     }
 }
+
+#[test]
+fn a_submission_that_was_refused_as_busy_succeeds_when_it_is_repeated_later() {
+    let mut applied = AppliedCluster { cluster: Cluster::founded(), index: 1 };
+    let (first, second) = (JobId(1), JobId(2));
+    applied.submit(1, 1, first, job_record(first, 1, |_| {}));
+    let (listed, job) = (applied.cluster.jobs.clone(), applied.cluster.jobs[&first].clone());
+    applied.cluster.jobs.extend((0..LISTED_JOBS as u128).map(|at| (JobId(10 + at), job.clone())));
+    let key = RequestKey { client: NodeId(1), request: RequestId(2), session_index: LogIndex(0) };
+    let record = job_record(second, 1, |_| {});
+    let change = ClientChange::Submit { job: second, record: record.clone(), stored_round: 0 };
+    applied.index += 1;
+    let refused =
+        applied.cluster.apply(LogIndex(applied.index), 3_000, Command::Client(key, change));
+    assert!(matches!(refused, Output::Refused { code: ErrorCode::Busy, .. }), "{refused:?}");
+    applied.cluster.jobs = listed;
+    applied.submit(1, 2, second, record);
+    assert!(applied.cluster.jobs.contains_key(&second));
+}

@@ -1,0 +1,105 @@
+//! Tracks the large replies that have not reached their readers yet, and limits them.
+//!
+//! On a slow link such replies wait in the node's memory. Only the reader knows when one has arrived,
+//! so it sends a receipt. Readers of release 0.2.0 send none, and only their queue's limit holds.
+
+use std::collections::BTreeMap;
+
+use node::logic::network::Peer;
+use proto::ids::RequestId;
+use proto::limits::RECEIPTED_BYTES;
+use proto::time::{Duration, Instant};
+
+/// The bytes in transit from which each reader gets only one block at a time.
+const SHARED_BYTES: u64 = 64 << 20;
+
+/// The bytes in transit from which no reader gets a further block.
+const MOST_BYTES: u64 = 192 << 20;
+
+/// The time in transit from which a reply counts as slow. Readers ask another node after 300 ms.
+const SLOW: Duration = Duration::from_millis(150);
+
+/// The time after which a reader has given up on a reply.
+const ABANDONED: Duration = Duration::from_secs(30);
+
+/// The terms on which a reader asks for a block.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ReadTerms {
+    pub(super) sends_receipt: bool,
+    /// True if another node is probably sending the same block.
+    pub(super) is_spare: bool,
+}
+
+/// The large replies in transit, each with its length and the time when it was sent.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(BTreeMap<(Peer, RequestId), (u64, Instant)>);
+
+impl Backlog {
+    /// Records a reply of `bytes`, or returns false if it must not be sent now.
+    pub(super) fn admit(
+        &mut self,
+        now: Instant,
+        (peer, request): (Peer, RequestId),
+        bytes: u64,
+        terms: ReadTerms,
+    ) -> bool {
+        if bytes < RECEIPTED_BYTES || !terms.sends_receipt {
+            return true;
+        }
+        self.0.retain(|_, (_, sent)| now < *sent + ABANDONED);
+        let has_block = self.0.keys().any(|(reader, _)| *reader == peer);
+        let limit = if has_block { SHARED_BYTES } else { MOST_BYTES };
+        let is_full = self.0.values().map(|(bytes, _)| bytes).sum::<u64>() >= limit;
+        if is_full || terms.is_spare && self.is_congested(now) {
+            return false;
+        }
+        self.0.insert((peer, request), (bytes, now));
+        true
+    }
+
+    /// Handles a receipt.
+    pub(super) fn arrived(&mut self, peer: Peer, request: RequestId) {
+        self.0.remove(&(peer, request));
+    }
+
+    /// Returns true if the replies to several readers are slow. One reader may simply be frozen.
+    fn is_congested(&self, now: Instant) -> bool {
+        let slow = self.0.iter().filter(|(_, (_, sent))| now >= *sent + SLOW);
+        let mut readers = slow.map(|((reader, _), _)| reader);
+        readers.next().is_some_and(|first| readers.any(|other| other != first))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::logic::network::Link;
+
+    use super::*;
+
+    const BLOCK: u64 = 4 << 20;
+    const FIRST: ReadTerms = ReadTerms { sends_receipt: true, is_spare: false };
+
+    fn of(reader: u32, request: u64) -> (Peer, RequestId) {
+        (Peer::Link(Link(reader)), RequestId(request))
+    }
+
+    #[test]
+    fn the_bytes_in_transit_are_bounded_and_one_reader_cannot_take_all() {
+        let (mut backlog, now) = (Backlog::default(), Instant(0));
+        assert_eq!((0..99).filter(|it| backlog.admit(now, of(0, *it), BLOCK, FIRST)).count(), 16);
+        assert_eq!((1..99).filter(|it| backlog.admit(now, of(*it, 0), BLOCK, FIRST)).count(), 32);
+        assert!(backlog.admit(now, of(99, 0), 1_000, FIRST), "small blocks pass");
+        backlog.arrived(of(1, 0).0, RequestId(0));
+        assert!(backlog.admit(now, of(99, 1), BLOCK, FIRST));
+        assert!(backlog.admit(now + ABANDONED, of(0, 99), BLOCK, FIRST));
+    }
+
+    #[test]
+    fn a_congested_node_sends_no_spare_copy() {
+        let (mut backlog, spare) = (Backlog::default(), ReadTerms { is_spare: true, ..FIRST });
+        backlog.admit(Instant(0), of(1, 0), BLOCK, FIRST);
+        assert!(backlog.admit(Instant(0) + SLOW, of(2, 0), BLOCK, spare), "one frozen reader");
+        assert!(!backlog.admit(Instant(0) + SLOW + SLOW, of(3, 0), BLOCK, spare));
+        assert!(backlog.admit(Instant(0) + SLOW + SLOW, of(3, 0), BLOCK, FIRST));
+    }
+}
